@@ -389,6 +389,13 @@ events! {
         /// The file.
         file: String,
     }
+    /// The node has given up all its replicas, for its log is damaged: others are made in their place.
+    NodeRejoined {
+        /// The file.
+        file: String,
+        /// The lowest id that a replica here has from now on.
+        first: ReplicaId,
+    }
     /// A replica cannot be opened any more, for what says which files it has is damaged: another one is made in its place.
     ReplicaLost {
         /// The replica.

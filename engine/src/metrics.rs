@@ -129,7 +129,9 @@ impl Listen for Metrics {
             Event::SnapshotSending { .. } => count("seedbed_snapshots_sent_total"),
             Event::SnapshotInstalled { .. } => count("seedbed_snapshots_installed_total"),
             Event::ReplicaReopening { .. } => count("seedbed_replica_reopenings_total"),
-            Event::FileDamaged { .. } | Event::ReplicaLost { .. } => count("seedbed_damaged_files_total"),
+            Event::FileDamaged { .. } | Event::ReplicaLost { .. } | Event::NodeRejoined { .. } => {
+                count("seedbed_damaged_files_total")
+            }
             Event::ReplicaMended { .. } => count("seedbed_replicas_mended_total"),
             Event::RoundStarted { .. } => count("seedbed_fill_rounds_total"),
             Event::FillResumed { .. } => count("seedbed_fill_takeovers_total"),

@@ -276,6 +276,18 @@ mod tests {
         assert_eq!(Header::decode(&[0; HEADER], Place::default()), None);
     }
 
+    #[tokio::test]
+    async fn a_log_of_another_format_is_not_damaged() {
+        use crate::disk::{Disk, memory::MemoryDisk, write_atomically};
+
+        let header = Header { term: FORMAT + 1, ..Header::new(&Record::Segment(1), 1, true, 0, 0) };
+        let bytes = header.encode(Place { segment: 1, offset: 0 }).to_vec();
+        let disk = MemoryDisk::default();
+        disk.create_dir("log").await.unwrap();
+        write_atomically(&disk, "log/00000000000000000001.seg", bytes.into()).await.unwrap();
+        assert_eq!(super::super::replay::recover(&disk, "log").await.unwrap_err().code(), "mismatch");
+    }
+
     #[test]
     fn another_format_is_named() {
         let mut header = Header::new(&Record::Segment(1), 1, true, 0, 0);

@@ -23,7 +23,7 @@ use super::index::{Index, Payload};
 use super::record::{Header, Place, Record};
 use super::segment::{self, Cursor, Scan, Step};
 use crate::disk::{self, Disk, File, Open};
-use crate::error::{Error, Result};
+use crate::error::{Error, Invalid, Result};
 
 /// A log that is ready to be continued.
 #[derive(Debug)]
@@ -89,6 +89,7 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered> {
         let file = disk.open(&path, if is_last { Open::Write } else { Open::Read }).await.map_err(io)?;
         let len = file.len().await.map_err(io)?;
         (tail, unread) = read_pages(&*file, len as usize).await.map_err(io)?;
+        refuse_other_format(&path, number, &tail)?;
         // It may be able to later: the owner tries again.
         replay.segment(number, &tail, is_last).map_err(|damage| match &unread {
             Some(Unread { err, .. }) => Error::io(err, format!("read {path}")),
@@ -154,6 +155,13 @@ async fn make_dir(disk: &dyn Disk, dir: &str) -> Result<()> {
 pub(super) fn path(dir: &str, number: u64) -> String {
     let name = segment::file_name(number);
     if dir.is_empty() { name } else { format!("{dir}/{name}") }
+}
+
+/// A segment that another version has written is not damaged: nobody may give it up.
+fn refuse_other_format(path: &str, segment: u64, bytes: &[u8]) -> Result<()> {
+    let first = bytes.first_chunk().and_then(|header| Header::decode(header, Place { segment, offset: 0 }));
+    let Some(Err(what)) = first.map(|header| header.record()) else { return Ok(()) };
+    Err(Error::invalid(Invalid::Mismatch, format!("{path} has {what}: run the version that wrote it")))
 }
 
 /// Something that was durable is not as it was written.

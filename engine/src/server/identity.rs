@@ -1,4 +1,4 @@
-//! Who a store is: written once when the store is made, read at every start.
+//! Who a store is: written when the store is made and when it gives up its replicas, read at every start.
 //!
 //! A store that lost its identity must not vote: an empty disk under a known name would make promises that contradict
 //! those it forgot. So a store is made explicitly ([`Identity::create`]), and a node without one stops.
@@ -25,7 +25,7 @@ pub struct Identity {
     pub node: NodeId,
     /// The replicas of the meta group and their nodes, as the cluster was set up. None, if the node has joined it later.
     pub meta: BTreeMap<ReplicaId, NodeId>,
-    /// Replicas with lower ids are never on this store: they were on one before it, that is lost.
+    /// Replicas with lower ids never run on this store: they were on one before it, that is lost, or were given up.
     pub first: ReplicaId,
 }
 
@@ -43,6 +43,14 @@ impl Identity {
     /// Makes an empty disk the store of `node`, which joins `cluster`, that is there. `first`: as meta says.
     pub async fn join(disk: &dyn Disk, cluster: &str, node: NodeId, first: ReplicaId) -> Result<Identity> {
         Identity { cluster: cluster.into(), node, meta: BTreeMap::new(), first }.write(disk).await
+    }
+
+    /// Gives up all replicas with ids below `first`, durably.
+    pub async fn renew(&mut self, disk: &dyn Disk, first: ReplicaId) -> Result<()> {
+        let renewed = Identity { meta: BTreeMap::new(), first, ..self.clone() };
+        store(disk, IDENTITY, &renewed).await?;
+        *self = renewed;
+        Ok(())
     }
 
     /// Refuses a disk that is a store, or has anything else on it.
@@ -123,7 +131,9 @@ pub(super) async fn load<T: DeserializeOwned>(disk: &dyn Disk, path: &str) -> Re
     if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {
         return Err(damaged("its checksum is wrong"));
     }
-    postcard::from_bytes(content).map(Some).map_err(|_| damaged("its content is of another kind"))
+    let foreign =
+        |_| Error::invalid(Invalid::Mismatch, format!("{path} is of another format: run the version that wrote it"));
+    postcard::from_bytes(content).map(Some).map_err(foreign)
 }
 
 #[cfg(test)]

@@ -112,6 +112,14 @@ impl MetaReplica {
         }))
     }
 
+    /// [`Error::Damaged`] unless its file has all that was `purged` from its log.
+    pub fn reaches(&self, purged: Option<LogId>) -> Result<()> {
+        let flushed = self.flushed.borrow().map(|flushed| flushed.index);
+        let Some(purged) = purged.filter(|purged| Some(purged.index) > flushed) else { return Ok(()) };
+        let message = format!("it is missing, or older than entry {purged}, behind which the log begins");
+        Err(Error::Damaged { file: path(&self.spec.folder), message })
+    }
+
     /// Begins to answer, to drive procedures whenever this replica leads, and to write the file now and then.
     pub fn serve(self: &Arc<Self>, group: Arc<Group>, router: Arc<Router>, clock: Arc<dyn Clock>) {
         let door: Arc<dyn meta::Group> = group.clone();

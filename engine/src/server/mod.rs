@@ -2,7 +2,7 @@
 //!
 //! [`Node::run`] opens the store (identity, log, replicas) and serves requests; what arrives is answered in
 //! `node.rs`, by the replica that it is for. A replica that dies is opened anew; when the log has failed, the store is, as
-//! a whole.
+//! a whole; when it is damaged, the node joins its cluster again (`rejoin`).
 
 mod expiry;
 mod fill;
@@ -12,6 +12,7 @@ mod mend;
 pub mod message;
 mod meta_replica;
 mod node;
+mod rejoin;
 pub mod router;
 pub mod rpc;
 mod store;

@@ -21,6 +21,7 @@ use super::expiry;
 use super::fill;
 use super::identity::{Identity, next_incarnation};
 use super::message::{Request, Response, SqlAnswer};
+use super::rejoin::{announce, rejoin};
 use super::router::Router;
 use super::rpc::{Handler, Peers, serve};
 use super::store::Store;
@@ -29,7 +30,7 @@ use crate::disk::Disk;
 use crate::error::{Error, Invalid, IoKind, Result};
 use crate::event::{Event, Events};
 use crate::frontend::{Frontend, Output, Session};
-use crate::meta::request::{MetaAnswer, MetaRequest};
+use crate::meta::request::MetaRequest;
 use crate::metrics::{Metrics, Sample};
 use crate::net::{Listener, Net};
 use crate::options::Options;
@@ -125,18 +126,8 @@ impl Node {
         }
         let router = Arc::new(Router::of_client(peers));
         let frontend = Frontend::new(router, others, seams.clock.clone(), options, seams.events.clone());
-        let mismatch = |answer| Error::Unknown { message: format!("meta answered {answer:?} to another question") };
-        let session = match frontend.ask_meta(MetaRequest::OpenSession, within).await? {
-            MetaAnswer::Session(session) => session,
-            other => return Err(mismatch(other)),
-        };
-        let request = MetaRequest::Join { node: config.node, request: (session, 1) };
-        match frontend.ask_meta(request, within).await? {
-            MetaAnswer::Joined(first) => {
-                Identity::join(seams.disk.as_ref(), &config.cluster, config.node, first).await.map(drop)
-            }
-            other => Err(mismatch(other)),
-        }
+        let first = announce(&frontend, config.node, within).await?;
+        Identity::join(seams.disk.as_ref(), &config.cluster, config.node, first).await.map(drop)
     }
 
     /// Starts the node and runs it until [`Node::stop`], or until its store cannot be trusted. `started` gets the
@@ -201,7 +192,7 @@ fn meta_members(config: &NodeConfig) -> BTreeMap<ReplicaId, NodeId> {
 
 impl Shared {
     /// Serves, and opens the store as often as it fails.
-    async fn live(self: Arc<Self>, identity: Identity, listener: Box<dyn Listener>) -> Result<()> {
+    async fn live(self: Arc<Self>, mut identity: Identity, listener: Box<dyn Listener>) -> Result<()> {
         let handler: Arc<dyn Handler> = self.clone();
         let options = Arc::new(self.config.options.clone());
         let serving = tokio::spawn({
@@ -221,6 +212,7 @@ impl Shared {
         let filling = tokio::spawn(fill::work(Arc::downgrade(&self)));
         let mut stopping = self.stopping.subscribe();
         let mut pauses = options.pauses();
+        let mut rejoin_pauses = options.mend_pauses();
         let ended = loop {
             if *stopping.borrow() {
                 break Ok(());
@@ -248,7 +240,24 @@ impl Shared {
                     }
                 }
                 // Damage does not heal by trying again, and a full disk does.
-                Err(err @ (Error::Damaged { .. } | Error::Invalid { .. })) => break Err(err),
+                Err(damage @ Error::Damaged { .. }) => {
+                    let rejoining = async {
+                        rejoin(&self.config, &self.seams, &self.frontend, &mut identity, damage).await?;
+                        // A disk that damages whatever it is given must not keep the others busy.
+                        tokio::time::sleep(rejoin_pauses.next_pause()).await;
+                        Ok(())
+                    };
+                    tokio::select! {
+                        biased;
+                        _ = stopping.wait_for(|stop| *stop) => break Ok(()),
+                        rejoined = rejoining => match rejoined {
+                            Ok(()) => continue,
+                            Err(err @ Error::Damaged { .. }) => break Err(err),
+                            Err(err) => err.to_string(),
+                        },
+                    }
+                }
+                Err(err @ Error::Invalid { .. }) => break Err(err),
                 Err(err) => err.to_string(),
             };
             tracing::warn!(node = %self.config.node, %reason, "the store is opened anew");

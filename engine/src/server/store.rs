@@ -41,7 +41,7 @@ use crate::types::{Incarnation, IndexId, LogId, NodeId, RegionId, ReplicaId, Seq
 use super::mend::{self, Ailment, Help, Loans, Mended};
 use super::meta_replica::MetaReplica;
 
-const LOG: &str = "log";
+pub(super) const LOG: &str = "log";
 const REPLICAS: &str = "replicas";
 
 /// A replica that is not open and will be.
@@ -157,13 +157,7 @@ impl Store {
             disk.create_dir(folder).await.map_err(|err| Error::io(&err, format!("make {folder}")))?;
         }
         disk.sync_dir("").await.map_err(|err| Error::io(&err, "sync the store"))?;
-        let replicas = disk.list(REPLICAS).await.map_err(|err| Error::io(&err, format!("list {REPLICAS}")))?;
-        if !replicas.is_empty() && !Log::is_at(disk, LOG).await? {
-            let message = "it has no segment, and there are replicas: gone is what they have promised and acknowledged. If it cannot be \
-                           brought back, give the node an empty store and have it join again (`seedbed join`)";
-            return Err(Error::Damaged { file: LOG.into(), message: message.into() });
-        }
-        let log = Log::open(around.disk.clone(), LOG, &around.options, around.events.clone()).await?;
+        let log = open::open_log(identity, around).await?;
         let dropped = load_dropped(disk).await?;
         let (deaths, died) = unbounded_channel();
         let jobs = usize::try_from(around.options.compaction_jobs).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
@@ -391,7 +385,7 @@ impl Store {
                 match self.open_replica(id).await {
                     Ok(Opened::Done | Opened::Missing | Opened::Lost) => return Ok(()),
                     Ok(Opened::Ailing(ailment)) => ailment,
-                    // Damage does not heal: the node stops, as it would have at its start.
+                    // Damage does not heal: it is the node's matter, as it would have been at its start.
                     Err(err @ (Error::Damaged { .. } | Error::Invalid { .. })) => return Err(err),
                     Err(err) => {
                         self.log.error().map_or(Ok(()), Err)?;
@@ -678,7 +672,7 @@ impl Store {
             return Err(Error::Busy { what });
         }
         let opened = if region == RegionId::META {
-            let made = MetaReplica::create(self.spec(replica)).await?;
+            let made = MetaReplica::create(self.spec(replica)).await.map_err(|err| self.given_up(replica, err))?;
             self.host(replica, region, State::Meta(made)).await?
         } else {
             // It finds the files of one that was closed, and they are to be those of this region.
@@ -730,15 +724,21 @@ impl Store {
 
     async fn finish_drop(&self, replica: ReplicaId, region: Option<RegionId>) -> Result<()> {
         let told = region.unwrap_or_default();
-        if self.log.replicas().contains(&replica) {
-            self.around.events.emit(|| Event::ReplicaDropping { region: told, replica });
-            self.log.replica(replica).forget().await?;
-        }
+        self.forget_log(replica, told).await?;
         let folder = folder(replica);
         let removed = remove_tree(self.around.disk.as_ref(), &folder).await;
         if removed.map_err(|err| Error::io(&err, format!("remove {folder}")))? {
             self.around.disk.sync_dir(REPLICAS).await.map_err(|err| Error::io(&err, format!("sync {REPLICAS}")))?;
             self.around.events.emit(|| Event::ReplicaDropped { region: told, replica });
+        }
+        Ok(())
+    }
+
+    /// Makes what the log has of a replica obsolete.
+    async fn forget_log(&self, replica: ReplicaId, region: RegionId) -> Result<()> {
+        if self.log.replicas().contains(&replica) {
+            self.around.events.emit(|| Event::ReplicaDropping { region, replica });
+            self.log.replica(replica).forget().await?;
         }
         Ok(())
     }

@@ -85,6 +85,16 @@ impl Cluster {
         assert!(child.wait().unwrap().success());
     }
 
+    /// Changes the first header of the log of a node that does not run. Answers the name of the segment.
+    fn damage_log(&self, node: usize) -> &'static str {
+        let name = "00000000000000000001.seg";
+        let path = self.folder.path().join(format!("data{node}/log/{name}"));
+        let mut bytes = std::fs::read(&path).unwrap();
+        bytes[10] ^= 1;
+        std::fs::write(path, bytes).unwrap();
+        name
+    }
+
     fn sql(&self, node: usize, sql: &str) -> String {
         until(sql, || {
             let output = seedbed(&["sql", "--config"], &self.config(node), &[sql]);
@@ -197,6 +207,35 @@ fn a_node_that_lost_its_disk_joins_again() {
     cluster.kill(3);
     let out = cluster.sql(2, "SELECT count(*) FROM t");
     assert!(out.contains("200"), "{out}");
+}
+
+#[test]
+fn a_node_with_a_damaged_log_is_filled_by_the_others_unless_it_has_rows_alone() {
+    let mut cluster = Cluster::start(3);
+    cluster.sql(1, "CREATE TABLE t (k STRING PRIMARY KEY, n BIGINT)");
+    cluster.sql(1, "CREATE TABLE lone (k STRING PRIMARY KEY) WITH (regions = 3, replicas = 1)");
+    cluster.sql(1, &insert(0, 100));
+    cluster.kill(2);
+    let segment = cluster.damage_log(2);
+    let stopped = String::from_utf8(seedbed(&["serve", "--config"], &cluster.config(2), &[]).stderr).unwrap();
+    assert!(stopped.contains(segment) && stopped.contains("lone has no majority without this node"), "{stopped}");
+
+    // Nothing was changed: with the byte as it was, the node runs.
+    cluster.damage_log(2);
+    cluster.serve(2);
+    cluster.sql(2, "SELECT count(*) FROM lone");
+    cluster.sql(1, "DROP TABLE IF EXISTS lone");
+    cluster.kill(2);
+    cluster.damage_log(2);
+    cluster.serve(2);
+    // Its replica of meta had the id 2, that of the table one of 4 to 6.
+    let has = |id: u64| cluster.folder.path().join(format!("data2/replicas/{id}")).exists();
+    until("others have taken the place of its replicas", || (!(1..=6).any(has)).then_some(()));
+    let mut aside = std::fs::read_dir(cluster.folder.path().join("data2/damaged")).unwrap();
+    assert!(aside.next().unwrap().unwrap().path().join(segment).exists());
+    cluster.kill(3);
+    let out = cluster.sql(2, "SELECT count(*) FROM t");
+    assert!(out.contains("100"), "{out}");
 }
 
 #[test]

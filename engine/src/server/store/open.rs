@@ -4,7 +4,7 @@
 //! and it comes back as who it was: when it is asked for, when it is to be made, or with the store.
 //!
 //! Many are opened side by side, [`Options::open_jobs`](crate::options::Options::open_jobs) at a time, and begun in the order of their
-//! ids. One that cannot be opened keeps no other one from it. If it never will be, for its manifest is damaged, meta is told and has
+//! ids. One that cannot be opened keeps no other one from it. If it never will be, for its manifest or catalog is damaged, meta is told and has
 //! another one made in its place (`meta::detector`): what it has voted is lost as if its store was, so nobody may speak for it again.
 //! Its files stay until there is another one.
 
@@ -15,13 +15,40 @@ use std::sync::atomic::Ordering;
 use futures::stream::{self, StreamExt};
 use tokio::sync::watch;
 
-use super::{Ailing, Death, Opened, REPLICAS, State, Store, to_its_end};
+use super::{Ailing, Death, LOG, Opened, REPLICAS, State, Store, to_its_end};
+use crate::disk::Open;
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
+use crate::log::Log;
+use crate::raft::Surroundings;
 use crate::region::Region;
+use crate::server::identity::Identity;
 use crate::server::mend::Ailment;
 use crate::server::meta_replica::MetaReplica;
+use crate::server::rejoin::ENOUGH;
 use crate::types::{LogId, RegionId, ReplicaId};
+
+/// Opens the log, and makes it the first time. An empty file beside it says that there was a first time: a log that is gone must not
+/// be taken for a new one, whatever else is gone with it.
+pub(super) async fn open_log(identity: &Identity, around: &Surroundings) -> Result<Arc<Log>> {
+    let disk = around.disk.as_ref();
+    let marker = format!("opened-{}", identity.first.0);
+    let unlisted = |err| Error::io(&err, "list the store");
+    let is_marked = disk.list("").await.map_err(unlisted)?.contains(&marker);
+    let is_given_up = |name: &String| name.parse().is_ok_and(|id| ReplicaId(id) < identity.first);
+    let has_replicas = !disk.list(REPLICAS).await.map_err(unlisted)?.iter().all(is_given_up);
+    if (is_marked || has_replicas) && !Log::is_at(disk, LOG).await? {
+        let message = "it has no segment: gone is what replicas have promised and acknowledged";
+        return Err(Error::Damaged { file: LOG.into(), message: message.into() });
+    }
+    let log = Log::open(around.disk.clone(), LOG, &around.options, around.events.clone()).await?;
+    if !is_marked {
+        let unmade = |err| Error::io(&err, format!("make {marker}"));
+        disk.open(&marker, Open::Create).await.map_err(unmade)?.sync().await.map_err(unmade)?;
+        disk.sync_dir("").await.map_err(unmade)?;
+    }
+    Ok(log)
+}
 
 impl Store {
     /// Opens what the disk has, and finishes what was to be dropped. A replica for which the disk has no time now is the supervisor's;
@@ -45,6 +72,11 @@ impl Store {
         }
         // Of each the log has something, there was a manifest.
         replicas.extend(self.log.replicas().into_iter().filter(|replica| !dropped.contains(replica)));
+        // Of those that were given up only the files wait to be dropped.
+        for replica in self.log.replicas().into_iter().filter(|replica| *replica < self.identity.first) {
+            self.forget_log(replica, RegionId::default()).await?;
+        }
+        replicas.retain(|replica| *replica >= self.identity.first);
         for (replica, opened) in self.open_each(replicas).await {
             match opened {
                 // One without a manifest was being made when the node stopped: whoever asked for it asks again.
@@ -159,13 +191,14 @@ impl Store {
         let spec = self.spec(replica);
         if Some(replica) == self.identity.meta_replica() || MetaReplica::is_at(spec.disk.as_ref(), &spec.folder).await?
         {
-            let meta = MetaReplica::open(spec).await?;
-            if let Some(damage) = self.pass_over_rotten(replica, meta.status().flushed).await? {
-                meta.close().await;
+            return match self.open_meta(replica).await {
                 // Nobody lends a catalog.
-                return Err(damage.damage);
-            }
-            return self.host(replica, RegionId::META, State::Meta(meta)).await;
+                Err(damage @ Error::Damaged { .. }) if self.around.nodes.len() >= ENOUGH => {
+                    self.given_up(replica, damage);
+                    Ok(Opened::Lost)
+                }
+                opened => opened,
+            };
         }
         let damage = match Region::open(spec).await {
             Ok(Some(region)) => return self.host_region(replica, region).await,
@@ -180,6 +213,15 @@ impl Store {
             Error::Damaged { .. } => Ok(Opened::Lost),
             err => Err(err),
         }
+    }
+
+    async fn open_meta(self: &Arc<Self>, replica: ReplicaId) -> Result<Opened> {
+        let meta = MetaReplica::open(self.spec(replica)).await?;
+        meta.reaches(self.log.replica(replica).state().purged)?;
+        if let Some(ailment) = self.pass_over_rotten(replica, meta.status().flushed).await? {
+            return Err(ailment.damage);
+        }
+        self.host(replica, RegionId::META, State::Meta(meta)).await
     }
 
     /// Takes note that a replica cannot be opened any more, if that is what `err` says of its manifest.
