@@ -9,7 +9,7 @@ use engine::event::Events;
 
 use super::files::datafusion_over;
 use super::{Turns, note, rate};
-use crate::flights::{self, January};
+use crate::flights;
 use crate::one::{NODE, One, one_file};
 
 /// Against inserting the same rows into a table.
@@ -96,7 +96,7 @@ pub fn group_by() {
 
 /// A table `flights` of two regions, a file each; how many rows it has.
 fn year_of_flights() -> (One, usize) {
-    let year = January::read().year();
+    let year = flights::year();
     let one = One::start(one_file(), Events::of(NODE));
     one.sql(&flights::create("flights", 2));
     one.load("flights", &year);

@@ -8,7 +8,7 @@ use engine::options::Options;
 
 use super::files::datafusion_over;
 use super::{Turns, note, rate};
-use crate::flights::{self, January};
+use crate::flights;
 use crate::one::{NODE, One, one_file};
 
 const QUERY: &str =
@@ -16,8 +16,7 @@ const QUERY: &str =
     FROM flights WHERE dep_delay > 0 AND distance > 300";
 
 pub fn run() {
-    let january = January::read();
-    let year = january.year();
+    let year = flights::year();
     for regions in [1, 2] {
         let one = One::start(one_file(), Events::of(NODE));
         one.sql(&flights::create("flights", regions));
@@ -32,7 +31,8 @@ pub fn run() {
     let one = One::start(Options { compaction_small_files: 100, ..apart }, Events::of(NODE));
     one.sql(&flights::create("flights", 1));
     for month in 0..12 {
-        one.load("flights", &january.later(month));
+        let [from, to] = [month, month + 1].map(|month| month * year.num_rows() / 12);
+        one.load("flights", &year.slice(from, to - from));
         one.sql("ADMIN FLUSH TABLE flights");
     }
     note(format_args!("{} rows in a file for each month", year.num_rows()));
