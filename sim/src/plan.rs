@@ -67,6 +67,8 @@ pub struct PlannedWorkload {
     pub name: String,
     /// Statements of all clients together.
     pub ops: u64,
+    /// See [`Workload::load_percent`](crate::scenario::Workload::load_percent).
+    pub load_percent: Option<u64>,
     /// One a client: what it does is a function of it, so that a client taken out changes no other.
     pub clients: Vec<u64>,
     /// What they do.
@@ -126,6 +128,7 @@ impl Plan {
         let workloads = scenario.workloads.iter().map(|workload| PlannedWorkload {
             name: workload.name.clone(),
             ops: workload.ops,
+            load_percent: workload.load_percent,
             clients: (1..=workload.clients)
                 .map(|client| {
                     data.range(format_args!("{}/{}/client {client}", scenario.name, workload.name), 0..1 << 53)
@@ -231,6 +234,10 @@ impl Plan {
         }
         if self.workloads.iter().any(|workload| workload.clients.is_empty()) {
             return Err("a workload without clients: take it out".to_string());
+        }
+        let mut loads = self.workloads.iter().filter_map(|workload| workload.load_percent);
+        if let Some(percent) = loads.find(|percent| !(1..=100).contains(percent)) {
+            return Err(format!("load_percent = {percent}: expected 1 to 100"));
         }
         for rule in &self.rules {
             self.check_targets(&rule.name, &rule.fault.targets(), true)?;

@@ -248,6 +248,13 @@ impl SimDisk {
         bytes
     }
 
+    /// As [`SimDisk::wipe`], of one folder. Whether there was one.
+    pub fn wipe_folder(&self, path: &str) -> bool {
+        let mut state = self.0.state();
+        self.0.traced(time(&state), "disk.wipe", |digest| digest.write(path.as_bytes()), format_args!("{path}"));
+        state.store.wipe(path).is_ok()
+    }
+
     /// How often a running system ended so far.
     pub fn incarnation(&self) -> u64 {
         self.0.state().incarnation

@@ -304,6 +304,16 @@ impl Store {
         self.remove(path)
     }
 
+    /// The folder `path` is gone for good, with all that is in it.
+    pub(super) fn wipe(&mut self, path: &str) -> io::Result<()> {
+        self.folder(path)?;
+        let (parent, _) = self.place(path)?;
+        self.remove(path)?;
+        self.sync_dir(parent, self.next_change);
+        self.relink();
+        Ok(())
+    }
+
     fn remove(&mut self, path: &str) -> io::Result<()> {
         let (folder, name) = self.place(path)?;
         self.change(format!("remove {path}"), vec![Step { folder, name: name.into(), entry: None }]);

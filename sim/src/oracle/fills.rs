@@ -114,8 +114,8 @@ struct Progress {
 /// A row of SHOW JOBS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
-    /// The view's name.
-    pub view: String,
+    /// The name of a view, or `INDEX on TABLE`.
+    pub object: String,
     /// `filling`, `paused`, `ready` or `failed`.
     pub state: String,
     /// How much of it is done.
@@ -274,7 +274,7 @@ impl FillOracle {
         for job in jobs {
             self.evaluations += 1;
             let evidence = |truth: String| vec![format!("told {job:?}"), truth];
-            let mut of_name = model.tables().filter(|table| table.name == job.view && table.view.is_some());
+            let mut of_name = model.tables().filter(|table| table.name == job.object && table.view.is_some());
             // Of several of one name it is not known which one it was.
             let (Some(view), None) = (of_name.next(), of_name.next()) else { continue };
             let is_ready = job.state == "ready";

@@ -5,7 +5,8 @@
 //! manifest of each replica has its last edit, and reaches at least as far as its last finished flush, as the file of meta's
 //! does; every file that it names exists and verifies; after collection no other file is left; the log starts no later than
 //! behind the flushed entry; when a byte of the log changes that was durable before its last batch, the log says so and does
-//! not take it for a torn tail.
+//! not take it for a torn tail. No version is dropped for one that is newer than the last flush, and no node gives up replicas
+//! unless a fault has damaged its disk.
 //!
 //! Does not check: what the files' rows are (the replica oracle scans them when they are in use), and replicas that are being
 //! dropped, once it is durable that they must not come back.
@@ -33,6 +34,8 @@ pub(super) const NAME: &str = "disk_images";
 #[derive(Default)]
 pub struct DiskImageOracle {
     promises: BTreeMap<NodeId, BTreeMap<ReplicaId, Promise>>,
+    /// The first file that each node gave up replicas for.
+    given_up: BTreeMap<NodeId, String>,
     evaluations: u64,
 }
 
@@ -45,6 +48,13 @@ pub struct Promise {
     /// The number of the last edit of its manifest.
     edited: u64,
     is_meta: bool,
+}
+
+impl Promise {
+    /// Whether the log knows of the replica.
+    pub fn has_voted(&self) -> bool {
+        self.vote.is_some()
+    }
 }
 
 impl DiskImageOracle {
@@ -86,6 +96,11 @@ impl DiskImageOracle {
                 let promise = replicas.entry(*replica).or_default();
                 promise.flushed = promise.flushed.max(Some(*last));
             }
+            Event::NodeRejoined { file, .. } => {
+                replicas.clear();
+                self.given_up.entry(node).or_insert_with(|| file.clone());
+            }
+            Event::ReplicaLost { file, .. } => drop(self.given_up.entry(node).or_insert_with(|| file.clone())),
             // From here on nothing of it need be there, and at last nothing may.
             Event::ReplicaDropping { replica, .. } | Event::ReplicaDropped { replica, .. } => {
                 replicas.remove(replica);
@@ -100,6 +115,17 @@ impl DiskImageOracle {
     /// A disk keeps no promise of the one before it.
     pub fn on_wipe(&mut self, node: NodeId) {
         self.promises.remove(&node);
+    }
+
+    /// A fault has taken what the replica had stored.
+    pub fn release(&mut self, node: NodeId, replica: ReplicaId) {
+        self.promises.entry(node).or_default().remove(&replica);
+    }
+
+    /// Replicas are given up only where a fault `has_damaged` the disk: else their repair would hide who did.
+    pub fn judge_given_up(&self, has_damaged: impl Fn(NodeId) -> bool) -> Result<(), Violation> {
+        let Some((node, file)) = self.given_up.iter().find(|(node, _)| !has_damaged(**node)) else { return Ok(()) };
+        Err(violation("a file is damaged, and no fault did it", *node, vec![file.clone()]))
     }
 
     /// What the node's disk must hold now.
@@ -138,9 +164,10 @@ pub async fn check(
         };
     }
     let events = Events::of(node);
+    let is_set_aside = promises.is_empty() && disk.list("damaged").await.is_ok();
     let log = match Log::open(disk.clone(), "log", options, events.clone()).await {
-        // The node says so and stops.
-        Err(Error::Damaged { file, .. }) if rotten.contains(&file) => return Ok(()),
+        // The node says so and gives it up, or is in the middle of that.
+        Err(Error::Damaged { file, .. }) if rotten.contains(&file) || is_set_aside => return Ok(()),
         log => log,
     };
     let log = log.map_err(|err| violation("a log cannot be opened after a power loss", node, vec![err.to_string()]))?;
@@ -278,7 +305,7 @@ async fn check_catalog(
 ) -> Result<(), Violation> {
     match flushed_catalog(disk.as_ref(), &format!("replicas/{}", id.0)).await {
         Ok(found) => check_flushed((node, id), promise, purged, found),
-        // The node says so and stops.
+        // The node says so and gives it up.
         Err(Error::Damaged { file, .. }) if rotten.contains(&file) => Ok(()),
         Err(err) => Err(violation("the catalog cannot be read after a power loss", node, vec![err.to_string()])),
     }
@@ -315,6 +342,11 @@ async fn check_files(
         return Err(wrong("an edit of a manifest is gone after a power loss", evidence));
     }
     check_flushed((node, id), promise, purged, state.past.flushed)?;
+    if state.oldest > state.past.sequence {
+        let evidence =
+            format!("it is replayed from {}, and has dropped versions up to {}", state.past.sequence, state.oldest);
+        return Err(wrong("a compaction went by what is not flushed", evidence));
+    }
     for meta in state.files.values().filter(|meta| !rotten.contains(&sst::path(&folder, meta.id))) {
         if let Err(err) = sst::verify(disk.as_ref(), &folder, meta).await {
             return Err(wrong("a file that the manifest names is not whole", err.to_string()));

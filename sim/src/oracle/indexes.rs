@@ -2,15 +2,15 @@
 //!
 //! Whenever a replica is read whole (see [`scans`](super::scans)), so are its indexes that have all rows: each row has its entry,
 //! with its sequence, and there is no other one; and what a read finds by an index, of a value that is in the table and of NULL,
-//! is what the model has with that value at that sequence.
+//! is what the model has with that value at that sequence. SHOW JOBS never says more of a backfill than the logs have.
 //!
-//! Does not check: an index that is being filled (no read uses it). Which index a query takes (golden scripts do).
+//! Does not check: the entries of an index that is being filled (no read uses it). Which index a query takes (golden scripts do).
 
 use engine::region::request::IndexCheck;
 use engine::types::{ColumnId, NodeId, RegionId, ReplicaId, Sequence, Value};
 
 use super::model::{Model, Row};
-use super::{Scanned, Violation};
+use super::{Job, Scanned, Violation};
 
 pub(super) const NAME: &str = "indexes";
 
@@ -74,6 +74,29 @@ impl IndexOracle {
                 Err(violation("an index finds other rows than there are", what))
             }
         }
+    }
+
+    /// Judges a row of SHOW JOBS, if it is that of an index. Of several that have had its name the one counts that came furthest.
+    pub fn judge_job(&mut self, model: &Model, job: &Job) -> Result<(), Violation> {
+        let Some((name, table)) = job.object.split_once(" on ") else { return Ok(()) };
+        let mut of_name = model.tables().filter(|known| known.name == table);
+        // Of several of one name it is not known which one it was.
+        let (Some(table), None) = (of_name.next(), of_name.next()) else { return Ok(()) };
+        self.evaluations += 1;
+        let regions = || table.regions.iter().filter_map(|region| model.region(region.id));
+        let rows: u64 = regions().filter_map(|region| region.backfills(name).map(|one| one.rows).max()).sum();
+        let through = regions().filter(|region| region.backfills(name).any(|one| one.is_through)).count();
+        let is_ready = job.state == "ready";
+        let signature = if is_ready != (job.percent == 100) || job.rows_done > job.rows {
+            "a backfill's progress contradicts itself"
+        } else if job.rows_done > rows || job.regions_done > through as u64 || is_ready && through < table.regions.len()
+        {
+            "a backfill is said to be further than it is"
+        } else {
+            return Ok(());
+        };
+        let truth = format!("{rows} rows were read, {through} of {} regions are through", table.regions.len());
+        Err(violation(signature, vec![format!("told {job:?}"), truth]))
     }
 
     /// A value that some row of the region has in `column` at `sequence`: the row in the middle.

@@ -16,7 +16,7 @@ use engine::meta::catalog::TableDef;
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::request::ViewChange;
 use engine::types::{
-    ColumnId, ColumnType, Key, LegId, MergeMode, Op, Position, RegionId, Schema, Sequence, TableId, Value,
+    ColumnId, ColumnType, IndexId, Key, LegId, MergeMode, Op, Position, RegionId, Schema, Sequence, TableId, Value,
     decode_batch, encode_keys,
 };
 
@@ -119,12 +119,25 @@ pub struct RegionModel {
     /// truncation or an expiry.
     versions: BTreeMap<Key, Versions>,
     sequence: Sequence,
+    /// The last truncation at which nothing was pinned.
+    emptied: Sequence,
     /// Up to here rows expired.
     watermark: Option<i64>,
     /// What is newer is a row of its own, in a table that appends.
     appends_after: Sequence,
+    backfills: BTreeMap<IndexId, Backfilled>,
     /// What must stay readable, and the entry that says so.
     pins: BTreeMap<Pinned, (Sequence, u64)>,
+}
+
+/// How far the backfill of an index is, by the chunks that began where the one before them ended.
+#[derive(Clone, Debug, Default)]
+pub struct Backfilled {
+    cursor: Option<Key>,
+    /// Rows in these chunks.
+    pub rows: u64,
+    /// The last one was among them.
+    pub is_through: bool,
 }
 
 /// For whom a sequence must stay readable.
@@ -336,6 +349,17 @@ impl RegionModel {
         self.versions.get(key).into_iter().flatten().map(|(sequence, row)| (*sequence, row.as_ref()))
     }
 
+    /// How far the backfill is of each index that has had this name and got a chunk.
+    pub fn backfills(&self, name: &str) -> impl Iterator<Item = &Backfilled> {
+        let named = self.schemas.iter().flat_map(Schema::indexes).filter(move |index| index.name == name);
+        named.filter_map(|index| self.backfills.get(&index.id))
+    }
+
+    /// The sequence of the last truncation at which nothing was pinned: nobody needs what is older.
+    pub fn emptied(&self) -> Sequence {
+        self.emptied
+    }
+
     /// The highest entry that is in it.
     pub fn last(&self) -> Option<u64> {
         self.last
@@ -424,6 +448,9 @@ impl RegionModel {
                 Command::Write { write, .. } => write,
                 Command::Truncate { .. } => {
                     self.versions.values_mut().for_each(|versions| drop(versions.insert(sequence, None)));
+                    if self.pins.is_empty() {
+                        self.emptied = sequence;
+                    }
                     continue;
                 }
                 Command::Expire { before, .. } => {
@@ -432,6 +459,14 @@ impl RegionModel {
                 }
                 Command::Pin { name, .. } => {
                     self.pins.entry(Pinned::Name(name)).or_insert((sequence, index));
+                    continue;
+                }
+                Command::Backfill(chunk) => {
+                    let at = self.backfills.entry(chunk.index).or_default();
+                    if !at.is_through && at.cursor == chunk.from {
+                        let rows = at.rows + chunk.sequences.len() as u64;
+                        *at = Backfilled { is_through: chunk.to.is_none(), cursor: chunk.to, rows };
+                    }
                     continue;
                 }
                 Command::Unpin { name } => {

@@ -45,6 +45,8 @@ struct Replica {
     durable: Option<LogId>,
     purged: Option<LogId>,
     flushed: Option<LogId>,
+    /// A fault has taken its files.
+    is_wiped: bool,
     committed: Option<LogId>,
     applied: Option<LogId>,
     /// After a crash entries behind `durable` may be there or not.
@@ -128,6 +130,11 @@ impl Oracle for RaftOracle {
 }
 
 impl RaftOracle {
+    /// A fault has taken what the replica had stored: it may be opened with less than it had flushed.
+    pub fn release(&mut self, node: NodeId, id: ReplicaId) {
+        self.replica(node, id).is_wiped = true;
+    }
+
     /// Whether the log of `leader` begins behind what the replica has: it needs a snapshot then.
     pub fn is_left_behind(&self, id: ReplicaId, leader: ReplicaId) -> bool {
         let (Some(replica), Some(leader)) = (self.replicas.get(&id), self.replicas.get(&leader)) else { return false };
@@ -412,7 +419,7 @@ impl RaftOracle {
     fn opened(&mut self, node: NodeId, id: ReplicaId, flushed: Option<LogId>) -> Result<(), Violation> {
         self.evaluations += 1;
         let replica = self.replica(node, id);
-        if flushed < replica.flushed || flushed < replica.purged {
+        if !replica.is_wiped && (flushed < replica.flushed || flushed < replica.purged) {
             return violation(
                 "what was flushed is gone",
                 vec![

@@ -5,13 +5,13 @@
 //! than eight at the oldest and at one between. Checks: the rows are exactly those that the model has at that sequence, each once; what changed
 //! between the oldest and the newest of these is what the model says; what is pinned can be read, and at calm nothing else is kept
 //! for later; stored data that was never damaged can be read; the columns are those that its log says; and of one value of one field exactly the rows are found that
-//! have it.
+//! have it; after a truncation no file of before it is read, unless something was pinned.
 //!
 //! Does not check: reads that skip columns. A replica without rows whose log has none either counts as not compared.
 
 use std::collections::BTreeSet;
 
-use engine::region::request::ReplicaStatus;
+use engine::region::request::{ReplicaStatus, SstStatus};
 use engine::types::{ColumnId, Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value};
 
 use super::model::{Model, Row};
@@ -133,6 +133,17 @@ impl ScanOracle {
         let what =
             vec![whose, format!("pinned {sequence} by entry {index}"), format!("reads from {} on", status.oldest)];
         Err(violation("a replica does not keep what is pinned", what))
+    }
+
+    /// A flush or a compaction that a truncation has overtaken adds nothing to the `files` that a replica reads.
+    pub fn judge_files(&self, model: &Model, status: &ReplicaStatus, files: &[SstStatus]) -> Result<(), Violation> {
+        let emptied = model.region(status.region).map(|model| model.emptied());
+        let Some(emptied) = emptied.filter(|emptied| *emptied <= status.sequence) else { return Ok(()) };
+        let is_older = |file: &&SstStatus| file.replica == status.replica && file.first_sequence < emptied;
+        let Some(file) = files.iter().find(is_older) else { return Ok(()) };
+        let whose = format!("{} of {} on {}, truncated at {emptied}", status.replica, status.region, status.node);
+        let what = format!("file {} has {} to {}", file.file, file.first_sequence, file.last_sequence);
+        Err(violation("a replica reads a file of before a truncation", vec![whose, what]))
     }
 
     /// At calm: what a region keeps for later (`kept`) is what its log pins, and nothing that was let go.

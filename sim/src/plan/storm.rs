@@ -8,7 +8,7 @@ use crate::scenario::fault::{
     Stay, StormKind,
 };
 use crate::scenario::period::{Offset, Period};
-use crate::scenario::target::{Region, Regions, Target};
+use crate::scenario::target::{Region, Target};
 use engine::server::message::Kind;
 
 /// A storm is a row of slots of equal length per kind, one fault somewhere in each: so none of them moves another.
@@ -35,18 +35,6 @@ pub(super) fn faults(storm: &Storm, nodes: u32, profile: Profile, draws: &Draws)
         }
     }
     faults
-}
-
-/// The region that it speaks of; any, if it is just a node.
-fn regions_of(target: Target) -> Regions {
-    match target {
-        Target::Leader(region)
-        | Target::Follower(region)
-        | Target::RandomReplica(region)
-        | Target::RandomFollower(region) => Regions::One(region),
-        Target::EveryLeader(table) => Regions::OfTable(table),
-        Target::Node(_) | Target::EveryNode | Target::RandomNode | Target::OldLeader | Target::It => Regions::All,
-    }
 }
 
 /// One fault of a storm, whose every draw has its name.
@@ -77,12 +65,12 @@ impl Drawn<'_> {
                 let is_back = self.number("comes back", 0, 1) == 1;
                 Fault::Wipe(Death { target, restart_after: is_back.then(|| restart_after(&self)).flatten() })
             }
-            StormKind::TransferLeader => {
-                Fault::TransferLeader { region: regions_of(target), to: None, back_after: None }
-            }
+            StormKind::WipeReplica => Fault::WipeReplica(Death { target, restart_after: restart_after(&self) }),
+            StormKind::WipeLog => Fault::WipeLog(Death { target, restart_after: restart_after(&self) }),
+            StormKind::TransferLeader => Fault::TransferLeader { region: target.regions(), to: None, back_after: None },
             StormKind::TransferAndBack => {
                 let back_after = Some(self.between("back_after", 50, 2_000));
-                Fault::TransferLeader { region: regions_of(target), to: None, back_after }
+                Fault::TransferLeader { region: target.regions(), to: None, back_after }
             }
             StormKind::Starve => Fault::Starve(Stay { target, lasts: Some(self.between("for", 5_000, 20_000)) }),
             StormKind::Isolate => Fault::Isolate(Cutoff { target, direction, lasts }),

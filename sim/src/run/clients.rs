@@ -73,6 +73,11 @@ impl Clients {
         shared.sessions.entry(name.to_string()).or_insert_with(|| self.cluster.clients().session()).clone()
     }
 
+    /// Where they tell what they were answered.
+    pub fn hub(&self) -> &Hub {
+        &self.hub
+    }
+
     /// The options that the nodes began with.
     pub fn options(&self) -> Options {
         self.cluster.options().clone()
@@ -170,7 +175,9 @@ impl Clients {
         let judged = {
             let mut state = self.hub.state();
             let state = &mut *state;
-            state.fills.judge_jobs(&state.model, &batches.iter().flat_map(jobs).collect::<Vec<_>>())
+            let jobs: Vec<Job> = batches.iter().flat_map(jobs).collect();
+            let judged = state.fills.judge_jobs(&state.model, &jobs);
+            judged.and_then(|()| jobs.iter().try_for_each(|job| state.indexes.judge_job(&state.model, job)))
         };
         self.fail_on(judged);
     }
@@ -410,7 +417,7 @@ impl Clients {
     /// Reads each view that may be read whole, and holds it against the model.
     async fn compare_views(&self) -> Result<()> {
         let views = self.hub.state().views();
-        if !views.is_empty() {
+        if !views.is_empty() || self.hub.state().indexes.is_due() {
             self.look("SHOW JOBS").await?;
         }
         for (table, _) in views.into_iter().filter(|(_, view)| view.state == ViewState::Ready) {
@@ -475,7 +482,7 @@ fn jobs(rows: &RecordBatch) -> Vec<Job> {
     // What it does not say is not judged.
     let job = |row| {
         Some(Job {
-            view: text("object", row),
+            object: text("object", row),
             state: text("state", row),
             percent: number("percent", row)?,
             regions_done: number("regions_done", row)?,

@@ -285,6 +285,13 @@ impl Hub {
         self.state().images.on_wipe(node);
     }
 
+    /// The files or the log of one replica are gone.
+    pub fn replica_wiped(&self, node: NodeId, replica: ReplicaId) {
+        let mut state = self.state();
+        state.images.release(node, replica);
+        state.raft.release(node, replica);
+    }
+
     /// A node lost its processes, and with `power` what its disk had not synced.
     pub fn lost(&self, node: NodeId, power: bool) {
         let mut state = self.state();

@@ -218,6 +218,10 @@ effects! {
     SyncsLied = "syncs_lied",
     /// Disks that lost all that was on them.
     DisksWiped = "disks_wiped",
+    /// Replicas that lost their files.
+    ReplicasWiped = "replicas_wiped",
+    /// Nodes that lost their log.
+    LogsWiped = "logs_wiped",
     /// Disk operations that were refused for lack of space.
     DiskFull = "disk_full",
     /// Disk operations that took long because of a fault.

@@ -65,7 +65,7 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
                 Ok(is_whole) => Ended::Finished { is_whole },
                 Err(failed) => Ended::Failed(failed),
             },
-            () = madsim::time::sleep(plan.budget.duration()) => {
+            () = sleep_or_never(Some(plan.budget.duration())) => {
                 let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
                 let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
                 Ended::Failed(Failed { outcome: Outcome::Liveness, what })
@@ -102,9 +102,10 @@ enum Ended {
     Failed(Failed),
 }
 
+/// In a task of its own: whoever waits for it is woken by each event, and madsim keeps a timer for each poll of a `Sleep`.
 async fn sleep_or_never(until: Option<Duration>) {
     match until {
-        Some(until) => madsim::time::sleep(until).await,
+        Some(until) => drop(madsim::task::spawn(madsim::time::sleep(until)).await),
         None => std::future::pending().await,
     }
 }
@@ -151,7 +152,7 @@ impl Run {
         cluster.bootstrap().await.map_err(broken)?;
         hub.state().under_way.remove(&start);
         let clients = Clients::new(cluster.clone(), hub.clone(), directory.to_path_buf());
-        let striker = Striker::new(cluster.clone(), hub.clone(), draws.clone());
+        let striker = Striker::new(cluster.clone(), clients.clone(), hub.clone(), draws.clone());
         self.parts = Some(Parts {
             cluster: cluster.clone(),
             clients: clients.clone(),
@@ -252,6 +253,7 @@ impl Run {
         self.hub.note("calm", "all faults are lifted");
         self.hub.state().under_way.insert("the checks after the faults".to_string());
         striker.calm();
+        striker.answered().await?;
         let options = cluster.options().clone();
         // A few elections, reconnections and retries at their slowest, and the replay of what was missed.
         let lost: BTreeSet<NodeId> = cluster.ids().into_iter().filter(|node| cluster.is_wiped(*node)).collect();
@@ -295,6 +297,8 @@ impl Run {
         if let Some((node, stop)) = cluster.stopped().iter().find(|(_, stop)| !may_stop(stop)) {
             return Err(Failed { outcome: Outcome::Safety, what: format!("{node} stopped by itself: {stop}") });
         }
+        let judged = self.hub.state().images.judge_given_up(|node| striker.has_damaged(node));
+        clients.fail_on(judged);
         for region in &everything() {
             let replicas = self.hub.state().replicas_of(*region);
             for (node, _) in replicas {

@@ -24,7 +24,7 @@ use crate::scenario::{Action, Load, Statement, Step, Unknown, Until, Wait};
 /// What a statement without a time of its own gets.
 const WITHIN: Duration = Duration::from_secs(60);
 /// What one gets that is resent until it is answered.
-const PATIENCE: Duration = Duration::from_secs(1_800);
+pub(super) const PATIENCE: Duration = Duration::from_secs(1_800);
 
 /// Why the steps did not go through.
 #[derive(Clone, Debug)]

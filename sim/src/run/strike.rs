@@ -4,17 +4,21 @@
 mod disks;
 mod links;
 mod processes;
+mod wipes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use engine::server::message::{Kind, Request};
-use engine::types::{NodeId, RegionId};
+use engine::types::{NodeId, RegionId, ReplicaId};
+use madsim::task::JoinHandle;
 use tokio::sync::mpsc;
 
+use super::clients::Clients;
 use super::hub::{Hub, It, Strike};
 use super::report::Effect as Did;
+use super::steps::{Failed, PATIENCE, failed};
 use crate::cluster::{CLIENTS, Cluster, Still};
 use crate::disk::{Class, Fate, Moment, Op, RuleId, SimDisk, Site};
 use crate::draw::Draws;
@@ -24,6 +28,7 @@ use crate::scenario::durable::Seen;
 use crate::scenario::fault::{Direction, Fault, Side};
 use crate::scenario::target::{Region, Regions, Target};
 use disks::Reach;
+use wipes::Part;
 
 /// How often it is looked for processes that ended by themselves.
 const SUPERVISED_EVERY: Duration = Duration::from_secs(1);
@@ -32,6 +37,7 @@ const SUPERVISED_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Striker {
     cluster: Cluster,
+    clients: Clients,
     hub: Hub,
     draws: Draws,
     shared: Arc<Mutex<Shared>>,
@@ -71,6 +77,10 @@ struct Shared {
     draws: BTreeMap<String, u64>,
     /// Who was taken down by a fault that does not bring back: only a restart does, and no earlier or later fault that would.
     kept_down: BTreeSet<NodeId>,
+    /// Replicas that have lost their files or their log, and where.
+    wiped: BTreeMap<NodeId, BTreeSet<ReplicaId>>,
+    /// What rules have said.
+    statements: Vec<JoinHandle<Result<(), Failed>>>,
     /// No fault strikes any more.
     calm: bool,
     effects: BTreeMap<Did, u64>,
@@ -128,9 +138,9 @@ struct Aim {
 
 impl Striker {
     /// Strikes `cluster`.
-    pub fn new(cluster: Cluster, hub: Hub, draws: Draws) -> Striker {
+    pub fn new(cluster: Cluster, clients: Clients, hub: Hub, draws: Draws) -> Striker {
         let (deaths, mut died) = mpsc::unbounded_channel();
-        let striker = Striker { cluster, hub, draws, shared: Arc::default(), deaths };
+        let striker = Striker { cluster, clients, hub, draws, shared: Arc::default(), deaths };
         let (cutter, tells) = (striker.clone(), striker.hub.waits_for_sendings());
         striker.cluster.net().on_frame(Some(Arc::new(move |frame| match tells {
             true => cutter.fate_of_told(frame),
@@ -283,6 +293,8 @@ impl Striker {
                 !nodes.is_empty()
             }
             Fault::Wipe(death) => self.wipe(reach, name, label, death, it).await,
+            Fault::WipeReplica(death) => self.wipe_part(Part::Replica, reach, name, label, death, it).await,
+            Fault::WipeLog(death) => self.wipe_part(Part::Log, reach, name, label, death, it).await,
             Fault::TransferLeader { region, to, back_after } => {
                 let Some((id, leader)) = self.led(name, region, it) else { return false };
                 let asked = self.transfer(name, id, leader, to.as_ref(), it).await;
@@ -381,7 +393,28 @@ impl Striker {
                 }
                 set
             }
+            Fault::Sql(sql) => {
+                let said = madsim::task::spawn(self.clone().say(label.to_string(), sql.clone()));
+                self.shared().statements.push(said);
+                true
+            }
         }
+    }
+
+    async fn say(self, label: String, sql: String) -> Result<(), Failed> {
+        let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
+        self.clients.execute(&label, &sql, PATIENCE).await.map_err(wrong)?;
+        self.credit(&label, 1);
+        self.clients.learn().await.map_err(wrong)
+    }
+
+    /// Waits until all is answered that rules have said so far.
+    pub async fn answered(&self) -> Result<(), Failed> {
+        let statements = std::mem::take(&mut self.shared().statements);
+        for said in statements {
+            said.await.expect("nobody aborts it, and a panic ends the run")?;
+        }
+        Ok(())
     }
 
     async fn kill(&self, node: NodeId, power: bool) {
@@ -397,11 +430,7 @@ impl Striker {
     fn led(&self, name: &str, regions: &Regions, it: It) -> Option<(RegionId, NodeId)> {
         let led: Vec<(RegionId, NodeId)> = {
             let state = self.hub.state();
-            let regions = match regions {
-                Regions::One(region) => Vec::from_iter(state.region(region, it)),
-                several => state.regions(several),
-            };
-            regions.into_iter().filter_map(|id| Some((id, state.leader(id)?))).collect()
+            state.regions_in_rule(regions, it).into_iter().filter_map(|id| Some((id, state.leader(id)?))).collect()
         };
         self.draw(name, "region", &led)
     }

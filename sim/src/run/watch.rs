@@ -59,10 +59,12 @@ pub async fn status(cluster: &Cluster, node: NodeId, region: RegionId) -> Option
 pub async fn compare(cluster: &Cluster, hub: &Hub, node: NodeId, region: RegionId) {
     let Some(table) = hub.state().model.tables().find(|table| table.id == region.table()).cloned() else { return };
     let Some(status) = status(cluster, node, region).await else { return };
+    let Ok(Response::Files(files)) = cluster.ask(node, Request::Files, LOOK).await else { return };
     let judged = {
         let mut state = hub.state();
         let state = &mut *state;
         let judged = state.scans.judge_columns(&state.model, &status);
+        let judged = judged.and_then(|()| state.scans.judge_files(&state.model, &status, &files));
         judged.and_then(|()| state.scans.judge_pins(&state.model, &status))
     };
     if let Err(violation) = judged {
@@ -83,12 +85,8 @@ pub async fn compare(cluster: &Cluster, hub: &Hub, node: NodeId, region: RegionI
     if let Some(first) = others.first().copied().filter(|first| *first <= status.sequence) {
         compare_at(cluster, hub, node, &table, &status, status.sequence, Some(first)).await;
     }
-    {
-        for sequence in others {
-            if sequence < status.sequence {
-                compare_at(cluster, hub, node, &table, &status, sequence, None).await;
-            }
-        }
+    for sequence in others.into_iter().filter(|sequence| *sequence < status.sequence) {
+        compare_at(cluster, hub, node, &table, &status, sequence, None).await;
     }
 }
 

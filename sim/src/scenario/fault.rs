@@ -9,7 +9,6 @@ use std::str::FromStr;
 use super::period::{Offset, Period, as_text};
 use super::position::one_of;
 use super::target::{Region, Regions, Target};
-use crate::run::report::Effect;
 
 /// One fault (or its end), ready to be carried out but for the choice of whom it hits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -47,6 +46,10 @@ pub enum Fault {
     /// Machines lose power and all that is on their disks. With `restart_after` they get new disks then, and their nodes join the
     /// cluster again; otherwise they are gone for good: started again, they stop by themselves.
     Wipe(Death),
+    /// Machines lose power and the files of one replica: of the region that the target speaks of, else of a table's that is drawn.
+    WipeReplica(Death),
+    /// Machines lose power and their log.
+    WipeLog(Death),
     /// Asks a leader to hand over.
     TransferLeader {
         /// Of this region; of several, one that is drawn.
@@ -137,6 +140,8 @@ pub enum Fault {
     },
     /// Options that nodes get at their next start.
     Option(BTreeMap<String, toml::Value>),
+    /// What a rule has a client say, until it is answered: a flush, say, or a truncation. It must succeed.
+    Sql(String),
 }
 
 /// Nodes that die.
@@ -338,6 +343,10 @@ words! {
         SlowNode = "slow_node",
         /// See [`Fault::Wipe`]. Once in a storm.
         Wipe = "wipe",
+        /// See [`Fault::WipeReplica`].
+        WipeReplica = "wipe_replica",
+        /// See [`Fault::WipeLog`].
+        WipeLog = "wipe_log",
         /// See [`Fault::TransferLeader`].
         TransferLeader = "transfer_leader",
         /// A leader hands over, and soon gets its region back: see [`Fault::TransferLeader`].
@@ -403,7 +412,7 @@ impl StormKind {
     /// With fewer nodes it could do nothing, or nothing that can be repaired.
     pub fn least_nodes(self) -> u32 {
         match self {
-            StormKind::Wipe => 3,
+            StormKind::Wipe | StormKind::WipeReplica | StormKind::WipeLog => 3,
             StormKind::Partition | StormKind::TransferLeader | StormKind::TransferAndBack | StormKind::Starve => 2,
             StormKind::Rot | StormKind::MisdirectedWrite => 2,
             _ => 1,
@@ -412,7 +421,8 @@ impl StormKind {
 
     /// Whether it destroys what was written: a storm does so only as far as its profile allows.
     pub fn is_damage(self) -> bool {
-        matches!(self, StormKind::Wipe | StormKind::Rot | StormKind::MisdirectedWrite)
+        use StormKind::{MisdirectedWrite, Rot, Wipe, WipeLog, WipeReplica};
+        matches!(self, Wipe | WipeReplica | WipeLog | Rot | MisdirectedWrite)
     }
 }
 
@@ -468,6 +478,8 @@ impl Fault {
             Fault::Slow { .. } => "slow",
             Fault::CrashLoop { .. } => "crash_loop",
             Fault::Wipe(_) => "wipe",
+            Fault::WipeReplica(_) => "wipe_replica",
+            Fault::WipeLog(_) => "wipe_log",
             Fault::TransferLeader { .. } => "transfer_leader",
             Fault::Isolate(_) => "isolate",
             Fault::Starve(_) => "starve",
@@ -481,13 +493,15 @@ impl Fault {
             Fault::Disk(_) => "disk",
             Fault::Clock { .. } => "clock",
             Fault::Option(_) => "option",
+            Fault::Sql(_) => "sql",
         }
     }
 
     /// Everyone it names.
     pub fn targets(&self) -> Vec<&Target> {
         match self {
-            Fault::PowerLoss(death) | Fault::Crash(death) | Fault::Wipe(death) => vec![&death.target],
+            Fault::PowerLoss(death) | Fault::Crash(death) => vec![&death.target],
+            Fault::Wipe(death) | Fault::WipeReplica(death) | Fault::WipeLog(death) => vec![&death.target],
             Fault::Pause(stay) | Fault::Starve(stay) => vec![&stay.target],
             Fault::Isolate(cutoff) => vec![&cutoff.target],
             Fault::Restart(target) | Fault::Resume(target) => vec![target],
@@ -501,7 +515,7 @@ impl Fault {
             Fault::Cut { from, to, .. } => from.iter().chain(to).collect(),
             Fault::Disk(fault) => vec![&fault.node],
             Fault::Clock { node, .. } => vec![node],
-            Fault::Heal | Fault::Option(_) => Vec::new(),
+            Fault::Heal | Fault::Option(_) | Fault::Sql(_) => Vec::new(),
         }
     }
 
@@ -513,43 +527,6 @@ impl Fault {
     /// Whether nodes die of it at once.
     pub fn is_a_death(&self) -> bool {
         matches!(self, Fault::PowerLoss(_) | Fault::Crash(_))
-    }
-
-    /// What it does when it does something.
-    pub fn effect(&self) -> Effect {
-        match self {
-            Fault::PowerLoss(_) => Effect::PowerLosses,
-            Fault::Crash(_) => Effect::Crashes,
-            Fault::Restart(_) => Effect::Restarts,
-            Fault::Pause(_) => Effect::Pauses,
-            Fault::Resume(_) => Effect::Resumes,
-            Fault::Slow { .. } => Effect::Pauses,
-            Fault::CrashLoop { .. } => Effect::Crashes,
-            Fault::Wipe(_) => Effect::DisksWiped,
-            Fault::TransferLeader { .. } => Effect::Transfers,
-            Fault::Isolate(_) | Fault::Partition { .. } | Fault::Clog { .. } => Effect::SegmentsHeld,
-            Fault::Starve(_) => Effect::Starved,
-            Fault::Link(_) => Effect::SegmentsSlowed,
-            Fault::Reset { .. } => Effect::ConnectionsCut,
-            Fault::HalfOpen { .. } => Effect::ConnectionsForgotten,
-            Fault::Heal => Effect::Heals,
-            Fault::Cut { late: Some(_), .. } => Effect::FramesLate,
-            Fault::Cut { side: Side::Request, .. } => Effect::RequestsLost,
-            Fault::Cut { side: Side::Answer, .. } => Effect::AnswersLost,
-            Fault::Disk(fault) => match fault.effect {
-                DiskEffect::Eio => Effect::IoErrors,
-                DiskEffect::Full => Effect::DiskFull,
-                DiskEffect::Rot => Effect::Rotted,
-                DiskEffect::BadSector => Effect::BadSectors,
-                DiskEffect::Misdirect => Effect::WritesMisdirected,
-                DiskEffect::Lie => Effect::SyncsLied,
-                DiskEffect::Slow | DiskEffect::Stall => Effect::Stalls,
-                DiskEffect::PowerLossBefore | DiskEffect::PowerLossAfter => Effect::PowerLosses,
-                DiskEffect::CrashBefore | DiskEffect::CrashAfter => Effect::Crashes,
-            },
-            Fault::Clock { .. } => Effect::ClocksChanged,
-            Fault::Option(_) => Effect::OptionsChanged,
-        }
     }
 
     /// Whether it means something only inside a rule.
@@ -585,6 +562,11 @@ impl fmt::Display for Fault {
             Fault::Wipe(Death { target, restart_after }) => {
                 write!(f, "loss of {target} with its disk")?;
                 restart_after.map_or(Ok(()), |after| write!(f, ", back with another one after {after}"))
+            }
+            Fault::WipeReplica(death) | Fault::WipeLog(death) => {
+                let what = if matches!(self, Fault::WipeLog(_)) { "its log" } else { "a replica" };
+                write!(f, "loss of {} with {what}", death.target)?;
+                death.restart_after.map_or(Ok(()), |after| write!(f, ", back after {after}"))
             }
             Fault::TransferLeader { region, to, back_after } => {
                 write!(f, "leader of {region} hands over")?;
@@ -633,6 +615,7 @@ impl fmt::Display for Fault {
                 freeze.map_or(Ok(()), |freeze| write!(f, ", frozen for {freeze}"))?;
                 lasts(f, period)
             }
+            Fault::Sql(sql) => f.write_str(sql),
             Fault::Option(options) => {
                 f.write_str("options")?;
                 options.iter().try_for_each(|(name, value)| write!(f, " {name} = {value}"))

@@ -61,6 +61,8 @@ const EFFECTS: &[(&str, Effect)] = &[
     ("a write was misdirected", Effect::WritesMisdirected),
     ("a sync lied", Effect::SyncsLied),
     ("a disk was wiped", Effect::DisksWiped),
+    ("a replica was wiped", Effect::ReplicasWiped),
+    ("a log was wiped", Effect::LogsWiped),
     ("a disk was full", Effect::DiskFull),
     ("a disk stalled", Effect::Stalls),
     ("a connection was cut", Effect::ConnectionsCut),

@@ -1,6 +1,6 @@
 //! `[matrix]`: one file, many cells. Each axis is a list of values, or of tables of values; the cells are all combinations.
 //! Where the file says `$axis` or `$axis.key` in a string, a cell has its value; a string that is nothing else becomes
-//! the number or the truth value that the axis has there. Every cell is a whole scenario: all of them are checked, a seed
+//! the number, list or table that the axis has there. Every cell is a whole scenario: all of them are checked, a seed
 //! runs one. Cells take turns by seed, so that consecutive seeds run each equally often.
 //!
 //! The words are replaced in the text, before anything is read; places of problems are those of the file as it is.
@@ -112,16 +112,13 @@ fn axes(matrix: Spanned<BTreeMap<Spanned<String>, Spanned<Value>>>, source: &mut
                 value => BTreeMap::from([(String::new(), value)]),
             })
             .collect();
-        let plain = |value: &Value| match value {
-            Value::String(text) => !text.contains(['"', '\'', '\\', '$']) && !text.contains(char::is_control),
-            // A pair of numbers, say: what a list may hold is for its place to tell.
-            Value::Array(items) => items.iter().all(|item| matches!(item, Value::Integer(_))),
-            value => matches!(value, Value::Integer(_) | Value::Boolean(_)),
-        };
         if points.is_empty() {
             source.wrong(at, "expected at least one value");
-        } else if points.iter().flat_map(BTreeMap::values).any(|value| !plain(value)) {
-            source.wrong(at, "expected whole numbers, truth values, and text without quotes, \\ and $");
+        } else if points.iter().flat_map(BTreeMap::values).any(|value| !is_plain(value)) {
+            source.wrong(
+                at,
+                "expected whole numbers, truth values, text without \", \\ and $, or lists and tables of these",
+            );
         } else if points.iter().any(|point| !point.keys().eq(points[0].keys())) {
             source.wrong(at, "expected the same keys in each table of the list");
         } else {
@@ -134,6 +131,17 @@ fn axes(matrix: Spanned<BTreeMap<Spanned<String>, Spanned<Value>>>, source: &mut
     // As they stand in the file.
     axes.sort_by_key(|(at, _)| *at);
     axes.into_iter().map(|(_, axis)| axis).collect()
+}
+
+/// Whether it can be put into the text as it is. What a list or a table may hold is for its place to tell.
+fn is_plain(value: &Value) -> bool {
+    match value {
+        Value::String(text) => !text.contains(['"', '\\', '$']) && !text.contains(char::is_control),
+        Value::Array(items) => items.iter().all(is_plain),
+        Value::Table(table) => table.values().all(is_plain),
+        Value::Integer(_) | Value::Boolean(_) => true,
+        Value::Float(_) | Value::Datetime(_) => false,
+    }
 }
 
 /// A word of the file that stands for a value.

@@ -310,6 +310,8 @@ pub struct Workload {
     pub clients: u32,
     /// Statements of all clients together.
     pub ops: u64,
+    /// How fast they come, in percent of what the cluster is measured to take; none: as fast as they are answered.
+    pub load_percent: Option<u64>,
 }
 
 /// What the clients of a workload do. Each client owns its keys, so that the end does not depend on the seed.

@@ -68,6 +68,8 @@ pub(super) struct Step {
     pub restart: Text,
     pub crash_loop: Text,
     pub wipe: Text,
+    pub wipe_replica: Text,
+    pub wipe_log: Text,
     pub pause: Text,
     pub resume: Text,
     pub slow: Text,
@@ -190,6 +192,7 @@ pub(super) struct Workload {
     pub rows: Number,
     pub clients: Number,
     pub ops: Number,
+    pub load_percent: Number,
     pub mix: Option<Spanned<Mix>>,
     pub staleness: Text,
 }

@@ -97,6 +97,8 @@ fn step(kinds: &[&str]) -> Value {
             "wipe" => {
                 target("Who loses power and all that is on its disk. Without `restart_after` it is gone for good.")
             }
+            "wipe_replica" => target("Who loses power and the files of a replica: of the region named, or of any."),
+            "wipe_log" => target("Who loses power and its log."),
             "slow" => target("Who stands still for a part of the time, in short pieces."),
             "starve" => target("Who is cut off until it needs a snapshot."),
             "clog" => target("Whose links hold what is sent, and let it through at once in the end."),
@@ -190,7 +192,7 @@ fn rule(kinds: &[&str]) -> Value {
         "at_once": { "type": "boolean", "description":
             "Who dies of it neither writes nor sends anything after the event (false if absent)." },
         "each": text("It counts and strikes once for each: node, region, region of TABLE, replica."),
-        "do": { "$ref": "#/$defs/step" },
+        "do": { "oneOf": [{ "$ref": "#/$defs/step" }, { "type": "string", "pattern": "^\\$" }] },
         "node": target("Only events of this node."),
     });
     if let Some(properties) = properties.as_object_mut() {
@@ -212,6 +214,8 @@ fn workload() -> Value {
         "rows": count(1, "increment: it begins when the table has so many (1 if absent)."),
         "clients": count(1, "How many clients (1 if absent)."),
         "ops": count(1, "Statements of all clients together."),
+        "load_percent": { "type": "integer", "minimum": 1, "maximum": 100, "description":
+            "The first quarter of `ops` measures what the cluster takes; the others come at this share of it (absent: at once)." },
         "mix": object(json!({
             "insert": count(0, "Share."), "update": count(0, "Share."),
             "delete": count(0, "Share."), "read": count(0, "Share."),

@@ -54,6 +54,18 @@ pub enum Regions {
 }
 
 impl Target {
+    /// The regions that it speaks of; all, if it is just a node.
+    pub fn regions(&self) -> Regions {
+        match self {
+            Target::Leader(region)
+            | Target::Follower(region)
+            | Target::RandomReplica(region)
+            | Target::RandomFollower(region) => Regions::One(region.clone()),
+            Target::EveryLeader(table) => Regions::OfTable(table.clone()),
+            Target::Node(_) | Target::EveryNode | Target::RandomNode | Target::OldLeader | Target::It => Regions::All,
+        }
+    }
+
     /// Whether it says something only inside a rule: it speaks of the rule's event.
     pub fn needs_event(&self) -> bool {
         match self {

@@ -443,7 +443,7 @@ fn a_leg_that_stays_or_is_missing_is_seen_at_calm() {
 #[test]
 fn progress_that_is_told_and_not_there_is_seen() {
     let job = |state: &str, percent, regions_done, rows_done| Job {
-        view: view().name,
+        object: view().name,
         state: state.to_string(),
         percent,
         regions_done,

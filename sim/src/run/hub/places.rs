@@ -110,6 +110,19 @@ impl State {
         known.into_iter().filter(|region| names.contain(&region.to_string(), &table, None)).collect()
     }
 
+    /// As [`State::regions`], where `it` may be one.
+    pub fn regions_in_rule(&self, names: &Regions, it: It) -> Vec<RegionId> {
+        match names {
+            Regions::One(region) => Vec::from_iter(self.region(region, it)),
+            several => self.regions(several),
+        }
+    }
+
+    /// Whether meta knows that the replica is lost, whatever its disk has.
+    pub fn is_lost(&self, node: NodeId, replica: ReplicaId) -> bool {
+        self.meta.is_lost((&replica, &node))
+    }
+
     /// The regions that are to be whole: those of the catalog, and its own. One that is being dropped may wait for that for ever,
     /// see [`State::unfinished`].
     pub fn standing(&self) -> Vec<RegionId> {

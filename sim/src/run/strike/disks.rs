@@ -1,9 +1,9 @@
 //! Disks that fail, and the atlas: what of a cluster's data a storm may destroy, so that replicas can repair it.
 //!
-//! A storm damages files of rows, which a replica can have from others, and manifests, without which another replica is made; never a
-//! log, or anything of meta's. It damages a replica only while all others of its region are whole, and wipes a disk only while the same
-//! is so for all regions on it and meta has a majority without it. What is whole is asked of the disks themselves: a damaged file counts
-//! until it is gone.
+//! A storm damages files of rows, which a replica can have from others, and manifests, without which another replica is made; never
+//! bytes of a log, or of meta's. It damages or wipes a replica only while all others of its region are whole, and wipes a log or a disk
+//! only while the same is so for all regions on it and meta has a majority without it. What is whole is asked of the disks themselves: a
+//! damaged file counts until it is gone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +14,7 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 use super::super::hub::It;
 use super::{Aim, Striker};
 use crate::disk::{Class, Effect, Failure, Guard, Moment, Op, Rule};
-use crate::run::report::Effect as Did;
-use crate::scenario::fault::{Death, DiskEffect, DiskFault, DiskOp, FileClass};
+use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, FileClass};
 
 /// What a fault may destroy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,13 +128,15 @@ impl Striker {
         let region = replica.and_then(|replica| self.hub.state().region_of(ReplicaId(replica)));
         region.is_some_and(|region| match Class::of(path) {
             Class::Sst => self.is_whole_elsewhere(region, node),
-            // The others make another one in its place: they must be a majority.
-            Class::Manifest => {
-                let replicas = self.hub.state().replicas_of(region).len();
-                replicas > 2 && self.is_whole_elsewhere(region, node)
-            }
+            Class::Manifest => self.can_replace(region, node),
             Class::Log | Class::Other => false,
         })
+    }
+
+    /// Whether the others can make another replica in the place of the one on `node`: they are whole, and a majority.
+    pub(super) fn can_replace(&self, region: RegionId, node: NodeId) -> bool {
+        let replicas = self.hub.state().replicas_of(region).len();
+        replicas > 2 && self.is_whole_elsewhere(region, node)
     }
 
     /// Whether every replica of the region but the one on `node` has all its files, as they were written.
@@ -147,11 +148,13 @@ impl Striker {
 
     /// Whether the replica is on the disk of its node, as it was written. (A new disk has none of those that were on the old one.)
     fn is_whole(&self, (node, replica): &(NodeId, ReplicaId)) -> bool {
-        self.cluster.disk(*node).is_sound(&format!("replicas/{}", replica.0))
+        let is_wiped = self.shared().wiped.get(node).is_some_and(|wiped| wiped.contains(replica));
+        let is_lost = is_wiped || self.hub.state().is_lost(*node, *replica);
+        !is_lost && self.cluster.disk(*node).is_sound(&format!("replicas/{}", replica.0))
     }
 
-    /// Whether the cluster can do without the disk: meta has a majority elsewhere, and all else that is on it is whole elsewhere.
-    fn can_lose(&self, node: NodeId) -> bool {
+    /// Whether the cluster can do without the disk: meta has a majority elsewhere, and all else that is on it can be replaced.
+    pub(super) fn can_lose(&self, node: NodeId) -> bool {
         let (regions, meta, changes) = {
             let state = self.hub.state();
             (state.regions_on(node), state.replicas_of(RegionId::META), state.unfinished(&BTreeSet::new()).is_some())
@@ -159,32 +162,6 @@ impl Striker {
         let left = meta.iter().filter(|replica| replica.0 != node && self.is_whole(replica)).count();
         // While replicas are made or moved, some are not whole yet.
         let mut tables = regions.into_iter().filter(|region| *region != RegionId::META);
-        2 * left > meta.len() && !changes && tables.all(|region| self.is_whole_elsewhere(region, node))
-    }
-
-    /// The machine loses power and all that is on its disk, and may get another one.
-    pub(super) async fn wipe(&self, reach: Reach, name: &str, label: &str, death: &Death, it: It) -> bool {
-        let mut hit = false;
-        for node in self.nodes(name, &death.target, it) {
-            while reach == Reach::Repairable && !self.can_lose(node) && !self.shared().calm {
-                madsim::time::sleep(Duration::from_millis(100)).await;
-            }
-            if self.shared().calm || self.cluster.is_wiped(node) {
-                continue;
-            }
-            // (Another fault may have it back at once.)
-            while self.cluster.is_up(node) {
-                self.kill(node, true).await;
-            }
-            self.cluster.wipe(node, death.restart_after.is_some());
-            self.did(label, Did::DisksWiped, 1);
-            if let Some(after) = death.restart_after {
-                self.later(after.duration(), vec![node], |striker, node| {
-                    striker.cluster.replace_disk(node);
-                });
-            }
-            hit = true;
-        }
-        hit
+        2 * left > meta.len() && !changes && tables.all(|region| self.can_replace(region, node))
     }
 }

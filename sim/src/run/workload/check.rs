@@ -18,6 +18,7 @@ pub(super) async fn run(client: Client, query: &str, staleness: Option<Period>, 
         client.reads_within(staleness.duration()).await?;
     }
     for op in 1..=ops {
+        client.turn().await;
         let rows = loop {
             match client.clients.execute(&client.name, query, PATIENCE).await {
                 Ok(Output::Rows { batches, .. }) => {

@@ -77,6 +77,7 @@ pub(super) async fn run(client: Client, name: &str, ops: u64) -> Result<(), Fail
     let (mine, any) = (format!("{name}_{}", client.number), together(name));
     let mut own = None;
     for op in 1..=ops {
+        client.turn().await;
         let drawn = client.draws.pick(format!("op{op}/verb"), &VERBS).copied();
         let change = Change {
             verb: drawn.unwrap_or(Verb::Read),

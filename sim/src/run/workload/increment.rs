@@ -22,6 +22,7 @@ pub(super) async fn run(client: Client, table: &str, column: &str, rows: u64, op
     }
     let keys = first_keys(&client, &table).await.map_err(|err| client.failed(0, &err))?;
     for op in 1..=ops {
+        client.turn().await;
         let Some(key) = client.draws.pick(format!("op{op}/key"), &keys).cloned() else { continue };
         let condition = condition(&table, &key);
         let sql = format!("UPDATE {} SET {column} = {column} + 1 WHERE {condition}", table.name);

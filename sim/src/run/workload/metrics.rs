@@ -43,6 +43,7 @@ pub(super) async fn run(client: Client, table: &str, ops: u64) -> Result<(), Fai
     let table = client.table(table).await?;
     let first = (client.number - 1) * HOSTS;
     for op in 1..=ops {
+        client.turn().await;
         let sent = (first..first + HOSTS).flat_map(|host| sent(&client.draws, host, op, ops));
         let sent: Vec<(u64, u64)> = sent.collect();
         if sent.is_empty() {

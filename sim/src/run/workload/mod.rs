@@ -10,9 +10,11 @@ mod increment;
 mod metrics;
 mod mutate;
 mod nexmark;
+mod pace;
 mod rows;
 mod transfer;
 
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
@@ -20,7 +22,9 @@ use engine::frontend::Output;
 use engine::meta::catalog::TableDef;
 use engine::{Error, Result};
 
+use self::pace::Pace;
 use super::clients::{Clients, as_text};
+use super::hub::now;
 use crate::draw::Draws;
 use crate::oracle::{ClientOracle, Violation};
 use crate::plan::PlannedWorkload;
@@ -35,6 +39,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, beside: &Beside) -> Result<(), Failed> {
     let mut running = Vec::new();
     let count = workload.clients.len() as u64;
+    let pace = workload.load_percent.map(|percent| Arc::new(Mutex::new(Pace::new(percent, count, workload.ops))));
     for (number, seed) in workload.clients.iter().enumerate() {
         let ops = workload.ops / count + u64::from((number as u64) < workload.ops % count);
         let client = Client {
@@ -44,6 +49,7 @@ pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, besid
             of_all: before + number as u64 + 1,
             of: count,
             draws: Draws::new(*seed),
+            pace: pace.clone(),
         };
         running.push(beside.spawn(client.run(workload.kind.clone(), ops)));
     }
@@ -76,6 +82,8 @@ struct Client {
     /// How many these are.
     of: u64,
     draws: Draws,
+    /// Of all clients of the workload; none: each goes on when it is answered.
+    pace: Option<Arc<Mutex<Pace>>>,
 }
 
 impl Client {
@@ -88,6 +96,21 @@ impl Client {
             WorkloadKind::Metrics { table } => metrics::run(self, &table, ops).await,
             WorkloadKind::Ddl { table } => ddl::run(self, &table, ops).await,
             WorkloadKind::Check { query, staleness } => check::run(self, &query, staleness, ops).await,
+        }
+    }
+
+    /// Waits until its next operation is due.
+    async fn turn(&self) {
+        let Some(pace) = &self.pace else { return };
+        let (due, plateau) = {
+            let mut pace = pace.lock().unwrap_or_else(PoisonError::into_inner);
+            (pace.next(now()), pace.plateau())
+        };
+        if let Some(plateau) = plateau {
+            self.clients.hub().decide(&format!("{}/plateau", self.name), &format!("{plateau:.1} operations a second"));
+        }
+        if let Some(wait) = due.checked_sub(now()).filter(|wait| !wait.is_zero()) {
+            madsim::time::sleep(wait).await;
         }
     }
 

@@ -31,6 +31,7 @@ pub(super) async fn run(
     let staleness = staleness.unwrap_or_default();
     let mut mutate = Mutate { client, table, column, staleness, keys: 0, held: Vec::new() };
     for op in 1..=ops {
+        mutate.client.turn().await;
         mutate.op(op, mix).await?;
     }
     let Mutate { client, table, keys, .. } = &mutate;

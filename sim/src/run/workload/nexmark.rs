@@ -55,6 +55,7 @@ pub(super) async fn run(client: Client, ops: u64) -> Result<(), Failed> {
         tables.push(client.table(name).await?);
     }
     for op in 0..ops {
+        client.turn().await;
         let epoch = op / STATEMENTS * client.of + client.number - 1;
         let (table, columns) = match op % STATEMENTS {
             0 => (&tables[0], persons(&client.draws, epoch)),

@@ -43,6 +43,7 @@ pub(super) async fn run(
     }
     let mut teller = Teller { client, table, staleness, made: BTreeMap::new() };
     for op in 1..=ops {
+        teller.client.turn().await;
         teller.op(op, mix).await?;
     }
     // What it has made is there at its end, however its last statements were drawn.

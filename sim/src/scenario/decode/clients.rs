@@ -30,6 +30,7 @@ impl Decoder<'_> {
         let name = self.unique("workload", raw.name, number, span.clone());
         let clients = self.number(&raw.clients, 1, 1_000).unwrap_or(1) as u32;
         let ops = self.number(&raw.ops, 1, MANY);
+        let load_percent = self.number(&raw.load_percent, 1, 100);
         if raw.ops.is_none() {
             self.source.wrong(span.clone(), "expected `ops`: it ends by count");
         }
@@ -85,7 +86,7 @@ impl Decoder<'_> {
             }
             _ => WorkloadKind::Increment { table: table?, column: raw.column?.into_inner(), rows },
         };
-        Some(Workload { name, kind, clients, ops: ops? })
+        Some(Workload { name, kind, clients, ops: ops?, load_percent })
     }
 
     fn mix(&mut self, raw: Spanned<raw::Mix>) -> Option<Mix> {

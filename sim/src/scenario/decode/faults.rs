@@ -18,13 +18,8 @@ impl Decoder<'_> {
         let lasts = self.parsed(&raw.lasts);
         let direction = self.parsed(&raw.direction).unwrap_or(Direction::Both);
         Some(match verb {
-            "power_loss" => Fault::PowerLoss(Death {
-                target: self.target(&raw.power_loss)?,
-                restart_after: self.parsed(&raw.restart_after),
-            }),
-            "crash" => {
-                Fault::Crash(Death { target: self.target(&raw.crash)?, restart_after: self.parsed(&raw.restart_after) })
-            }
+            "power_loss" => Fault::PowerLoss(self.death(&raw.power_loss, &raw)?),
+            "crash" => Fault::Crash(self.death(&raw.crash, &raw)?),
             "restart" => Fault::Restart(self.target(&raw.restart)?),
             "pause" => Fault::Pause(Stay { target: self.target(&raw.pause)?, lasts }),
             "resume" => Fault::Resume(self.target(&raw.resume)?),
@@ -37,9 +32,9 @@ impl Decoder<'_> {
                 times: self.number(&raw.times, 1, 1_000).unwrap_or(5),
                 every: self.parsed(&raw.every).unwrap_or(Period::ms(300)),
             },
-            "wipe" => {
-                Fault::Wipe(Death { target: self.target(&raw.wipe)?, restart_after: self.parsed(&raw.restart_after) })
-            }
+            "wipe" => Fault::Wipe(self.death(&raw.wipe, &raw)?),
+            "wipe_replica" => Fault::WipeReplica(self.death(&raw.wipe_replica, &raw)?),
+            "wipe_log" => Fault::WipeLog(self.death(&raw.wipe_log, &raw)?),
             "transfer_leader" => {
                 let region: Regions = self.parsed(&raw.transfer_leader)?;
                 if region == Regions::One(Region::It) && !self.in_rule {
@@ -117,6 +112,10 @@ impl Decoder<'_> {
                 Fault::Option(options.map(|(name, value)| (name.into_inner(), value.into_inner())).collect())
             }
         })
+    }
+
+    fn death(&mut self, target: &raw::Text, raw: &raw::Step) -> Option<Death> {
+        Some(Death { target: self.target(target)?, restart_after: self.parsed(&raw.restart_after) })
     }
 
     /// The node at the other end of a link.

@@ -54,23 +54,21 @@ impl Decoder<'_> {
         self.in_rule = true;
         let action = self.action(action.into_inner(), at.clone());
         self.in_rule = false;
-        match action? {
-            Action::Fault(fault) => {
-                let is_death = matches!(fault, Fault::PowerLoss(_) | Fault::Crash(_)) && after.is_none();
-                if let Some(at_once) = at_once.as_ref().filter(|_| !is_death) {
-                    let message =
-                        "expected `at_once` with power_loss or crash and without `after`: all else strikes later";
-                    self.source.wrong(at_once.span(), message);
-                }
-                let rule =
-                    Rule { name, line, on: trigger?, nth, times, after, at_once: at_once.is_some(), each, fault };
-                Some(DrawnRule { rule, nth_most })
-            }
+        let fault = match action? {
+            Action::Fault(fault) => fault,
+            Action::Sql(statement) => Fault::Sql(statement.sql),
             _ => {
-                self.source.wrong(at, format!("expected a fault ({}): a rule does not wait", VERBS[7..].join(", ")));
-                None
+                let faults = VERBS[7..].join(", ");
+                self.source.wrong(at, format!("expected `sql` or a fault ({faults}): a rule does not wait"));
+                return None;
             }
+        };
+        if let Some(at_once) = at_once.as_ref().filter(|_| !fault.is_a_death() || after.is_some()) {
+            let message = "expected `at_once` with power_loss or crash and without `after`: all else strikes later";
+            self.source.wrong(at_once.span(), message);
         }
+        let rule = Rule { name, line, on: trigger?, nth, times, after, at_once: at_once.is_some(), each, fault };
+        Some(DrawnRule { rule, nth_most })
     }
 
     /// `3`, or `[3, 20]`: one of these, drawn by the seed.

@@ -33,6 +33,8 @@ pub(in crate::scenario) const VERBS: &[&str] = &[
     "restart",
     "crash_loop",
     "wipe",
+    "wipe_replica",
+    "wipe_log",
     "pause",
     "resume",
     "slow",
@@ -61,7 +63,7 @@ pub(in crate::scenario) const MODIFIERS: &[(&str, &[&str])] = &[
     ("unknown", &["sql", "load"]),
     ("start", &["sql", "load"]),
     ("steps", &["repeat"]),
-    ("restart_after", &["power_loss", "crash", "wipe"]),
+    ("restart_after", &["power_loss", "crash", "wipe", "wipe_replica", "wipe_log"]),
     ("times", &["crash_loop"]),
     ("every", &["crash_loop"]),
     ("percent", &["slow"]),
@@ -137,7 +139,10 @@ impl Decoder<'_> {
             }
         };
         for (at, (word, verbs)) in set_modifiers(raw).into_iter().zip(MODIFIERS) {
-            if let Some(at) = at
+            if let Some(at) = at.clone().filter(|_| self.in_rule && verb == "sql") {
+                self.source
+                    .wrong(at, format!("`{word}` does not go with `sql` in a rule: it is said until it succeeds"));
+            } else if let Some(at) = at
                 && !verbs.contains(&verb)
             {
                 self.source.wrong(at, format!("`{word}` goes with {}, not with `{verb}`", verbs.join(", ")));
@@ -296,6 +301,8 @@ fn set_verbs(raw: &raw::Step) -> [Option<Range<usize>>; VERBS.len()] {
         place(&raw.restart),
         place(&raw.crash_loop),
         place(&raw.wipe),
+        place(&raw.wipe_replica),
+        place(&raw.wipe_log),
         place(&raw.pause),
         place(&raw.resume),
         place(&raw.slow),

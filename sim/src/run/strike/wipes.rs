@@ -1,0 +1,126 @@
+//! Machines that lose what they have stored: all of it, their log, or the files of one replica. A storm waits until the atlas
+//! (`disks`) lets it.
+
+use std::time::Duration;
+
+use engine::types::{NodeId, RegionId, ReplicaId};
+
+use super::super::hub::It;
+use super::Striker;
+use super::disks::Reach;
+use crate::run::report::Effect as Did;
+use crate::scenario::fault::Death;
+use crate::scenario::target::Regions;
+
+/// How often it is looked whether something can be spared by now.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// What a store loses.
+#[derive(Clone, Copy)]
+pub(super) enum Part {
+    Log,
+    Replica,
+}
+
+/// A folder, and who cannot do without it.
+type Victim = (String, Vec<ReplicaId>);
+
+impl Striker {
+    /// The machine loses power and all that is on its disk, and may get another one.
+    pub(super) async fn wipe(&self, reach: Reach, name: &str, label: &str, death: &Death, it: It) -> bool {
+        let mut hit = false;
+        for node in self.nodes(name, &death.target, it) {
+            while reach == Reach::Repairable && !self.can_lose(node) && !self.shared().calm {
+                madsim::time::sleep(LOOK).await;
+            }
+            if self.shared().calm || self.cluster.is_wiped(node) {
+                continue;
+            }
+            // (Another fault may have it back at once.)
+            while self.cluster.is_up(node) {
+                self.kill(node, true).await;
+            }
+            self.cluster.wipe(node, death.restart_after.is_some());
+            self.did(label, Did::DisksWiped, 1);
+            if let Some(after) = death.restart_after {
+                self.later(after.duration(), vec![node], |striker, node| {
+                    striker.cluster.replace_disk(node);
+                });
+            }
+            hit = true;
+        }
+        hit
+    }
+
+    /// The machine loses power, and a part of its store.
+    pub(super) async fn wipe_part(
+        &self,
+        part: Part,
+        reach: Reach,
+        name: &str,
+        label: &str,
+        death: &Death,
+        it: It,
+    ) -> bool {
+        let mut hit = false;
+        for node in self.nodes(name, &death.target, it) {
+            let victim = loop {
+                let victim = match part {
+                    _ if self.shared().calm || self.cluster.is_wiped(node) => break None,
+                    Part::Log => self.log_of(node, reach),
+                    Part::Replica => self.replica_of(node, reach, name, &death.target.regions(), it),
+                };
+                if victim.is_some() || reach == Reach::Everything {
+                    break victim;
+                }
+                madsim::time::sleep(LOOK).await;
+            };
+            let Some((folder, replicas)) = victim else { continue };
+            self.shared().wiped.entry(node).or_default().extend(&replicas);
+            while self.cluster.is_up(node) {
+                self.kill(node, true).await;
+            }
+            replicas.iter().for_each(|replica| self.hub.replica_wiped(node, *replica));
+            let did = match part {
+                Part::Log => Did::LogsWiped,
+                Part::Replica => Did::ReplicasWiped,
+            };
+            self.did(label, did, u64::from(self.cluster.disk(node).wipe_folder(&folder)));
+            self.keep_down(node, death.restart_after.is_none());
+            if let Some(after) = death.restart_after {
+                self.later(after.duration(), vec![node], Striker::bring_back);
+            }
+            hit = true;
+        }
+        hit
+    }
+
+    fn log_of(&self, node: NodeId, reach: Reach) -> Option<Victim> {
+        let replicas: Vec<ReplicaId> = self.hub.state().images.promises(node).into_keys().collect();
+        (reach != Reach::Repairable || self.can_lose(node)).then(|| ("log".to_string(), replicas))
+    }
+
+    /// One of these regions on `node`, drawn, which has voted. That of meta only where a scenario names it.
+    fn replica_of(&self, node: NodeId, reach: Reach, name: &str, regions: &Regions, it: It) -> Option<Victim> {
+        let mut here: Vec<(RegionId, ReplicaId)> = {
+            let state = self.hub.state();
+            let (named, promises) = (state.regions_in_rule(regions, it), state.images.promises(node));
+            let voters = promises.into_iter().filter(|(_, promise)| promise.has_voted());
+            let placed = voters.filter_map(|(replica, _)| Some((state.region_of(replica)?, replica)));
+            placed.filter(|(region, _)| named.contains(region)).collect()
+        };
+        here.retain(|(region, _)| match reach {
+            Reach::Repairable => self.can_replace(*region, node),
+            Reach::Everything | Reach::Detectable => *region != RegionId::META || *regions != Regions::All,
+        });
+        let (_, replica) = (!here.is_empty()).then(|| self.draw(name, "wiped", &here))??;
+        Some((format!("replicas/{}", replica.0), vec![replica]))
+    }
+
+    /// Whether any fault may have changed or taken what the node had stored.
+    pub fn has_damaged(&self, node: NodeId) -> bool {
+        let disk = self.cluster.disk(node).effects();
+        disk.rotted + disk.misdirected + disk.bad_sectors + disk.reads_failed + disk.lies > 0
+            || self.shared().wiped.contains_key(&node)
+    }
+}
