@@ -426,7 +426,8 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
         };
         assert!(damage(&usual).iter().all(|(repairable, _)| *repairable));
         assert!(damage(&unbounded).iter().all(|(repairable, files)| !repairable && *files != Some(FileClass::Sst)));
-        assert_eq!(damage(&usual).iter().filter(|(_, files)| files.is_none()).count(), 1, "one disk is wiped");
+        let wipes = usual.faults.iter().filter(|planned| matches!(planned.fault, Fault::Wipe(_)));
+        assert_eq!(wipes.count(), 1, "one disk is wiped");
         let moments = |plan: &Plan| plan.faults.iter().map(|fault| (fault.name.clone(), fault.at)).collect::<Vec<_>>();
         assert_eq!(moments(&usual), moments(&unbounded));
     }

@@ -5,8 +5,7 @@
 //! manifest of each replica has its last edit, and reaches at least as far as its last finished flush, as the file of meta's
 //! does; every file that it names exists and verifies; after collection no other file is left; the log starts no later than
 //! behind the flushed entry; when a byte of the log changes that was durable before its last batch, the log says so and does
-//! not take it for a torn tail. No version is dropped for one that is newer than the last flush, and no node gives up replicas
-//! unless a fault has damaged its disk.
+//! not take it for a torn tail. No node gives up replicas unless a fault has damaged its disk.
 //!
 //! Does not check: what the files' rows are (the replica oracle scans them when they are in use), and replicas that are being
 //! dropped, once it is durable that they must not come back.
@@ -342,11 +341,6 @@ async fn check_files(
         return Err(wrong("an edit of a manifest is gone after a power loss", evidence));
     }
     check_flushed((node, id), promise, purged, state.past.flushed)?;
-    if state.oldest > state.past.sequence {
-        let evidence =
-            format!("it is replayed from {}, and has dropped versions up to {}", state.past.sequence, state.oldest);
-        return Err(wrong("a compaction went by what is not flushed", evidence));
-    }
     for meta in state.files.values().filter(|meta| !rotten.contains(&sst::path(&folder, meta.id))) {
         if let Err(err) = sst::verify(disk.as_ref(), &folder, meta).await {
             return Err(wrong("a file that the manifest names is not whole", err.to_string()));

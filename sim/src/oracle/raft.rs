@@ -23,6 +23,8 @@ pub(super) const NAME: &str = "raft";
 /// See the module.
 #[derive(Default)]
 pub struct RaftOracle {
+    /// Of nodes that have given up their log, the lowest id that may run there.
+    rejoined: BTreeMap<NodeId, ReplicaId>,
     replicas: BTreeMap<ReplicaId, Replica>,
     groups: BTreeMap<ReplicaId, Group>,
     /// The first replica of its group that was seen: the key in `groups`.
@@ -45,8 +47,8 @@ struct Replica {
     durable: Option<LogId>,
     purged: Option<LogId>,
     flushed: Option<LogId>,
-    /// A fault has taken its files.
-    is_wiped: bool,
+    /// A fault has taken its files or its log.
+    is_lost: bool,
     committed: Option<LogId>,
     applied: Option<LogId>,
     /// After a crash entries behind `durable` may be there or not.
@@ -110,6 +112,10 @@ impl Oracle for RaftOracle {
             }
             Event::FlushFinished { replica, upto, .. } => self.flushed(node, *replica, *upto),
             Event::SnapshotInstalled { replica, last, .. } => self.installed(node, *replica, *last),
+            Event::NodeRejoined { first, .. } => {
+                self.rejoined.insert(node, *first);
+                Ok(())
+            }
             Event::ReplicaDropping { replica, .. } => self.dropped(node, *replica),
             Event::ReplicaMended { replica, last, .. } => self.mended(node, *replica, *last),
             _ => Ok(()),
@@ -130,9 +136,10 @@ impl Oracle for RaftOracle {
 }
 
 impl RaftOracle {
-    /// A fault has taken what the replica had stored: it may be opened with less than it had flushed.
+    /// A fault has taken what the replica had stored: it may be opened with less than it had flushed, and what is left of its
+    /// log may go while it has a vote.
     pub fn release(&mut self, node: NodeId, id: ReplicaId) {
-        self.replica(node, id).is_wiped = true;
+        self.replica(node, id).is_lost = true;
     }
 
     /// Whether the log of `leader` begins behind what the replica has: it needs a snapshot then.
@@ -418,8 +425,11 @@ impl RaftOracle {
 
     fn opened(&mut self, node: NodeId, id: ReplicaId, flushed: Option<LogId>) -> Result<(), Violation> {
         self.evaluations += 1;
+        if self.rejoined.get(&node).is_some_and(|first| id < *first) {
+            return violation("a replica runs without its log", vec![format!("{node} had given up replica {id}")]);
+        }
         let replica = self.replica(node, id);
-        if !replica.is_wiped && (flushed < replica.flushed || flushed < replica.purged) {
+        if !replica.is_lost && (flushed < replica.flushed || flushed < replica.purged) {
             return violation(
                 "what was flushed is gone",
                 vec![
@@ -465,6 +475,9 @@ impl RaftOracle {
             // It goes with its table. What it had made durable before still counts: the leader may hear of it only now.
             return Ok(());
         };
+        if self.replicas.get(&id).is_some_and(|replica| replica.is_lost) {
+            return Ok(());
+        }
         self.replicas.remove(&id);
         let group = self.group(id);
         let is_committed = |((index, term), _): &(&(u64, u64), _)| group.committed.get(index) == Some(term);

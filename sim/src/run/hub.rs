@@ -359,6 +359,7 @@ impl State {
                 *newest = (*term, *replica).max(*newest);
             }
             Event::ReplicaCreated { replica, .. } => drop(self.places.insert(*replica, node)),
+            Event::ReplicaDropping { replica, .. } if self.is_lost(node, *replica) => self.raft.release(node, *replica),
             Event::WriteProposed { region, rows, .. } => *self.pending.entry((*region, node)).or_default() += rows,
             Event::WriteAnswered { region, rows, .. } => {
                 let pending = self.pending.entry((*region, node)).or_default();
