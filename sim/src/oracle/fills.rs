@@ -22,10 +22,10 @@ use engine::meta::catalog::TableDef;
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::leg::LegStep;
 use engine::region::request::{Absorb, LegStatus, Taken, ViewChange};
-use engine::types::{FillPosition, LegId, LogId, Position, RegionId, Sequence, Source, TableId};
+use engine::types::{FillPosition, LegId, LogId, RegionId, Sequence, Source, TableId};
 
 use super::Violation;
-use super::model::{Model, is_before};
+use super::model::{Frontier, Model, is_before};
 
 pub(super) const NAME: &str = "fills";
 
@@ -126,15 +126,6 @@ pub struct Job {
     pub rows_done: u64,
     /// About how many there are.
     pub rows: u64,
-}
-
-/// How far a region of a view is with a region of a feeder.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Frontier {
-    /// It has all that was visible here; none: nothing.
-    pub since: Option<Sequence>,
-    /// Of the keys up to this one it has what was visible at that later sequence.
-    pub within: Option<(Sequence, Position)>,
 }
 
 impl FillOracle {

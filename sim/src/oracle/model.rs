@@ -5,8 +5,8 @@
 //! by the replica oracle); it decodes rows with the wire codec and keeps every version of every row.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::ops::Index;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, Index};
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
@@ -118,6 +118,8 @@ pub struct RegionModel {
     /// Versions of each key by sequence, as rows of the newest schema; none: all that is older is gone, by a tombstone, a
     /// truncation or an expiry.
     versions: BTreeMap<Key, Versions>,
+    /// The key of each version, in the order of the sequences.
+    order: Vec<(Sequence, Key)>,
     sequence: Sequence,
     /// The last truncation at which nothing was pinned.
     emptied: Sequence,
@@ -128,6 +130,28 @@ pub struct RegionModel {
     backfills: BTreeMap<IndexId, Backfilled>,
     /// What must stay readable, and the entry that says so.
     pins: BTreeMap<Pinned, (Sequence, u64)>,
+}
+
+/// How far a reader, a region of a view, is with a region.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Frontier {
+    /// It has all that was visible here; none: nothing.
+    pub since: Option<Sequence>,
+    /// Of the keys up to this one it has what was visible at that later sequence.
+    pub within: Option<(Sequence, Position)>,
+}
+
+/// A row that came (1) or went (-1).
+#[derive(Clone, Debug)]
+pub struct Change {
+    /// Its key.
+    pub key: Key,
+    /// Its version.
+    pub sequence: Sequence,
+    /// Whether it came or went.
+    pub sign: i8,
+    /// Its cells.
+    pub row: Row,
 }
 
 /// How far the backfill of an index is, by the chunks that began where the one before them ended.
@@ -247,35 +271,59 @@ impl RegionModel {
         })
     }
 
-    /// How many keys there are, or were.
-    pub fn keys(&self) -> usize {
-        self.versions.len()
+    /// The newest version of a key; none: it is gone, or never was.
+    pub fn newest_row(&self, key: &Key) -> Option<&Row> {
+        self.versions.get(key)?.values().next_back()?.as_ref()
     }
 
-    /// Hands out the rows of a region that is read up to `since`, none: not at all, and before a place up to a later sequence.
-    pub fn read(&self, since: Option<Sequence>, within: Option<&(Sequence, Position)>, mut each: impl FnMut(&Row)) {
-        let read = |versions: &Versions, upto, each: &mut dyn FnMut(&Row)| match self.mode() {
-            MergeMode::LastRow => {
-                let newest = versions.range(..=upto).next_back();
-                newest.and_then(|(_, row)| row.as_ref()).into_iter().for_each(each);
+    /// The keys that got a version behind `since`, up to `upto`; some of them several times.
+    pub fn written(&self, since: Sequence, upto: Sequence) -> impl Iterator<Item = &Key> {
+        let first = self.order.partition_point(|(sequence, _)| *sequence <= since);
+        self.order[first..].iter().take_while(move |(sequence, _)| *sequence <= upto).map(|(_, key)| key)
+    }
+
+    /// The rows that a reader has at `frontier`, in key order.
+    pub fn read<'a>(&'a self, frontier: &'a Frontier) -> impl Iterator<Item = Row> + 'a {
+        self.versions.iter().flat_map(|(key, versions)| self.rows_at(key, versions, frontier)).map(|(_, row)| row)
+    }
+
+    /// What a reader gets and loses on its way from one frontier to a later one; of each key what went stands first.
+    pub fn slice(&self, from: &Frontier, to: &Frontier) -> Vec<Change> {
+        let keys: BTreeSet<&Key> = match (&from.within, &to.within) {
+            // On through one window.
+            (Some((was, first)), Some((is, last))) if (from.since, was) == (to.since, is) && first.key <= last.key => {
+                let range = (Bound::Included(&first.key), Bound::Included(&last.key));
+                self.versions.range::<Key, _>(range).map(|(key, _)| key).collect()
             }
-            MergeMode::LastNonNull | MergeMode::Append => {
-                self.rows_of(versions, upto).iter().for_each(|(_, row)| each(row));
+            _ => {
+                let upto =
+                    [&from.within, &to.within].into_iter().flatten().map(|(upto, _)| *upto).chain(to.since).max();
+                self.written(from.since.unwrap_or_default(), upto.unwrap_or_default()).collect()
             }
         };
-        for (key, versions) in &self.versions {
-            match within {
-                Some((upto, place)) if *key < place.key => read(versions, *upto, &mut each),
-                // Right there: the versions before the place, which are the newer ones, and the others as they were.
-                Some((upto, place)) if *key == place.key => {
-                    let later = self.rows_of(versions, *upto).into_iter();
-                    let later = later.filter(|(sequence, _)| is_before(key, *sequence, place));
-                    let earlier = since.map(|since| self.rows_of(versions, since)).unwrap_or_default().into_iter();
-                    let earlier = earlier.filter(|(sequence, _)| !is_before(key, *sequence, place));
-                    later.chain(earlier).for_each(|(_, row)| each(&row));
-                }
-                _ => since.into_iter().for_each(|since| read(versions, since, &mut each)),
+        let mut changes = Vec::new();
+        for key in keys {
+            let [was, is] = [from, to].map(|frontier| self.rows_at(key, &self.versions[key], frontier));
+            for (sign, rows, others) in [(-1, &was, &is), (1, &is, &was)] {
+                let alone = rows.iter().filter(|(sequence, _)| others.iter().all(|(other, _)| other != sequence));
+                changes.extend(alone.cloned().map(|(sequence, row)| Change { key: key.clone(), sequence, sign, row }));
             }
+        }
+        changes
+    }
+
+    /// What a reader has of one key at `frontier`.
+    fn rows_at(&self, key: &Key, versions: &Versions, frontier: &Frontier) -> Vec<(Sequence, Row)> {
+        let earlier = || frontier.since.map(|since| self.rows_of(versions, since)).unwrap_or_default();
+        match &frontier.within {
+            Some((upto, place)) if *key < place.key => self.rows_of(versions, *upto),
+            // Right there: the versions before the place, which are the newer ones, and the others as they were.
+            Some((upto, place)) if *key == place.key => {
+                let later = self.rows_of(versions, *upto).into_iter();
+                let later = later.filter(|(sequence, _)| is_before(key, *sequence, place));
+                later.chain(earlier().into_iter().filter(|(sequence, _)| !is_before(key, *sequence, place))).collect()
+            }
+            _ => earlier(),
         }
     }
 
@@ -403,10 +451,15 @@ impl RegionModel {
         let Some(time) = self.newest().and_then(|schema| Some(schema.columns()[schema.time_index()?].id)) else {
             return;
         };
-        for versions in self.versions.values_mut() {
-            let newest = versions.values().next_back().and_then(Option::as_ref);
-            if newest.is_some_and(|row| row[&time] < Value::Timestamp(before)) {
+        self.remove(sequence, |newest| newest.is_some_and(|row| row[&time] < Value::Timestamp(before)));
+    }
+
+    /// The keys of whose newest version `goes` holds are gone behind `sequence`.
+    fn remove(&mut self, sequence: Sequence, goes: impl Fn(Option<&Row>) -> bool) {
+        for (key, versions) in &mut self.versions {
+            if goes(versions.values().next_back().and_then(Option::as_ref)) {
                 versions.insert(sequence, None);
+                self.order.push((sequence, key.clone()));
             }
         }
     }
@@ -447,7 +500,7 @@ impl RegionModel {
                 }
                 Command::Write { write, .. } => write,
                 Command::Truncate { .. } => {
-                    self.versions.values_mut().for_each(|versions| drop(versions.insert(sequence, None)));
+                    self.remove(sequence, |_| true);
                     if self.pins.is_empty() {
                         self.emptied = sequence;
                     }
@@ -501,7 +554,9 @@ impl RegionModel {
         for (number, key) in encode_keys(rows, &schema.key()).into_iter().enumerate() {
             let op = ops.get(number).map_or(Op::Put, |op| Op::from_byte(*op).expect("an applied op exists"));
             let row = (op == Op::Put).then(|| row_at(schema, rows, number));
-            self.versions.entry(key).or_default().insert(Sequence(before.0 + 1 + number as u64), row);
+            let sequence = Sequence(before.0 + 1 + number as u64);
+            self.order.push((sequence, key.clone()));
+            self.versions.entry(key).or_default().insert(sequence, row);
         }
     }
 }

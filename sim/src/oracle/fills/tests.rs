@@ -2,7 +2,9 @@ use engine::meta::catalog::{LegDef, PartitionRule, RegionDef, ViewDef};
 use engine::region::command::{encode_answer, encode_outcome};
 use engine::region::leg::Leg as Answered;
 use engine::region::request::WriteAnswer;
-use engine::types::{Column, ColumnId, ColumnType, Incarnation, Key, ProcedureId, ReplicaId, Schema, Timestamp};
+use engine::types::{
+    Column, ColumnId, ColumnType, Incarnation, Key, Position, ProcedureId, ReplicaId, Schema, Timestamp,
+};
 
 use super::*;
 
