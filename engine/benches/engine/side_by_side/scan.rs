@@ -1,7 +1,10 @@
 //! All rows of a table, filtered and summed up, against DataFusion over the table's files.
 
+use std::ops::Range;
 use std::time::Instant;
 
+use arrow::array::RecordBatch;
+use arrow::compute::{DatePart, date_part, partition};
 use arrow::util::pretty::pretty_format_batches;
 use engine::event::Events;
 use engine::options::Options;
@@ -27,16 +30,25 @@ pub fn run() {
         compare(&one, year.num_rows());
     }
     // The same carriers fly in each month: the keys of all files lie among each other.
+    let months = date_part(&year["sched_dep"], DatePart::Month).unwrap();
+    in_files(&year, partition(&[months]).unwrap().ranges(), "a file for each month");
+    // Several flights leave in one minute: for all that is known of two such files, they have versions of one row.
+    let rows = year.num_rows();
+    let twelfths = (0..12).map(|at| at * rows / 12..(at + 1) * rows / 12);
+    in_files(&year, twelfths.collect(), "twelve files whose times overlap");
+}
+
+/// Each of these parts of the year is flushed to a file, and none is compacted.
+fn in_files(year: &RecordBatch, parts: Vec<Range<usize>>, what: &str) {
     let apart = Options { compaction_active_runs: 100, compaction_inactive_runs: 100, ..one_file() };
     let one = One::start(Options { compaction_small_files: 100, ..apart }, Events::of(NODE));
     one.sql(&flights::create("flights", 1));
-    for month in 0..12 {
-        let [from, to] = [month, month + 1].map(|month| month * year.num_rows() / 12);
-        one.load("flights", &year.slice(from, to - from));
+    for part in &parts {
+        one.load("flights", &year.slice(part.start, part.len()));
         one.sql("ADMIN FLUSH TABLE flights");
     }
-    note(format_args!("{} rows in a file for each month", year.num_rows()));
-    assert_eq!(one.files().len(), 12);
+    note(format_args!("{} rows in {what}", year.num_rows()));
+    assert_eq!(one.files().len(), parts.len());
     compare(&one, year.num_rows());
 }
 
