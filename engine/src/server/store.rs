@@ -549,7 +549,7 @@ impl Store {
         if !here {
             group.read_index().await?;
         }
-        region.check_index(index).await
+        region.check_index(index).await.map_err(|err| region.noticed(err))
     }
 
     /// What a region that is led here has applied: all that was answered before.
@@ -566,7 +566,8 @@ impl Store {
         if let Some(applied) = at.applied {
             group.applied(applied).await?;
         }
-        region.checksum(at).await
+        // Who asks what a replica has is told of its damage, not to come again.
+        region.checksum(at).await.inspect_err(|err| drop(region.noticed(err.clone())))
     }
 
     /// The replicas that views or indexes are filled from, whether they lead or not.
