@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -154,7 +155,8 @@ impl Session {
                 Err(_) => return Err(Malformed::Protocol(format!("there are {CLIENTS} other clients")).into()),
             },
         };
-        let mut look = pin!(sleep(SILENCE));
+        // In a set it is polled when it is due, not with each frame: a simulated timer is set anew by each poll, and all of them stay.
+        let mut look = FuturesUnordered::from_iter([sleep(SILENCE)]);
         let mut is_silent = true;
         loop {
             let next = {
@@ -163,12 +165,12 @@ impl Session {
                     tokio::select! {
                         biased;
                         next = &mut next => break next?,
-                        () = &mut look => {
+                        Some(()) = look.next() => {
                             if is_silent && self.window.available_permits() == window(&self.options) {
                                 return Ok(());
                             }
                             is_silent = true;
-                            look.as_mut().reset(Instant::now() + SILENCE);
+                            look.push(sleep(SILENCE));
                         }
                     }
                 }
@@ -253,6 +255,8 @@ impl Work {
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Wake};
+
     use super::*;
     use crate::server::rpc::Lane;
 
@@ -265,19 +269,55 @@ mod tests {
         }
     }
 
+    fn session() -> Session {
+        let options = Arc::new(Options::default());
+        Session {
+            cluster: "of a long name".to_string(),
+            node: NodeId(1),
+            peer: "a peer".to_string(),
+            handler: Arc::new(Nobody),
+            clients: Arc::new(Semaphore::new(1)),
+            window: Arc::new(Semaphore::new(window(&options))),
+            options,
+        }
+    }
+
+    fn hello(to: &Session) -> Frame {
+        Frame::Hello { cluster: to.cluster.clone(), node: NodeId(2), to: to.node, lane: Lane::Raft }
+    }
+
     #[tokio::test]
     async fn a_peer_that_reads_no_answers_is_given_up() {
-        let options = Arc::new(Options::default());
-        let window = Arc::new(Semaphore::new(1));
-        let place = window.clone().acquire_owned().await.unwrap();
-        let (cluster, node, peer) = ("of a long name".to_string(), NodeId(1), "a peer".to_string());
-        let clients = Arc::new(Semaphore::new(1));
-        let handler = Arc::new(Nobody);
-        let session = Session { cluster: cluster.clone(), node, peer, handler, clients, window, options };
+        let session = session();
+        let place = session.window.clone().acquire_owned().await.unwrap();
         let (answers, outgoing) = unbounded_channel();
-        assert!(answers.send((Frame::Hello { cluster, node, to: node, lane: Lane::Raft }, place)).is_ok());
+        assert!(answers.send((hello(&session), place)).is_ok());
         let (ours, _theirs) = tokio::io::duplex(8);
         let ended = timeout(STUCK * 2, session.write_answers(ours, outgoing)).await.expect("it does not wait for ever");
         assert!(matches!(ended, Err(Broken::Io(err)) if err.kind() == std::io::ErrorKind::TimedOut));
+    }
+
+    #[tokio::test]
+    async fn a_silent_connection_is_closed_by_one_timer_however_often_it_is_polled() {
+        /// Whoever means to wake the connection holds it.
+        struct Held;
+        impl Wake for Held {
+            fn wake(self: Arc<Self>) {}
+        }
+
+        let session = session();
+        let (ours, mut theirs) = tokio::io::duplex(1_024);
+        let mut bytes = BytesMut::new();
+        hello(&session).put(&mut bytes);
+        theirs.write_all(&bytes).await.unwrap();
+        let mut reading = pin!(session.read_requests(ours, unbounded_channel().0));
+
+        let (started, held) = (Instant::now(), Arc::new(Held));
+        for _ in 0..1_000 {
+            assert!(reading.as_mut().poll(&mut Context::from_waker(&held.clone().into())).is_pending());
+        }
+        assert!(Arc::strong_count(&held) < 10, "{} want to wake it", Arc::strong_count(&held));
+        assert!(matches!(timeout(SILENCE * 3, reading).await, Ok(Ok(()))));
+        assert!(started.elapsed() >= SILENCE);
     }
 }
