@@ -235,11 +235,12 @@ impl Striker {
                     let (was_up, stays) = (self.cluster.is_up(*node), death.restart_after.is_none());
                     // One that is down already, and would have been back, stays down: that is an effect too.
                     let stays = (was_up || stays) && self.keep_down(*node, stays);
-                    if was_up {
-                        self.kill(*node, power).await;
-                    }
+                    // Before the kill, which takes a moment: another strike of the rule may find the node down meanwhile.
                     if was_up || stays {
                         self.credit(label, 1);
+                    }
+                    if was_up {
+                        self.kill(*node, power).await;
                     }
                 }
                 if let Some(after) = death.restart_after {
