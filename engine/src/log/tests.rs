@@ -163,8 +163,10 @@ async fn entries_that_are_written_again_hold_no_old_segment() {
         busy.purge(id(1, index)).await.unwrap();
     }
     assert_eq!(segments(&disk)[0], 1);
+    assert_eq!((log.holders(2), log.holders(1_000)), (vec![(ReplicaId(1), 2)], vec![]));
     assert_eq!(stuck.write_again(20).await.unwrap_err().code(), "busy");
     stuck.write_again(100).await.unwrap();
+    assert_eq!(log.holders(2), []);
     busy.append(entries(1, 40..41)).await.unwrap();
     log.close().await.unwrap();
     assert!(segments(&disk)[0] > 10, "{:?}", segments(&disk));
@@ -172,6 +174,20 @@ async fn entries_that_are_written_again_hold_no_old_segment() {
     let log = open(&disk, &small_segments()).await.unwrap();
     assert_eq!(read_all(&log, 1).await, entries(3, 0..3));
     log.replica(ReplicaId(1)).append(entries(4, 3..4)).await.unwrap();
+}
+
+/// Another leader may replace them between their reading and their writing.
+#[tokio::test]
+async fn entries_that_were_replaced_meanwhile_are_not_written_again() {
+    let log = open(&RoughDisk::default(), &Options::default()).await.unwrap();
+    let replica = log.replica(ReplicaId(1));
+    replica.append(entries(1, 0..3)).await.unwrap();
+    let with_crc = |entry: Entry| (entry.clone(), crc32fast::hash(&entry.payload));
+    let read: Vec<_> = read_all(&log, 1).await.into_iter().map(with_crc).collect();
+    replica.truncate_after(Some(id(1, 1))).await.unwrap();
+    replica.append(entries(2, 2..3)).await.unwrap();
+    assert!(!log.shared.core().append_again(ReplicaId(1), &read));
+    assert!(!log.shared.core().append_again(ReplicaId(1), &read[..2]), "not all that it has");
 }
 
 /// The power goes while they are written; later the old segments go.
