@@ -15,7 +15,6 @@ use std::time::Duration;
 use arrow::array::{Array, AsArray};
 use arrow::array::{ArrayRef, Float32Array, Float64Array, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Float32Type, Float64Type, SchemaRef};
-use async_trait::async_trait;
 use datafusion::catalog::Session as Catalog;
 use datafusion::common::TableReference;
 use datafusion::datasource::{TableProvider, TableType, ViewTable, provider_as_source};
@@ -23,6 +22,7 @@ use datafusion::error::Result as DataFusionResult;
 use datafusion::logical_expr::{Expr, LogicalPlanBuilder, TableProviderFilterPushDown, cast, ident, lit};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
+use futures::future::BoxFuture;
 
 use super::deadline::Deadline;
 use super::scan::RegionTable;
@@ -206,7 +206,6 @@ struct Scans {
     next: AtomicUsize,
 }
 
-#[async_trait]
 impl TableProvider for Scans {
     fn schema(&self) -> SchemaRef {
         self.legs[0].schema()
@@ -216,15 +215,22 @@ impl TableProvider for Scans {
         TableType::Base
     }
 
-    async fn scan(
-        &self,
-        state: &dyn Catalog,
-        projection: Option<&Vec<usize>>,
-        filters: &[Expr],
+    // Without `async_trait`, for the same reason as in `RegionTable`.
+    fn scan<'a, 'b, 'c, 'd, 'future>(
+        &'a self,
+        state: &'b dyn Catalog,
+        projection: Option<&'c Vec<usize>>,
+        filters: &'d [Expr],
         limit: Option<usize>,
-    ) -> DataFusionResult<Arc<dyn ExecutionPlan>> {
+    ) -> BoxFuture<'future, DataFusionResult<Arc<dyn ExecutionPlan>>>
+    where
+        'a: 'future,
+        'b: 'future,
+        'c: 'future,
+        'd: 'future,
+    {
         let at = self.next.fetch_add(1, Ordering::Relaxed) % self.legs.len();
-        self.legs[at].scan(state, projection, filters, limit).await
+        self.legs[at].scan(state, projection, filters, limit)
     }
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> DataFusionResult<Vec<TableProviderFilterPushDown>> {

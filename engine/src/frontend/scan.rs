@@ -8,7 +8,6 @@ use std::time::Duration;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::{DataType, Field, Schema as ArrowSchema, SchemaRef};
-use async_trait::async_trait;
 use datafusion::catalog::Session;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::datasource::{TableProvider, TableType};
@@ -21,7 +20,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, SendableRecordBatchStream,
 };
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use futures::{StreamExt, TryStreamExt};
 
 use super::Frontend;
@@ -138,19 +137,9 @@ fn shown(table: &TableDef) -> Option<Predicate> {
     Some(Predicate { column: columns::PART.to_string(), condition: Condition::Eq(Value::UInt(0)) })
 }
 
-#[async_trait]
-impl TableProvider for RegionTable {
-    fn schema(&self) -> SchemaRef {
-        self.schema.clone()
-    }
-
-    fn table_type(&self) -> TableType {
-        TableType::Base
-    }
-
-    async fn scan(
+impl RegionTable {
+    fn plan_scan(
         &self,
-        _state: &dyn Session,
         projection: Option<&Vec<usize>>,
         filters: &[Expr],
         limit: Option<usize>,
@@ -166,6 +155,39 @@ impl TableProvider for RegionTable {
         let regions = prune(&self.table, &predicates);
         regions.iter().for_each(|at| self.snapshot.planned(&self.table.regions[*at]));
         Ok(Arc::new(RegionScan::new(self.clone(), schema, predicates, regions, limit)))
+    }
+}
+
+fn finished(
+    plan: DataFusionResult<Arc<dyn ExecutionPlan>>,
+) -> BoxFuture<'static, DataFusionResult<Arc<dyn ExecutionPlan>>> {
+    Box::pin(std::future::ready(plan))
+}
+
+impl TableProvider for RegionTable {
+    fn schema(&self) -> SchemaRef {
+        self.schema.clone()
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    // Written without `async_trait`, which makes the compiler spend seconds on proving that `Expr` is `Sync`.
+    fn scan<'a, 'b, 'c, 'd, 'future>(
+        &'a self,
+        _state: &'b dyn Session,
+        projection: Option<&'c Vec<usize>>,
+        filters: &'d [Expr],
+        limit: Option<usize>,
+    ) -> BoxFuture<'future, DataFusionResult<Arc<dyn ExecutionPlan>>>
+    where
+        'a: 'future,
+        'b: 'future,
+        'c: 'future,
+        'd: 'future,
+    {
+        finished(self.plan_scan(projection, filters, limit))
     }
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> DataFusionResult<Vec<TableProviderFilterPushDown>> {

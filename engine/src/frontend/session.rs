@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::deadline::Deadline;
@@ -61,8 +62,9 @@ impl Session {
         self.run_until(&sql::parse(sql)?, deadline).await
     }
 
-    async fn run_until(&self, statement: &Statement, deadline: Deadline) -> Result<Output> {
-        self.again_if_changed(deadline, || self.run(statement, deadline)).await
+    /// Boxed, so that a caller's crate neither compiles nor type-checks the futures of all statements.
+    fn run_until<'a>(&'a self, statement: &'a Statement, deadline: Deadline) -> BoxFuture<'a, Result<Output>> {
+        Box::pin(self.again_if_changed(deadline, move || self.run(statement, deadline)))
     }
 
     /// Runs `attempt`, and once more when it wrote nothing and failed because a table is not what it was thought to be, or was.

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::disk::{Disk, File, read_sound};
@@ -106,7 +107,17 @@ impl Log {
 
     /// Opens the log in the folder `dir` of `disk`, makes it if there is none, repairs a torn end. [`Error::Damaged`]
     /// if something that was durable is not there; then nothing was changed.
-    pub async fn open(disk: Arc<dyn Disk>, dir: &str, options: &Options, events: Events) -> Result<Arc<Log>> {
+    pub fn open<'a>(
+        disk: Arc<dyn Disk>,
+        dir: &'a str,
+        options: &'a Options,
+        events: Events,
+    ) -> BoxFuture<'a, Result<Arc<Log>>> {
+        // Boxed, or a caller's crate compiles replay and the writer again.
+        Box::pin(Log::open_inner(disk, dir, options, events))
+    }
+
+    async fn open_inner(disk: Arc<dyn Disk>, dir: &str, options: &Options, events: Events) -> Result<Arc<Log>> {
         let recovered = replay::recover(&*disk, dir).await?;
         let (segments, torn_bytes, rotten) = (recovered.files.len() as u64, recovered.torn_bytes, recovered.rotten);
         let (segment_bytes, cache_bytes) = (options.log_segment_bytes, options.log_cache_bytes);

@@ -231,7 +231,7 @@ impl Core {
         let bytes = matches!(change, Change::Entry(_)).then(|| payload.clone());
         let applied =
             self.index.apply(replica, &change, place, Payload { len, crc: payload_crc, is_rotten: false, bytes });
-        debug_assert_eq!(applied, Ok(()), "checked before it is submitted");
+        assert_eq!(applied, Ok(()), "checked before it is submitted");
         self.pending.push(Record::Change(replica, change), payload, payload_crc);
     }
 

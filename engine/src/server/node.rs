@@ -14,6 +14,7 @@ use arrow::ipc::writer::StreamWriter;
 use arrow::util::pretty::pretty_format_batches_with_schema;
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -134,10 +135,19 @@ impl Node {
     /// handle as soon as it accepts connections.
     pub async fn run(config: NodeConfig, seams: Seams, started: impl FnOnce(Node) + Send) -> Result<(), Stop> {
         let events = seams.events.clone();
-        let ended = Node::run_inner(config, seams, started).await;
+        let ended = Node::run_boxed(config, seams, Box::new(started)).await;
         let reason = ended.as_ref().err().map_or_else(|| "asked to".to_string(), Error::to_string);
         events.emit(|| Event::NodeStopped { reason });
         ended.map_err(Stop)
+    }
+
+    /// Rust compiles a future in the crate that polls it. Without this box the caller's crate compiles the whole node.
+    fn run_boxed(
+        config: NodeConfig,
+        seams: Seams,
+        started: Box<dyn FnOnce(Node) + Send + '_>,
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(Node::run_inner(config, seams, started))
     }
 
     async fn run_inner(config: NodeConfig, mut seams: Seams, started: impl FnOnce(Node) + Send) -> Result<()> {

@@ -99,7 +99,7 @@ impl Rows {
 
     /// The rows for which `mask` is set.
     pub(crate) fn filter(self, mask: &BooleanBuffer) -> Result<Rows, ArrowError> {
-        debug_assert_eq!(mask.len(), self.len());
+        assert_eq!(mask.len(), self.len());
         if mask.count_set_bits() == mask.len() {
             return Ok(self);
         }

@@ -89,7 +89,7 @@ const VALUE: u8 = 1;
 /// The key that has these values in its columns. The values must be of the column types they are decoded with later;
 /// of integers the width matters: `types` are those of the key columns.
 pub fn encode_key(values: &[Value], types: &[ColumnType]) -> Key {
-    debug_assert_eq!(values.len(), types.len());
+    assert_eq!(values.len(), types.len());
     let mut out = Vec::with_capacity(16 * values.len());
     for (value, column_type) in values.iter().zip(types) {
         put(&mut out, value, *column_type);

@@ -116,7 +116,7 @@ async fn write_rows(
         offset = append(file, path, offset, piece).await?;
     }
     file.sync().await.map_err(|err| Error::io(&err, format_args!("sync SST {path}")))?;
-    debug_assert_eq!(offset, meta.bytes);
+    assert_eq!(offset, meta.bytes);
     Ok(meta)
 }
 
