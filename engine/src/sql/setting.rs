@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::names::suggest;
 use crate::error::{Error, Invalid, Result};
+use crate::types::parse_duration_ms;
 
 /// A setting of a session with its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,26 +32,29 @@ impl Setting {
 /// The longest time that makes sense: what is older than that is not what anybody means by a bound.
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
 
-/// `500ms`, `2s`, `1m`, `0`.
+/// `500ms`, `1m 30s`, `0`.
 pub(super) fn duration(text: &str) -> Result<Duration> {
     let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit_ms = match unit.trim() {
-        "ms" => Some(1),
-        "s" => Some(1_000),
-        "m" => Some(60_000),
-        "h" => Some(3_600_000),
-        // Nothing is nothing in every unit.
-        "" if number.bytes().all(|digit| digit == b'0') => Some(1),
-        _ => None,
-    };
-    let time = number.parse::<u64>().ok().zip(unit_ms).and_then(|(number, unit)| number.checked_mul(unit));
+    // Zero needs no unit.
+    let is_zero = !text.is_empty() && text.bytes().all(|digit| digit == b'0');
+    let time = if is_zero { Some(0) } else { parse_duration_ms(text).ok() };
     match time.map(Duration::from_millis).filter(|time| *time <= LONGEST) {
         Some(time) => Ok(time),
         None => {
             let message = format!("{text:?} is no time like '500ms', '2s' or '1m', from 0 to 24h");
             Err(Error::invalid(Invalid::Option, message))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_or_a_staleness_takes_every_spelling_of_a_duration() {
+        for (text, seconds) in [("0", 0), ("2min", 120), ("1m 30s", 90), ("0.5 h", 1_800), ("1d", 86_400)] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
     }
 }

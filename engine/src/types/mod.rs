@@ -5,6 +5,7 @@
 mod alter;
 mod batch;
 mod column;
+mod duration;
 mod fill;
 mod id;
 mod key;
@@ -17,6 +18,7 @@ pub use batch::{ColumnarError, ROW_BYTES, decode_batch, encode_batch, row_bytes,
 pub use column::{
     Column, ColumnDefault, ColumnId, ColumnType, IndexDef, Schema, SchemaError, TimeUnit, index_column, key_column,
 };
+pub use duration::{DurationError, parse_duration_ms};
 pub use fill::{FillPosition, LegId, Source};
 pub use id::{
     Incarnation, IndexId, LogId, NodeId, Op, ProcedureId, RegionId, ReplicaId, RequestId, Sequence, SessionId, TableId,

@@ -148,31 +148,18 @@ impl fmt::Display for TableOptions {
     }
 }
 
-/// Units and how many milliseconds they have, the longest first.
-const UNITS: [(&str, u64); 6] =
-    [("w", 604_800_000), ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+/// The units that a time is shown in and their milliseconds, the longest first.
+const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-/// The milliseconds of `1d12h` or `90s`; none: it is no time, or nothing, or more than a timestamp can tell.
+/// The milliseconds of `1d12h` or `90s`. `None` if it is no duration, is zero, or does not fit a timestamp.
 fn parse_time(text: &str) -> Option<u64> {
-    let mut rest = text.trim();
-    let mut sum = 0_u64;
-    while !rest.is_empty() {
-        let digits = rest.len() - rest.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-        let (number, behind) = rest.split_at(digits);
-        let letters = behind.len() - behind.trim_start_matches(|c: char| c.is_ascii_alphabetic()).len();
-        let (unit, behind) = behind.split_at(letters);
-        let (_, factor) = UNITS.iter().find(|(name, _)| *name == unit)?;
-        sum = sum.checked_add(number.parse::<u64>().ok()?.checked_mul(*factor)?)?;
-        rest = behind.trim_start();
-    }
-    (sum >= 1 && i64::try_from(sum).is_ok()).then_some(sum)
+    super::parse_duration_ms(text).ok().filter(|ms| *ms >= 1 && i64::try_from(*ms).is_ok())
 }
 
 fn show_time(ms: u64) -> String {
     let mut rest = Duration::from_millis(ms).as_millis() as u64;
     let mut shown = String::new();
-    // Weeks are read, and shown as days.
-    for (unit, factor) in UNITS.into_iter().skip(1) {
+    for (unit, factor) in UNITS {
         if rest >= factor {
             shown += &format!("{}{unit}", rest / factor);
             rest %= factor;
@@ -192,12 +179,13 @@ mod tests {
             ("2w", 1_209_600_000, "14d"),
             ("1d 12h", 129_600_000, "1d12h"),
             ("5ms", 5, "5ms"),
+            ("1.5 h 2min", 5_520_000, "1h32m"),
         ] {
             assert_eq!(parse_time(text), Some(ms));
             assert_eq!(show_time(ms), shown);
             assert_eq!(parse_time(shown), Some(ms));
         }
-        for wrong in ["", "0s", "5", "s", "-1s", "1y", "1.5h", "99999999999999999999s", "9999999999999w"] {
+        for wrong in ["", "0s", "5", "s", "-1s", "1y", "99999999999999999999s", "9999999999999w"] {
             assert_eq!(parse_time(wrong), None, "{wrong}");
         }
     }

@@ -1,8 +1,10 @@
-//! Spans of virtual time as people write them: `300ms`, `1.5s`, `2m`.
+//! Spans of virtual time as people write them: `300ms`, `1.5s`, `1h 30m`.
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
+
+use engine::types::parse_duration_ms;
 
 /// A span of virtual time, whole milliseconds: no timer of the simulation is finer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,29 +56,7 @@ impl FromStr for Period {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Period, String> {
-        let expected = || format!("expected a time like \"300ms\", \"1.5s\" or \"2m\", found \"{text}\"");
-        let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-        let (number, unit) = text.split_at(digits);
-        let unit_ms = match unit {
-            "ms" => 1,
-            "s" => 1000,
-            "m" => 60_000,
-            _ => return Err(expected()),
-        };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let whole_ms = whole.parse::<u64>().ok().and_then(|whole| whole.checked_mul(unit_ms)).ok_or_else(expected)?;
-        if fraction.is_empty() {
-            if number.ends_with('.') {
-                return Err(expected());
-            }
-            return Ok(Period { ms: whole_ms });
-        }
-        let scale = 10u64.checked_pow(fraction.len() as u32).ok_or_else(expected)?;
-        let part = fraction.parse::<u64>().ok().and_then(|part| part.checked_mul(unit_ms)).ok_or_else(expected)?;
-        if part % scale != 0 {
-            return Err(format!("expected a time in whole milliseconds, found \"{text}\""));
-        }
-        Ok(Period { ms: whole_ms.checked_add(part / scale).ok_or_else(expected)? })
+        parse_duration_ms(text).map(Period::ms).map_err(|err| format!("{err}, found \"{text}\""))
     }
 }
 
@@ -124,12 +104,14 @@ mod tests {
         }
         assert_eq!("1.25s".parse(), Ok(Period::ms(1250)));
         assert_eq!("0.5m".parse(), Ok(Period::ms(30_000)));
+        assert_eq!("2h".parse(), Ok(Period::ms(7_200_000)));
+        assert_eq!("-1 min 30s".parse(), Ok(Offset { ms: -90_000 }));
         assert_eq!("-2.5s".parse::<Offset>().unwrap().to_string(), "-2.5s");
     }
 
     #[test]
     fn anything_else_is_refused() {
-        for text in ["", "5", "s", "1.s", ".5s", "-1s", "1h", "1.2345s", "99999999999999999999s", "1 s", "1.0.0s"] {
+        for text in ["", "5", "s", "1.s", ".5s", "-1s", "1y", "1.2345s", "99999999999999999999s", "1 2s", "1.0.0s"] {
             assert!(text.parse::<Period>().is_err(), "{text}");
         }
         assert!(format!("{}m", u64::MAX).parse::<Period>().is_err());

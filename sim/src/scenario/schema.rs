@@ -54,7 +54,7 @@ pub fn schema() -> Value {
         },
         "$defs": {
             "step": step(&kinds),
-            "time": { "type": "string", "pattern": "^[0-9]+(\\.[0-9]+)?(ms|s|m)$" },
+            "time": { "type": "string", "pattern": "^( *[0-9]+(\\.[0-9]+)? *(ms|s|min|m|h|d|w))+ *$" },
             "target": { "type": "string", "description":
                 "n1, every node, random node, leader of TABLE/N, every leader of TABLE, follower of TABLE/N, \
                  random replica of TABLE/N, random follower of TABLE/N, meta leader, meta follower, old leader; in a \
@@ -139,7 +139,7 @@ fn step(kinds: &[&str]) -> Value {
             })),
             "clock" => object(json!({
                 "node": target("Whose."),
-                "offset": { "type": "string", "pattern": "^-?[0-9]+(\\.[0-9]+)?(ms|s|m)$", "description":
+                "offset": { "type": "string", "pattern": "^-?( *[0-9]+(\\.[0-9]+)? *(ms|s|min|m|h|d|w))+ *$", "description":
                     "It steps by so much." },
                 "drift_ppm": { "type": "integer", "minimum": -500_000, "maximum": 500_000 },
                 "freeze": time("It stands still for so long, and goes on from there."),
