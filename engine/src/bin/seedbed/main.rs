@@ -1,5 +1,7 @@
 //! The server and its command line.
 
+mod args;
+
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -8,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches};
 use engine::clock::OsClock;
 use engine::disk::OsDisk;
 use engine::error::{Error, Invalid, Result};
@@ -22,80 +24,17 @@ use engine::types::{NodeId, RegionId};
 use futures::future::join_all;
 use serde::Deserialize;
 
+use crate::args::{Args, Command};
+
 /// Columns come and go by the thousand: a tenth of the time went into the system's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A region engine: tables in regions, each region a raft group.
-#[derive(Parser)]
-#[command(version)]
-struct Args {
-    #[command(subcommand)]
-    command: Command,
-}
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("SEEDBED_ORIGIN"), ")");
 
-#[derive(Subcommand)]
-enum Command {
-    /// Make an empty folder the store of a node. Once in the life of the node.
-    Init {
-        /// The node's configuration (TOML).
-        #[arg(long)]
-        config: PathBuf,
-    },
-    /// Make an empty folder the store of a node whose store is lost, or of a node that the cluster does not have yet. The cluster
-    /// runs, and knows the node's address; it makes the node's replicas anew once the node runs.
-    Join {
-        /// The node's configuration (TOML).
-        #[arg(long)]
-        config: PathBuf,
-    },
-    /// Run a node until it is interrupted (Ctrl-C or SIGTERM); a second time ends it at once.
-    Serve {
-        /// The node's configuration (TOML).
-        #[arg(long)]
-        config: PathBuf,
-    },
-    /// Form the cluster: once, when all its nodes run.
-    Bootstrap {
-        /// The configuration of any of the nodes (TOML).
-        #[arg(long)]
-        config: PathBuf,
-    },
-    /// Print what a running node counts, in the text format of Prometheus.
-    Metrics {
-        /// The node's configuration (TOML).
-        #[arg(long)]
-        config: PathBuf,
-    },
-    /// Run statements, one an argument, and print what they give.
-    Sql {
-        /// The configuration of any of the nodes (TOML).
-        #[arg(long)]
-        config: PathBuf,
-        /// How long each statement may take, in seconds; WAIT FOR .. TIMEOUT says it for itself.
-        #[arg(long, default_value_t = 30)]
-        timeout: u64,
-        /// The statements.
-        #[arg(required = true)]
-        statements: Vec<String>,
-    },
-    /// Write the rows of Parquet files to a table, those of each region at once. A file of a name that was written before is
-    /// left alone.
-    Ingest {
-        /// The configuration of any of the nodes (TOML).
-        #[arg(long)]
-        config: PathBuf,
-        /// The table.
-        #[arg(long)]
-        table: String,
-        /// How long each file may take, in seconds.
-        #[arg(long, default_value_t = 30)]
-        timeout: u64,
-        /// The files; each is known again by its path as it is given here.
-        #[arg(required = true)]
-        files: Vec<PathBuf>,
-    },
-}
+const BUILT_FOR_SIMULATION: &str = "this program was built for the simulation (--cfg madsim), so it has no real clock, \
+    disk or network.\nIn a checkout, run `cargo real` with the same arguments. To install the server, run \
+    `cargo install --locked --git URL engine` without RUSTFLAGS.";
 
 /// The file that `--config` names.
 #[derive(Deserialize)]
@@ -122,7 +61,12 @@ fn main() -> ExitCode {
     // (A log that cannot be written must not stop the node that writes it.)
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     log.log_internal_errors(false).init();
-    match run(Args::parse()) {
+    let args = Args::from_arg_matches(&Args::command().version(VERSION).get_matches()).unwrap_or_else(|err| err.exit());
+    if cfg!(madsim) {
+        let _ = writeln!(std::io::stderr(), "seedbed: {BUILT_FOR_SIMULATION}");
+        return ExitCode::FAILURE;
+    }
+    match run(args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(err) => {
             let _ = writeln!(std::io::stderr(), "seedbed: {err}");
@@ -164,11 +108,11 @@ fn run(args: Args) -> Result<()> {
             }
             Command::Sql { config, timeout, statements } => {
                 let (config, _) = load(&config)?;
-                sql(&config, Duration::from_secs(timeout), statements).await
+                sql(&config, timeout, statements).await
             }
             Command::Ingest { config, table, timeout, files } => {
                 let (config, _) = load(&config)?;
-                ingest(&config, &table, Duration::from_secs(timeout), files).await
+                ingest(&config, &table, timeout, files).await
             }
         }
     });
@@ -212,8 +156,9 @@ async fn refuse_formed(config: &NodeConfig) -> Result<()> {
 async fn serve(path: &Path) -> Result<()> {
     let (config, data) = load(path)?;
     let _lock = lock(&data)?;
-    raise_open_files()?;
-    refuse_huge_pages()?;
+    raise_open_files();
+    #[cfg(target_os = "linux")]
+    refuse_huge_pages();
     let stop = stop_flag()?;
     let seams = seams(&config, data);
     let (started, handle) = tokio::sync::oneshot::channel();
@@ -248,16 +193,21 @@ fn stop_flag() -> Result<Arc<AtomicBool>> {
 }
 
 /// A node has a few files open for each replica, and the usual limit is 1,024: takes all that the process may have.
-fn raise_open_files() -> Result<()> {
+fn raise_open_files() {
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
     let raised =
         getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
-    raised.map_err(|err| Error::io(&err.into(), "raise the limit of open files"))
+    if let Err(err) = raised {
+        tracing::warn!("cannot raise the limit of open files ({err}): a node with many replicas may run out of them");
+    }
 }
 
 /// Raft allocates queues for thousands of entries for each replica, which hold a few. In huge pages all of that would be memory in use.
-fn refuse_huge_pages() -> Result<()> {
-    nix::sys::prctl::set_thp_disable(true).map_err(|err| Error::io(&err.into(), "refuse huge pages"))
+#[cfg(target_os = "linux")]
+fn refuse_huge_pages() {
+    if let Err(err) = nix::sys::prctl::set_thp_disable(true) {
+        tracing::warn!("cannot disable transparent huge pages ({err}): each replica may use more memory");
+    }
 }
 
 async fn metrics(config: &NodeConfig) -> Result<()> {
