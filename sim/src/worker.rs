@@ -14,8 +14,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use nix::sys::resource::{Resource, UsageWho, getrusage, setrlimit};
-use nix::sys::signal::Signal;
+use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use serde::{Deserialize, Serialize};
 
 use crate::run::live::Live;
@@ -32,6 +31,9 @@ pub const WALL_LIMIT: &str = "harness: wall limit";
 
 /// The stack of the simulation's thread: fixed, so that a recursion overflows everywhere or nowhere.
 const STACK_BYTES: usize = 32 << 20;
+
+/// macOS counts the peak of a process in bytes, Linux in KiB.
+const RSS_UNITS_PER_KB: u64 = if cfg!(target_os = "macos") { 1024 } else { 1 };
 
 /// What a worker is asked to do.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -70,6 +72,8 @@ pub enum Message {
     Event(String),
     /// The end.
     Report(Box<SeedReport>),
+    /// The system refused a limit or a setting. The run goes on without it.
+    Warning(String),
 }
 
 impl Message {
@@ -106,13 +110,19 @@ pub fn main() -> ExitCode {
 fn work() -> Result<(), String> {
     crate::determinism::settle().map_err(|err| err.to_string())?;
     let mut messages = take_stdout()?;
+    let mut warnings = Vec::new();
     // A worker whose runner is gone serves nobody. Elsewhere than on Linux it would end with its seed.
     #[cfg(target_os = "linux")]
-    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).map_err(|err| format!("no death signal: {err}"))?;
+    if let Err(err) = nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL) {
+        warnings.push(format!("workers may outlive a killed runner: the death signal was refused ({err})"));
+    }
     let mut job = String::new();
     io::stdin().read_to_string(&mut job).map_err(|err| format!("no job: {err}"))?;
     let job: Job = serde_json::from_str(&job).map_err(|err| format!("the job is not understood: {err}"))?;
-    limit(job.memory_mb)?;
+    warnings.extend(limit(job.memory_mb));
+    for warning in warnings {
+        Message::Warning(warning).write(&mut messages).map_err(|err| format!("no warning: {err}"))?;
+    }
     std::panic::set_hook(Box::new(note_panic));
     if let Some(filter) = &job.trace {
         log::to_stderr(filter)?;
@@ -146,7 +156,7 @@ fn work() -> Result<(), String> {
     }
     let usage = getrusage(UsageWho::RUSAGE_SELF).map_err(|err| format!("no resource usage: {err}"))?;
     report.cpu_ms = crate::runner::process::cpu_ms(&usage);
-    report.peak_memory_kb = usage.max_rss().unsigned_abs();
+    report.peak_memory_kb = usage.max_rss().unsigned_abs() / RSS_UNITS_PER_KB;
     heard.hush();
     Message::Report(Box::new(report)).write(&mut messages).map_err(|err| format!("no report: {err}"))
 }
@@ -196,10 +206,22 @@ fn take_stdout() -> Result<File, String> {
     Ok(File::from(messages))
 }
 
-fn limit(memory_mb: u64) -> Result<(), String> {
-    let bytes = memory_mb.saturating_mul(1 << 20);
-    setrlimit(Resource::RLIMIT_AS, bytes, bytes).map_err(|err| format!("no limit of memory: {err}"))?;
-    setrlimit(Resource::RLIMIT_CORE, 0, 0).map_err(|err| format!("no limit of core files: {err}"))
+/// Limits memory, and turns core files off. Returns a warning for each limit that is not the one asked for.
+fn limit(memory_mb: u64) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let asked = memory_mb.saturating_mul(1 << 20);
+    let bytes = getrlimit(Resource::RLIMIT_AS).map_or(asked, |(_, hard)| asked.min(hard));
+    if bytes < asked {
+        warnings
+            .push(format!("workers get {} MB, not {memory_mb}: the system allows no more (ulimit -v)", bytes >> 20));
+    }
+    if let Err(err) = setrlimit(Resource::RLIMIT_AS, bytes, bytes) {
+        warnings.push(format!("--memory-mb is not enforced: the limit was refused ({err})"));
+    }
+    if let Err(err) = setrlimit(Resource::RLIMIT_CORE, 0, 0) {
+        warnings.push(format!("a worker that aborts may leave a core file: the limit was refused ({err})"));
+    }
+    warnings
 }
 
 fn note_panic(info: &PanicHookInfo<'_>) {

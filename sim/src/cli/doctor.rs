@@ -143,7 +143,7 @@ impl Doctor {
         }
         progress.finish();
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
-        format.end(&summary, &run, &directory, started.elapsed())?;
+        self.work.end(&summary, &run, &directory, started.elapsed())?;
         if run.interrupted {
             note("interrupted");
             return Ok(Outcome::Interrupted);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{Ended, Failure, Format, note, report_file, write_junit};
+use super::{Detail, Ended, Failure, Format, note, report_file, write_junit};
 use crate::report::directory::{RUN, RunFile, read_run, read_sum};
 use crate::report::index;
 use crate::report::summary::Summary;
@@ -30,6 +30,9 @@ pub(super) struct Merge {
     /// Output on the standard output.
     #[arg(long, value_enum, default_value_t = Format::Human)]
     format: Format,
+    /// List the counts of oracles, effects, marks and cells. The page of --html always has them.
+    #[arg(long, short)]
+    verbose: bool,
 }
 
 /// One machine's run.
@@ -79,7 +82,7 @@ impl Merge {
             summary.gaps.iter().for_each(|gap| note(format!("missing: {gap}")));
         }
         let json = summary.json(&run.build, &run.command).map_err(Failure::harness)?;
-        self.format.tell(&summary, &run, &json, Some(wall_ms));
+        self.format.tell(&summary, &run, &json, Some(wall_ms), Detail::new(self.verbose, self.html.as_deref()));
         write_junit(junit, &summary, &run)?;
         if let Some(page) = &self.html {
             let parts: Vec<&Path> = parts.iter().map(|part| part.path.as_path()).collect();

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
 use crate::report::directory::{RunDirectory, RunFile, SumFile};
 use crate::report::index::{self, INDEX};
@@ -92,6 +92,9 @@ struct Work {
     /// Output on the standard output.
     #[arg(long, value_enum, default_value_t = Format::Human)]
     format: Format,
+    /// List every scenario, and the counts of oracles, effects, marks and cells. index.html always has them.
+    #[arg(long, short)]
+    verbose: bool,
     /// Real time after which a worker is killed.
     #[arg(long, value_name = "TIME", default_value = "5m")]
     wall: Period,
@@ -135,6 +138,11 @@ pub fn main() -> ExitCode {
         Command::Planted(planted) => planted.run(),
     };
     exit(ended.map(Outcome::exit_code))
+}
+
+/// The grammar of the command line, to check a command without running it.
+pub fn grammar() -> clap::Command {
+    Cli::command()
 }
 
 fn exit(ended: Result<u8, Failure>) -> ExitCode {
@@ -255,6 +263,57 @@ impl Work {
     fn directory(&self, project: &Project) -> Result<RunDirectory, Failure> {
         RunDirectory::create(&project.root, self.out.as_deref()).map_err(Failure::harness)
     }
+
+    /// All seeds are over: the sum, then the failures, the one that names the exit code last.
+    fn end(&self, summary: &Summary, run: &RunFile, directory: &RunDirectory, wall: Duration) -> Result<(), Failure> {
+        self.close(summary, run, directory, Some(wall))
+    }
+
+    /// As [`Work::end`]; without a time there was one seed, of which nothing is summed up.
+    fn close(
+        &self,
+        summary: &Summary,
+        run: &RunFile,
+        directory: &RunDirectory,
+        wall: Option<Duration>,
+    ) -> Result<(), Failure> {
+        let json = summary.json(&run.build, &run.command).map_err(Failure::harness)?;
+        let value = serde_json::from_str(&json).map_err(Failure::harness)?;
+        let wall_ms = wall.map(|wall| u64::try_from(wall.as_millis()).unwrap_or(u64::MAX));
+        let page = directory.path.join(INDEX);
+        let mut written = directory.write_run(&RunFile { summary: Some(value), ..run.clone() });
+        if let Some(wall_ms) = wall_ms {
+            let sum = SumFile { v: 1, wall_ms, summary: summary.clone() };
+            written = written.and_then(|()| directory.write_sum(&sum));
+            written = written.and_then(|()| index::write(&page, &[&directory.path], run, summary, wall_ms));
+        }
+        let detail = Detail::new(self.verbose, written.is_ok().then_some(&page));
+        self.format.tell(summary, run, &json, wall_ms, detail);
+        // Said last: a full disk hides nothing of what was found.
+        written.map_err(Failure::harness)
+    }
+}
+
+/// How much of a summary is printed.
+#[derive(Clone, Copy, Debug)]
+enum Detail<'a> {
+    All,
+    /// One screen, and the page that has the rest, if there is one.
+    Brief(Option<&'a Path>),
+}
+
+impl<'a> Detail<'a> {
+    fn new(verbose: bool, page: Option<&'a Path>) -> Detail<'a> {
+        if verbose { Detail::All } else { Detail::Brief(page) }
+    }
+
+    fn lines(self, summary: &Summary, wall_ms: u64) -> Vec<String> {
+        let Detail::Brief(page) = self else { return summary.lines(wall_ms) };
+        let here = std::env::current_dir().unwrap_or_default();
+        let page = page.map(|page| format!(" or open {}", page.strip_prefix(&here).unwrap_or(page).display()));
+        let rest = format!("for oracles, effects, marks and cells, add --verbose{}", page.unwrap_or_default());
+        [summary.brief_lines(wall_ms), vec![rest]].concat()
+    }
 }
 
 impl Format {
@@ -266,41 +325,13 @@ impl Format {
         Ok(())
     }
 
-    /// All seeds are over: the sum, then the failures, the one that names the exit code last.
-    fn end(self, summary: &Summary, run: &RunFile, directory: &RunDirectory, wall: Duration) -> Result<(), Failure> {
-        self.close(summary, run, directory, Some(wall))
-    }
-
-    /// As [`Format::end`]; without a time there was one seed, of which nothing is summed up.
-    fn close(
-        self,
-        summary: &Summary,
-        run: &RunFile,
-        directory: &RunDirectory,
-        wall: Option<Duration>,
-    ) -> Result<(), Failure> {
-        let json = summary.json(&run.build, &run.command).map_err(Failure::harness)?;
-        let value = serde_json::from_str(&json).map_err(Failure::harness)?;
-        let wall_ms = wall.map(|wall| u64::try_from(wall.as_millis()).unwrap_or(u64::MAX));
-        let mut written = directory.write_run(&RunFile { summary: Some(value), ..run.clone() });
-        if let Some(wall_ms) = wall_ms {
-            let sum = SumFile { v: 1, wall_ms, summary: summary.clone() };
-            written = written.and_then(|()| directory.write_sum(&sum));
-            written = written
-                .and_then(|()| index::write(&directory.path.join(INDEX), &[&directory.path], run, summary, wall_ms));
-        }
-        self.tell(summary, run, &json, wall_ms);
-        // Said last: a full disk hides nothing of what was found.
-        written.map_err(Failure::harness)
-    }
-
     /// Says the sum and the failures.
-    fn tell(self, summary: &Summary, run: &RunFile, json: &str, wall_ms: Option<u64>) {
+    fn tell(self, summary: &Summary, run: &RunFile, json: &str, wall_ms: Option<u64>, detail: Detail<'_>) {
         if self == Format::Json {
             return say(json);
         }
         if let Some(wall_ms) = wall_ms {
-            summary.lines(wall_ms).iter().for_each(say);
+            detail.lines(summary, wall_ms).iter().for_each(say);
             if self == Format::Github {
                 add_step_summary(&markdown::page(summary, run, wall_ms));
             }

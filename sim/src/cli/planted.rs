@@ -12,6 +12,9 @@
 //! reviewed snapshots must be met with it, which shows that they do not record the scheduler. A patch is applied to a copy of the tree outside of it
 //! (else cargo would read this tree's configuration too), which is built with a target directory of its own.
 
+mod carry;
+mod refresh;
+
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -45,6 +48,9 @@ pub(super) struct Planted {
     /// Only check that each patch still applies and says what it must.
     #[arg(long)]
     check: bool,
+    /// Rewrite the patches that no longer apply, where their code has only moved. Builds nothing.
+    #[arg(long, conflicts_with = "check")]
+    refresh: bool,
     /// Where the copy of the tree and its build are [default: in the directory for temporary files].
     #[arg(long, value_name = "DIR")]
     copy: Option<PathBuf>,
@@ -84,6 +90,9 @@ impl Planted {
         let bugs = self.bugs(&project).map_err(Failure::usage)?;
         if bugs.is_empty() {
             return Err(Failure::usage("there is no patch in sim/planted"));
+        }
+        if self.refresh {
+            return refresh::refresh(&project, &bugs);
         }
         let copy = self.copy.clone().unwrap_or_else(|| {
             let root = Hash128::of(project.root.as_os_str().as_encoded_bytes());
@@ -259,12 +268,14 @@ impl Tree {
         project
             .git(&["apply", "--whitespace=nowarn", &patch])
             .map(drop)
-            .map_err(|err| format!("{} does not apply any more: {err}", bug.name))
+            .map_err(|err| format!("{} does not apply any more: {err}\ntry `cargo sim planted --refresh`", bug.name))
     }
 
     fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.args(arguments).current_dir(&self.path).env("CARGO_TARGET_DIR", &self.build);
+        // Each patch changes a few lines, so incremental builds pay even where CI has turned them off.
+        command.env("CARGO_INCREMENTAL", "1");
         // The environment of the `cargo run` that we are in is not for the copy.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();

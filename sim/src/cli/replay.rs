@@ -124,16 +124,13 @@ impl Replay {
             }
             (_, None) => judge_alone(report, subject.plan.expect.outcome),
         };
-        if let Some(before) = &subject.before
-            && self.until.is_none()
-        {
-            if before.build == sweep.build {
+        if let Some(before) = &subject.before {
+            let differences = before.other_build(&sweep.build);
+            if !differences.is_empty() {
+                note("warning: this seed was recorded by another build, so its schedule and fingerprint may differ");
+                differences.iter().for_each(|difference| note(format!("  {difference}")));
+            } else if self.until.is_none() {
                 report = compared(report, &before.report);
-            } else {
-                note(format!(
-                    "the build is another one ({}, then {}): fingerprints may differ",
-                    sweep.build, before.build
-                ));
             }
         }
         sweep.write(&kept, &subject.source, &subject.command, &subject.plan, &report).map_err(Failure::harness)?;
@@ -169,7 +166,7 @@ impl Replay {
         }
         let mut summary = Summary::default();
         summary.add(done);
-        format.close(&summary, &run, &directory, None)?;
+        self.work.close(&summary, &run, &directory, None)?;
         Ok(summary.worst())
     }
 

@@ -119,7 +119,8 @@ impl Run {
         summary.unrun = total.map_or(0, |total| total.saturating_sub(summary.seeds));
         said?;
         if format != Format::Json {
-            summary.by_scenario().iter().for_each(say);
+            let listed = if self.work.verbose { summary.by_scenario() } else { summary.by_scenario_briefly() };
+            listed.iter().for_each(say);
             let is_new = |one: &&Scenario| {
                 project.has(one) && result_file(&project.snapshots(), one).is_some_and(|file| !file.exists())
             };
@@ -132,7 +133,7 @@ impl Run {
             summary.gaps.push(format!("the rest of {}: it was stopped before its end", run.command));
         }
         let written = write_junit(junit, &summary, &run);
-        format.end(&summary, &run, &directory, started.elapsed())?;
+        self.work.end(&summary, &run, &directory, started.elapsed())?;
         written?;
         if stop.load(Ordering::Relaxed) {
             note("interrupted");

@@ -67,10 +67,31 @@ pub struct Repro {
     pub build: String,
     /// The commit.
     pub commit: String,
+    /// The compiler of the program that ran it, see [`COMPILER`]. Empty in the files of older programs.
+    #[serde(default)]
+    pub compiler: String,
+    /// The target of that program, see [`TARGET`]. Empty in the files of older programs.
+    #[serde(default)]
+    pub target: String,
     /// Runs it again.
     pub command: String,
     /// What came of it.
     pub report: SeedReport,
+}
+
+/// The compiler that built this program, as `rustc --version` prints it.
+pub const COMPILER: &str = env!("SIM_COMPILER");
+/// The target triple of this program.
+pub const TARGET: &str = env!("SIM_TARGET");
+
+impl Repro {
+    /// How the program that ran the seed differs from this one, whose build is `build`. Empty if they are the same.
+    pub fn other_build(&self, build: &str) -> Vec<String> {
+        let facts =
+            [("build", &self.build, build), ("compiler", &self.compiler, COMPILER), ("target", &self.target, TARGET)];
+        let other = facts.into_iter().filter(|(_, recorded, own)| !recorded.is_empty() && recorded != own);
+        other.map(|(what, recorded, own)| format!("{what}: recorded with {recorded}, now {own}")).collect()
+    }
 }
 
 /// Names of the files of a kept seed.

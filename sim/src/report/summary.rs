@@ -108,6 +108,9 @@ pub struct Exemption {
 /// Different signatures that a summary keeps an example of.
 pub const SIGNATURES: usize = 100;
 
+/// Scenarios that a brief summary lists one by one.
+pub const LISTED_SCENARIOS: usize = 12;
+
 /// `{"v":1,"type":"seed",..}`
 #[derive(Debug, Serialize)]
 struct SeedLine<'a> {
@@ -306,11 +309,32 @@ impl Summary {
     /// A line for each scenario that ran.
     pub fn by_scenario(&self) -> Vec<String> {
         let ran = self.scenarios.iter().filter(|(_, one)| one.seeds() > 0);
-        ran.map(|(name, one)| format!("  {name}: {}", super::text::outcomes(&one.outcomes))).collect()
+        ran.map(|(name, one)| one.line(name)).collect()
+    }
+
+    /// [`Summary::by_scenario`] for one screen: of more than [`LISTED_SCENARIOS`], only those with a seed that did not pass.
+    pub fn by_scenario_briefly(&self) -> Vec<String> {
+        let all = self.by_scenario();
+        if all.len() <= LISTED_SCENARIOS {
+            return all;
+        }
+        let failed = self.scenarios.iter().filter(|(_, one)| one.failed() > 0);
+        let mut lines: Vec<String> = failed.map(|(name, one)| one.line(name)).collect();
+        lines.push(format!("  {} of {} scenarios passed at every seed", all.len() - lines.len(), all.len()));
+        lines
     }
 
     /// The lines for people, but for the failures. `wall_ms` is how long the sweep took.
     pub fn lines(&self, wall_ms: u64) -> Vec<String> {
+        [self.totals(wall_ms), self.counts(), self.exempted(), self.coverage(), self.missing()].concat()
+    }
+
+    /// [`Summary::lines`] for one screen: without the lists of oracles, effects, marks and cells.
+    pub fn brief_lines(&self, wall_ms: u64) -> Vec<String> {
+        [self.totals(wall_ms), self.exempted(), self.missing()].concat()
+    }
+
+    fn totals(&self, wall_ms: u64) -> Vec<String> {
         let mut lines = vec![format!(
             "{} in {}: {}",
             super::text::counted(self.seeds, "seed"),
@@ -328,6 +352,11 @@ impl Summary {
                 self.peak_memory_kb.div_ceil(1024),
             ));
         }
+        lines
+    }
+
+    fn counts(&self) -> Vec<String> {
+        let mut lines = Vec::new();
         for (what, counts) in [("oracles", &self.oracles), ("effects", &self.effects), ("marks", &self.marks)] {
             let counts = counts.iter().filter(|(_, count)| **count > 0);
             let counts: Vec<String> = counts.map(|(name, count)| format!("{name} {count}")).collect();
@@ -335,12 +364,23 @@ impl Summary {
                 lines.push(format!("{what}: {}", counts.join(", ")));
             }
         }
+        lines
+    }
+
+    fn exempted(&self) -> Vec<String> {
+        let mut lines = Vec::new();
         for ((scenario, oracle), Exemption { reason, seeds, needed }) in &self.exemptions {
             lines.push(match needed {
                 0 => format!("exempted for nothing: {oracle} in {scenario} ({reason}); take it out of the scenario"),
                 _ => format!("exempted: {oracle} in {needed} of {seeds} seeds of {scenario} ({reason})"),
             });
         }
+        lines
+    }
+
+    /// The cells that ran, and the marks that no seed reached.
+    fn coverage(&self) -> Vec<String> {
+        let mut lines = Vec::new();
         for (scenario, cells) in &self.cells {
             lines.extend(cell_lines(scenario, cells));
         }
@@ -353,6 +393,11 @@ impl Summary {
                 lines.push(format!("never reached: {}", never.join("; ")));
             }
         }
+        lines
+    }
+
+    fn missing(&self) -> Vec<String> {
+        let mut lines = Vec::new();
         if self.unrun > 0 {
             lines.push(format!("{} did not run", super::text::counted(self.unrun, "seed")));
         }
@@ -362,6 +407,10 @@ impl Summary {
 }
 
 impl OfScenario {
+    fn line(&self, name: &str) -> String {
+        format!("  {name}: {}", super::text::outcomes(&self.outcomes))
+    }
+
     fn add(&mut self, done: &Done) {
         let Done { report, seed, replay, .. } = done;
         self.file.clone_from(&done.file);
@@ -629,5 +678,16 @@ pub(super) mod tests {
         let listed: u64 = summary.failures.values().map(|(_, count)| count).sum();
         assert_eq!(listed + summary.unlisted, 10_000);
         assert_eq!((summary.failed(), summary.worst()), (10_000, Outcome::Panic));
+    }
+
+    #[test]
+    fn a_brief_summary_of_many_scenarios_names_only_those_that_failed() {
+        let mut summary = Summary::default();
+        for at in 0..=LISTED_SCENARIOS {
+            assert_eq!(summary.by_scenario_briefly(), summary.by_scenario());
+            let outcome = if at == 3 { Outcome::Panic } else { Outcome::Pass };
+            summary.add(Done { scenario: format!("s{at}"), ..done(1, outcome, "") });
+        }
+        assert_eq!(summary.by_scenario_briefly(), ["  s3: 1 panic", "  12 of 13 scenarios passed at every seed"]);
     }
 }

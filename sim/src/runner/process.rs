@@ -1,7 +1,7 @@
 //! A worker seen from outside: started, fed, heard, and seen to die. Everything that can go wrong with a child process is
 //! here and becomes an outcome of its seed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use nix::sys::personality::{self, Persona};
 use nix::sys::resource::{Usage, UsageWho, getrusage};
 use nix::sys::signal::{Signal, killpg};
-use nix::sys::time::TimeVal;
+use nix::sys::time::TimeValLike;
 use nix::unistd::Pid;
 
 use super::log::LogFiles;
@@ -146,6 +146,7 @@ impl Workers {
                     }
                 }
                 Ok(Heard::Message(Message::Report(known))) => report = Some(*known),
+                Ok(Heard::Message(Message::Warning(warning))) => warn(warning),
                 Ok(Heard::Noise(line)) => noise = Some(line),
                 Ok(Heard::Closed) | Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -180,7 +181,11 @@ impl Workers {
     }
 
     fn start(&self) -> Result<Child, String> {
-        set_aslr(self.aslr);
+        if let Err(err) = set_aslr(self.aslr) {
+            warn(format!(
+                "address randomisation cannot be switched off ({err}); `sim doctor` checks that no run depends on it"
+            ));
+        }
         Command::new(&self.program)
             .arg0("sim")
             .arg(ARGUMENT)
@@ -225,24 +230,33 @@ pub fn cpu_ms_of_children() -> u64 {
 
 /// User and system time.
 pub fn cpu_ms(usage: &Usage) -> u64 {
-    let ms = |time: TimeVal| {
-        let ms = time.tv_sec().saturating_mul(1000).saturating_add(time.tv_usec() / 1000);
-        u64::try_from(ms).unwrap_or(0)
-    };
-    ms(usage.user_time()) + ms(usage.system_time())
+    u64::try_from((usage.user_time() + usage.system_time()).num_milliseconds()).unwrap_or(0)
 }
 
 /// Whether this machine lets address randomisation be switched off: containers often do not.
 pub fn aslr_can_be_switched() -> bool {
-    set_aslr(false);
-    personality::get().is_ok_and(|persona| persona.contains(Persona::ADDR_NO_RANDOMIZE))
+    set_aslr(false).is_ok()
 }
 
-/// For the programs that this thread starts from now on. Where it is refused they run with random addresses.
-fn set_aslr(on: bool) {
-    if let Ok(mut persona) = personality::get() {
-        persona.set(Persona::ADDR_NO_RANDOMIZE, !on);
-        let _ = personality::set(persona);
+/// Switches address randomisation for the programs that this thread starts from now on.
+#[cfg(target_os = "linux")]
+fn set_aslr(on: bool) -> nix::Result<()> {
+    use nix::sys::personality::{self, Persona};
+    let mut persona = personality::get()?;
+    persona.set(Persona::ADDR_NO_RANDOMIZE, !on);
+    personality::set(persona).map(drop)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn set_aslr(_: bool) -> nix::Result<()> {
+    Err(nix::Error::ENOSYS)
+}
+
+/// Prints a warning on the standard error, once however many workers have it.
+fn warn(warning: String) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.clone()) {
+        let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
 }
 

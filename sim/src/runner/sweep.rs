@@ -14,7 +14,7 @@ use super::process::{Keep, NO_WORKER, Workers};
 use super::project::Project;
 use crate::fuzz;
 use crate::plan::Plan;
-use crate::report::directory::{DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, write, write_seed};
+use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write, write_seed};
 use crate::report::summary::{Done, SIGNATURES};
 use crate::report::text::seconds;
 use crate::run::outcome::Outcome;
@@ -150,6 +150,8 @@ impl Sweep<'_> {
             cell: plan.cell.clone(),
             build: self.build.clone(),
             commit: self.commit.clone(),
+            compiler: COMPILER.to_string(),
+            target: TARGET.to_string(),
             command: command.to_string(),
             report: report.clone(),
         };

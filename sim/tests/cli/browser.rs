@@ -1,4 +1,5 @@
-//! The pages of real runs, opened in a real browser. Not every machine has one, so `cargo test` leaves this out:
+//! The pages of real runs, opened in a real browser. Not every machine has one, so `cargo test` leaves this out and
+//! `.ci/run` runs it:
 //!
 //! ```text
 //! cargo test --workspace --test cli -- --ignored browser
@@ -12,12 +13,12 @@ use std::time::Duration;
 
 use sim::runner::process::run_within;
 
-/// What browsers that understand these arguments are called.
-const BROWSERS: &[&str] = &["chromium", "chromium-browser", "google-chrome", "google-chrome-stable", "chrome"];
+/// Browsers that understand these arguments, the preferred one first. Ubuntu 24.04's chromium has no usable sandbox.
+const BROWSERS: &[&str] = &["google-chrome", "google-chrome-stable", "chromium", "chromium-browser", "chrome"];
 
 fn browser() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).flat_map(|folder| BROWSERS.iter().map(move |name| folder.join(name)));
+    let found = BROWSERS.iter().flat_map(|name| std::env::split_paths(&path).map(move |folder| folder.join(name)));
     let mut found = found.filter(|program| program.is_file());
     found.next().unwrap_or_else(|| panic!("no browser on PATH (looked for {}): install one", BROWSERS.join(", ")))
 }
@@ -31,6 +32,10 @@ fn opened(page: &Path) -> String {
         "--headless",
         "--disable-gpu",
         "--disable-background-networking",
+        "--disable-component-update",
+        "--disable-quic",
+        "--disable-sync",
+        "--no-first-run",
         "--virtual-time-budget=5000",
         "--dump-dom",
     ]);

@@ -126,6 +126,18 @@ fn a_run_without_arguments_takes_pinned_seeds_and_a_few_fresh_ones() {
 }
 
 #[test]
+fn the_long_lists_are_printed_only_when_asked_for() {
+    let project = Project::new();
+    let lists = |output: &str| ["oracles: ", "effects: ", "marks: "].map(|list| output.contains(list));
+    let brief = project.sim("run two --seeds 1..2 --out brief", 0);
+    assert_eq!(lists(&brief), [false; 3], "{brief}");
+    assert!(brief.contains("two: 2 pass") && brief.ends_with("add --verbose or open brief/index.html\n"), "{brief}");
+    assert_eq!(lists(&project.sim("merge brief", 0)), [false; 3]);
+    assert_eq!(lists(&project.sim("merge brief --verbose", 0)), [true; 3]);
+    assert_eq!(lists(&project.sim("run two --seeds 1..2 --verbose", 0)), [true; 3]);
+}
+
+#[test]
 fn a_line_of_json_has_these_keys_and_no_others() {
     let project = Project::new();
     let (seeds, summary) = project.json("run one --seeds 1..2 --jobs 1 --self-test safety@2", 10);

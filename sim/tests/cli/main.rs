@@ -2,8 +2,12 @@
 //! command line prints and how it exits.
 
 mod browser;
+mod builds;
 mod ci;
 mod command;
 mod doctor;
+mod documented;
 mod language;
+mod machine;
+mod planted;
 mod workers;

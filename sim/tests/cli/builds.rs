@@ -1,0 +1,27 @@
+//! Programs, tests and benches share one build of their dependencies.
+//!
+//! Cargo builds a crate again, and all that depends on it, when a dev-dependency turns on one more of its features.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+/// Each crate that `cargo tree` lists with these arguments, with its features.
+fn crates(arguments: &[&str]) -> BTreeSet<String> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--locked", "--color", "never", "--prefix", "none", "--format", "{p} {f}"]).args(arguments);
+    let output = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().lines().map(|line| line.trim_end_matches(" (*)").to_string()).collect()
+}
+
+#[test]
+fn no_dev_dependency_adds_a_feature_to_a_dependency_of_a_program() {
+    let real = ["--config", "target.'cfg(all())'.rustflags=['-Cdebuginfo=0']", "--package", "engine"];
+    for (program, tests) in [(&["--package", "sim"][..], &["--workspace"][..]), (&real, &real)] {
+        let alone = crates(&[program, &["--edges", "normal,build"]].concat());
+        assert!(alone.iter().any(|one| one.starts_with("datafusion v")), "{alone:?}");
+        let with_tests = crates(tests);
+        let rebuilt: Vec<_> = alone.difference(&with_tests).collect();
+        assert!(rebuilt.is_empty(), "{program:?}: tests or benches turn on more features of {rebuilt:?}");
+    }
+}

@@ -1,0 +1,52 @@
+//! Machines that differ from the one a seed was made on: lower limits, another compiler, another target.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::command::{Project, all};
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_lower_limit_of_memory_is_one_warning_and_the_seeds_run_within_it() {
+    let project = Project::new();
+    let script = "ulimit -v 4000000 && exec \"$0\" run one --seeds 1..3";
+    let mut shell = Command::new("sh");
+    let output = shell.args(["-c", script, env!("CARGO_BIN_EXE_sim")]).current_dir(project.path("")).output().unwrap();
+    let told = all(&output);
+    assert!(output.status.success() && told.contains("one: 3 pass"), "{told}");
+    assert_eq!(told.matches("warning: workers get 3906 MB, not 4096").count(), 1, "{told}");
+}
+
+#[test]
+fn a_replay_names_the_compiler_and_the_target_where_they_differ() {
+    let project = Project::new();
+    project.sim("replay one --seed 1 --out kept", 0);
+    let file = "kept/one@1/repro.json";
+    let recorded: Value = serde_json::from_slice(&fs::read(project.path(file)).unwrap()).unwrap();
+    assert!(recorded["compiler"].as_str().unwrap().starts_with("rustc 1."), "{}", recorded["compiler"]);
+    assert!(recorded["target"].as_str().unwrap().starts_with(std::env::consts::ARCH), "{}", recorded["target"]);
+    let replayed = |repro: &Value| {
+        project.write(file, &repro.to_string());
+        let output = project.command("replay kept").output().unwrap();
+        assert!(output.status.success(), "{}", all(&output));
+        all(&output)
+    };
+    assert!(!replayed(&recorded).contains("another build"));
+
+    let mut other = recorded.clone();
+    other["compiler"] = "rustc 1.0.0".into();
+    other["target"] = "sparc-sun-solaris".into();
+    other["report"]["fingerprint"] = "another".into();
+    let told = replayed(&other);
+    for part in ["another build", "compiler: recorded with rustc 1.0.0, now", "target: recorded with sparc-sun-solaris"]
+    {
+        assert!(told.contains(part), "{told}");
+    }
+
+    // The files of format 1 have neither field.
+    let mut older = recorded;
+    older.as_object_mut().unwrap().retain(|key, _| key != "compiler" && key != "target");
+    assert!(!replayed(&older).contains("another build"));
+}
