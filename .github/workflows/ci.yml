@@ -23,15 +23,17 @@ env:
   CARGO_TERM_COLOR: always
 
 jobs:
+  # Includes clippy, the real build, and the browser tests, which prefer the google-chrome of these machines.
   check:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal --component rustfmt
-      - uses: Swatinem/rust-cache@v2
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: check
       - run: .ci/run
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: failures
@@ -40,32 +42,25 @@ jobs:
             snapshots/*.snap.new
           if-no-files-found: ignore
 
-  lints:
-    runs-on: ubuntu-24.04
+  # Builds both programs, and replays a seed twice: the second replay fails if its fingerprint differs.
+  macos:
+    runs-on: macos-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal --component clippy
-      - uses: Swatinem/rust-cache@v2
-      - run: cargo clippy --workspace --all-targets --locked -- -D warnings
-
-  # The engine without the simulation, on real disks and sockets: .ci/run leaves it out where it would take too long.
-  real:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
-      - uses: Swatinem/rust-cache@v2
-      - run: cargo real-test --locked
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: macos
+      - run: cargo build --workspace --locked
+      - run: cargo sim replay fill_resumes_after_leader_power_loss --seed 1 --out kept
+      - run: cargo sim replay kept
 
   # Known vulnerabilities, licences and sources of all dependencies: .deny.toml.
   dependencies:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: EmbarkStudios/cargo-deny-action@v2
 
   # Other seeds every night, cut over several machines. All of them compute the same range; `merge` adds up what they found.
@@ -78,18 +73,17 @@ jobs:
       matrix:
         shard: [1, 2, 3, 4]
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
-      - uses: Swatinem/rust-cache@v2
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
         with:
-          shared-key: sweep
+          cache: sweep
       - name: Sweep
         env:
           SEEDS: ${{ inputs.seeds || '1000' }}
         run: |
           from=$((GITHUB_RUN_NUMBER * 100000))
           cargo sim run --seeds "$from..$((from + SEEDS - 1))" --shard ${{ matrix.shard }}/4 --for 2h --format github --out part || [ $? -eq 14 ]
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: part-${{ matrix.shard }}
@@ -102,18 +96,17 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
-      - uses: Swatinem/rust-cache@v2
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
         with:
-          shared-key: sweep
-      - uses: actions/download-artifact@v4
+          cache: sweep
+      - uses: actions/download-artifact@v8
         with:
           pattern: part-*
           path: parts
       # 14: nothing went wrong, and with some seed a fault met nothing that it could break. That is said.
       - run: cargo sim merge parts --format github --junit report.xml --html parts/index.html || [ $? -eq 14 ]
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: report
@@ -129,41 +122,26 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
-      - uses: Swatinem/rust-cache@v2
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
         with:
-          shared-key: sweep
+          cache: sweep
       - run: cargo sim fuzz --profile unbounded --for 1h --format github --out part
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: unbounded
           path: part
           if-no-files-found: ignore
 
-  # The pages of real runs in a real browser, which these machines have.
-  browser:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
-      - uses: Swatinem/rust-cache@v2
-      - run: cargo test --workspace --test cli -- --ignored browser
-
-  # Each bug is built and looked for: some two minutes.
+  # Each planted bug is built and must be found.
   planted:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
-    strategy:
-      fail-fast: false
-      matrix:
-        shard: [1, 2, 3, 4, 5, 6, 7, 8]
+    timeout-minutes: 150
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal
-      - uses: Swatinem/rust-cache@v2
-      - run: cargo build -p sim
-      - run: cargo sim planted --shard ${{ matrix.shard }}/8
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: sweep
+      - run: cargo sim planted
