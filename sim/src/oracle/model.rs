@@ -33,7 +33,12 @@ pub struct Cells(Vec<(ColumnId, Value)>);
 impl Cells {
     /// The cell of a column, if there is one.
     pub fn get(&self, column: &ColumnId) -> Option<&Value> {
-        self.0.binary_search_by_key(column, |(id, _)| *id).ok().map(|at| &self.0[at].1)
+        // Ids are consecutive until a column is dropped.
+        let guess = column.0.wrapping_sub(self.0.first()?.0.0) as usize;
+        match self.0.get(guess) {
+            Some((id, cell)) if id == column => Some(cell),
+            _ => self.0.binary_search_by_key(column, |(id, _)| *id).ok().map(|at| &self.0[at].1),
+        }
     }
 
     /// All of them.
@@ -329,6 +334,13 @@ impl RegionModel {
 
     /// What the versions of one row come to.
     fn rows_of(&self, versions: &Versions, upto: Sequence) -> Vec<(Sequence, Row)> {
+        // Most keys have one version, and a range search costs more than the rest of a read.
+        if let (1, Some((sequence, row))) = (versions.len(), versions.first_key_value()) {
+            return match row {
+                Some(row) if *sequence <= upto => vec![(*sequence, row.clone())],
+                _ => Vec::new(),
+            };
+        }
         let newest_first = versions.range(..=upto).rev();
         let mut rows = newest_first.map_while(|(sequence, row)| Some((*sequence, row.as_ref()?)));
         match self.mode() {
@@ -363,6 +375,9 @@ impl RegionModel {
     pub fn changes(&self, since: Sequence, upto: Sequence) -> Vec<(Key, i8, Row)> {
         let mut changes = Vec::new();
         for (key, versions) in &self.versions {
+            if versions.last_key_value().is_none_or(|(newest, _)| *newest <= since.min(upto)) {
+                continue;
+            }
             let (was, is) = (self.rows_of(versions, since), self.rows_of(versions, upto));
             let alone = |row: &(Sequence, Row), others: &[(Sequence, Row)]| {
                 others.iter().all(|(sequence, _)| *sequence != row.0)

@@ -79,6 +79,10 @@ impl ScanOracle {
         };
         let carried = |row: &Row| model.map_or_else(|| row.clone(), |region| region.carried(row.clone(), *version));
         let found: Vec<(&Key, Row)> = rows.iter().map(|(key, row)| (key, carried(row))).collect();
+        // The model has a key twice only where rows are appended, so equal rows need no search for duplicates.
+        if found == expected {
+            return Ok(());
+        }
         let appends = model.is_some_and(|region| region.mode() == MergeMode::Append);
         let mut keys = BTreeSet::new();
         if let Some((key, row)) = found.iter().find(|(key, _)| !keys.insert(*key)).filter(|_| !appends) {
@@ -87,13 +91,12 @@ impl ScanOracle {
             return wrong("a replica returns a row twice", format!("found {key:?} {row:?}"), format!("of {both}"));
         }
         let same = found.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
-        match (found.get(same), expected.get(same)) {
-            (None, None) => Ok(()),
-            (found, expected) => {
-                let signature = "a replica's content is not what its log says";
-                wrong(signature, format!("found {found:?}"), format!("expected {expected:?}"))
-            }
-        }
+        let (found, expected) = (found.get(same), expected.get(same));
+        wrong(
+            "a replica's content is not what its log says",
+            format!("found {found:?}"),
+            format!("expected {expected:?}"),
+        )
     }
 
     /// Holds what a replica says that changed behind `since` against the model: of each row the sign, and what it was or is.

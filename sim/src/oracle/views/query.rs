@@ -109,14 +109,18 @@ impl Queries {
 
 /// Rows of a feeder as a leg reads them.
 pub(super) fn batch(leg: &LegDef, rows: &[Row]) -> RecordBatch {
-    let array = |column: &Column| match leg.uses.contains(&column.id) {
-        true => {
-            let cells: Vec<Value> =
-                rows.iter().map(|row| row.get(&column.id).cloned().unwrap_or(Value::Null)).collect();
-            Value::to_array(&cells, column.column_type)
+    let used = shown(&leg.schema).filter(|column| leg.uses.contains(&column.id));
+    let mut used: Vec<_> = used.map(|column| (column.id, Vec::with_capacity(rows.len()))).collect();
+    // Row by row: each row is an allocation of its own, and a pass for each column misses the cache each time.
+    for row in rows {
+        for (column, cells) in &mut used {
+            cells.push(row.get(column).cloned().unwrap_or(Value::Null));
         }
+    }
+    let array = |column: &Column| match used.iter().find(|(id, _)| *id == column.id) {
+        Some((_, cells)) => Value::to_array(cells, column.column_type),
         // It may be gone, or be of another type.
-        false => new_null_array(&column.column_type.to_arrow(), rows.len()),
+        None => new_null_array(&column.column_type.to_arrow(), rows.len()),
     };
     let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
     RecordBatch::try_new_with_options(shown_schema(leg), shown(&leg.schema).map(array).collect(), &options)
