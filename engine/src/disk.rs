@@ -13,6 +13,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use nix::errno::Errno;
+
+pub use self::os::create_folder_durably;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,12 +119,17 @@ pub async fn remove_tree(disk: &dyn Disk, path: &str) -> io::Result<bool> {
     Ok(found)
 }
 
-/// The disk's own "cannot", the same number wherever there is errno.
-const EIO: i32 = 5;
+/// The error numbers that report damage: an unreadable sector, a wrong checksum of the file system, and its corrupt metadata.
+const DAMAGE: &[Errno] = &[
+    Errno::EIO,
+    Errno::EBADMSG,
+    #[cfg(target_os = "linux")]
+    Errno::EUCLEAN,
+];
 
-/// Whether the disk cannot read what it has, as of a bad sector. That is damage as a changed byte is: it passes by no other attempt.
+/// Whether the disk or the file system cannot read what it holds. That is damage, like a changed byte: a retry does not help.
 pub fn is_bad_sector(err: &io::Error) -> bool {
-    err.raw_os_error() == Some(EIO)
+    err.raw_os_error().is_some_and(|number| DAMAGE.contains(&Errno::from_raw(number)))
 }
 
 /// [`File::read_at`] for who compares what he gets: where a sector is bad there is nothing to get.
@@ -177,6 +185,27 @@ mod os {
     use bytes::{Bytes, BytesMut};
 
     use super::{Disk, File, Open, OsDisk};
+
+    /// Creates the folder of a store, and the missing folders above it, so that their names survive a power failure. Blocks.
+    pub fn create_folder_durably(path: &Path) -> io::Result<()> {
+        create_folder(path, |folder| fs::File::open(folder)?.sync_all())
+    }
+
+    /// Creates `path`, and calls `sync` for each folder that holds a new name.
+    pub(super) fn create_folder(path: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
+        let path = std::path::absolute(path)?;
+        let missing = path.ancestors().take_while(|folder| !folder.exists()).count();
+        fs::create_dir_all(&path)?;
+        // A folder that exists may be that of an attempt which died before its sync.
+        for parent in path.ancestors().skip(1).take(missing.max(1)) {
+            match sync(parent) {
+                // An operator made the folder, below one that this user may not read.
+                Err(err) if missing == 0 && err.kind() == io::ErrorKind::PermissionDenied => {}
+                synced => synced?,
+            }
+        }
+        Ok(())
+    }
 
     #[derive(Debug)]
     struct OsFile(Arc<fs::File>);
@@ -301,3 +330,41 @@ mod os {
 
 #[cfg(test)]
 pub(crate) mod memory;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_system_that_finds_corruption_reports_damage() {
+        let is_damage = |errno: Errno| is_bad_sector(&errno.into());
+        assert!(is_damage(Errno::EIO) && is_damage(Errno::EBADMSG));
+        #[cfg(target_os = "linux")]
+        assert!(is_damage(Errno::EUCLEAN));
+        assert!(
+            !is_damage(Errno::ENOSPC) && !is_damage(Errno::EMFILE) && !is_bad_sector(&io::Error::other("no number"))
+        );
+    }
+
+    #[test]
+    fn the_parent_of_each_new_folder_is_synced() {
+        let root = tempfile::tempdir().unwrap();
+        let (root, data) = (root.path(), root.path().join("a/data"));
+        let synced = || {
+            let mut synced = Vec::new();
+            let sync = |folder: &std::path::Path| {
+                assert!(data.is_dir(), "the sync comes after the creation");
+                synced.push(folder.to_path_buf());
+                Ok(())
+            };
+            os::create_folder(&data, sync).unwrap();
+            synced
+        };
+        assert_eq!(synced(), [root.join("a"), root.to_path_buf()]);
+        assert_eq!(synced(), [root.join("a")]);
+        let denied = |_: &std::path::Path| Err(io::ErrorKind::PermissionDenied.into());
+        os::create_folder(&data, denied).unwrap();
+        os::create_folder(&root.join("b"), denied).unwrap_err();
+        create_folder_durably(&root.join("c/data")).unwrap();
+    }
+}

@@ -295,9 +295,8 @@ fn bytes_of(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(|err| Error::io(&err, path.display()))
 }
 
-#[expect(clippy::disallowed_methods, reason = "the store's folder is made before there is a store")]
 fn make_folder(path: &Path) -> Result<()> {
-    std::fs::create_dir_all(path).map_err(|err| Error::io(&err, path.display()))
+    engine::disk::create_folder_durably(path).map_err(|err| Error::io(&err, path.display()))
 }
 
 /// Two processes in one store would write over each other. The lock ends with the process, however that ends.
