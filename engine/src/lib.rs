@@ -118,6 +118,7 @@
 //! What they may use of each other is checked by the test `directions`.
 //!
 //! * [`types`], [`error`], [`event`], [`options`]: the vocabulary. Data, nothing that runs. [`metrics`] counts events.
+//! * [`mod@format`]: the store's format number, and how readers treat bytes of another format.
 //! * [`disk`], [`net`], [`clock`]: the three seams to the world; everything that may differ between a machine and a simulation
 //!   of one is behind them.
 //! * [`log`]: one log per node for all groups.
@@ -135,6 +136,7 @@ pub mod clock;
 pub mod disk;
 pub mod error;
 pub mod event;
+pub mod format;
 pub mod frontend;
 pub mod log;
 pub mod meta;

@@ -77,6 +77,8 @@ pub(super) struct Header {
     pub(super) payload_len: u32,
     pub(super) payload_crc: u32,
     flags: u8,
+    /// Bytes 14..16.
+    reserved: [u8; 2],
     kind: u8,
     replica: u64,
     term: u64,
@@ -119,7 +121,7 @@ impl Header {
         if matches!(record, Record::Change(_, Change::Vote(vote)) if vote.committed) {
             flags |= COMMITTED;
         }
-        Header { batch, last, payload_len, payload_crc, flags, kind, replica, term, index }
+        Header { batch, last, payload_len, payload_crc, flags, reserved: [0, 0], kind, replica, term, index }
     }
 
     /// The bytes that stand for it at `place`.
@@ -129,6 +131,7 @@ impl Header {
         bytes[8..12].copy_from_slice(&self.payload_len.to_le_bytes());
         bytes[12] = self.kind;
         bytes[13] = self.flags;
+        bytes[14..16].copy_from_slice(&self.reserved);
         bytes[16..24].copy_from_slice(&self.batch.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.replica.to_le_bytes());
         bytes[32..40].copy_from_slice(&self.term.to_le_bytes());
@@ -141,7 +144,7 @@ impl Header {
     /// The header that was written at `place`; none if these are other bytes.
     pub(super) fn decode(bytes: &[u8; HEADER], place: Place) -> Option<Header> {
         // Zeros are what a torn tail most often holds: they need no checksum.
-        if bytes[12] == 0 || bytes[14..16] != [0, 0] || u32_at(bytes, 0) != checksum(bytes, place) {
+        if bytes[12] == 0 || u32_at(bytes, 0) != checksum(bytes, place) {
             return None;
         }
         Some(Header {
@@ -150,6 +153,7 @@ impl Header {
             payload_len: u32_at(bytes, 8),
             payload_crc: u32_at(bytes, 4),
             flags: bytes[13],
+            reserved: [bytes[14], bytes[15]],
             kind: bytes[12],
             replica: u64_at(bytes, 24),
             term: u64_at(bytes, 32),
@@ -162,8 +166,11 @@ impl Header {
         (bytes[12] != 0 && bytes[14..16] == [0, 0]).then(|| u64_at(bytes, 16))
     }
 
-    /// What it says. The error is for people: the bytes are as they were written, but nobody here writes such.
+    /// What it says. An error names what this program does not know: the checksum is right, so another release wrote it.
     pub(super) fn record(&self) -> Result<Record, String> {
+        if self.flags & !(LAST | COMMITTED) != 0 || self.reserved != [0, 0] {
+            return Err("a record with unknown flags".into());
+        }
         let id = LogId { term: self.term, index: self.index };
         let change = match self.kind {
             kind::SEGMENT if self.term == FORMAT => return Ok(Record::Segment(self.index)),
@@ -223,7 +230,10 @@ fn u64_at(bytes: &[u8; HEADER], at: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
+    use crate::format::golden::Golden;
 
     fn each_kind() -> Vec<Record> {
         let id = LogId { term: 3, index: 9 };
@@ -276,16 +286,39 @@ mod tests {
         assert_eq!(Header::decode(&[0; HEADER], Place::default()), None);
     }
 
-    #[tokio::test]
-    async fn a_log_of_another_format_is_not_damaged() {
-        use crate::disk::{Disk, memory::MemoryDisk, write_atomically};
+    #[test]
+    fn golden_bytes() {
+        let place = Place { segment: 4, offset: 96 };
+        let add = |golden: Golden, record: &Record| {
+            golden.bytes(&format!("{record:?}"), &Header::new(record, 11, true, 5, 0xabcd).encode(place))
+        };
+        each_kind().iter().fold(Golden::default(), add).check("log");
+        let kinds: BTreeSet<u8> = each_kind().iter().map(|record| Header::new(record, 1, true, 0, 0).kind).collect();
+        let segment = Header::new(&Record::Segment(1), 1, true, 0, 0);
+        let known = (0..=u8::MAX).filter(|kind| Header { kind: *kind, ..segment }.record().is_ok());
+        assert_eq!(kinds, known.collect(), "each kind of record has golden bytes");
+    }
 
-        let header = Header { term: FORMAT + 1, ..Header::new(&Record::Segment(1), 1, true, 0, 0) };
-        let bytes = header.encode(Place { segment: 1, offset: 0 }).to_vec();
-        let disk = MemoryDisk::default();
-        disk.create_dir("log").await.unwrap();
-        write_atomically(&disk, "log/00000000000000000001.seg", bytes.into()).await.unwrap();
-        assert_eq!(super::super::replay::recover(&disk, "log").await.unwrap_err().code(), "mismatch");
+    #[tokio::test]
+    async fn a_log_of_another_format_is_neither_damaged_nor_cut() {
+        use crate::disk::{Disk, memory::MemoryDisk, read_whole, write_atomically};
+
+        let (first, second) =
+            (Header::new(&Record::Segment(1), 1, true, 0, 0), Header::new(&Record::Opened, 2, true, 0, 0));
+        for (first, second) in [
+            (Header { term: FORMAT + 1, ..first }, second),
+            (first, Header { kind: 99, ..second }),
+            (first, Header { flags: LAST | 4, ..second }),
+            (first, Header { reserved: [1, 0], ..second }),
+        ] {
+            let place = |offset| Place { segment: 1, offset };
+            let bytes = [first.encode(place(0)), second.encode(place(HEADER as u64))].concat();
+            let (disk, path) = (MemoryDisk::default(), "log/00000000000000000001.seg");
+            disk.create_dir("log").await.unwrap();
+            write_atomically(&disk, path, bytes.clone().into()).await.unwrap();
+            assert_eq!(super::super::replay::recover(&disk, "log").await.unwrap_err().code(), "mismatch", "{second:?}");
+            assert_eq!(read_whole(&disk, path).await.unwrap(), bytes);
+        }
     }
 
     #[test]

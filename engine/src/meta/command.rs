@@ -10,6 +10,7 @@ use super::catalog::CreateTable;
 use super::request::Control;
 use crate::error::{Error, Result};
 use crate::event::Event;
+use crate::format;
 use crate::options::Options;
 use crate::types::{Alteration, NodeId, ProcedureId, RegionId, ReplicaId, SessionId, TableId, Timestamp};
 
@@ -392,29 +393,32 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Bytes {
 
 /// Reads what [`encode`] wrote, all of it. `what` is for people.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T> {
-    let damaged = |message: String| Error::Damaged { file: what.to_string(), message };
     match bytes.split_first() {
-        Some((&FORMAT, bytes)) => match postcard::take_from_bytes(bytes) {
-            Ok((value, [])) => Ok(value),
-            Ok((_, rest)) => Err(damaged(format!("{} bytes too many", rest.len()))),
-            Err(err) => Err(damaged(err.to_string())),
-        },
-        Some((format, _)) => Err(damaged(format!("format {format}, this version reads {FORMAT}"))),
-        None => Err(damaged("it is empty".to_string())),
+        Some((&FORMAT, bytes)) => format::decode(bytes, what),
+        Some((found, _)) => Err(format::unknown(what, format_args!("version {found}, this program reads {FORMAT}"))),
+        None => Err(format::unknown(what, "it has no version")),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::MetaState;
     use super::*;
+    use crate::format::golden::Golden;
 
     #[test]
-    fn what_was_not_encoded_here_is_damage() {
+    fn an_entry_of_another_format_is_not_damaged() {
         let entry = Command::OpenSession.at(Timestamp(7));
         let bytes = entry.encode();
         assert_eq!(Entry::decode(&bytes).unwrap(), entry);
         for wrong in [&b""[..], &[9, 1][..], &[FORMAT][..], &[FORMAT, 200][..], &[bytes.as_ref(), &[0]].concat()[..]] {
-            assert_eq!(Entry::decode(wrong).unwrap_err().code(), "damaged", "{wrong:?}");
+            assert_eq!(Entry::decode(wrong).unwrap_err().code(), "mismatch", "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn golden_bytes() {
+        let with_version = Command::OpenSession.at(Timestamp(7)).encode();
+        Golden::default().of::<Entry>().of::<MetaState>().bytes("Entry with its version", &with_version).check("meta");
     }
 }

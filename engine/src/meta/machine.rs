@@ -31,7 +31,7 @@ impl Machine {
 
     /// Applies a committed [`Entry`] and returns its encoded [`Outcome`](super::Outcome), the same on every replica.
     ///
-    /// An error (`Damaged`): the entry cannot be read. Nothing was applied, and nothing may be applied after it.
+    /// An error (`mismatch`): the entry cannot be read. Nothing was applied, and nothing may be applied after it.
     pub fn apply(&self, entry: &[u8]) -> Result<Bytes> {
         let entry = Entry::decode(entry)?;
         let outcome = self.state().apply_entry(entry);
@@ -54,7 +54,7 @@ impl Machine {
         self.state().encode()
     }
 
-    /// Replaces the state. An error (`Damaged`): it cannot be read, the state is as it was.
+    /// Replaces the state. An error (`mismatch`): it cannot be read, the state is as it was.
     pub fn restore(&self, snapshot: &[u8]) -> Result<()> {
         let state = MetaState::decode(snapshot)?;
         *self.state() = state;
@@ -82,7 +82,7 @@ mod tests {
     use crate::types::Timestamp;
 
     #[test]
-    fn a_snapshot_is_the_state_and_damage_leaves_it_alone() {
+    fn a_snapshot_is_the_state_and_another_format_leaves_it_alone() {
         let machine = Machine::new();
         let empty = machine.digest();
         let heard = machine.changes();
@@ -95,8 +95,8 @@ mod tests {
         let other = Machine::new();
         let mut changes = other.changes();
         let snapshot = machine.snapshot();
-        assert_eq!(other.restore(&snapshot[..snapshot.len() - 1]).unwrap_err().code(), "damaged");
-        assert_eq!(other.apply(b"no entry").unwrap_err().code(), "damaged");
+        assert_eq!(other.restore(&snapshot[..snapshot.len() - 1]).unwrap_err().code(), "mismatch");
+        assert_eq!(other.apply(b"no entry").unwrap_err().code(), "mismatch");
         assert_eq!((other.digest(), changes.has_changed().unwrap()), (empty, false));
         other.restore(&snapshot).unwrap();
         assert_eq!(other.digest(), machine.digest());

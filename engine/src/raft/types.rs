@@ -7,7 +7,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use openraft::vote::RaftLeaderId as _;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::format;
 use crate::types::{LogId, NodeId, ReplicaId, Vote};
 
 /// A proposed command, opaque to raft: the state machine decodes it.
@@ -107,6 +108,15 @@ pub fn raft_membership(membership: &Membership) -> RaftMembership {
     RaftMembership::new(membership.log_id.map(raft_log_id), config)
 }
 
+/// A membership as it stands in the log. It is our own type, so that a release of openraft cannot change stored bytes.
+#[derive(Serialize, Deserialize)]
+struct LoggedMembership {
+    /// The sets of voters: two while a change is in flight.
+    voters: Vec<BTreeSet<u64>>,
+    /// The node of each replica.
+    replicas: BTreeMap<u64, u64>,
+}
+
 const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
@@ -123,7 +133,9 @@ pub fn encode_payload(payload: &Payload) -> Bytes {
         }
         Payload::Membership(membership) => {
             let mut bytes = vec![MEMBERSHIP];
-            bytes.extend(postcard::to_allocvec(membership).expect("a membership has an encoding"));
+            let replicas = membership.nodes().map(|(replica, node)| (*replica, *node)).collect();
+            let logged = LoggedMembership { voters: membership.get_joint_config().clone(), replicas };
+            bytes.extend(postcard::to_allocvec(&logged).expect("a membership has an encoding"));
             bytes.into()
         }
     }
@@ -131,13 +143,48 @@ pub fn encode_payload(payload: &Payload) -> Bytes {
 
 /// The payload that [`encode_payload`] wrote.
 pub fn decode_payload(bytes: &Bytes) -> Result<Payload> {
-    let damaged = |message: String| Error::Damaged { file: "log".into(), message };
+    const WHAT: &str = "an entry of the log";
     match bytes.first() {
         Some(&BLANK) => Ok(Payload::Blank),
         Some(&NORMAL) => Ok(Payload::Normal(Proposal(bytes.slice(1..)))),
-        Some(&MEMBERSHIP) => postcard::from_bytes(&bytes[1..])
-            .map(Payload::Membership)
-            .map_err(|err| damaged(format!("an entry is no membership: {err}"))),
-        _ => Err(damaged("an entry is of an unknown kind".into())),
+        Some(&MEMBERSHIP) => {
+            let LoggedMembership { voters, replicas } = format::decode(&bytes[1..], WHAT)?;
+            let membership = openraft::Membership::new(voters, replicas);
+            membership.map(Payload::Membership).map_err(|err| format::unknown(WHAT, err))
+        }
+        Some(kind) => Err(format::unknown(WHAT, format_args!("kind {kind}"))),
+        None => Err(format::unknown(WHAT, "it has no kind")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::golden::Golden;
+
+    fn joint() -> Payload {
+        let replicas = BTreeMap::from([(4, 1), (5, 2), (300, 3), (7, 4)]);
+        Payload::Membership(openraft::Membership::new(vec![[4, 5].into(), [4, 300].into()], replicas).unwrap())
+    }
+
+    #[test]
+    fn golden_bytes() {
+        let normal = Payload::Normal(Proposal(Bytes::from_static(b"command")));
+        let mut golden = Golden::default().of::<LoggedMembership>();
+        for (name, payload) in [("Blank", Payload::Blank), ("Normal", normal), ("Membership", joint())] {
+            let bytes = encode_payload(&payload);
+            assert_eq!(decode_payload(&bytes).unwrap(), payload);
+            golden = golden.bytes(&format!("Payload::{name}"), &bytes);
+        }
+        golden.check("raft");
+    }
+
+    #[test]
+    fn an_entry_of_another_format_is_not_damaged() {
+        let longer = [&encode_payload(&joint())[..], &[0]].concat();
+        let voter_without_a_node = vec![MEMBERSHIP, 1, 1, 4, 0];
+        for bytes in [vec![], vec![3], longer, voter_without_a_node] {
+            assert_eq!(decode_payload(&bytes.into()).unwrap_err().code(), "mismatch");
+        }
     }
 }

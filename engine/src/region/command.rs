@@ -10,6 +10,7 @@ use super::index::Chunk;
 use super::leg::{Leg, LegStep};
 use super::request::{Absorb, ViewChange, WriteAnswer, WriteRequest};
 use crate::error::Error;
+use crate::format;
 use crate::types::{LegId, ProcedureId, Schema, Sequence, Source, Timestamp};
 
 /// An entry of a region's log. Everything that its effect depends on stands in it or in the replicated state, never in
@@ -108,8 +109,7 @@ impl Command {
 
     /// The command that [`Command::encode`] wrote.
     pub fn decode(bytes: &Bytes) -> Result<Command, Error> {
-        postcard::from_bytes(bytes)
-            .map_err(|err| Error::Damaged { file: "log".into(), message: format!("an entry is no command: {err}") })
+        format::decode(bytes, "an entry of a region")
     }
 }
 

@@ -162,6 +162,5 @@ fn encode(header: &Header) -> Bytes {
 }
 
 pub(super) fn decode(bytes: &Bytes) -> Result<Header> {
-    postcard::from_bytes(bytes)
-        .map_err(|err| Error::Damaged { file: "snapshot".into(), message: format!("its header cannot be read: {err}") })
+    crate::format::decode(bytes, "the header of a snapshot")
 }

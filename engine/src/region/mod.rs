@@ -468,8 +468,5 @@ fn encode_definition(table: &TableDef) -> Bytes {
 }
 
 fn decode_definition(bytes: &Bytes) -> Result<TableDef> {
-    postcard::from_bytes(bytes).map_err(|err| Error::Damaged {
-        file: "manifest".into(),
-        message: format!("its table definition cannot be read: {err}"),
-    })
+    crate::format::decode(bytes, "the table definition in a manifest")
 }

@@ -13,6 +13,7 @@ use super::index::Backfill;
 use super::leg::Leg;
 use super::request::{FileName, WriteAnswer};
 use crate::error::{Error, Invalid};
+use crate::format;
 use crate::raft::Membership;
 use crate::storage::range::RangeTombstones;
 use crate::storage::rules::Rules;
@@ -93,10 +94,7 @@ impl Side {
         if bytes.is_empty() {
             return Ok(Side::default());
         }
-        postcard::from_bytes(bytes).map_err(|err| Error::Damaged {
-            file: "manifest".into(),
-            message: format!("its side state cannot be read: {err}"),
-        })
+        format::decode(bytes, "the side state in a manifest")
     }
 
     /// Mixes an entry and its outcome into the digest.
@@ -221,7 +219,9 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
+    use super::super::command::Command;
     use super::*;
+    use crate::format::golden::Golden;
 
     fn request(session: u64, statement: u64, part: u32) -> RequestId {
         RequestId { session: SessionId(session), statement, part }
@@ -277,5 +277,25 @@ mod tests {
         assert_eq!(sessions.look(request(1, 1, 0)), Seen::Answered(answer(1)));
         assert_eq!(sessions.look(request(2, 1, 0)), Seen::Forgotten, "2 may have been forgotten, for all we know");
         assert_eq!(sessions.look(request(5, 1, 0)), Seen::New);
+    }
+
+    /// `Side` contains the table definition, which a manifest also holds on its own.
+    #[test]
+    fn golden_bytes() {
+        Golden::default().of::<Command>().of::<Side>().check("region");
+    }
+
+    #[test]
+    fn a_command_or_a_state_of_another_format_is_not_damaged() {
+        let longer = |bytes: Bytes| Bytes::from([&bytes[..], &[0]].concat());
+        let unknown_variant = Bytes::from_static(&[99]);
+        for err in [
+            Command::decode(&unknown_variant).unwrap_err(),
+            Command::decode(&longer(Command::Truncate { by: ProcedureId(1) }.encode())).unwrap_err(),
+            Side::decode(&longer(Side::default().encode())).unwrap_err(),
+            super::super::decode_definition(&unknown_variant).unwrap_err(),
+        ] {
+            assert_eq!(err.code(), "mismatch", "{err}");
+        }
     }
 }

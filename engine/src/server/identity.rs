@@ -2,19 +2,28 @@
 //!
 //! A store that lost its identity must not vote: an empty disk under a known name would make promises that contradict
 //! those it forgot. So a store is made explicitly ([`Identity::create`]), and a node without one stops.
+//!
+//! The file `format` beside the identity holds the store's format number as text. It is read before every other file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::{Disk, parent, read_whole, write_atomically};
 use crate::error::{Error, Invalid, Result};
+use crate::format::{self, STORE_FORMAT};
 use crate::types::{Incarnation, NodeId, ReplicaId};
 
+const FORMAT: &str = "format";
 const IDENTITY: &str = "identity";
 const INCARNATION: &str = "incarnation";
 const DROPPED: &str = "dropped";
+
+/// Begins the identity from format 2 on. A release of format 1 does not read the file `format`. It reads these bytes as a cluster name
+/// that is not UTF-8, and stops before it changes anything.
+const AFTER_FORMAT_1: [u8; 2] = [1, 0xff];
 
 /// What a store knows of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,16 +57,19 @@ impl Identity {
     /// Gives up all replicas with ids below `first`, durably.
     pub async fn renew(&mut self, disk: &dyn Disk, first: ReplicaId) -> Result<()> {
         let renewed = Identity { meta: BTreeMap::new(), first, ..self.clone() };
-        store(disk, IDENTITY, &renewed).await?;
+        renewed.store(disk).await?;
         *self = renewed;
         Ok(())
     }
 
     /// Refuses a disk that is a store, or has anything else on it.
     pub async fn refuse_taken(disk: &dyn Disk) -> Result<()> {
+        check_format(disk).await?;
         let taken = disk.list("").await.map_err(|err| Error::io(&err, "list the store"))?;
-        // A temporary file is what a crash left of an earlier attempt; the other one is a new file system's own.
-        if let Some(name) = taken.iter().find(|name| !name.ends_with(".tmp") && *name != "lost+found") {
+        // A crash during an earlier attempt leaves a temporary file or the format number. A new file system has `lost+found`.
+        if let Some(name) =
+            taken.iter().find(|name| !name.ends_with(".tmp") && *name != FORMAT && *name != "lost+found")
+        {
             let message = format!("the store is not empty (it holds {name:?}); a store is made once, on an empty disk");
             return Err(Error::invalid(Invalid::Mismatch, message));
         }
@@ -66,13 +78,32 @@ impl Identity {
 
     async fn write(self, disk: &dyn Disk) -> Result<Identity> {
         Identity::refuse_taken(disk).await?;
-        store(disk, IDENTITY, &self).await?;
+        // The identity makes the folder a store, so it comes last.
+        write_format(disk).await?;
+        self.store(disk).await?;
         Ok(self)
+    }
+
+    /// Raises the store's format to [`STORE_FORMAT`], durably. Comes before the first write in that format. The number is written
+    /// last, so the next start repeats an upgrade that was interrupted.
+    pub async fn upgrade(&self, disk: &dyn Disk) -> Result<()> {
+        self.store(disk).await?;
+        write_format(disk).await
+    }
+
+    async fn store(&self, disk: &dyn Disk) -> Result<()> {
+        store(disk, IDENTITY, &(AFTER_FORMAT_1, self)).await
+    }
+
+    /// The identity, of any format; none without the file.
+    async fn read(disk: &dyn Disk) -> Result<Option<Identity>> {
+        let Some(content) = load_content(disk, IDENTITY).await? else { return Ok(None) };
+        format::decode(content.strip_prefix(&AFTER_FORMAT_1).unwrap_or(&content), IDENTITY).map(Some)
     }
 
     /// The identity of the store. An error if the disk is no store, or another node's.
     pub async fn load(disk: &dyn Disk, cluster: &str, node: NodeId) -> Result<Identity> {
-        let identity: Identity = load(disk, IDENTITY).await?.ok_or_else(|| Error::Damaged {
+        let identity = Identity::read(disk).await?.ok_or_else(|| Error::Damaged {
             file: IDENTITY.into(),
             message:
                 "it is missing: this folder is no store. Is its disk mounted? `seedbed init` makes it one for a new cluster, \
@@ -91,6 +122,44 @@ impl Identity {
     pub fn meta_replica(&self) -> Option<ReplicaId> {
         self.meta.iter().find(|(_, node)| **node == self.node).map(|(replica, _)| *replica)
     }
+}
+
+/// The number in the store's file `format`; none without the file, which means format 1. Refuses a format newer than
+/// [`STORE_FORMAT`]. Writes nothing.
+pub async fn check_format(disk: &dyn Disk) -> Result<Option<u32>> {
+    let bytes = match read_whole(disk, FORMAT).await {
+        Ok(bytes) => bytes,
+        Err(err) if err.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(err) => return Err(Error::io(&err, format!("read {FORMAT}"))),
+    };
+    // A later release may add lines.
+    let text = String::from_utf8_lossy(&bytes);
+    let number = text.lines().next().unwrap_or_default().trim();
+    if !number.bytes().all(|digit| digit.is_ascii_digit()) || number.bytes().all(|digit| digit == b'0') {
+        let message = "its first line is no format number; every node of one release has the same file".into();
+        return Err(Error::Damaged { file: FORMAT.into(), message });
+    }
+    match number.parse() {
+        Ok(known) if known <= STORE_FORMAT => Ok(Some(known)),
+        _ => {
+            let message = format!(
+                "the store has format {number}, and this program reads formats up to {STORE_FORMAT}: \
+                 run the newer release that wrote it. Nothing was changed"
+            );
+            Err(Error::invalid(Invalid::Mismatch, message))
+        }
+    }
+}
+
+async fn write_format(disk: &dyn Disk) -> Result<()> {
+    let written = write_atomically(disk, FORMAT, format!("{STORE_FORMAT}\n").into()).await;
+    written.map_err(|err| Error::io(&err, format!("write {FORMAT}")))
+}
+
+/// The name of the cluster that the store on `disk` belongs to; none if the disk holds no store.
+pub async fn stored_cluster(disk: &dyn Disk) -> Result<Option<String>> {
+    check_format(disk).await?;
+    Ok(Identity::read(disk).await?.map(|identity| identity.cluster))
 }
 
 /// Counts a start of the process, durably.
@@ -120,6 +189,11 @@ pub(super) async fn store<T: Serialize>(disk: &dyn Disk, path: &str, value: &T) 
 
 /// Reads what [`store`] wrote. None: there is no such file. What is read is durable: the process may have died right before it was.
 pub(super) async fn load<T: DeserializeOwned>(disk: &dyn Disk, path: &str) -> Result<Option<T>> {
+    load_content(disk, path).await?.map(|content| format::decode(&content, path)).transpose()
+}
+
+/// The bytes before the checksum, verified.
+async fn load_content(disk: &dyn Disk, path: &str) -> Result<Option<Bytes>> {
     let bytes = match read_whole(disk, path).await {
         Ok(bytes) => bytes,
         Err(err) if err.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -131,15 +205,14 @@ pub(super) async fn load<T: DeserializeOwned>(disk: &dyn Disk, path: &str) -> Re
     if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {
         return Err(damaged("its checksum is wrong"));
     }
-    let foreign =
-        |_| Error::invalid(Invalid::Mismatch, format!("{path} is of another format: run the version that wrote it"));
-    postcard::from_bytes(content).map(Some).map_err(foreign)
+    Ok(Some(bytes.slice_ref(content)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::disk::memory::MemoryDisk;
+    use crate::format::golden::Golden;
 
     fn members() -> BTreeMap<ReplicaId, NodeId> {
         [(ReplicaId(1), NodeId(1)), (ReplicaId(2), NodeId(2))].into()
@@ -177,5 +250,56 @@ mod tests {
         assert_eq!(next_incarnation(&disk).await.unwrap(), Incarnation(2));
         disk.damage(INCARNATION, |bytes| bytes[0] ^= 1);
         assert_eq!(next_incarnation(&disk).await.unwrap_err().code(), "damaged");
+    }
+
+    #[tokio::test]
+    async fn golden_bytes() {
+        let disk = MemoryDisk::default();
+        Identity::create(&disk, "some", NodeId(2), &members()).await.unwrap();
+        let golden = Golden::default().of::<Identity>().of::<Incarnation>().of::<super::super::meta_replica::Stored>();
+        golden.bytes("file identity", &read_whole(&disk, IDENTITY).await.unwrap()).check("server");
+    }
+
+    #[tokio::test]
+    async fn a_release_of_format_1_cannot_read_an_upgraded_identity() {
+        let disk = MemoryDisk::default();
+        let identity = Identity { cluster: "some".into(), node: NodeId(2), meta: members(), first: ReplicaId(0) };
+        store(&disk, IDENTITY, &identity).await.unwrap();
+        let as_format_1 =
+            async || postcard::from_bytes::<Identity>(&load_content(&disk, IDENTITY).await.unwrap().unwrap());
+        assert_eq!(as_format_1().await.unwrap(), identity);
+        Identity::load(&disk, "some", NodeId(2)).await.unwrap().upgrade(&disk).await.unwrap();
+        disk.lose_power();
+        as_format_1().await.unwrap_err();
+        assert_eq!(Identity::load(&disk, "some", NodeId(2)).await.unwrap(), identity);
+        assert_eq!(check_format(&disk).await, Ok(Some(STORE_FORMAT)));
+    }
+
+    #[tokio::test]
+    async fn the_format_number_is_known_newer_or_damaged() {
+        let disk = MemoryDisk::default();
+        assert_eq!(check_format(&disk).await, Ok(None));
+        Identity::create(&disk, "some", NodeId(2), &members()).await.unwrap();
+        disk.lose_power();
+        assert_eq!(check_format(&disk).await, Ok(Some(STORE_FORMAT)));
+        let newer = STORE_FORMAT + 1;
+        for (text, code) in [
+            (format!("{newer}"), "mismatch"),
+            (format!("{newer}\r\nand more"), "mismatch"),
+            ("9".repeat(30), "mismatch"),
+            (String::new(), "damaged"),
+            ("0\n".into(), "damaged"),
+            ("1\x1a".into(), "damaged"),
+        ] {
+            disk.damage(FORMAT, |bytes| *bytes = text.clone().into());
+            assert_eq!(check_format(&disk).await.unwrap_err().code(), code, "{text:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_store_is_made_again_after_a_crash_before_its_identity() {
+        let disk = MemoryDisk::default();
+        write_format(&disk).await.unwrap();
+        Identity::create(&disk, "some", NodeId(2), &members()).await.unwrap();
     }
 }

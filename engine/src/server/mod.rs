@@ -19,5 +19,6 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use meta_replica::flushed_catalog;
+pub use identity::stored_cluster;
+pub use meta_replica::{flushed_catalog, stored_catalog};
 pub use node::{Node, NodeConfig, Seams, Stop, print_rows};

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::expiry;
 use super::fill;
-use super::identity::{Identity, next_incarnation};
+use super::identity::{Identity, check_format, next_incarnation};
 use super::message::{Request, Response, SqlAnswer};
 use super::rejoin::{announce, rejoin};
 use super::router::Router;
@@ -30,6 +30,7 @@ use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::error::{Error, Invalid, IoKind, Result};
 use crate::event::{Event, Events};
+use crate::format::STORE_FORMAT;
 use crate::frontend::{Frontend, Output, Session};
 use crate::meta::request::MetaRequest;
 use crate::metrics::{Metrics, Sample};
@@ -154,7 +155,12 @@ impl Node {
         config.options.validate()?;
         let metrics = Arc::new(Metrics::default());
         seams.events = seams.events.counted_by(metrics.clone());
+        let format = check_format(seams.disk.as_ref()).await?;
         let identity = Identity::load(seams.disk.as_ref(), &config.cluster, config.node).await?;
+        if format != Some(STORE_FORMAT) {
+            identity.upgrade(seams.disk.as_ref()).await?;
+            tracing::info!(node = %config.node, from = format.unwrap_or(1), to = STORE_FORMAT, "the store is upgraded");
+        }
         let incarnation = next_incarnation(seams.disk.as_ref()).await?;
         let listener = seams.net.listen(&config.listen).await;
         let listener = listener.map_err(|err| Error::io(&err, format!("listen at {}", config.listen)))?;

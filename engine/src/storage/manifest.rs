@@ -27,6 +27,7 @@ use super::{FileId, create_dir_durably, damaged, list_if_there, sst};
 use crate::disk::{Disk, read_whole, remove_if_there, write_atomically};
 use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events};
+use crate::format;
 use crate::options::Options;
 use crate::types::{LogId, RegionId, ReplicaId, Sequence};
 
@@ -344,6 +345,7 @@ async fn read(disk: &dyn Disk, dir: &str) -> Result<Option<Read>> {
     let current: Current = decode(CURRENT, &current_path, &read_file(disk, &current_path).await?)?;
     let path = checkpoint_path(dir, current.version);
     let bytes = read_file(disk, &path).await?;
+    // This checksum covers the checkpoint's magic too.
     if crc32fast::hash(&bytes) != current.checksum {
         return Err(damaged(&path, "it is not the checkpoint that CURRENT names"));
     }
@@ -420,7 +422,8 @@ struct Delta {
     action: Action,
 }
 
-/// Each file: what it is and its layout (4 bytes), CRC-32 of the rest (little endian), the rest in postcard form.
+/// Each file: what it is and its layout (4 bytes), CRC-32 of the rest (little endian), the rest in postcard form. The checksum
+/// does not cover the first 4 bytes: a higher digit in the last of them counts as a later layout, any other change as damage.
 type Magic = [u8; 4];
 const CURRENT: Magic = *b"SBM2";
 const CHECKPOINT: Magic = *b"SBK4";
@@ -437,7 +440,8 @@ fn encode<T: Serialize>(magic: Magic, content: &T) -> Bytes {
 
 fn decode<T: DeserializeOwned>(magic: Magic, path: &str, bytes: &Bytes) -> Result<T> {
     let Some((found, rest)) = bytes.split_first_chunk::<4>() else { return Err(damaged(path, "it has no header")) };
-    if *found != magic {
+    let is_later = found[..3] == magic[..3] && found[3] > magic[3] && found[3].is_ascii_digit();
+    if *found != magic && !is_later {
         return Err(damaged(path, format_args!("it starts with {found:?}, not {magic:?}")));
     }
     let Some((checksum, content)) = rest.split_first_chunk::<4>() else {
@@ -446,11 +450,11 @@ fn decode<T: DeserializeOwned>(magic: Magic, path: &str, bytes: &Bytes) -> Resul
     if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {
         return Err(damaged(path, "its checksum is wrong"));
     }
-    match postcard::take_from_bytes(content) {
-        Ok((content, [])) => Ok(content),
-        Ok((_, rest)) => Err(damaged(path, format_args!("{} bytes too many", rest.len()))),
-        Err(err) => Err(damaged(path, err)),
+    if is_later {
+        let (found, known) = (found.escape_ascii(), magic.escape_ascii());
+        return Err(format::unknown(path, format_args!("layout {found}, this program reads {known}")));
     }
+    format::decode(content, path)
 }
 
 async fn read_file(disk: &dyn Disk, path: &str) -> Result<Bytes> {

@@ -283,11 +283,11 @@ impl Fold {
     /// [`STATE`](columns::STATE).
     pub fn first_broken(&self, states: &RecordBatch) -> Result<Option<Failure>> {
         let (cells, column) = states.columns().split_at(self.groups.len());
-        let [column] = column else { return Err(self.damaged(&Key::default())) };
+        let [column] = column else { return Err(self.unreadable(&Key::default())) };
         let column = column.as_binary::<i32>();
         let state = |row: usize| {
             let state = column.is_valid(row).then(|| self.calls.read_state(column.value(row))).flatten();
-            state.ok_or_else(|| self.damaged(&Key::default()))
+            state.ok_or_else(|| self.unreadable(&Key::default()))
         };
         let states = (0..column.len()).map(state).collect::<Result<Vec<_>>>()?;
         let states: Vec<(u32, &State)> = (0..).zip(&states).collect();
@@ -343,7 +343,7 @@ impl Fold {
         for group in touched.values_mut() {
             let (key, state) = next();
             group.old = match state {
-                Some(bytes) => Some(self.calls.read_state(&bytes).ok_or_else(|| self.damaged(key))?),
+                Some(bytes) => Some(self.calls.read_state(&bytes).ok_or_else(|| self.unreadable(key))?),
                 None => None,
             };
             for (counts, change) in group.counts.iter_mut().zip(&group.partial.calls) {
@@ -351,7 +351,7 @@ impl Fold {
                 for (value, more) in values {
                     let (key, count) = next();
                     let count = match count {
-                        Some(bytes) => postcard::from_bytes::<i64>(&bytes).map_err(|_| self.damaged(key))?,
+                        Some(bytes) => postcard::from_bytes::<i64>(&bytes).map_err(|_| self.unreadable(key))?,
                         None => 0,
                     };
                     counts.insert(value.clone(), (count, count + more));
@@ -583,9 +583,9 @@ impl Fold {
         format!("({})", cells.join(", "))
     }
 
-    fn damaged(&self, key: &Key) -> Error {
-        let message = format!("the row with key {key:?} has no state of its aggregates");
-        Error::Damaged { file: format!("view {}", self.view), message }
+    fn unreadable(&self, key: &Key) -> Error {
+        let what = format!("the row with key {key:?} of view {}", self.view);
+        crate::format::unknown(&what, "the state of its aggregates is unknown")
     }
 }
 

@@ -148,7 +148,7 @@ impl Calls {
 
     /// What a [`Partial`] was stored as; none if it is none of these calls.
     pub(super) fn read_partial(&self, bytes: &[u8]) -> Option<Partial> {
-        let partial: Partial = postcard::from_bytes(bytes).ok()?;
+        let partial: Partial = crate::format::decode(bytes, "a change of a group").ok()?;
         let fits = |call: &Call, change: &Change| match change {
             Change::Count(_) => call.function == Function::Count,
             Change::Sum(total, _) => call.sums() && total.is_of(call.input_type),
@@ -161,7 +161,7 @@ impl Calls {
 
     /// What a [`State`] was stored as; none if it is none of these calls.
     pub(super) fn read_state(&self, bytes: &[u8]) -> Option<State> {
-        let state: State = postcard::from_bytes(bytes).ok()?;
+        let state: State = crate::format::decode(bytes, "the state of a group").ok()?;
         let fits = |call: &Call, known: &Known| match known {
             Known::Count(_) => call.function == Function::Count,
             Known::Sum(total, _) => call.sums() && total.is_of(call.input_type),
@@ -476,5 +476,10 @@ mod tests {
                 prop_assert_eq!(value(&best, &call), Ok(Value::String(expected.unwrap().clone())));
             }
         }
+    }
+
+    #[test]
+    fn golden_bytes() {
+        crate::format::golden::Golden::default().of::<Partial>().of::<State>().check("view");
     }
 }

@@ -448,7 +448,7 @@ fn what_is_no_delta_of_the_view_is_an_error() {
 }
 
 #[test]
-fn a_state_that_is_none_is_damage() {
+fn a_state_that_cannot_be_decoded_is_of_another_format() {
     let global = view("global");
     let mut store = global.store().unwrap();
     let state = store.rows.values_mut().find(|row| global.part(row) == 1).unwrap();
@@ -456,7 +456,7 @@ fn a_state_that_is_none_is_damage() {
     let delta = global.delta(0, &[change(1, "k=1 i=1")]).unwrap().rows;
     let groups = Stored { view: &global, store: &store };
     let err = block_on(global.program.fold().unwrap().apply(&delta, &groups, Broken::Fails)).unwrap_err();
-    assert_eq!(err.code(), "damaged");
+    assert_eq!(err.code(), "mismatch");
 }
 
 #[test]

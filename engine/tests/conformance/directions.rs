@@ -27,6 +27,7 @@ const UNITS: &[Unit] = &[
     unit("error", &["types"]),
     unit("event", &["types"]),
     unit("options", &["error"]),
+    unit("format", &["error"]),
     unit("metrics", &["types", "event"]),
     // The seams.
     unit("clock", &["types"]),
@@ -35,8 +36,8 @@ const UNITS: &[Unit] = &[
     // Runs the golden scripts of unit tests.
     unit("testscripts", &[]),
     // What keeps bytes.
-    unit("log", &["types", "error", "event", "options", "disk"]),
-    unit("storage", &["types", "error", "event", "options", "disk", "testscripts"]),
+    unit("log", &["types", "error", "format", "event", "options", "disk"]),
+    unit("storage", &["types", "error", "format", "event", "options", "disk", "testscripts"]),
     // What is said between nodes: data, each part beside the module that answers it.
     unit("meta::catalog", &["types", "error"]),
     unit("meta::request", &["types", "meta::catalog"]),
@@ -46,24 +47,40 @@ const UNITS: &[Unit] = &[
     unit("server::rpc", &["types", "error", "event", "options", "net", "server::message"]),
     unit("server::router", &["types", "error", "server::message", "server::rpc"]),
     // A group drives a machine, and knows nothing of regions.
-    unit("raft", &["types", "error", "event", "options", "disk", "log", "server::message", "server::router"]),
+    unit("raft", &["types", "error", "format", "event", "options", "disk", "log", "server::message", "server::router"]),
     // What a statement means. It gives what meta is asked for.
     unit("sql", &["types", "error", "meta::catalog", "testscripts"]),
     // What a view does with changes: no node, no disk, no log.
-    unit("view", &["types", "error", "sql", "meta::catalog", "testscripts"]),
+    unit("view", &["types", "error", "format", "sql", "meta::catalog", "testscripts"]),
     // A region is such a machine.
     unit(
         "region",
-        &["types", "error", "event", "options", "disk", "storage", "raft", "meta::catalog", "view", "testscripts"],
+        &[
+            "types",
+            "error",
+            "format",
+            "event",
+            "options",
+            "disk",
+            "storage",
+            "raft",
+            "meta::catalog",
+            "view",
+            "testscripts",
+        ],
     ),
     // The catalog's machine, and its procedures. It reaches its group and the nodes by traits of its own.
-    unit("meta", &["types", "error", "event", "options", "clock", "region::request", "server::message", "testscripts"]),
+    unit(
+        "meta",
+        &["types", "error", "format", "event", "options", "clock", "region::request", "server::message", "testscripts"],
+    ),
     // Sends to regions and meta what they understand; it does not know what is behind the messages.
     unit(
         "frontend",
         &[
             "types",
             "error",
+            "format",
             "event",
             "options",
             "clock",
@@ -82,6 +99,7 @@ const UNITS: &[Unit] = &[
         &[
             "types",
             "error",
+            "format",
             "event",
             "options",
             "clock",

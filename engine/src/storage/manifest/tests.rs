@@ -385,6 +385,11 @@ fn damage_and_gaps_are_named() {
             let disk = written();
             disk.damage(name, |bytes| bytes[at] ^= 1);
             let err = block_on(open(Arc::new(disk))).expect_err("damage was not noticed");
+            if at == 3 && *name != checkpoint {
+                // The digit of the next layout, and no checksum covers it.
+                assert_eq!(err.code(), "mismatch", "{name}: {err}");
+                continue;
+            }
             assert!(matches!(&err, Error::Damaged { file, .. } if file == name), "byte {at} of {name}: {err}");
         }
         for len in 0..len {
@@ -461,4 +466,24 @@ fn edits_and_checkpoints_are_told() {
         "ManifestCheckpointed 4",
     ];
     assert_eq!(*heard.0.lock().unwrap(), expected);
+}
+
+#[test]
+fn golden_bytes() {
+    let current = Current { version: 4, checksum: 5 };
+    let golden = crate::format::golden::Golden::default().of::<Current>().of::<ManifestState>().of::<Delta>();
+    let golden = golden.bytes("file CURRENT", &encode(CURRENT, &current));
+    golden.bytes("magic of a checkpoint", &CHECKPOINT).bytes("magic of a delta", &DELTA).check("manifest");
+}
+
+#[test]
+fn a_file_of_another_format_is_not_damaged() {
+    let code = |bytes: Bytes| decode::<Delta>(DELTA, "it", &bytes).unwrap_err().code();
+    let delta = Delta { version: 2, action: edit(1) };
+    assert_eq!(code(encode(*b"SBD9", &delta)), "mismatch");
+    assert_eq!(code(encode(DELTA, &(&delta, "a new field"))), "mismatch");
+    assert_eq!(code(encode(DELTA, &(2u64, 1u32, "a new action"))), "mismatch");
+    assert_eq!(code(encode(CHECKPOINT, &delta)), "damaged", "a misdirected write");
+    assert_eq!(code(encode(*b"SBD0", &delta)), "damaged", "no release wrote a lower layout");
+    assert_eq!(code(encode(*b"SBD9", &delta).slice(..12)), "damaged", "the checksum is wrong");
 }

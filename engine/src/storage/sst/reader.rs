@@ -21,6 +21,7 @@ use super::cache::{BlockCache, BlockId};
 use super::{FORMAT, FileMeta, Group, INDEX_KEY, Index, path, unreadable};
 use crate::disk::{Disk, File, Open, is_bad_sector};
 use crate::error::{Error, Result};
+use crate::format;
 use crate::storage::damaged;
 use crate::storage::merge::BATCH_BYTES;
 use crate::storage::rows::{self, OP_COLUMN, Rows, SEQUENCE_COLUMN};
@@ -109,7 +110,7 @@ impl Sst {
         }
         let metadata = ParquetMetaDataReader::decode_metadata(&footer[..footer.len() - 8])
             .map_err(|err| unreadable(&path, err))?;
-        let index = index_of(metadata.file_metadata().key_value_metadata()).map_err(|what| damaged(&path, what))?;
+        let index = index_of(&path, metadata.file_metadata().key_value_metadata())?;
         let shapes = metadata.row_groups().iter().map(|group| (group.num_rows(), group.num_columns()));
         if !shapes.eq(index.groups.iter().map(|group| (i64::from(group.rows), group.checksums.len()))) {
             return Err(damaged(&path, "its index is that of another file"));
@@ -541,22 +542,23 @@ async fn read(file: &dyn File, path: &str, range: Range<u64>) -> Result<Bytes> {
     Ok(bytes)
 }
 
-fn index_of(metadata: Option<&Vec<parquet::file::metadata::KeyValue>>) -> Result<Index, String> {
+/// The index in the footer of the file at `path`. The footer's checksum is verified.
+pub(super) fn index_of(path: &str, metadata: Option<&Vec<parquet::file::metadata::KeyValue>>) -> Result<Index> {
     let entry = metadata.into_iter().flatten().find(|entry| entry.key == INDEX_KEY);
-    let text = entry.and_then(|entry| entry.value.as_ref()).ok_or("it has no index")?;
-    let bytes = from_hex(text).ok_or("its index is not hexadecimal")?;
+    let bytes = entry.and_then(|entry| from_hex(entry.value.as_ref()?));
+    let bytes = bytes.ok_or_else(|| format::unknown(path, format_args!("it has no hexadecimal {INDEX_KEY}")))?;
     // The number of the layout comes first: another one may have any form behind it.
-    match postcard::take_from_bytes::<u16>(&bytes) {
-        Ok((FORMAT, _)) => {}
-        Ok((format, _)) => return Err(format!("its layout has number {format}, this version reads {FORMAT}")),
-        Err(err) => return Err(format!("its index: {err}")),
+    if let Ok((found, _)) = postcard::take_from_bytes::<u16>(&bytes)
+        && found != FORMAT
+    {
+        return Err(format::unknown(path, format_args!("layout {found}, this program reads {FORMAT}")));
     }
-    let index: Index = postcard::from_bytes(&bytes).map_err(|err| format!("its index: {err}"))?;
+    let index: Index = format::decode(&bytes, path)?;
     let blocks = |rows: u32| rows.div_ceil(index.block_rows.max(1)) as usize;
     if index.block_rows == 0
         || index.groups.iter().any(|group| group.rows == 0 || group.blocks.len() != blocks(group.rows))
     {
-        return Err("its index contradicts itself".to_string());
+        return Err(damaged(path, "its index contradicts itself"));
     }
     Ok(index)
 }

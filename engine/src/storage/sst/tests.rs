@@ -290,3 +290,23 @@ fn meta_key(host: &str, ts: i64) -> Key {
     let types = [ColumnType::String, ColumnType::Timestamp(TimeUnit::Millisecond)];
     encode_key(&[Value::String(host.to_string()), Value::Timestamp(ts)], &types)
 }
+
+#[test]
+fn golden_bytes() {
+    crate::format::golden::Golden::default().of::<Index>().bytes("layout", &FORMAT.to_le_bytes()).check("sst");
+}
+
+#[test]
+fn a_file_of_another_layout_is_not_damaged() {
+    let (schema, _) = table_of_all_types();
+    let read = |format: u16, more: &str| {
+        let index = Index { format, schema: Schema::clone(&schema), block_rows: 1, groups: Vec::new() };
+        let hex: String = postcard::to_allocvec(&index).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
+        let metadata = vec![parquet::file::metadata::KeyValue::new(INDEX_KEY.to_string(), hex + more)];
+        reader::index_of("it", Some(&metadata)).map(drop).map_err(|err| err.code())
+    };
+    assert_eq!(
+        [read(FORMAT, ""), read(FORMAT + 1, ""), read(FORMAT, "00")],
+        [Ok(()), Err("mismatch"), Err("mismatch")]
+    );
+}
