@@ -10,14 +10,15 @@ use bytes::Bytes;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
 use super::deadline::Deadline;
+use super::file_checksum::IngestedFile;
+use super::parquet_file::parquet_reader;
 use super::session::Session;
 use super::view::refuse_view;
 use super::write::{Images, Written};
 use crate::error::{Error, Invalid, Result};
 use crate::meta::catalog::TableDef;
-use crate::region::request::FileName;
 use crate::sql::{Evaluator, Insert, Source, invalid, suggest, to_column};
-use crate::types::{Column, Op, try_encode_batch};
+use crate::types::{Column, Op};
 
 impl Session {
     /// Inserts (or replaces) the rows of `batch`, within the time that the options give; says how many.
@@ -42,49 +43,44 @@ impl Session {
     /// `partial` if some regions have their part: ingest it again. `out_of_range` if a region's part is larger than half of
     /// [`Options::rpc_frame_bytes`](crate::options::Options::rpc_frame_bytes).
     pub async fn ingest_within(&self, table: &str, file: &str, batch: RecordBatch, within: Duration) -> Result<u64> {
-        if file.is_empty() {
-            return Err(Error::invalid(Invalid::Request, "a file to ingest needs a name, by which it is known again"));
-        }
-        let batch = without_dictionaries(&batch)?;
-        // Of the rows as they are given: defaults may differ from time to time.
-        let rows = try_encode_batch(&batch).map_err(|err| {
-            Error::invalid(Invalid::WrongType, format!("file {file:?} has a column of a type that no table has: {err}"))
-        })?;
-        let file = FileName { name: file.to_string(), checksum: crc32fast::hash(&rows) };
-        let deadline = Deadline::after(within);
-        self.again_if_changed(deadline, || self.insert_batch(table, &batch, Some(&file), deadline)).await
+        self.ingest(table, file, &batch, &batch, within).await
     }
 
     /// The same for the content of a Parquet file.
     pub async fn ingest_parquet(&self, table: &str, file: &str, content: Bytes, within: Duration) -> Result<u64> {
-        let unreadable = |err: &dyn std::fmt::Display| {
-            Error::invalid(Invalid::Evaluation, format!("file {file:?} is no Parquet file that can be read: {err}"))
-        };
-        let reader = ParquetRecordBatchReaderBuilder::try_new(content).map_err(|err| unreadable(&err))?;
-        let schema = reader.schema().clone();
-        // A short file may have many rows.
         let most = self.frontend().options().query_memory_bytes;
-        let (mut batches, mut bytes) = (Vec::new(), 0);
-        for batch in reader.build().map_err(|err| unreadable(&err))? {
-            let batch = batch.map_err(|err| unreadable(&err))?;
-            bytes += batch.get_array_memory_size() as u64;
-            if bytes > most {
-                let message = format!(
-                    "file {file:?} has more than {most} bytes of rows (query_memory_bytes): ingest it in parts"
-                );
-                return Err(Error::invalid(Invalid::OutOfRange, message));
-            }
-            batches.push(batch);
+        let rows = read_rows(file, parquet_reader(content.clone()), most)?;
+        // A release of format 1 wrapped INT96 timestamps, and its checksum covers the wrapped values.
+        let format_1_rows = match ParquetRecordBatchReaderBuilder::try_new(content) {
+            Ok(wrapping) if wrapping.schema().fields() == rows.schema().fields() => rows.clone(),
+            wrapping => read_rows(file, wrapping, most)?,
+        };
+        self.ingest(table, file, &rows, &format_1_rows, within).await
+    }
+
+    async fn ingest(
+        &self,
+        table: &str,
+        file: &str,
+        rows: &RecordBatch,
+        format_1_rows: &RecordBatch,
+        within: Duration,
+    ) -> Result<u64> {
+        if file.is_empty() {
+            return Err(Error::invalid(Invalid::Request, "a file to ingest needs a name, by which it is known again"));
         }
-        let batch = concat_batches(&schema, &batches);
-        self.ingest_within(table, file, batch.map_err(|err| unreadable(&err))?, within).await
+        let batch = without_dictionaries(rows)?;
+        // Of the rows as they are given: defaults may differ from time to time.
+        let file = IngestedFile::new(file, &batch, &without_dictionaries(format_1_rows)?)?;
+        let deadline = Deadline::after(within);
+        self.again_if_changed(deadline, || self.insert_batch(table, &batch, Some(&file), deadline)).await
     }
 
     async fn insert_batch(
         &self,
         table: &str,
         batch: &RecordBatch,
-        file: Option<&FileName>,
+        file: Option<&IngestedFile>,
         deadline: Deadline,
     ) -> Result<u64> {
         let table = self.frontend().routes().table(table, deadline).await?;
@@ -147,7 +143,7 @@ impl Session {
         &self,
         table: &Arc<TableDef>,
         rows: RecordBatch,
-        file: Option<&FileName>,
+        file: Option<&IngestedFile>,
         deadline: Deadline,
     ) -> Result<u64> {
         if rows.num_rows() == 0 {
@@ -159,6 +155,31 @@ impl Session {
         self.frontend().write(&open, table, images, &mut written, deadline).await?;
         Ok(written.rows)
     }
+}
+
+/// All rows of the Parquet file called `file`, unless they take more than `most` bytes: a short file may have many rows.
+fn read_rows(
+    file: &str,
+    reader: parquet::errors::Result<ParquetRecordBatchReaderBuilder<Bytes>>,
+    most: u64,
+) -> Result<RecordBatch> {
+    let unreadable = |err: &dyn std::fmt::Display| {
+        Error::invalid(Invalid::Evaluation, format!("file {file:?} is no Parquet file that can be read: {err}"))
+    };
+    let reader = reader.map_err(|err| unreadable(&err))?;
+    let schema = reader.schema().clone();
+    let (mut batches, mut bytes) = (Vec::new(), 0);
+    for batch in reader.build().map_err(|err| unreadable(&err))? {
+        let batch = batch.map_err(|err| unreadable(&err))?;
+        bytes += batch.get_array_memory_size() as u64;
+        if bytes > most {
+            let message =
+                format!("file {file:?} has more than {most} bytes of rows (query_memory_bytes): ingest it in parts");
+            return Err(Error::invalid(Invalid::OutOfRange, message));
+        }
+        batches.push(batch);
+    }
+    concat_batches(&schema, &batches).map_err(|err| unreadable(&err))
 }
 
 /// `batch` with what its columns say, where that is said by numbers of a dictionary: what many write for a few texts that come again.
@@ -316,6 +337,29 @@ mod tests {
         session.execute(sql).await.unwrap();
         let err = session.ingest_parquet("p", "a file", file, within).await.unwrap_err();
         assert!(err.to_string().starts_with("[request] column \"b\" of table p says which region"), "{err}");
+    }
+
+    #[tokio::test]
+    async fn int96_timestamps_keep_their_dates() {
+        let session = Cluster::new().session();
+        let file = Bytes::from_static(include_bytes!("../../../scenarios/data/int96_year9999.parquet"));
+        let ingest = async |table: &str, time: &str| {
+            let sql = format!("CREATE TABLE {table} (id INT PRIMARY KEY, name STRING, n INT, x DOUBLE, ts {time})");
+            session.execute(&sql).await.unwrap();
+            session.ingest_parquet(table, "a file", file.clone(), Duration::from_secs(5)).await
+        };
+        for (table, time) in
+            [("s", "TIMESTAMP(0)"), ("ms", "TIMESTAMP(3)"), ("us", "TIMESTAMP(6)"), ("d", "DATE"), ("t", "STRING")]
+        {
+            ingest(table, time).await.unwrap();
+            let Output::Rows { batches, .. } = session.execute(&format!("SELECT ts FROM {table}")).await.unwrap()
+            else {
+                panic!("a query has rows")
+            };
+            let rows = pretty_format_batches(&batches).unwrap().to_string();
+            assert!(rows.contains("| 9999-12-31") && rows.contains("| 0001-01-01"), "{time}: {rows}");
+        }
+        assert_eq!(ingest("ns", "TIMESTAMP(9)").await.unwrap_err().code(), "out_of_range");
     }
 
     #[tokio::test]

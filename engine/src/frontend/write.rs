@@ -11,12 +11,13 @@ use futures::future::join_all;
 
 use super::Frontend;
 use super::deadline::Deadline;
+use super::file_checksum::IngestedFile;
 use super::partition::split;
 use super::route::mismatch;
 use super::session::OpenStatement;
 use crate::error::{Error, Invalid, Result};
 use crate::meta::catalog::{RegionDef, TableDef};
-use crate::region::request::{FileName, WriteAnswer, WriteRequest};
+use crate::region::request::{WriteAnswer, WriteRequest};
 use crate::server::message::{Request, Response};
 use crate::sql::to_column;
 use crate::types::{
@@ -33,7 +34,7 @@ pub(super) struct Images {
     /// The sequence that each row was computed from; none: write whatever is there.
     pub expected: Option<UInt64Array>,
     /// The name of the rows; then those of a region are one write.
-    pub file: Option<FileName>,
+    pub file: Option<IngestedFile>,
 }
 
 /// What was written of a statement.
@@ -314,6 +315,8 @@ impl Frontend {
             Some(expected) => expected.values().iter().copied().map(Sequence).collect(),
             None => Vec::new(),
         };
+        let mut file = images.file.as_ref().map(IngestedFile::named);
+        let mut in_format_1 = images.file.as_ref().map(IngestedFile::named_in_format_1);
         loop {
             let write = WriteRequest {
                 schema_version: table.schema.version,
@@ -322,7 +325,7 @@ impl Frontend {
                 expected: expected.clone(),
                 request: Some(id),
                 acknowledged: open.acknowledged(),
-                file: images.file.clone(),
+                file: file.clone(),
             };
             let request = Request::Write { region: region.id, write };
             let answer = self.routes().region(region, &request, deadline).await;
@@ -331,6 +334,10 @@ impl Frontend {
                 Ok(other) => return Err(mismatch(&other)),
                 // The region remembers these like a success: they are the outcome of the first copy, too.
                 Err(err @ (Error::Conflict { .. } | Error::SchemaChanged { .. })) => return Err(err),
+                // The region may hold the file's checksum of format 1. It remembers its refusal under this id.
+                Err(Error::Invalid { code: Invalid::DuplicateFile, .. }) if in_format_1.is_some() => {
+                    (file, id) = (in_format_1.take(), open.part(region.id));
+                }
                 Err(err @ Error::Unknown { .. }) => return Err(err),
                 Err(err) if answer.uncertain => {
                     let message = format!("a write to region {} may have been applied before this: {err}", region.id);

@@ -12,7 +12,7 @@ use arrow::datatypes::{Field, Schema};
 use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamReader;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
-use engine::frontend::{Output, Session};
+use engine::frontend::{Output, Session, parquet_reader};
 use engine::meta::catalog::{TableDef, columns};
 use engine::meta::request::{MetaAnswer, MetaRequest};
 use engine::meta::view::ViewState;
@@ -21,7 +21,6 @@ use engine::server::message::{Request, Response};
 use engine::sql::{Statement, parse};
 use engine::types::{Key, NodeId, RegionId, Sequence, Value, encode_keys};
 use engine::{Error, Result};
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
 use super::hub::{Hub, now};
 use crate::cluster::{CLIENTS, Cluster};
@@ -553,8 +552,8 @@ fn count_rows(stream: &[u8]) -> Result<u64> {
 }
 
 fn read(path: &Path, rows: Option<u64>, batch: u64) -> Result<Vec<RecordBatch>, String> {
-    let file = std::fs::File::open(path).map_err(|err| err.to_string())?;
-    let mut builder = ParquetRecordBatchReaderBuilder::try_new(file).map_err(|err| err.to_string())?;
+    let file = std::fs::read(path).map_err(|err| err.to_string())?;
+    let mut builder = parquet_reader(file.into()).map_err(|err| err.to_string())?;
     builder = builder.with_batch_size(usize::try_from(batch).unwrap_or(usize::MAX));
     if let Some(rows) = rows {
         builder = builder.with_limit(usize::try_from(rows).unwrap_or(usize::MAX));
