@@ -18,11 +18,12 @@ use engine::options::Options;
 use engine::server::message::{Request, Response};
 use engine::server::router::Router;
 use engine::server::rpc::Peers;
-use engine::server::{Node, NodeConfig, Seams, Stop};
+use engine::server::{Node, NodeConfig, Seams, Stop, stored_catalog, stored_cluster};
 use engine::types::{NodeId, RegionId};
 use engine::{Error, Result};
 use madsim::runtime::{Handle, NodeHandle};
 
+use crate::archive::Archive;
 use crate::clock::SimClock;
 use crate::disk::{DiskOptions, SimDisk};
 use crate::draw::Draws;
@@ -34,7 +35,7 @@ use crate::trace::Trace;
 /// The host that clients live on: no node of the cluster has this number.
 pub const CLIENTS: NodeId = NodeId(1_000);
 
-/// The name of each cluster: no two of them share a network.
+/// The name of each new cluster: no two of them share a network.
 const CLUSTER: &str = "simulated";
 
 /// How long a node tries to join before it tries anew.
@@ -45,6 +46,7 @@ const JOINING: Duration = Duration::from_secs(10);
 pub struct Cluster(Arc<Shared>);
 
 struct Shared {
+    name: String,
     net: SimNet,
     hub: Hub,
     options: Mutex<Options>,
@@ -109,7 +111,18 @@ enum Store {
 impl Cluster {
     /// Makes the machines, their stores, and starts all of them. The meta group is not formed yet.
     pub async fn start(wanted: &scenario::Cluster, draws: &Draws, trace: &Trace, hub: &Hub) -> Result<Cluster> {
-        let scenario::Cluster { nodes, options, disks } = wanted;
+        Cluster::start_in(Path::new(""), wanted, draws, trace, hub).await
+    }
+
+    /// As [`Cluster::start`], with the archive of `wanted.store` relative to `directory`. Such stores have their meta group.
+    pub async fn start_in(
+        directory: &Path,
+        wanted: &scenario::Cluster,
+        draws: &Draws,
+        trace: &Trace,
+        hub: &Hub,
+    ) -> Result<Cluster> {
+        let scenario::Cluster { nodes, options, disks, store } = wanted;
         let usual = DiskOptions::default();
         let disks = DiskOptions {
             capacity: disks.capacity.unwrap_or(usual.capacity),
@@ -146,15 +159,21 @@ impl Cluster {
             let clock = SimClock::new();
             machines.insert(*id, Machine { id: host.id(), disk, clock, state: Mutex::default() });
         }
+        let name = match store {
+            Some(store) => restore(&directory.join(&store.file), &store.folder, &machines, hub).await?,
+            None => CLUSTER.to_string(),
+        };
         let host = Handle::current().create_node().name("clients").build();
         let client_net = net.boot(CLIENTS);
         let shared_options = Arc::new(options.clone());
         let events = Events::heard_by(CLIENTS, Arc::new(hub.clone()));
         let (client_options, client_addresses) = (shared_options.clone(), addresses.clone());
+        let client_name = name.clone();
         let made = host.spawn(async move {
             // Made on the clients' machine, so that its tasks are.
             let addresses = client_addresses.clone();
-            let peers = Peers::new(CLUSTER, CLIENTS, client_net, addresses, client_options.clone(), events.clone());
+            let peers =
+                Peers::new(&client_name, CLIENTS, client_net, addresses, client_options.clone(), events.clone());
             let router = Arc::new(Router::of_client(peers.clone()));
             let meta = client_addresses.keys().copied().collect();
             let clock: Arc<dyn Clock> = Arc::new(SimClock::new());
@@ -162,6 +181,7 @@ impl Cluster {
         });
         let (peers, clients) = made.await.map_err(|_| Error::Stopped)?;
         let cluster = Cluster(Arc::new(Shared {
+            name,
             net,
             hub: hub.clone(),
             options: Mutex::new(options.clone()),
@@ -172,8 +192,10 @@ impl Cluster {
             _client_host: host,
         }));
         for id in ids {
-            let disk = cluster.machine(id).disk.mount();
-            Node::init(&cluster.config(id), disk.as_ref()).await?;
+            if store.is_none() {
+                let disk = cluster.machine(id).disk.mount();
+                Node::init(&cluster.config(id), disk.as_ref()).await?;
+            }
             cluster.boot(id);
         }
         Ok(cluster)
@@ -454,7 +476,7 @@ impl Cluster {
 
     fn config(&self, node: NodeId) -> NodeConfig {
         NodeConfig {
-            cluster: CLUSTER.into(),
+            cluster: self.0.name.clone(),
             node,
             listen: address(node),
             nodes: self.0.addresses.clone(),
@@ -467,6 +489,32 @@ impl Machine {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Copies the stores in `folder` of the archive at `path` to the disks, and tells the hub their catalog. Returns their cluster's name.
+async fn restore(path: &Path, folder: &str, machines: &BTreeMap<NodeId, Machine>, hub: &Hub) -> Result<String> {
+    let unfit = |message: String| Error::invalid(Invalid::Mismatch, message);
+    let stores =
+        Archive::read(path).and_then(|archive| archive.stores(folder, machines.len() as u32)).map_err(unfit)?;
+    let (mut name, mut catalogs) = (None, Vec::new());
+    for (node, store) in stores {
+        let disk = &machines[&node].disk;
+        let options = disk.options();
+        disk.set_options(DiskOptions { capacity: options.capacity, ..DiskOptions::instant() });
+        let mounted = disk.mount();
+        store.copy_to(mounted.as_ref()).await.map_err(|err| Error::io(&err, format!("copy the store of {node}")))?;
+        name = name.or(stored_cluster(mounted.as_ref()).await?);
+        for replica in mounted.list("replicas").await.unwrap_or_default() {
+            // A catalog that cannot be read is for its node to report.
+            catalogs.extend(stored_catalog(mounted.as_ref(), &format!("replicas/{replica}")).await.ok().flatten());
+        }
+        disk.set_options(options);
+    }
+    // Without a flushed catalog the hub hears meta's log from its first entry.
+    if let Some((last, meta)) = catalogs.into_iter().max_by_key(|(last, _)| last.index) {
+        hub.start_from(last, meta);
+    }
+    name.ok_or_else(|| unfit(format!("{} has no store", path.display())))
 }
 
 fn address(node: NodeId) -> String {

@@ -24,6 +24,7 @@ compile_error!(
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+pub mod archive;
 pub mod cli;
 pub mod clock;
 pub mod cluster;

@@ -11,7 +11,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::draw::Draws;
-use crate::oracle::LIVENESS;
+use crate::oracle::{LIVENESS, NEED_HISTORY};
 use crate::scenario::condition::Condition;
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::period::Period;
@@ -148,6 +148,12 @@ impl Plan {
         if profile == Profile::Unbounded && expect.exempt.iter().all(|exempt| exempt.oracle != LIVENESS) {
             let reason = "nobody can repair unbounded damage".to_string();
             expect.exempt.push(Exempt { oracle: LIVENESS.to_string(), reason });
+        }
+        for oracle in NEED_HISTORY.iter().filter(|_| scenario.cluster.store.is_some()) {
+            if expect.exempt.iter().all(|exempt| exempt.oracle != *oracle) {
+                let reason = "it has not heard the history of the stores".to_string();
+                expect.exempt.push(Exempt { oracle: oracle.to_string(), reason });
+            }
         }
         Plan {
             scenario: scenario.name.clone(),

@@ -275,6 +275,11 @@ impl Replay {
 impl Subject {
     /// That the data is where the plan looks for it.
     fn check_data(&self) -> Result<(), Failure> {
+        let store = self.plan.cluster.store.as_ref().map(|store| self.data.join(&store.file));
+        if let Some(path) = store.filter(|path| !path.is_file()) {
+            let (path, source) = (path.display(), &self.source);
+            return Err(Failure::usage(format!("there is no file {path}: the nodes of {source} start from it")));
+        }
         let missing = self.plan.loads().into_iter().find(|(_, file)| !self.data.join(file).is_file());
         let Some((line, file)) = missing else { return Ok(()) };
         let message = format!(

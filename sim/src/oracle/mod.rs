@@ -42,6 +42,9 @@ pub const NAMES: &[&str] = &[
     views::NAME,
 ];
 
+/// The oracles that need every entry since the cluster was made. A run that starts from stored data has not heard the earlier ones.
+pub const NEED_HISTORY: &[&str] = &[clients::NAME, fills::NAME, indexes::NAME, raft::NAME, scans::NAME, views::NAME];
+
 /// The oracle that the run itself is: it ends within its budget, and its replicas come together when the faults are over.
 pub const LIVENESS: &str = "liveness";
 

@@ -31,6 +31,8 @@ pub struct ReplicaOracle {
 #[derive(Default)]
 struct Region {
     applied: BTreeMap<u64, Applied>,
+    /// The sequence at each entry that a replica was opened at. A run that starts from stored data has not heard that entry.
+    opened: BTreeMap<u64, Sequence>,
     /// The entry that each request changed rows with.
     requests: BTreeMap<RequestId, LogId>,
 }
@@ -94,6 +96,9 @@ impl Oracle for ReplicaOracle {
     }
 
     fn on_event(&mut self, _at: Duration, _node: NodeId, event: &Event) -> Result<(), Violation> {
+        if let Event::ReplicaOpened { region, flushed: Some(flushed), flushed_sequence, .. } = event {
+            self.regions.entry(*region).or_default().opened.insert(flushed.index, *flushed_sequence);
+        }
         let Event::Applied { region: id, replica, log_id, command, outcome, sequence, digest, .. } = event else {
             return Ok(());
         };
@@ -110,8 +115,11 @@ impl Oracle for ReplicaOracle {
         match region.applied.get(&log_id.index) {
             Some(first) => same(*id, first, &now),
             None => {
-                let before = region.applied.range(..log_id.index).next_back().map(|(_, applied)| applied.sequence);
-                let before = before.unwrap_or_default();
+                let opened = region.opened.range(..log_id.index).next_back().map(|(index, at)| (index, *at));
+                let heard = region.applied.range(..log_id.index).next_back().map(|(index, at)| (index, at.sequence));
+                // Of two at one entry, the one that was heard counts.
+                let before = opened.into_iter().chain(heard).max_by_key(|(index, _)| *index);
+                let before = before.map(|(_, sequence)| sequence).unwrap_or_default();
                 region.applied.insert(log_id.index, now);
                 if *id == RegionId::META {
                     return Ok(());

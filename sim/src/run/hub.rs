@@ -13,7 +13,7 @@ use engine::meta::catalog::TableDef;
 use engine::meta::view::ViewState;
 use engine::meta::{Entry, MetaState, Outcome, Step};
 use engine::region::request::LegStatus;
-use engine::types::{NodeId, RegionId, ReplicaId, Sequence};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
 use tokio::sync::{mpsc, watch};
 
 use super::marks::{Marks, Scene};
@@ -137,6 +137,8 @@ pub struct State {
     marks: Marks,
     /// Damage may be more than replicas can repair: it must be found, and nobody can do without what it hit.
     beyond_repair: bool,
+    /// The run began with empty disks. Otherwise the model stays empty, and the oracles that need it hear nothing.
+    knows_history: bool,
 }
 
 /// A rule with what it has counted.
@@ -194,6 +196,7 @@ impl Hub {
             applied: BTreeMap::new(),
             marks: Marks::default(),
             beyond_repair: plan.profile == Profile::Unbounded,
+            knows_history: plan.cluster.store.is_none(),
         };
         let pulse = watch::Sender::new(0);
         let draws = Draws::new(plan.seed);
@@ -239,6 +242,16 @@ impl Hub {
     /// A table exists (again): its regions and replicas are known from now on.
     pub fn learn(&self, table: &TableDef) {
         self.state().learn(table);
+    }
+
+    /// The run starts from stores whose catalog, as of the entry `last`, is `meta`.
+    pub fn start_from(&self, last: LogId, meta: MetaState) {
+        let mut state = self.state();
+        let made = meta.procedures().filter_map(|procedure| procedure.subject.table());
+        let tables: Vec<TableDef> = meta.tables().chain(made).cloned().collect();
+        (state.meta, state.meta_applied) = (meta, Some(last.index));
+        tables.iter().for_each(|table| state.learn(table));
+        state.moved();
     }
 
     /// An oracle found something: the run has failed, unless the oracle is exempt. The first failure counts.
@@ -365,7 +378,7 @@ impl State {
                 let pending = self.pending.entry((*region, node)).or_default();
                 *pending = pending.saturating_sub(*rows);
             }
-            Event::Applied { region, log_id, sequence, .. } if *region != RegionId::META => {
+            Event::Applied { region, log_id, sequence, .. } if *region != RegionId::META && self.knows_history => {
                 let before = self.model.region(*region).map_or(0, |model| model.sequence().0);
                 if self.applied.get(region).is_none_or(|last| *last < log_id.index) {
                     self.applied.insert(*region, log_id.index);
@@ -375,7 +388,9 @@ impl State {
             _ => {}
         }
         self.follow_meta(event);
-        self.model.on_event(event);
+        if self.knows_history {
+            self.model.on_event(event);
+        }
         self.images.on_event(node, event);
         if is_worth_a_line(event) {
             let regions: &dyn Fn(&str) -> Option<String> = &|region| region_name(&self.tables, region);
@@ -384,9 +399,11 @@ impl State {
             self.remember(at, node.0, line);
         }
         let violations: Vec<Violation> =
-            self.listening().into_iter().filter_map(|oracle| oracle.on_event(at, node, event).err()).collect();
+            self.listening().filter_map(|oracle| oracle.on_event(at, node, event).err()).collect();
         violations.into_iter().for_each(|violation| self.fail(at, violation));
-        self.judge_views(at, event);
+        if self.knows_history {
+            self.judge_views(at, event);
+        }
         let tables = std::mem::take(&mut self.tables);
         let table = |id: u32| tables.get(&id).cloned();
         self.tally.event(node, event, &table);
@@ -491,8 +508,9 @@ impl State {
     }
 
     /// The oracles that hear all events.
-    fn listening(&mut self) -> [&mut dyn Oracle; 2] {
-        [&mut self.raft, &mut self.states]
+    fn listening(&mut self) -> impl Iterator<Item = &mut dyn Oracle> {
+        let raft = self.knows_history.then_some(&mut self.raft as &mut dyn Oracle);
+        raft.into_iter().chain([&mut self.states as &mut dyn Oracle])
     }
 
     /// A replica has taken the place of another one.
@@ -559,7 +577,7 @@ impl State {
                 due.entry(feeder).or_insert_with(|| self.fills.sequence(feeder));
             }
             let needed = if is_patient { &BTreeMap::new() } else { &due };
-            let lag = self.fills.lag(&self.model, &table, needed);
+            let lag = self.fills.lag(&self.model, &table, needed).filter(|_| self.knows_history);
             let why = match view.state {
                 ViewState::Ready => lag,
                 _ => Some(lag.unwrap_or_else(|| "the catalog says so".to_string())),
@@ -698,6 +716,11 @@ impl State {
     /// Situations that were reached.
     pub fn marks(&self) -> BTreeMap<String, u64> {
         self.marks.counts()
+    }
+
+    /// Whether the run began with empty disks, so that the model has every row.
+    pub fn knows_history(&self) -> bool {
+        self.knows_history
     }
 
     /// Rows committed.

@@ -160,7 +160,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         stir: 0,
         profile: Profile::Default,
         budget: Period::ms(120_000),
-        cluster: Cluster { nodes: 1, options: default_options(), disks: Disks::default() },
+        cluster: Cluster { nodes: 1, options: default_options(), disks: Disks::default(), store: None },
         expect,
         steps: actions.into_iter().enumerate().map(|(at, action)| Step { line: at as u32 + 1, action }).collect(),
         rules: Vec::new(),

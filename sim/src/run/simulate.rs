@@ -148,8 +148,11 @@ impl Run {
         };
         let start = "the cluster's start".to_string();
         hub.state().under_way.insert(start.clone());
-        let cluster = Cluster::start(&plan.cluster, &draws, &trace, &hub).await.map_err(broken)?;
-        cluster.bootstrap().await.map_err(broken)?;
+        let cluster = Cluster::start_in(directory, &plan.cluster, &draws, &trace, &hub).await.map_err(broken)?;
+        // Nodes that start from stores run only after the rules are armed, so a rule can meet their upgrade.
+        if plan.cluster.store.is_none() {
+            cluster.bootstrap().await.map_err(broken)?;
+        }
         hub.state().under_way.remove(&start);
         let clients = Clients::new(cluster.clone(), hub.clone(), directory.to_path_buf());
         let striker = Striker::new(cluster.clone(), clients.clone(), hub.clone(), draws.clone());

@@ -57,6 +57,9 @@ pub async fn status(cluster: &Cluster, node: NodeId, region: RegionId) -> Option
 /// that are pinned, and once versions were dropped at those that can still be read, or at some of them. A replica that
 /// cannot answer now is not judged.
 pub async fn compare(cluster: &Cluster, hub: &Hub, node: NodeId, region: RegionId) {
+    if !hub.state().knows_history() {
+        return;
+    }
     let Some(table) = hub.state().model.tables().find(|table| table.id == region.table()).cloned() else { return };
     let Some(status) = status(cluster, node, region).await else { return };
     let Ok(Response::Files(files)) = cluster.ask(node, Request::Files, LOOK).await else { return };

@@ -21,7 +21,8 @@ use super::period::Period;
 use super::position::{Problems, Source, one_of};
 use super::raw::{self, Number, Text};
 use super::target::Target;
-use super::{Cluster, Disks, Scenario, default_options};
+use super::{Cluster, Disks, Scenario, Store, default_options};
+use crate::archive::Archive;
 
 pub(crate) use clients::WORKLOADS;
 pub(super) use expect::EXPECTED_OUTCOMES;
@@ -51,6 +52,7 @@ pub(super) fn scenario(
         taken: BTreeSet::new(),
         names: names::Names::default(),
         has_wrong_sql: false,
+        has_store: false,
         in_rule: false,
     };
     let scenario = decoder.scenario(raw, text, name);
@@ -73,6 +75,8 @@ struct Decoder<'a> {
     /// Tables that are made and spoken of.
     names: names::Names,
     has_wrong_sql: bool,
+    /// The cluster starts from stores, which have tables that no step makes.
+    has_store: bool,
     /// Whether the words `it` and `leader of it` mean something.
     in_rule: bool,
 }
@@ -137,7 +141,12 @@ impl Decoder<'_> {
 
     fn cluster(&mut self, raw: Option<Spanned<raw::Cluster>>) -> Option<Cluster> {
         let Some(raw) = raw else {
-            return Some(Cluster { nodes: self.nodes, options: self.options.clone(), disks: Disks::default() });
+            return Some(Cluster {
+                nodes: self.nodes,
+                options: self.options.clone(),
+                disks: Disks::default(),
+                store: None,
+            });
         };
         let raw = raw.into_inner();
         if let Some(nodes) = self.number(&raw.nodes, 1, 99) {
@@ -149,7 +158,23 @@ impl Decoder<'_> {
             bytes_per_second: self.number(&raw.bytes_per_second, 1_000, 1 << 40),
             read_page: self.parsed(&raw.read_page),
         });
-        Some(Cluster { nodes: self.nodes, options: self.options.clone(), disks: disks.unwrap_or_default() })
+        let store = raw.store.and_then(|store| self.store(store));
+        Some(Cluster { nodes: self.nodes, options: self.options.clone(), disks: disks.unwrap_or_default(), store })
+    }
+
+    /// An archive that has a store for each node.
+    fn store(&mut self, raw: Spanned<raw::Store>) -> Option<Store> {
+        self.has_store = true;
+        let (span, raw) = (raw.span(), raw.into_inner());
+        let file = self.required(&raw.file, span.clone(), "`file`: a .tar.gz with the stores of the nodes")?;
+        let archive = match Path::new(&file).is_absolute() {
+            true => Err("expected a path relative to the scenario".to_string()),
+            false => Archive::read(&self.directory.join(&file)),
+        };
+        let archive = self.source.take(text_span(&raw.file), archive)?;
+        let folder = raw.folder.map(Spanned::into_inner).unwrap_or_default();
+        self.source.take(span, archive.stores(&folder, self.nodes))?;
+        Some(Store { file, folder })
     }
 
     /// What the nodes start with, with what the scenario says over it.

@@ -46,6 +46,8 @@ words! {
         ReplicasFolder = "replicas folder",
         /// Who the node is.
         Identity = "identity",
+        /// The number of the store's format.
+        Format = "format",
         /// How often the node has started.
         Incarnation = "incarnation",
         /// Replicas that must not come back.
@@ -78,7 +80,7 @@ impl FileKind {
         match self {
             FileKind::ManifestDelta | FileKind::ManifestCheckpoint | FileKind::Sst => &[Fsync, Rename, Remove],
             FileKind::Current | FileKind::Catalog => &[Fsync, Rename, Remove],
-            FileKind::Identity | FileKind::Incarnation | FileKind::DroppedList => &[Fsync, Rename],
+            FileKind::Identity | FileKind::Format | FileKind::Incarnation | FileKind::DroppedList => &[Fsync, Rename],
             FileKind::LogSegment | FileKind::IncomingFile => &[Fsync, Remove],
             FileKind::IncomingFolder | FileKind::ReplicaFolder => &[Fsync, Remove],
             FileKind::ManifestFolder | FileKind::SstFolder => &[Fsync, Remove],
@@ -93,6 +95,7 @@ impl FileKind {
         let (kind, replica) = match parts.as_slice() {
             [""] => (FileKind::StoreFolder, None),
             ["identity"] => (FileKind::Identity, None),
+            ["format"] => (FileKind::Format, None),
             ["incarnation"] => (FileKind::Incarnation, None),
             ["dropped"] => (FileKind::DroppedList, None),
             ["log"] => (FileKind::LogFolder, None),
@@ -125,8 +128,13 @@ impl FileKind {
 
     /// Whether each is one replica's, and so of one region.
     pub fn is_of_a_replica(self) -> bool {
-        use FileKind::{DroppedList, Identity, Incarnation, LogFolder, LogSegment, ReplicasFolder, StoreFolder};
-        !matches!(self, LogSegment | LogFolder | ReplicasFolder | StoreFolder | Identity | Incarnation | DroppedList)
+        use FileKind::{
+            DroppedList, Format, Identity, Incarnation, LogFolder, LogSegment, ReplicasFolder, StoreFolder,
+        };
+        !matches!(
+            self,
+            LogSegment | LogFolder | ReplicasFolder | StoreFolder | Identity | Format | Incarnation | DroppedList
+        )
     }
 }
 

@@ -89,6 +89,20 @@ pub struct Cluster {
     /// How good their disks are.
     #[serde(default, skip_serializing_if = "Disks::are_usual")]
     pub disks: Disks,
+    /// The stores that they start from; none: a new cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<Store>,
+}
+
+/// The stores of a stopped cluster, in an [archive](crate::archive).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Store {
+    /// A `.tar.gz`, relative to the scenario.
+    pub file: String,
+    /// The folder in it that holds a data folder for each node.
+    #[serde(default)]
+    pub folder: String,
 }
 
 /// How good the disks are; what is not said is as usual. No poll costs virtual time, so load is what disks and links have to carry.

@@ -42,6 +42,14 @@ pub(super) struct Cluster {
     #[serde(default)]
     pub options: Table,
     pub disks: Option<Spanned<Disks>>,
+    pub store: Option<Spanned<Store>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Store {
+    pub file: Text,
+    pub folder: Text,
 }
 
 #[derive(Deserialize)]

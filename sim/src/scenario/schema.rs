@@ -44,6 +44,10 @@ pub fn schema() -> Value {
                     "bytes_per_second": count(1_000, "How fast syncs bring bytes onto it (256 MiB if absent)."),
                     "read_page": time("What reading 4096 bytes costs (nothing if absent)."),
                 })),
+                "store": object(json!({
+                    "file": text("A .tar.gz, relative to the scenario: the nodes start from the stores in it."),
+                    "folder": text("The folder in it that holds n1, n2, .. or data1, data2, .. (its top if absent)."),
+                })),
             })),
             "step": { "type": "array", "items": { "$ref": "#/$defs/step" },
                       "description": "What is done, in order; each step waits for the one before." },

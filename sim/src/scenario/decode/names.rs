@@ -82,7 +82,7 @@ impl Decoder<'_> {
     /// When all is read: puts down what no step makes. Where none makes anything, or one cannot be read, nobody knows.
     pub(super) fn check_names(&mut self) {
         let Names { made, spoken } = std::mem::take(&mut self.names);
-        if made.is_empty() || self.has_wrong_sql {
+        if made.is_empty() || self.has_wrong_sql || self.has_store {
             return;
         }
         let known: Vec<&str> = made.keys().map(String::as_str).collect();

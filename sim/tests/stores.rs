@@ -1,0 +1,177 @@
+//! The upgrade promise: the golden store of each format opens with its answers, and a store of a later format is left alone.
+//!
+//! `scenarios/data/store-vN.tar.gz` holds a one-node and a three-node cluster, `queries.sql`, and the answers in `expected.txt`.
+//! Faults during the upgrade are the scenario `stores_of_format_1_upgrade_through_a_power_loss`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::disk::{read_whole, write_atomically};
+use engine::event::Events;
+use engine::format::STORE_FORMAT;
+use engine::server::message::{Request, Response};
+use engine::server::{Node, NodeConfig, Seams, print_rows};
+use engine::types::NodeId;
+use madsim::time::sleep;
+use sim::archive::Archive;
+use sim::cluster::Cluster;
+use sim::disk::SimDisk;
+use sim::plan::Plan;
+use sim::run::hub::Hub;
+use sim::trace::Trace;
+
+const N1: NodeId = NodeId(1);
+
+fn data() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/data")
+}
+
+/// A cluster on a golden store. Its nodes run from the caller's next `await` on.
+async fn start(format: u32, nodes: u32) -> (Cluster, Hub) {
+    let folder = if nodes == 1 { "one" } else { "three" };
+    let text = format!(
+        "# A golden store.\ntitle = \"it opens\"\n[cluster]\nnodes = {nodes}\noptions = {{ fill_stale_ms = 0 }}\n\
+         store = {{ file = \"store-v{format}.tar.gz\", folder = \"store-v{format}/{folder}\" }}\n[expect]\nholds = [\"SELECT 1\"]"
+    );
+    let scenario = sim::scenario::parse(&text, "store.toml", "store", &data()).unwrap_or_else(|err| panic!("{err}"));
+    let plan = Plan::resolve(&scenario, 1);
+    let (hub, ..) = Hub::new(&plan, Trace::new());
+    (Cluster::start_in(&data(), &plan.cluster, hub.draws(), hub.trace(), &hub).await.unwrap(), hub)
+}
+
+/// The answer as `seedbed sql` prints it.
+async fn sql(cluster: &Cluster, sql: &str) -> engine::Result<String> {
+    let request = Request::Sql { session: 0, sql: sql.to_string() };
+    let Response::Sql(answer) = cluster.call(N1, request, Duration::from_secs(90)).await? else { panic!("{sql}") };
+    match (answer.rows, answer.affected) {
+        (Some(rows), _) => print_rows(&rows),
+        (None, Some(rows)) => Ok(format!("{rows} rows")),
+        (None, None) => Ok("done".to_string()),
+    }
+}
+
+/// The first cell of the answer.
+async fn cell(cluster: &Cluster, query: &str) -> String {
+    sql(cluster, query).await.unwrap().lines().nth(3).unwrap().replace(['|', ' '], "")
+}
+
+/// Waits until no ready view lags, twice in a row: a view on a view begins to lag when the other one has caught up.
+async fn settle(cluster: &Cluster) {
+    let lagging = "SELECT count(*) FROM sys.fills WHERE kind <> 'index' AND state = 'ready' AND coalesce(lag, 1) > 0";
+    let mut level = 0;
+    for _ in 0..150 {
+        level = if cell(cluster, lagging).await == "0" { level + 1 } else { 0 };
+        if level == 2 {
+            return;
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+    panic!("the views still lag");
+}
+
+async fn gives_its_answers(format: u32, nodes: u32) {
+    let archive = Archive::read(&data().join(format!("store-v{format}.tar.gz"))).unwrap();
+    let text = |name| String::from_utf8(archive.file(&format!("store-v{format}/{name}")).unwrap().to_vec()).unwrap();
+    let (cluster, hub) = start(format, nodes).await;
+    // Every region elects a leader.
+    sleep(Duration::from_secs(15)).await;
+    let job = cell(&cluster, "SELECT job_id FROM sys.fills WHERE object = 'half'").await;
+    let mut found = Vec::new();
+    for line in text("queries.sql").lines() {
+        if line == "-- settle" {
+            settle(&cluster).await;
+        } else if !line.starts_with("--") {
+            let answer = sql(&cluster, &line.replace("@half", &job)).await.unwrap_or_else(|err| err.to_string());
+            found.push(format!("{line}\n{answer}"));
+        }
+    }
+    let expected = format!("\n{}", text("expected.txt").trim_end());
+    let expected: Vec<&str> = expected.split("\n> ").skip(1).collect();
+    for (found, expected) in found.iter().zip(&expected) {
+        assert!(found == expected, "format {format}, {nodes} nodes: found\n{found}\nexpected\n{expected}");
+    }
+    assert_eq!(found.len(), expected.len());
+    assert_eq!(hub.state().failure(), None);
+    assert_eq!(hub.state().images.judge_given_up(|_| false), Ok(()));
+    for node in cluster.ids() {
+        assert_eq!(files(cluster.disk(node)).await["format"], format!("{STORE_FORMAT}\n"));
+    }
+}
+
+#[test]
+fn the_golden_store_of_each_format_opens_resumes_and_takes_writes() {
+    for format in 1..=STORE_FORMAT {
+        for nodes in [1, 3] {
+            madsim::runtime::Runtime::new().block_on(gives_its_answers(format, nodes));
+        }
+    }
+}
+
+async fn files(disk: &SimDisk) -> BTreeMap<String, Bytes> {
+    let (mounted, mut files) = (disk.copy().mount(), BTreeMap::new());
+    for file in disk.files() {
+        files.insert(file.path.clone(), read_whole(mounted.as_ref(), &file.path).await.unwrap());
+    }
+    files
+}
+
+/// The three nodes of format 1, after `change` gave a file of n1 other content and n1 was started on it.
+async fn start_changed(path: &str, change: impl FnOnce(&mut Vec<u8>)) -> (Cluster, Hub, BTreeMap<String, Bytes>) {
+    let (cluster, hub) = start(1, 3).await;
+    cluster.kill(N1, false);
+    let mut bytes = files(cluster.disk(N1)).await.remove(path).unwrap_or_default().to_vec();
+    change(&mut bytes);
+    write_atomically(cluster.disk(N1).mount().as_ref(), path, bytes.into()).await.unwrap();
+    let before = files(cluster.disk(N1)).await;
+    cluster.boot(N1);
+    sleep(Duration::from_secs(20)).await;
+    (cluster, hub, before)
+}
+
+#[tokio::test]
+async fn a_store_of_a_newer_format_is_refused_and_no_byte_of_it_changes() {
+    let newer = STORE_FORMAT + 1;
+    let (cluster, _, before) = start_changed("format", |bytes| *bytes = format!("{newer}\n").into()).await;
+    let [(N1, stop)] = &cluster.stopped()[..] else { panic!("n1 runs") };
+    let told = format!("[mismatch] the store has format {newer}, and this program reads formats up to {STORE_FORMAT}");
+    assert!(stop.0.to_string().starts_with(&told), "{stop}");
+
+    let nodes = cluster.ids().into_iter().map(|node| (node, format!("{node}:7000"))).collect();
+    let options = cluster.options().clone();
+    let config = NodeConfig { cluster: "store-three".into(), node: N1, listen: "n1:7000".into(), nodes, options };
+    let (disk, clock) = (cluster.disk(N1).mount(), Arc::new(cluster.clock(N1).clone()));
+    assert_eq!(Node::init(&config, disk.as_ref()).await, Err(stop.0.clone()));
+    let seams = Seams { disk, net: cluster.net().boot(N1), clock, events: Events::of(N1) };
+    assert_eq!(Node::join(&config, &seams, Duration::from_secs(10)).await, Err(stop.0.clone()));
+    assert!(files(cluster.disk(N1)).await == before, "a file has changed");
+}
+
+#[test]
+fn a_file_of_a_later_version_stops_the_node_and_costs_no_replica() {
+    fn next_catalog(bytes: &mut Vec<u8>) {
+        bytes.truncate(bytes.len() - 4);
+        let (_, machine) =
+            postcard::take_from_bytes::<(Option<engine::types::LogId>, engine::raft::Membership, usize)>(bytes)
+                .unwrap();
+        let version = bytes.len() - machine.len();
+        bytes[version] += 1;
+        bytes.extend(crc32fast::hash(bytes).to_le_bytes());
+    }
+    let next_magic: fn(&mut Vec<u8>) = |bytes| bytes[3] += 1;
+    for (path, change) in [
+        ("replicas/8/manifest/CURRENT", next_magic),
+        ("replicas/8/manifest/00000000000000000002.delta", next_magic),
+        ("replicas/1/catalog", next_catalog as fn(&mut Vec<u8>)),
+    ] {
+        madsim::runtime::Runtime::new().block_on(async {
+            let (cluster, hub, before) = start_changed(path, change).await;
+            let [(N1, stop)] = &cluster.stopped()[..] else { panic!("n1 runs with another version of {path}") };
+            assert!(stop.0.code() == "mismatch" && stop.0.to_string().contains("is of another format"), "{stop}");
+            assert_eq!(hub.state().images.judge_given_up(|_| false), Ok(()));
+            assert_eq!(files(cluster.disk(N1)).await[path], before[path]);
+        });
+    }
+}
