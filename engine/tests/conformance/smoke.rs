@@ -255,3 +255,32 @@ fn mistakes_get_a_clear_answer() {
     let wrong = seedbed(&["serve", "--config"], &other, &[]);
     assert!(String::from_utf8_lossy(&wrong.stderr).contains("node 9 is not among the nodes"));
 }
+
+/// The simulator checks every answer of the golden stores. This shows the same path on real files.
+#[test]
+fn a_store_of_format_1_is_upgraded_and_a_newer_one_is_refused() {
+    let mut cluster = Cluster { folder: tempfile::tempdir().unwrap(), nodes: vec![None] };
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/data/store-v1.tar.gz");
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg(archive).arg("-C").arg(cluster.folder.path()).args(["--strip-components=2", "store-v1/one"]);
+    done(&tar.output().unwrap());
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let config = std::fs::read_to_string(cluster.config(1)).unwrap().replace("127.0.0.1:7251", &address);
+    std::fs::write(cluster.config(1), config).unwrap();
+    cluster.serve(1);
+    let out = cluster.sql(1, "SELECT count(*) FROM orders");
+    assert!(out.contains("| 1981 "), "{out}");
+    cluster.stop(1);
+
+    let data = cluster.folder.path().join("data1");
+    let format = engine::format::STORE_FORMAT;
+    assert_eq!(std::fs::read_to_string(data.join("format")).unwrap(), format!("{format}\n"));
+    std::fs::write(data.join("format"), format!("{}\n", format + 1)).unwrap();
+    let incarnation = std::fs::read(data.join("incarnation")).unwrap();
+    for command in ["serve", "init", "join"] {
+        let refused = seedbed(&[command, "--config"], &cluster.config(1), &[]);
+        let told = String::from_utf8_lossy(&refused.stderr);
+        assert!(!refused.status.success() && told.contains("[mismatch] the store has format"), "{command}: {told}");
+    }
+    assert_eq!(std::fs::read(data.join("incarnation")).unwrap(), incarnation);
+}
