@@ -7,8 +7,10 @@
 //! - Damage in a segment that has a successor, or with a record of a later batch behind it, is corruption: it was
 //!   durable. If it is the payload of an entry alone, of which the header says which one it is and how long, the log is opened
 //!   all the same and the entry cannot be read; other damage is an error, and nothing is changed.
+//! - A record with a good checksum and an unknown format or kind is never damage, wherever it stands. Another version wrote it: the
+//!   log is refused, and nothing is changed.
 //! - Other damage is the last batch, torn: cut from its first bad record on. But not where the disk cannot read: who knows what
-//!   stands there.
+//!   stands there. If the batch was acknowledged after all, the leader sends its entries again (`raft::reversion`).
 //! - What is kept of the last batch is written again and fsynced. It may have been read from the system's cache and not
 //!   be on the disk, after a crash of the process or an fsync that failed (see "fsyncgate").
 //! - Then the batch `Opened` is written. It tells later starts that the batch before, which may have no end any more,
@@ -82,6 +84,7 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered> {
     let mut replay = Replay::default();
     let mut files = Vec::with_capacity(numbers.len() + 1);
     let (mut tail, mut unread) = (Bytes::new(), None);
+    let mut damaged = None;
     for (at, &number) in numbers.iter().enumerate() {
         let is_last = at + 1 == numbers.len();
         let path = path(dir, number);
@@ -90,13 +93,17 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered> {
         let len = file.len().await.map_err(io)?;
         (tail, unread) = read_pages(&*file, len as usize).await.map_err(io)?;
         refuse_other_format(&path, number, &tail)?;
-        // It may be able to later: the owner tries again.
-        replay.segment(number, &tail, is_last).map_err(|damage| match &unread {
-            Some(Unread { err, .. }) => Error::io(err, format!("read {path}")),
-            None => damage.error(dir),
-        })?;
+        // After damage the remaining segments are only checked for records of another version.
+        if damaged.is_none() {
+            // It may be able to later: the owner tries again.
+            damaged = replay.segment(number, &tail, is_last).err().map(|damage| match &unread {
+                Some(Unread { err, .. }) => Error::io(err, format!("read {path}")),
+                None => damage.error(dir),
+            });
+        }
         files.push((number, file));
     }
+    damaged.map_or(Ok(()), Err)?;
     let end = replay.finish().map_err(|damage| damage.error(dir))?;
     if let Some(Unread { err, .. }) = unread.filter(|unread| unread.end > end.place.offset) {
         // Nobody can tell it from a write that was cut off, and it may have been acknowledged.
@@ -159,9 +166,19 @@ pub(super) fn path(dir: &str, number: u64) -> String {
 
 /// A segment that another version has written is not damaged: nobody may give it up.
 fn refuse_other_format(path: &str, segment: u64, bytes: &[u8]) -> Result<()> {
-    let first = bytes.first_chunk().and_then(|header| Header::decode(header, Place { segment, offset: 0 }));
-    let Some(Err(what)) = first.map(|header| header.record()) else { return Ok(()) };
-    Err(Error::invalid(Invalid::Mismatch, format!("{path} has {what}: run the version that wrote it")))
+    let mut offset = 0;
+    while let Some(next) = bytes.get(offset..).and_then(<[u8]>::first_chunk) {
+        let Some(header) = Header::decode(next, Place { segment, offset: offset as u64 }) else {
+            offset += 1;
+            continue;
+        };
+        if let Err(what) = header.record() {
+            let message = format!("{path} has {what} (offset {offset}): run the version that wrote it");
+            return Err(Error::invalid(Invalid::Mismatch, message));
+        }
+        offset = offset.saturating_add(header.record_len() as usize);
+    }
+    Ok(())
 }
 
 /// Something that was durable is not as it was written.
@@ -319,6 +336,7 @@ impl Replay {
 mod tests {
     use super::super::record::{Change, HEADER};
     use super::*;
+    use crate::disk::memory::MemoryDisk;
     use crate::types::{LogId, ReplicaId};
 
     /// Segments that hold, per batch, as many entries of one replica as asked for.
@@ -472,6 +490,31 @@ mod tests {
         let damage = missing.finish().unwrap_err();
         assert_eq!(damage.place, Place { segment: 1, offset: 0 });
         assert_eq!(damage.what, "the file is missing, segment 2 is there");
+    }
+
+    /// In each place: also where a bad record would be cut off as torn, and behind damage.
+    #[tokio::test]
+    async fn a_sound_record_of_an_unknown_kind_is_refused_and_nothing_changes() {
+        let sound = segments(&[&[2, 1], &[1, 3]]);
+        let places = [(0, 48), (0, 160), (1, 0), (1, 48), (1, 216)];
+        for ((at, offset), is_damaged) in places.into_iter().flat_map(|place| [(place, false), (place, true)]) {
+            let mut files = sound.clone();
+            let header = &mut files[at][offset..offset + HEADER];
+            header[12] = 200;
+            let covered = [&(at as u64 + 1).to_le_bytes(), &(offset as u64).to_le_bytes(), &header[4..]].concat();
+            header[..4].copy_from_slice(&crc32fast::hash(&covered).to_le_bytes());
+            files[0][20] ^= u8::from(is_damaged);
+            let disk = MemoryDisk::default();
+            disk.create_dir("log").await.unwrap();
+            for (number, bytes) in (1..).zip(&files) {
+                disk::write_atomically(&disk, &path("log", number), bytes.clone().into()).await.unwrap();
+            }
+            let err = recover(&disk, "log").await.unwrap_err();
+            assert_eq!(err.code(), "mismatch", "segment {} offset {offset}: {err}", at + 1);
+            for (number, bytes) in (1..).zip(&files) {
+                assert_eq!(disk::read_whole(&disk, &path("log", number)).await.unwrap(), bytes);
+            }
+        }
     }
 
     /// The offset at which the record begins that the byte at `offset` is in.
