@@ -20,6 +20,12 @@ pub trait Net: fmt::Debug + Send + Sync + 'static {
     /// Starts to accept connections at `addr` (`host:port`; port 0 lets the system choose).
     async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>>;
 
+    /// The addresses of `addr` (`host:port`), in the order in which to try them. May wait as long as name servers are silent. By
+    /// default a name is its own only address.
+    async fn resolve(&self, addr: &str) -> io::Result<Vec<String>> {
+        Ok(vec![addr.to_owned()])
+    }
+
     /// A connection to `addr`. May wait as long as the peer is silent: the caller has the deadline.
     async fn connect(&self, addr: &str) -> io::Result<Box<dyn Stream>>;
 }
@@ -46,6 +52,10 @@ struct OsListener(tokio::net::TcpListener);
 impl Net for OsNet {
     async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
         Ok(Box::new(OsListener(tokio::net::TcpListener::bind(addr).await?)))
+    }
+
+    async fn resolve(&self, addr: &str) -> io::Result<Vec<String>> {
+        Ok(tokio::net::lookup_host(addr).await?.map(|addr| addr.to_string()).collect())
     }
 
     async fn connect(&self, addr: &str) -> io::Result<Box<dyn Stream>> {

@@ -100,7 +100,7 @@ pub struct Options {
     pub sst_row_group_rows: u64,
     /// Rows of the batches that a scan answers with.
     pub scan_batch_rows: u64,
-    /// Piece of a file that a snapshot is sent in.
+    /// Largest piece of a file that a snapshot is sent in. Pieces start small and grow as far as the link allows.
     pub snapshot_chunk_bytes: u64,
     /// A request to a peer that is not answered within this time has an unknown outcome.
     pub rpc_timeout_ms: u64,

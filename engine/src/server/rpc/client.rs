@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Lane;
+use super::dial::dial;
 use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, decode, encode};
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
@@ -135,6 +136,8 @@ struct State {
     not_before: Option<Instant>,
     /// Length of the last pause between attempts; zero once the peer has answered.
     pause: Duration,
+    /// Connections that were lost without an answer. Each moves the next attempt on to another address of the peer.
+    unanswered_connections: usize,
     /// Since when something was sent on the connection and nothing at all was heard.
     unheard_since: Option<Instant>,
     /// The connection was silent for too long and is to be given up.
@@ -147,6 +150,8 @@ struct Call {
     deadline: Instant,
     /// None once (a part of) it may be in the socket.
     unsent: Option<Bytes>,
+    /// When it was sent, if it carries bulk data for raft. The connection is silent while such a call crosses a slow link.
+    bulk_sent: Option<Instant>,
     answer: oneshot::Sender<Result<Response>>,
 }
 
@@ -180,7 +185,7 @@ impl Link {
         let mut state = self.state();
         state.last_id += 1;
         let id = state.last_id;
-        state.calls.insert(id, Call { kind, deadline, unsent: Some(body), answer });
+        state.calls.insert(id, Call { kind, deadline, unsent: Some(body), bulk_sent: None, answer });
         state.queue.push_back(id);
         if state.driver.is_none() {
             state.driver = Some(tokio::spawn(self.clone().drive()));
@@ -223,11 +228,8 @@ impl Link {
 
     async fn connect(&self) -> Result<Box<dyn Stream>, String> {
         let within = Duration::from_millis(self.options.rpc_timeout_ms);
-        match timeout(within, self.net.connect(&self.addr)).await {
-            Ok(Ok(stream)) => Ok(stream),
-            Ok(Err(err)) => Err(err.to_string()),
-            Err(_) => Err(format!("no answer within {} ms", within.as_millis())),
-        }
+        let skip = self.state().unanswered_connections;
+        dial(self.net.as_ref(), &self.addr, skip, within).await
     }
 
     /// Writes requests and reads answers until the connection is lost. Says why it was.
@@ -338,6 +340,9 @@ impl Link {
                 continue;
             }
             let Some(body) = call.unsent.take() else { continue };
+            if matches!(call.kind, Kind::Append | Kind::Snapshot) && body.len() > WRITE_BYTES {
+                call.bulk_sent = Some(now);
+            }
             Frame::Request { kind: call.kind, id, within, body }.put(buffer);
             state.unheard_since.get_or_insert(now);
         }
@@ -371,6 +376,7 @@ impl Link {
     /// The connection is gone: nobody will ever know what became of the calls that were sent.
     fn lose(&self, why: &Broken) {
         let mut state = self.state();
+        state.unanswered_connections += usize::from(!state.pause.is_zero());
         self.pause(&mut state);
         let lost: Vec<_> = state.calls.extract_if(.., |_, call| call.unsent.is_none()).collect();
         drop(state);
@@ -435,7 +441,10 @@ impl Drop for Ticket<'_> {
         // A call may be slow; a connection on which nothing at all comes back is dead, though it may never say so. Who gives up by
         // himself has waited too.
         let patience = Duration::from_millis(link.options.rpc_timeout_ms);
-        if state.unheard_since.is_some_and(|since| since.elapsed() >= patience) {
+        let Some(since) = state.unheard_since.filter(|since| since.elapsed() >= patience) else { return };
+        // Bulk data that explains the silence keeps the connection until its own deadline. Later calls do not: they could keep a
+        // dead connection for ever.
+        if !state.calls.values().any(|call| call.bulk_sent.is_some_and(|sent| sent < since + patience)) {
             state.given_up = true;
             link.silent.notify_one();
         }

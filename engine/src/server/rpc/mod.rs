@@ -16,7 +16,9 @@
 //! that is sent on them, or after an hour of silence).
 
 mod client;
+mod dial;
 mod frame;
+mod pace;
 mod server;
 
 use std::time::Duration;
@@ -30,6 +32,7 @@ use crate::types::NodeId;
 
 pub use client::Peers;
 pub use frame::{HEADER_BYTES, Peek, peek};
+pub(crate) use pace::Pace;
 pub use server::serve;
 
 /// Answers requests: the node behind the network.
