@@ -84,6 +84,7 @@ impl Event {
             ReplicaReopening,
             ReplicaClosed,
             LogStalled,
+            LogReverted,
             TransferStarted,
             BufferFlush,
             FileDamaged,
@@ -439,6 +440,15 @@ events! {
         replica: ReplicaId,
         /// Its appends that are late.
         late: u64,
+    }
+    /// A leader found that a follower has lost entries which it had acknowledged. The leader sends them again.
+    LogReverted {
+        /// The group.
+        region: RegionId,
+        /// The follower.
+        replica: ReplicaId,
+        /// An entry that it had acknowledged and lacks now.
+        missing: LogId,
     }
     /// A leader hands over.
     TransferStarted {

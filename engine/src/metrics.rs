@@ -126,6 +126,8 @@ impl Listen for Metrics {
             Event::BecameLeader { .. } => count("seedbed_raft_elections_won_total"),
             Event::TransferStarted { .. } => count("seedbed_raft_transfers_total"),
             Event::LogStalled { .. } => count("seedbed_raft_log_stalls_total"),
+            Event::LogReverted { .. } => count("seedbed_raft_log_reversions_total"),
+            Event::LogOpened { torn_bytes: torn @ 1.., .. } => add(&[("seedbed_log_torn_bytes_total", *torn)]),
             Event::SnapshotSending { .. } => count("seedbed_snapshots_sent_total"),
             Event::SnapshotInstalled { .. } => count("seedbed_snapshots_installed_total"),
             Event::ReplicaReopening { .. } => count("seedbed_replica_reopenings_total"),

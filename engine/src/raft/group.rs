@@ -6,16 +6,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::error::{ClientWriteError, Fatal, ForwardToLeader, InitializeError, LinearizableReadError, RaftError};
-use openraft::raft::Precondition;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, Precondition, VoteRequest, VoteResponse};
 use openraft::{ChangeMembers, Instant as _, Raft, ReadPolicy, SnapshotPolicy};
 use tokio::time::{sleep, timeout};
 
 use super::feeding::Feeding;
+use super::heartbeat::Heartbeats;
 use super::machine::{Driver, Machine};
 use super::members::{self, Step};
-use super::network::{Network, Piece, Progress, Receiver, decode, encode};
+use super::network::{Network, Piece, Progress, Receiver, decode, encode, last_entry};
+use super::refusal::Refusal;
+use super::reversion::{Reversions, VoteGuard};
 use super::stall::{Follower, Stall, heir};
 use super::store::Store;
 use super::types::{Membership, Proposal, Types, log_id, membership, raft_log_id, raft_membership, raft_vote, vote};
@@ -55,6 +59,8 @@ pub struct Group {
     receiver: Receiver,
     feeding: Feeding,
     stall: Arc<Stall>,
+    heartbeats: Heartbeats,
+    guard: Arc<VoteGuard>,
     stands: Mutex<Stands>,
     disk: Arc<dyn Disk>,
     events: Events,
@@ -110,6 +116,8 @@ impl Group {
             purge_batch_size: 1,
             replication_lag_threshold: options.raft_keep_entries.max(options.raft_batch_entries),
             enable_pre_vote: Some(true),
+            // `reversion` says why this is safe.
+            allow_log_reversion: Some(true),
             // An entry that cannot be applied yet waits, and those behind it. The replica votes and stores entries meanwhile, until so
             // many batches of committed ones wait too.
             state_machine_channel_size: Some(WAITING_BATCHES),
@@ -118,12 +126,23 @@ impl Group {
         let config =
             config.validate().map_err(|err| Error::Busy { what: format!("raft refuses its options: {err}") })?;
         let stall = Arc::new(Stall::new(Duration::from_millis(options.election_max_ms)));
-        let store = Store::new(log, region, around, stall.clone());
-        let feeding = Feeding::default();
-        let network =
-            Network { region, replica, machine: machine.clone(), around: around.clone(), feeding: feeding.clone() };
-        let driver = Driver::new(machine.clone());
-        let raft = Raft::new(replica.0, Arc::new(config), network, store, driver).await.map_err(fatal)?;
+        let (heartbeats, guard) = (Heartbeats::new(log.clone()), VoteGuard::new(log.clone(), around));
+        let (refusal, feeding) = (Refusal::default(), Feeding::default());
+        let store = Store::new(log, region, around, stall.clone(), refusal.clone());
+        let network = Network {
+            region,
+            replica,
+            machine: machine.clone(),
+            around: around.clone(),
+            feeding: feeding.clone(),
+            stall: stall.clone(),
+            guard: guard.clone(),
+            reversions: Arc::new(Reversions::new(region, events.clone())),
+        };
+        let driver = Driver::new(machine.clone(), refusal.clone());
+        let raft = Raft::new(replica.0, Arc::new(config), network, store, driver).await;
+        let raft = raft.map_err(|err| refusal.take().unwrap_or_else(|| fatal(err)))?;
+        guard.start(raft.metrics());
         let (receiver, disk, events) = (Receiver::default(), disk.clone(), events.clone());
         let (keep, silent) = (options.raft_keep_entries, Duration::from_millis(options.rpc_timeout_ms) * 10);
         let stands = Mutex::new(Stands { is_fit: true, is_serving: true });
@@ -135,6 +154,8 @@ impl Group {
             receiver,
             feeding,
             stall,
+            heartbeats,
+            guard,
             stands,
             disk,
             events,
@@ -326,7 +347,9 @@ impl Group {
             if self.raft.is_leader() {
                 let (region, replica) = (self.region, self.replica);
                 self.events.emit(|| Event::LogStalled { region, replica, late });
-                if let Some(heir) = heir(&self.followers(), self.stall.patience())
+                let (mut followers, durable) = (self.followers(), self.durable());
+                followers.retain(|follower| self.stall.does_better(follower, durable));
+                if let Some(heir) = heir(&followers, self.stall.patience())
                     && let Err(Error::Stopped) = self.transfer(heir).await
                 {
                     return;
@@ -394,6 +417,13 @@ impl Group {
             silent: heard.get(&id.0).and_then(Option::as_ref).map(|at| at.elapsed()),
         };
         others.map(follower).collect()
+    }
+
+    /// The last entry that is durable in this replica's log, if it leads.
+    fn durable(&self) -> Option<LogId> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.replication.as_ref()?.get(&self.replica.0)?.as_ref().map(log_id)
     }
 
     /// Tells raft that the machine's files reach further: the log before may be purged. Not before those that are being sent a
@@ -492,17 +522,43 @@ impl Group {
     /// Answers a message of another replica of the group.
     pub async fn answer(&self, verb: RaftVerb, message: &Bytes) -> Result<Bytes> {
         match verb {
-            RaftVerb::Append => {
-                self.receiver.tidy(self.disk.as_ref(), self.silent).await;
-                Ok(encode(&self.raft.append_entries(decode(message)?).await.map_err(|err| raft_error(&err))?))
-            }
-            RaftVerb::Vote => Ok(encode(&self.raft.vote(decode(message)?).await.map_err(|err| raft_error(&err))?)),
-            RaftVerb::PreVote => {
-                Ok(encode(&self.raft.pre_vote(decode(message)?).await.map_err(|err| raft_error(&err))?))
-            }
+            RaftVerb::Append => Ok(encode(&self.append(decode(message)?).await?)),
+            RaftVerb::Vote | RaftVerb::PreVote => Ok(encode(&self.answer_candidate(verb, decode(message)?).await?)),
             RaftVerb::Transfer => Ok(encode(&self.raft.handle_transfer_leader(decode(message)?).await.map_err(fatal)?)),
             RaftVerb::Snapshot => Ok(encode(&self.receive(decode(message)?).await?)),
         }
+    }
+
+    async fn append(&self, request: AppendEntriesRequest<Types>) -> Result<AppendEntriesResponse<Types>> {
+        let (leader, last) = (vote(&request.vote), last_entry(&request));
+        if let Some(committed) = &request.leader_commit {
+            self.guard.record_committed(leader, log_id(committed));
+        }
+        self.receiver.tidy(&self.disk, leader, self.silent);
+        let is_running = self.raft.metrics().borrow_watched().running_state.is_ok();
+        if request.entries.is_empty() && is_running && self.heartbeats.can_answer(leader, last) {
+            // The first poll puts the message into raft's queue.
+            let answer = self.raft.append_entries(request).now_or_never();
+            return answer.unwrap_or(Ok(AppendEntriesResponse::Success)).map_err(|err| raft_error(&err));
+        }
+        let answer = self.raft.append_entries(request).await.map_err(|err| raft_error(&err))?;
+        if let Some(last) = last.filter(|_| answer.is_success()) {
+            self.heartbeats.record_acknowledged(leader, last);
+        }
+        Ok(answer)
+    }
+
+    async fn answer_candidate(&self, verb: RaftVerb, request: VoteRequest<Types>) -> Result<VoteResponse<Types>> {
+        if let Some(floor) = self.guard.objection(&request).await {
+            // The floor in place of the last entry makes the candidate wait for a better one.
+            let own = self.raft.metrics().borrow_watched().vote;
+            return Ok(VoteResponse::new(own, Some(raft_log_id(floor)), false));
+        }
+        let answer = match verb {
+            RaftVerb::PreVote => self.raft.pre_vote(request).await,
+            _ => self.raft.vote(request).await,
+        };
+        answer.map_err(|err| raft_error(&err))
     }
 
     async fn receive(&self, piece: Piece) -> Result<Progress> {

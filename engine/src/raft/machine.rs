@@ -12,6 +12,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
 
+use super::refusal::Refusal;
 use super::types::{
     Membership, Outcome, RaftLogId, RaftMembership, Types, config, log_id, membership, raft_log_id, raft_membership,
 };
@@ -87,12 +88,13 @@ pub struct Driver {
     machine: Arc<dyn Machine>,
     applied: Option<LogId>,
     membership: Membership,
+    refusal: Refusal,
 }
 
 impl Driver {
-    pub fn new(machine: Arc<dyn Machine>) -> Driver {
+    pub fn new(machine: Arc<dyn Machine>, refusal: Refusal) -> Driver {
         let (applied, membership) = machine.flushed();
-        Driver { machine, applied, membership }
+        Driver { machine, applied, membership, refusal }
     }
 }
 
@@ -119,7 +121,7 @@ impl RaftStateMachine<Types> for Driver {
                     Change::Membership(self.membership.clone())
                 }
             };
-            let outcome = self.machine.apply(id, change).await.map_err(io::Error::other)?;
+            let outcome = self.machine.apply(id, change).await.map_err(|err| self.refusal.pass(err))?;
             self.applied = Some(id);
             if let Some(responder) = responder {
                 responder.send(Outcome(outcome));

@@ -10,15 +10,20 @@
 //!   files reach further; the log is purged behind. Snapshots are streamed as files, never as bytes in memory.
 //! * A failed append is final for the instance: it stops, [`Group::died`] tells, the node opens it anew.
 //! * A leader whose log stalls hands over: openraft itself would lead on.
+//! * A follower answers heartbeats without waiting for its disk (`heartbeat`).
+//! * A follower that has lost the end of its log catches up, and its votes are guarded meanwhile (`reversion`).
 //! * One replica at a time takes the place of another one: learner, joint, voter ([`Group::add_learner`],
 //!   [`Group::change_members`]). Each change is made of the membership that was looked at.
 //! * Reads are ReadIndex. Leases would need timers that do not drift, and are not used.
 
 mod feeding;
 mod group;
+mod heartbeat;
 mod machine;
 mod members;
 mod network;
+mod refusal;
+mod reversion;
 mod runtime;
 mod stall;
 mod store;

@@ -12,7 +12,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
@@ -21,12 +21,15 @@ use tokio::time::{Instant, sleep};
 use super::feeding::Feeding;
 use super::group::Surroundings;
 use super::machine::{Machine, Snapshot, SnapshotFile};
-use super::types::{Membership, Types};
+use super::reversion::{Reversions, VoteGuard};
+use super::stall::Stall;
+use super::types::{Membership, RaftEntry, Types, log_id, raft_log_id};
 use crate::disk::{Disk, File, Open, read_sound};
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::options::Options;
 use crate::server::message::{RaftVerb, Request, Response};
+use crate::server::rpc::Pace;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
 /// Makes the connections of one replica to the others.
@@ -37,9 +40,12 @@ pub struct Network {
     pub machine: Arc<dyn Machine>,
     pub around: Surroundings,
     pub feeding: Feeding,
+    pub stall: Arc<Stall>,
+    pub guard: Arc<VoteGuard>,
+    pub reversions: Arc<Reversions>,
 }
 
-/// How often a piece of a snapshot is sent.
+/// A transfer fails when this many attempts in a row make no progress.
 const ATTEMPTS: u32 = 5;
 
 /// The way to one replica.
@@ -47,13 +53,17 @@ pub struct Link {
     from: Network,
     to: ReplicaId,
     node: NodeId,
+    entries: Pace,
+    /// Kept from one attempt to send a snapshot to the next.
+    pieces: Pace,
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, node: &u64) -> Link {
-        Link { from: self.clone(), to: ReplicaId(target), node: NodeId(*node) }
+        let (entries, pieces) = (Pace::of_entries(&self.around.options), Pace::of_files(&self.around.options));
+        Link { from: self.clone(), to: ReplicaId(target), node: NodeId(*node), entries, pieces }
     }
 }
 
@@ -67,34 +77,82 @@ impl Link {
     ) -> Result<A, RPCError<Types>> {
         let message = encode(message);
         let within = within + Options::travel_time(message.len());
-        let request = Request::Raft { to: self.to, verb, message };
-        match self.from.around.router.call(self.node, request, within).await {
-            Ok(Response::Raft(answer)) => decode(&answer).map_err(|err| RPCError::Network(NetworkError::new(&err))),
-            Ok(other) => {
-                let err = Error::Unknown { message: format!("the answer to a raft message is {other:?}") };
-                Err(RPCError::Network(NetworkError::new(&err)))
-            }
-            // A peer that is not there is asked less often than one that is slow.
-            Err(err @ (Error::Busy { .. } | Error::RegionNotFound { .. } | Error::Stopped)) => {
-                Err(RPCError::Unreachable(Unreachable::new(&err)))
-            }
-            Err(err) => Err(RPCError::Network(NetworkError::new(&err))),
-        }
+        answer(self.send(verb, message, within).await)
     }
 
-    /// Sends a piece of a file until it has arrived: to begin anew would cost all that has arrived before it.
-    async fn send_piece(&self, piece: &Piece, within: Duration) -> Result<Progress, RPCError<Types>> {
-        let mut pauses = self.from.around.options.pauses();
-        for _ in 1..ATTEMPTS {
-            match self.call(RaftVerb::Snapshot, piece, within).await {
-                Ok(answer) => return Ok(answer),
-                Err(_) => sleep(pauses.next_pause()).await,
-            }
+    /// The same for bulk data: `pace` sets the timeout and learns from the outcome.
+    async fn call_paced<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        verb: RaftVerb,
+        message: &Q,
+        pace: &mut Pace,
+    ) -> Result<A, RPCError<Types>> {
+        let (message, started) = (encode(message), Instant::now());
+        let bytes = message.len();
+        let response = self.send(verb, message, pace.timeout(bytes)).await;
+        match &response {
+            Ok(_) => pace.record_answer(bytes, started.elapsed()),
+            Err(Error::Unknown { .. }) => pace.record_silence(started.elapsed()),
+            Err(_) => {}
         }
-        self.call(RaftVerb::Snapshot, piece, within).await
+        answer(response)
     }
 
-    async fn send_snapshot(&self, vote: Vote, snapshot: &Snapshot) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
+    async fn send(&self, verb: RaftVerb, message: Bytes, within: Duration) -> Result<Response> {
+        self.from.around.router.call(self.node, Request::Raft { to: self.to, verb, message }, within).await
+    }
+
+    /// Asks for a vote. The grant is void if this replica's own log is below the floor of its [`VoteGuard`].
+    async fn ask_for_vote(
+        &self,
+        verb: RaftVerb,
+        rpc: &VoteRequest<Types>,
+        within: Duration,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let (answer, objection) =
+            futures::future::join(self.call(verb, rpc, within), self.from.guard.objection(rpc)).await;
+        let mut answer: VoteResponse<Types> = answer?;
+        answer.vote_granted &= objection.is_none();
+        Ok(answer)
+    }
+
+    /// Sends `bytes`, which start at `offset` of the snapshot's file number `file`. A piece that fails is retried, because a new
+    /// transfer would start from the first file.
+    async fn send_bytes(
+        &self,
+        transfer: Transfer,
+        file: u32,
+        mut offset: u64,
+        mut bytes: Bytes,
+        pace: &mut Pace,
+    ) -> Result<(), RPCError<Types>> {
+        let options = &self.from.around.options;
+        let (mut attempt, mut pauses) = (1, options.pauses());
+        while !bytes.is_empty() {
+            let len = bytes.len().min(pace.size());
+            let piece = Piece::Chunk { transfer, file, offset, bytes: bytes.slice(..len) };
+            match self.call_paced(RaftVerb::Snapshot, &piece, pace).await {
+                Ok(Progress::Next) => {
+                    (offset, bytes) = (offset + len as u64, bytes.slice(len..));
+                    (attempt, pauses) = (1, options.pauses());
+                }
+                Ok(Progress::Installed(_)) => return Err(broken("the snapshot was ended by one of its pieces")),
+                Err(err) if attempt == ATTEMPTS => return Err(err),
+                Err(_) => {
+                    attempt += 1;
+                    sleep(pauses.next_pause()).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: &Snapshot,
+        pace: &mut Pace,
+    ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
         let Network { region, replica: from, around: Surroundings { disk, options, events, .. }, machine, .. } =
             &self.from;
         let within = Duration::from_millis(options.rpc_timeout_ms);
@@ -109,15 +167,15 @@ impl Link {
             files: snapshot.files.clone(),
         });
         // That of meta is all of the catalog.
-        let most = usize::try_from(options.snapshot_piece()).unwrap_or(usize::MAX);
         let mut offset = 0;
         while offset < head.len() {
-            let bytes = head.slice(offset..head.len().min(offset.saturating_add(most)));
-            let begin = Piece::Begin { transfer, len: head.len() as u64, offset: offset as u64, bytes };
-            let Progress::Next = self.call(RaftVerb::Snapshot, &begin, within).await? else {
+            let end = head.len().min(offset.saturating_add(pace.size()));
+            let (len, bytes) = (head.len() as u64, head.slice(offset..end));
+            let begin = Piece::Begin { transfer, len, offset: offset as u64, bytes };
+            let Progress::Next = self.call_paced(RaftVerb::Snapshot, &begin, pace).await? else {
                 return Err(broken("the snapshot was ended by its first message"));
             };
-            offset = offset.saturating_add(most);
+            offset = end;
         }
         // It is there, and gets what it will need the log behind.
         let feeding = self.from.feeding.begin(to);
@@ -138,10 +196,7 @@ impl Link {
                     return Err(broken(&err));
                 }
                 let len = bytes.len() as u64;
-                let chunk = Piece::Chunk { transfer, file: number as u32, offset, bytes };
-                let Progress::Next = self.send_piece(&chunk, within).await? else {
-                    return Err(broken("the snapshot was ended by one of its pieces"));
-                };
+                self.send_bytes(transfer, number as u32, offset, bytes, pace).await?;
                 offset += len;
             }
         }
@@ -157,6 +212,40 @@ impl Link {
     }
 }
 
+/// Decodes the peer's answer, or classifies the error for openraft.
+fn answer<A: DeserializeOwned>(response: Result<Response>) -> Result<A, RPCError<Types>> {
+    match response {
+        Ok(Response::Raft(answer)) => decode(&answer).map_err(|err| RPCError::Network(NetworkError::new(&err))),
+        Ok(other) => {
+            let err = Error::Unknown { message: format!("the answer to a raft message is {other:?}") };
+            Err(RPCError::Network(NetworkError::new(&err)))
+        }
+        // A peer that is not there is asked less often than one that is slow.
+        Err(err @ (Error::Busy { .. } | Error::RegionNotFound { .. } | Error::Stopped)) => {
+            Err(RPCError::Unreachable(Unreachable::new(&err)))
+        }
+        Err(err) => Err(RPCError::Network(NetworkError::new(&err))),
+    }
+}
+
+/// The last entry that a follower has when it accepts `request`.
+pub fn last_entry(request: &AppendEntriesRequest<Types>) -> Option<LogId> {
+    request.entries.last().map(|entry| &entry.log_id).or(request.prev_log_id.as_ref()).map(log_id)
+}
+
+/// Drops the entries after the one that takes the batch over `bytes`. Returns whether it dropped any.
+fn cut_batch(entries: &mut Vec<RaftEntry>, bytes: usize) -> bool {
+    let (all, mut sum) = (entries.len(), 0);
+    entries.retain(|entry| {
+        let has_room = sum <= bytes;
+        if let EntryPayload::Normal(proposal) = &entry.payload {
+            sum += proposal.0.len();
+        }
+        has_room
+    });
+    entries.len() < all
+}
+
 fn broken(what: &(impl std::fmt::Display + ?Sized)) -> RPCError<Types> {
     RPCError::Network(NetworkError::from_string(what))
 }
@@ -166,16 +255,36 @@ impl RaftNetworkV2<Types> for Link {
 
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<Types>,
+        mut rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        // The answer to a heartbeat waits for nothing; that to entries for an fsync of the log, which all regions of the node share. To
-        // give that up early would be to send them again and again, the more so the busier the disk is.
-        let within = match rpc.entries.is_empty() {
-            true => option.hard_ttl(),
-            false => option.hard_ttl().max(Duration::from_millis(self.from.around.options.rpc_timeout_ms)),
+        let is_cut = cut_batch(&mut rpc.entries, self.entries.size());
+        let (term, last) = (super::types::vote(&rpc.vote).term, last_entry(&rpc));
+        let acknowledged = self.from.reversions.acknowledged(self.to, term);
+        // The answer to a heartbeat waits for no disk (`heartbeat`). The answer to entries waits for an fsync of the log, which all
+        // regions of the node share. Giving up early would send them again and again, the more so the busier the disk is.
+        let answer = if rpc.entries.is_empty() {
+            self.call(RaftVerb::Append, &rpc, option.hard_ttl()).await?
+        } else {
+            let (mut pace, started) = (self.entries, Instant::now());
+            let answer = self.call_paced(RaftVerb::Append, &rpc, &mut pace).await;
+            self.entries = pace;
+            self.from.stall.record_append(self.to, started.elapsed());
+            answer?
         };
-        self.call(RaftVerb::Append, &rpc, within).await
+        match (&answer, last, rpc.prev_log_id.as_ref().map(log_id)) {
+            (AppendEntriesResponse::Success, Some(last), _) => {
+                self.from.reversions.record_acknowledged(self.to, term, last);
+                if is_cut {
+                    return Ok(AppendEntriesResponse::PartialSuccess(Some(raft_log_id(last))));
+                }
+            }
+            (AppendEntriesResponse::Conflict, _, Some(prev)) if Some(prev) <= acknowledged => {
+                self.from.reversions.report(self.to, term, prev);
+            }
+            _ => {}
+        }
+        Ok(answer)
     }
 
     async fn vote(
@@ -183,7 +292,7 @@ impl RaftNetworkV2<Types> for Link {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call(RaftVerb::Vote, &rpc, option.hard_ttl()).await
+        self.ask_for_vote(RaftVerb::Vote, &rpc, option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -191,7 +300,7 @@ impl RaftNetworkV2<Types> for Link {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call(RaftVerb::PreVote, &rpc, option.hard_ttl()).await
+        self.ask_for_vote(RaftVerb::PreVote, &rpc, option.hard_ttl()).await
     }
 
     async fn full_snapshot(
@@ -201,17 +310,19 @@ impl RaftNetworkV2<Types> for Link {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let vote = super::types::vote(&vote);
-        tokio::select! {
+        let (vote, mut pace) = (super::types::vote(&vote), self.pieces);
+        let sent = tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = self.send_snapshot(vote, &snapshot.snapshot) => sent.map_err(|err| match err {
+            sent = self.send_snapshot(vote, &snapshot.snapshot, &mut pace) => sent.map_err(|err| match err {
                 RPCError::Timeout(err) => StreamingError::Timeout(err),
                 RPCError::Unreachable(err) => StreamingError::Unreachable(err),
                 RPCError::Network(err) => StreamingError::Network(err),
                 RPCError::RemoteError(err) => StreamingError::Network(NetworkError::new(&err)),
             }),
-        }
+        };
+        self.pieces = pace;
+        sent
     }
 
     async fn transfer_leader(
@@ -314,16 +425,18 @@ impl Arriving {
         }
         // Else it was here before, by a connection that was given up.
         if offset + len > self.len {
-            if offset != self.len || offset + len > meta.len {
+            if offset > self.len || offset + len > meta.len {
                 let (there, all) = (self.len, meta.len);
                 let message =
                     format!("a file of the snapshot with {all} bytes goes on at {offset}, and not at {there}");
                 return Err(Error::Unknown { message });
             }
-            self.file.write_at(offset, bytes.clone()).await.map_err(|err| Error::io(&err, path))?;
-            self.hasher.update(&bytes);
-            self.len += len;
-            self.unsynced += len;
+            // A retry may be cut into other pieces than the attempt that arrived.
+            let new = bytes.slice((self.len - offset) as usize..);
+            self.file.write_at(self.len, new.clone()).await.map_err(|err| Error::io(&err, path))?;
+            self.hasher.update(&new);
+            self.len += new.len() as u64;
+            self.unsynced += new.len() as u64;
         }
         let is_whole = self.len == meta.len;
         if self.unsynced >= UNSYNCED || is_whole && self.unsynced > 0 {
@@ -417,14 +530,17 @@ impl Receiver {
         Ok(None)
     }
 
-    /// Gives up what nothing came of for so long: who sent it leads no more, and the one who does sends the log.
-    pub async fn tidy(&self, disk: &dyn Disk, silent: Duration) {
-        let given_up = {
-            let mut open = self.open();
-            let is_silent = |incoming: &mut Arc<Incoming>| incoming.heard().elapsed() > silent;
-            open.take_if(is_silent)
+    /// Aborts a transfer that has made no progress for `silent`: its sender leads no more, and `leader` sends the log. If `leader` is
+    /// the sender, a piece may still be crossing a slow link, and the transfer gets ten times as long.
+    pub fn tidy(&self, disk: &Arc<dyn Disk>, leader: Vote, silent: Duration) {
+        let is_silent = |incoming: &mut Arc<Incoming>| {
+            incoming.heard().elapsed() > if incoming.transfer.vote == leader { silent * 10 } else { silent }
         };
-        remove(disk, given_up).await;
+        if let Some(given_up) = self.open().take_if(is_silent) {
+            // The caller answers a heartbeat, and must not wait for the disk.
+            let disk = disk.clone();
+            tokio::spawn(async move { remove(disk.as_ref(), Some(given_up)).await });
+        }
     }
 
     fn open(&self) -> MutexGuard<'_, Option<Arc<Incoming>>> {
@@ -515,8 +631,9 @@ mod tests {
         chunk(0, "abc").await.unwrap();
         assert!(take(Piece::End { transfer }).await.is_err(), "a half is missing");
         assert!(chunk(4, "ef").await.is_err(), "a piece is missing");
-        chunk(3, "def").await.unwrap();
-        // An answer was lost.
+        // An answer was lost, and the retry has other pieces.
+        chunk(0, "ab").await.unwrap();
+        chunk(2, "cdef").await.unwrap();
         chunk(3, "def").await.unwrap();
         let (_, snapshot) = take(Piece::End { transfer }).await.unwrap().unwrap();
         assert_eq!(snapshot.header, [7; 100].as_slice());

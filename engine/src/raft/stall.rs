@@ -2,14 +2,19 @@
 //!
 //! openraft commits what a majority of the others has made durable, and heartbeats need no log. So a leader whose disk hangs
 //! would lead on for as long as it hangs: what it appends piles up in its memory, it can write no file, and the next thing that
-//! its raft instance does wait for (a vote, a purge) stops it in the middle of whatever it leads. As a follower it does no harm:
+//! its raft instance does wait for (a vote) stops it in the middle of whatever it leads. As a follower it does no harm:
 //! it gets the next entries when it has answered for those before.
+//!
+//! The heir must do better: it has entries that are not durable on the leader, and its own appends are not slow. If all disks are
+//! slow the leader stays, because an election needs fsyncs too.
 //!
 //! [`Stall`] notices, from the appends themselves: no timer runs while nothing is appended. [`heir`] chooses.
 //! [`Group::hand_over_when_stalled`](super::Group::hand_over_when_stalled) acts.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::pin;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -21,11 +26,13 @@ use crate::types::{LogId, ReplicaId};
 pub struct Stall {
     patience: Duration,
     late: watch::Sender<u64>,
+    /// Followers whose last append took more than half of `patience`.
+    slow: Mutex<BTreeSet<ReplicaId>>,
 }
 
 impl Stall {
     pub fn new(patience: Duration) -> Stall {
-        Stall { patience, late: watch::Sender::new(0) }
+        Stall { patience, late: watch::Sender::new(0), slow: Mutex::default() }
     }
 
     pub fn patience(&self) -> Duration {
@@ -44,6 +51,21 @@ impl Stall {
         let done = append.await;
         self.late.send_modify(|late| *late -= 1);
         done
+    }
+
+    /// Records how long the leader waited for `follower` to acknowledge entries.
+    pub fn record_append(&self, follower: ReplicaId, took: Duration) {
+        let mut slow = self.slow.lock().unwrap_or_else(PoisonError::into_inner);
+        match took > self.patience / 2 {
+            true => slow.insert(follower),
+            false => slow.remove(&follower),
+        };
+    }
+
+    /// Whether `follower` would do better than a stalled leader whose log is durable up to `durable`.
+    pub fn does_better(&self, follower: &Follower, durable: Option<LogId>) -> bool {
+        follower.matched > durable
+            && !self.slow.lock().unwrap_or_else(PoisonError::into_inner).contains(&follower.replica)
     }
 
     /// Waits until some are late, and says how many.

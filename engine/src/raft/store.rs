@@ -6,11 +6,13 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::FutureExt as _;
 use openraft::entry::RaftEntry as _;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 
 use super::group::Surroundings;
+use super::refusal::Refusal;
 use super::stall::Stall;
 use super::types::{
     RaftEntry, RaftLogId, RaftVote, Types, config, decode_payload, encode_payload, log_id, raft_log_id, raft_vote, vote,
@@ -29,15 +31,16 @@ pub struct Store {
     /// Bytes that one read answers with at most, unless the reader insists on all.
     read_bytes: u64,
     stall: Arc<Stall>,
+    refusal: Refusal,
     /// No vote was saved since the replica was opened.
     is_reborn: Arc<AtomicBool>,
 }
 
 impl Store {
-    pub fn new(log: ReplicaLog, region: RegionId, around: &Surroundings, stall: Arc<Stall>) -> Store {
+    pub fn new(log: ReplicaLog, region: RegionId, around: &Surroundings, stall: Arc<Stall>, refusal: Refusal) -> Store {
         let (events, read_bytes) = (around.events.clone(), around.options.rpc_frame_bytes / 4);
         let (replica, is_reborn) = (log.replica(), Arc::new(AtomicBool::new(true)));
-        Store { log, region, replica, events, read_bytes, stall, is_reborn }
+        Store { log, region, replica, events, read_bytes, stall, refusal, is_reborn }
     }
 
     async fn read(&self, from: u64, to: u64, max_bytes: u64) -> io::Result<Vec<RaftEntry>> {
@@ -45,7 +48,7 @@ impl Store {
         entries
             .into_iter()
             .map(|entry| {
-                let payload = decode_payload(&entry.payload).map_err(io::Error::other)?;
+                let payload = decode_payload(&entry.payload).map_err(|err| self.refusal.pass(err))?;
                 Ok(RaftEntry::new(raft_log_id(entry.id), payload))
             })
             .collect()
@@ -167,7 +170,9 @@ impl RaftLogStorage<Types> for Store {
         self.log.truncate_after(last.as_ref().map(log_id)).await.map_err(io::Error::other)
     }
 
+    /// Does not wait for the fsync, because raft sends no heartbeats while it waits. A purge that a crash undoes leaves only entries
+    /// that the files have too.
     async fn purge(&mut self, upto: RaftLogId) -> io::Result<()> {
-        self.log.purge(log_id(&upto)).await.map_err(io::Error::other)
+        self.log.purge(log_id(&upto)).now_or_never().unwrap_or(Ok(())).map_err(io::Error::other)
     }
 }

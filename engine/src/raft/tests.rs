@@ -1,5 +1,7 @@
 //! Groups of three replicas, each with a log on a disk in memory.
 
+mod reversion;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
 use crate::disk::memory::{Fault, MemoryDisk};
-use crate::error::{Error, Result};
+use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events, Listen};
 use crate::log::Log;
 use crate::options::Options;
@@ -24,6 +26,8 @@ use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 pub(super) struct Nothing {
     /// The next entry waits, and those behind it.
     waits: AtomicBool,
+    /// Its commands are those of another version.
+    mismatches: AtomicBool,
 }
 
 #[async_trait]
@@ -36,7 +40,10 @@ impl Machine for Nothing {
         while self.waits.load(Ordering::Relaxed) {
             sleep(Duration::from_millis(10)).await;
         }
-        Ok(Bytes::new())
+        match self.mismatches.load(Ordering::Relaxed) {
+            true => Err(Error::invalid(Invalid::Mismatch, "another version wrote it")),
+            false => Ok(Bytes::new()),
+        }
     }
 
     async fn snapshot(&self) -> Result<Snapshot> {
@@ -299,4 +306,43 @@ async fn a_replica_takes_the_place_of_the_leader_step_by_step() {
     cluster.world.groups.lock().unwrap().retain(|id, _| ![old, lost].contains(id));
     cluster.group(leader).propose("after".into()).await.unwrap();
     assert_eq!(cluster.group(new).standing().membership.voters.len(), 1);
+}
+
+#[tokio::test]
+async fn followers_with_hanging_disks_confirm_reads_and_acknowledge_no_entries() {
+    let cluster = Cluster::start().await;
+    let leader = cluster.leader(None).await;
+    let group = cluster.group(leader);
+    group.propose("before".into()).await.unwrap();
+    cluster.disks.iter().filter(|(id, _)| **id != leader).for_each(|(_, disk)| disk.begin("log", Fault::HangSync));
+    assert!(timeout(Duration::from_secs(10), group.propose("write".into())).await.is_err(), "one disk has it");
+    timeout(Duration::from_millis(100), group.read_index()).await.unwrap().unwrap();
+
+    cluster.disks.values().for_each(MemoryDisk::end_fault);
+    group.propose("after".into()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_stalled_leader_does_not_hand_over_to_a_stalled_follower() {
+    let cluster = Cluster::start().await;
+    let group = cluster.group(cluster.leader(None).await);
+    group.propose("before".into()).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    cluster.disks.values().for_each(|disk| disk.begin("log", Fault::HangSync));
+    assert!(timeout(Duration::from_secs(10), group.propose("write".into())).await.is_err());
+    assert!(cluster.happened(|event| matches!(event, Event::LogStalled { .. })) > 0);
+    assert_eq!(cluster.happened(|event| matches!(event, Event::TransferStarted { .. })), 0);
+    group.read_index().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_entry_of_another_version_is_the_error_of_opening() {
+    let cluster = Cluster::start().await;
+    let id = cluster.leader(None).await;
+    cluster.group(id).propose("write".into()).await.unwrap();
+    cluster.group(id).stop().await;
+    cluster.machines[&id].mismatches.store(true, Ordering::Relaxed);
+    let (log, machine) = (cluster.logs[&id].replica(id), cluster.machines[&id].clone());
+    let opened = Group::open(RegionId::META, id, log, machine, &cluster.around(id)).await;
+    assert_eq!(opened.err().map(|err| err.code()), Some("mismatch"));
 }

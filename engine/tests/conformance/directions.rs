@@ -47,7 +47,21 @@ const UNITS: &[Unit] = &[
     unit("server::rpc", &["types", "error", "event", "options", "net", "server::message"]),
     unit("server::router", &["types", "error", "server::message", "server::rpc"]),
     // A group drives a machine, and knows nothing of regions.
-    unit("raft", &["types", "error", "format", "event", "options", "disk", "log", "server::message", "server::router"]),
+    unit(
+        "raft",
+        &[
+            "types",
+            "error",
+            "format",
+            "event",
+            "options",
+            "disk",
+            "log",
+            "server::message",
+            "server::rpc",
+            "server::router",
+        ],
+    ),
     // What a statement means. It gives what meta is asked for.
     unit("sql", &["types", "error", "meta::catalog", "testscripts"]),
     // What a view does with changes: no node, no disk, no log.

@@ -4,7 +4,8 @@
 //! agree on an entry agree on all before it; a new leader has every committed entry; what is committed is durable on a
 //! quorum of the members (at that entry, or as its leader is changing them), and never changes or goes away; entries are applied in order,
 //! without a gap, only when committed; purged <= flushed <= applied <= committed; what a replica had counts no longer when it
-//! is dropped, and of a table that stays only one is dropped that has no vote any more, by a committed change of members.
+//! is dropped, and of a table that stays only one is dropped that has no vote any more, by a committed change of members; no leader finds
+//! that a follower has lost an acknowledged entry.
 //!
 //! Does not check: that raft makes progress (liveness does), that reads are linearizable (the client oracle does), and
 //! what an entry does to the state (the replica oracle does). After a crash it does not know which unsynced entries
@@ -116,6 +117,7 @@ impl Oracle for RaftOracle {
                 self.rejoined.insert(node, *first);
                 Ok(())
             }
+            Event::LogReverted { replica, missing, .. } => self.reverted(*replica, *missing),
             Event::ReplicaDropping { replica, .. } => self.dropped(node, *replica),
             Event::ReplicaMended { replica, last, .. } => self.mended(node, *replica, *last),
             _ => Ok(()),
@@ -265,6 +267,18 @@ impl RaftOracle {
             }
         }
         Ok(())
+    }
+
+    /// The leader repairs such a loss, and would hide a replica that acknowledges too early. A scenario that lets a disk lie is exempt.
+    fn reverted(&mut self, id: ReplicaId, missing: LogId) -> Result<(), Violation> {
+        self.evaluations += 1;
+        if self.replicas.get(&id).is_some_and(|replica| replica.is_lost) {
+            return Ok(());
+        }
+        violation(
+            "a follower has lost an entry that it acknowledged",
+            vec![format!("the leader found that replica {id} lacks entry {missing}")],
+        )
     }
 
     fn purged(&mut self, node: NodeId, id: ReplicaId, upto: LogId) -> Result<(), Violation> {
@@ -748,6 +762,15 @@ mod tests {
         watched.append(A, id(2, 2)).unwrap();
         watched.0.on_crash(NodeId(1), true);
         assert_eq!(watched.append(A, id(3, 1)).unwrap_err(), "an entry does not follow the last one");
+    }
+
+    #[test]
+    fn a_follower_forgets_nothing_unless_a_fault_took_its_files() {
+        let mut watched = Watched::formed();
+        let reverted = Event::LogReverted { region: RegionId::META, replica: B, missing: id(0, 0) };
+        assert_eq!(watched.hear(reverted.clone()).unwrap_err(), "a follower has lost an entry that it acknowledged");
+        watched.0.release(NodeId(2), B);
+        watched.fine(reverted);
     }
 
     #[test]

@@ -1,0 +1,28 @@
+//! Carries "another version wrote this entry" past openraft, which turns every storage error into text.
+//!
+//! Opening the replica again cannot help with such an entry, and it is not damage. [`Group::open`](super::Group::open) returns the
+//! original error, and the node stops.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::error::{Error, Invalid};
+
+/// Clones share the error.
+#[derive(Clone, Default)]
+pub struct Refusal(Arc<Mutex<Option<Error>>>);
+
+impl Refusal {
+    /// Converts an error from decoding or applying an entry for openraft. Keeps it if it is a mismatch.
+    pub fn pass(&self, err: Error) -> io::Error {
+        if let Error::Invalid { code: Invalid::Mismatch, .. } = &err {
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(err.clone());
+        }
+        io::Error::other(err)
+    }
+
+    /// The mismatch, if there was one.
+    pub fn take(&self) -> Option<Error> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
