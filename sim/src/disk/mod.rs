@@ -10,6 +10,7 @@
 //! - **Effect.** An operation has its effect at one moment: reads, writes and changes of names at once (the page cache
 //!   is memory), syncs when their delay is over, for the changes that were made before they were called. What is changed
 //!   while a sync is under way waits for the next one.
+//! - **Dropped callers.** A change that has begun finishes even if its caller is dropped (`detach.rs`).
 //! - **Delay.** Each operation that is delayed owns a timer made when it begins. A sync takes a drawn time plus that of
 //!   its bytes in the queue of the device. Costs of reads add up until they come to a millisecond, the least that a timer
 //!   waits, and are then paid by the read that is next.
@@ -20,6 +21,7 @@
 //! if it had been read anew: else nobody would find it before the next power loss.
 
 mod content;
+mod detach;
 mod fault;
 mod mount;
 mod store;
@@ -39,6 +41,7 @@ use std::time::Duration;
 use engine::disk::Disk;
 use madsim::time::TimeHandle;
 
+use self::detach::Detached;
 use self::fault::Rules;
 pub use self::fault::{Class, Effect, Effects, Failure, Fate, Guard, Hook, Moment, Op, Rule, RuleId, Site};
 use self::mount::Mounted;
@@ -185,7 +188,7 @@ impl SimDisk {
     /// The disk for a system that starts now. It works until the next crash or power loss.
     pub fn mount(&self) -> Arc<dyn Disk> {
         let incarnation = self.0.state().incarnation;
-        Arc::new(Mounted::new(self.0.clone(), incarnation))
+        Arc::new(Detached::new(Mounted::new(self.0.clone(), incarnation)))
     }
 
     /// The process is about to end: no operation returns any more, and none has an effect.

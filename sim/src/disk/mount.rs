@@ -51,6 +51,19 @@ impl Mounted {
         Mounted { shared, incarnation }
     }
 
+    /// Whether the incarnation still runs. Reads no clock, so it may be called from a drop.
+    pub(super) fn is_alive(&self) -> bool {
+        let state = self.shared.state();
+        state.incarnation == self.incarnation && !state.frozen
+    }
+
+    /// Records that an operation on `path` continues without its caller.
+    pub(super) fn trace_abandoned(&self, path: &str) {
+        if let Some(now) = self.try_alive(|state| state.now) {
+            self.shared.traced(now, "disk.abandoned", |digest| digest.write(path.as_bytes()), format_args!("{path}"));
+        }
+    }
+
     /// Does something at this moment, or never returns if the incarnation is dead.
     async fn alive<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
         match self.try_alive(work) {

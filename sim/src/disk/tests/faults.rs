@@ -399,3 +399,25 @@ async fn a_hook_ends_the_process_exactly_before_or_after_an_operation() {
         disk.mount().list("").await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_change_finishes_after_its_caller_is_dropped_unless_the_process_ends() {
+    for crashes in [false, true] {
+        let disk = default(1);
+        let mounted = disk.mount();
+        let file = durable(&*mounted, "f", b"old").await;
+        disk.stall(None);
+        let wait = Duration::from_secs(1);
+        assert!(timeout(wait, file.write_synced(0, "new".into())).await.is_err());
+        assert!(timeout(wait, mounted.open("g", Open::Create)).await.is_err());
+        drop((file, mounted));
+        if crashes {
+            disk.crash();
+        }
+        disk.lift();
+        sleep(wait).await;
+        assert_eq!(names(&disk).len(), if crashes { 1 } else { 2 });
+        disk.power_loss_keeping(Keep::Nothing);
+        assert_eq!(read(&disk, "f").await, if crashes { b"old" } else { b"new" });
+    }
+}
