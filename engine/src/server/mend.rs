@@ -16,7 +16,8 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::message::{Request, Response};
-use super::store::{State, Store};
+use super::rpc::Pace;
+use super::store::{State, Store, to_its_end};
 use crate::disk::{Open, read_sound, remove_tree};
 use crate::error::{Error, Result};
 use crate::event::Event;
@@ -45,16 +46,20 @@ struct Loan {
     used: Instant,
     /// The file that is being read from its beginning on: which, up to where, and what its checksum is so far.
     sent: (u32, u64, crc32fast::Hasher),
+    /// Sizes the pieces, so that each crosses a slow link before the borrower's timeout.
+    pace: Pace,
+    /// Bytes of the piece that was sent last. The next request acknowledges it.
+    last_piece: usize,
 }
 
 impl Loans {
     /// Keeps the files of `snapshot` until the loan is over.
-    fn lend(&self, region: &Arc<Region>, snapshot: Snapshot) -> u64 {
+    fn lend(&self, region: &Arc<Region>, snapshot: Snapshot, pace: Pace) -> u64 {
         let mut inner = self.inner.lock().expect("no panic holds the lock");
         inner.last += 1;
         let number = inner.last;
         let (region, sent) = (Arc::downgrade(region), (0, 0, crc32fast::Hasher::new()));
-        inner.loans.insert(number, Loan { snapshot, region, used: Instant::now(), sent });
+        inner.loans.insert(number, Loan { snapshot, region, used: Instant::now(), sent, pace, last_piece: 0 });
         number
     }
 
@@ -68,14 +73,16 @@ impl Loans {
         inner.loans.retain(|_, loan| loan.used.elapsed() < patience);
     }
 
-    /// The path and the length of a file.
-    fn file(&self, number: u64, file: u32) -> Result<(String, u64)> {
+    /// The path of a file, and the length of its piece at `offset`.
+    fn piece(&self, number: u64, file: u32, offset: u64) -> Result<(String, usize)> {
         let mut inner = self.inner.lock().expect("no panic holds the lock");
         let over = || Error::Busy { what: format!("loan {number} is over") };
         let loan = inner.loans.get_mut(&number).ok_or_else(over)?;
+        loan.pace.record_answer(loan.last_piece, loan.used.elapsed());
         loan.used = Instant::now();
         let file = loan.snapshot.files.get(file as usize).ok_or_else(over)?;
-        Ok((file.path.clone(), file.len))
+        loan.last_piece = file.len.saturating_sub(offset).min(loan.pace.size() as u64) as usize;
+        Ok((file.path.clone(), loan.last_piece))
     }
 
     /// A piece of a file was read to be sent. Answers whose file it is, if the file is not what it should be.
@@ -133,10 +140,12 @@ impl Store {
     pub async fn lend(&self, region: RegionId, from: Option<LogId>) -> Result<Lent> {
         let replica = self.of_region(region)?;
         let State::Region(region) = &replica.state else { return Err(Error::RegionNotFound { region }) };
-        let snapshot = region.lend(from).await?;
+        // It may flush, and the request may time out meanwhile.
+        let lender = region.clone();
+        let snapshot = to_its_end(async move { lender.lend(from).await }).await?;
         let header = snapshot.header.clone();
         let files = snapshot.files.iter().map(|file| (file.len, file.checksum)).collect();
-        let number = self.loans.lend(region, snapshot);
+        let number = self.loans.lend(region, snapshot, Pace::of_files(&self.around.options));
         // Files that were lent are not deleted: a loan that is not used must end by itself.
         let (loans, patience) = (self.loans.clone(), self.patience());
         tokio::spawn(async move {
@@ -150,11 +159,10 @@ impl Store {
 
     /// A piece of a file that was lent.
     pub async fn lent_piece(&self, number: u64, file: u32, offset: u64) -> Result<Bytes> {
-        let (path, len) = self.loans.file(number, file)?;
-        let piece = len.saturating_sub(offset).min(self.around.options.snapshot_piece());
+        let (path, piece) = self.loans.piece(number, file, offset)?;
         let read = async {
             let file = self.around.disk.open(&path, Open::Read).await?;
-            read_sound(&*file, offset, usize::try_from(piece).unwrap_or(usize::MAX)).await
+            read_sound(&*file, offset, piece).await
         };
         let bytes = read.await.map_err(|err| Error::io(&err, format!("read {path}")))?;
         match self.loans.read(number, file, offset, &bytes) {

@@ -293,11 +293,21 @@ impl Shared {
             let replicas = lost.borrow_and_update().clone();
             for replica in replicas.difference(&told.clone()).copied() {
                 let mut pauses = self.config.options.pauses();
-                while let Err(err) = self.frontend.ask_meta(MetaRequest::LoseReplica { replica }, within).await {
-                    tracing::warn!(%replica, %err, "meta does not know yet that a replica is lost");
-                    tokio::time::sleep(pauses.next_pause()).await;
+                let reporting = async {
+                    while let Err(err) = self.frontend.ask_meta(MetaRequest::LoseReplica { replica }, within).await {
+                        tracing::warn!(%replica, %err, "meta does not know yet that a replica is lost");
+                        tokio::time::sleep(pauses.next_pause()).await;
+                    }
+                };
+                let mut still_lost = store.watch_lost();
+                tokio::select! {
+                    biased;
+                    // It can be read again, and meta may need its vote to replace another replica.
+                    _ = still_lost.wait_for(|lost| !lost.contains(&replica)) => {}
+                    () = reporting => {
+                        told.insert(replica);
+                    }
                 }
-                told.insert(replica);
             }
             if lost.changed().await.is_err() {
                 return std::future::pending().await;

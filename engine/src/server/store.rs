@@ -291,6 +291,7 @@ impl Store {
     pub async fn supervise(self: &Arc<Self>, stop: &mut watch::Receiver<bool>) -> Option<String> {
         let mut died = self.died.lock().await;
         let mut reopening = FuturesUnordered::new();
+        let mut reviving = Box::pin(self.revive_lost());
         let reason = loop {
             tokio::select! {
                 biased;
@@ -319,6 +320,7 @@ impl Store {
                     reopening.push(self.reopen(id, replica, help));
                 }
                 err = self.log_failed_unnoticed() => break Some(err.to_string()),
+                never = &mut reviving => match never {},
             }
         };
         // None of them is dropped half way: what it has opened by then would go on and nobody would stop it.
@@ -439,9 +441,14 @@ impl Store {
     /// The replica of `region` that lives here.
     pub fn of_region(&self, region: RegionId) -> Result<Arc<Replica>> {
         let replicas = self.replicas.lock().expect("no panic holds the lock");
-        let mut of_region = replicas.values().filter(|replica| replica.group.region() == region);
-        // Of two replicas of one region, one is on its way out: the newer one counts.
-        let hosted = of_region.next_back().cloned();
+        let of_region = replicas.values().filter(|replica| replica.group.region() == region);
+        // Of two replicas of one region, one is on its way out. The newer one counts, unless the older one still leads: then only that
+        // one can change the members.
+        let hosted = of_region.reduce(|older, newer| match older.group.standing() {
+            standing if standing.is_leader && standing.term >= newer.group.standing().term => older,
+            _ => newer,
+        });
+        let hosted = hosted.cloned();
         drop(replicas);
         hosted.ok_or_else(|| {
             let ailing = self.ailing.lock().expect("no panic holds the lock");
@@ -746,14 +753,7 @@ impl Store {
 
     /// Writes the memtables of a region's replica to files.
     pub async fn flush(&self, region: RegionId) -> Result<()> {
-        let replica = self.of_region(region)?;
-        to_its_end(async move {
-            match &replica.state {
-                State::Region(region) => region.flush().await,
-                State::Meta(meta) => meta.flush().await,
-            }
-        })
-        .await
+        self.of_region(region)?.flush().await
     }
 
     /// Merges the files of a region's replica. Meta has one file.
@@ -836,6 +836,18 @@ impl Store {
 }
 
 impl Replica {
+    /// Writes what was applied to files. The flush continues if the caller is dropped. A dropped flush would release its lock while its
+    /// last disk call still runs, and that call could overwrite the files of the next flush.
+    async fn flush(self: Arc<Self>) -> Result<()> {
+        to_its_end(async move {
+            match &self.state {
+                State::Region(region) => region.flush().await,
+                State::Meta(meta) => meta.flush().await,
+            }
+        })
+        .await
+    }
+
     async fn close(&self) {
         for task in std::mem::take(&mut *self.tending.lock().expect("no panic holds the lock")) {
             task.abort();
@@ -855,7 +867,7 @@ impl State {
 }
 
 /// Carries out what must not be given up half-way, also if whoever asked for it does not wait any longer.
-async fn to_its_end<T: Send + 'static>(work: impl Future<Output = Result<T>> + Send + 'static) -> Result<T> {
+pub(super) async fn to_its_end<T: Send + 'static>(work: impl Future<Output = Result<T>> + Send + 'static) -> Result<T> {
     tokio::spawn(work).await.unwrap_or(Err(Error::Stopped))
 }
 

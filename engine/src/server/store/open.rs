@@ -7,13 +7,19 @@
 //! ids. One that cannot be opened keeps no other one from it. If it never will be, for its manifest or catalog is damaged, meta is told and has
 //! another one made in its place (`meta::detector`): what it has voted is lost as if its store was, so nobody may speak for it again.
 //! Its files stay until there is another one.
+//!
+//! A replica of meta is also given up when the disk cannot read one of its log entries. That may pass, and meta may have no majority to
+//! replace the replica meanwhile. So the entries are read again at intervals, and the replica returns when they are sound. Its votes were
+//! never in doubt.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::stream::{self, StreamExt};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::{Ailing, Death, LOG, Opened, REPLICAS, State, Store, to_its_end};
 use crate::disk::Open;
@@ -233,6 +239,35 @@ impl Store {
             self.around.events.emit(|| Event::ReplicaLost { replica, file: file.clone() });
         }
         err
+    }
+
+    /// Gives a lost replica back to the supervisor when its unreadable log entries can be read again. Runs until it is dropped.
+    pub(super) async fn revive_lost(&self) -> Infallible {
+        let mut lost = self.lost.subscribe();
+        let mut pauses = self.around.options.mend_pauses();
+        loop {
+            let mut unreadable = lost.borrow_and_update().clone();
+            unreadable.retain(|replica| self.log.replica(*replica).rotten().is_some());
+            let changed = match unreadable.is_empty() {
+                true => Ok(lost.changed().await),
+                false => timeout(pauses.next_pause(), lost.changed()).await,
+            };
+            if changed.is_ok() {
+                pauses = self.around.options.mend_pauses();
+                continue;
+            }
+            for replica in unreadable {
+                let log = self.log.replica(replica);
+                let Some((entry, damage)) = log.rotten() else { continue };
+                // Entries that still fail stay marked. Opening decides whether the catalog's file covers older ones.
+                let _ = log.look_again().await;
+                if log.rotten().is_none_or(|(newest, _)| newest < entry) {
+                    tracing::warn!(%replica, "a replica that was given up can be read again");
+                    self.give_to_supervisor(replica, &damage);
+                    self.lost.send_if_modified(|lost| lost.remove(&replica));
+                }
+            }
+        }
     }
 
     /// Replicas that cannot be opened any more.

@@ -63,8 +63,7 @@ impl Store {
                 State::Region(region) if region.is_damaged() => {
                     return Err(Error::Busy { what: format!("replica {id} is repaired") });
                 }
-                State::Region(region) => region.flush().await?,
-                State::Meta(meta) => meta.flush().await?,
+                State::Region(_) | State::Meta(_) => replica.clone().flush().await?,
             }
             replica.group.purge(upto).await
         };

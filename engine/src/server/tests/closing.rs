@@ -271,3 +271,33 @@ async fn a_replica_that_cannot_be_opened_any_more_keeps_no_other_one_from_it() {
         store.close().await;
     }
 }
+
+/// A dropped flush would release its lock, and the folder could be opened again under a disk call that still runs.
+#[tokio::test]
+async fn closing_waits_for_a_flush_whose_caller_was_dropped() {
+    for caller in ["lend", "trim"] {
+        let (world, disk) = (Arc::new(World::default()), MemoryDisk::default());
+        let options = Options { log_segment_bytes: 4_096, log_segments: 1, ..reading() };
+        let store = filled_with(&world, &disk, options).await;
+        for n in 0..100 {
+            put(&store, 0, n, None).await.unwrap();
+        }
+        let applied = store.status(Some(region(0))).unwrap()[0].applied;
+        disk.begin("replicas/10/sst", Fault::Hang);
+        match caller {
+            "lend" => assert!(timeout(SOON, store.lend(region(0), applied)).await.is_err()),
+            _ => assert!(timeout(SOON, store.trim_log()).await.is_err()),
+        }
+        let closing = store.clone();
+        let closed = tokio::spawn(async move { closing.close().await });
+        sleep(SOON).await;
+        disk.end_fault();
+        closed.await.unwrap();
+
+        let is_started = |event: &&Event| matches!(event, Event::FlushStarted { replica: of, upto, .. } if *of == replica(0) && Some(*upto) == applied);
+        assert_eq!(world.events.lock().unwrap().iter().filter(is_started).count(), 1, "{caller}: it was restarted");
+        let store = open(&world, &disk).await;
+        assert_eq!(store.status(Some(region(0))).unwrap()[0].flushed, applied, "{caller}");
+        store.close().await;
+    }
+}
