@@ -16,6 +16,7 @@ use datafusion::sql::sqlparser::ast::{self, SelectItem, SetExpr};
 
 use super::deadline::Deadline;
 use super::insert::check_nulls;
+use super::query::Sums;
 use super::scan::{RegionTable, SEQUENCE};
 use super::session::Session;
 use super::snapshot::Snapshot;
@@ -118,8 +119,10 @@ impl Session {
         let target = RegionTable::target(self.frontend().clone(), table.clone(), keys, of_target, deadline);
         let mut tables = Tables::new();
         tables.insert(TARGET.to_string(), Arc::new(target));
-        let (schema, batches) =
-            self.frontend().query_over(&resolved.query, tables, snapshot, Duration::ZERO, deadline).await?;
+        let (schema, batches) = self
+            .frontend()
+            .query_over(&resolved.query, tables, Sums::Rounded, snapshot, Duration::ZERO, deadline)
+            .await?;
         let batch = concat_batches(&schema, &batches).map_err(|err| invalid(err.into()))?;
         if batch.num_rows() == 0 {
             return Ok(None);

@@ -5,7 +5,7 @@
 //! beside it. Rows that only one of them has are the answer. Afterwards the fill goes on, if it did before; if the node stops by then, it
 //! stays paused, as `SHOW JOBS` says.
 //!
-//! Floats are compared as they are shown: a sum of floats may differ in its last digits, for DataFusion adds in another order.
+//! The query adds floats exactly, as the view does. Floats are compared to nine digits, and DECIMALs by their value, whatever their scale.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use arrow::array::{Array, AsArray};
 use arrow::array::{ArrayRef, Float32Array, Float64Array, Int64Array, RecordBatch, StringArray};
-use arrow::datatypes::{DataType, Float32Type, Float64Type, SchemaRef};
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType, Float32Type, Float64Type, SchemaRef};
 use datafusion::catalog::Session as Catalog;
 use datafusion::common::TableReference;
 use datafusion::datasource::{TableProvider, TableType, ViewTable, provider_as_source};
@@ -25,6 +26,7 @@ use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
 
 use super::deadline::Deadline;
+use super::query::Sums;
 use super::scan::RegionTable;
 use super::snapshot::Snapshot;
 use super::system::batch;
@@ -34,8 +36,8 @@ use crate::meta::catalog::TableDef;
 use crate::meta::catalog::columns::is_hidden;
 use crate::meta::request::ViewStatus;
 use crate::region::request::{LegStatus, PositionStatus};
-use crate::sql::{JobVerb, Statement, Tables, invalid, parse};
-use crate::types::{Column, FillPosition, RegionId, Schema, Sequence, Value};
+use crate::sql::{JobVerb, Statement, Tables, invalid, parse, show_value};
+use crate::types::{Column, ColumnType, FillPosition, RegionId, Schema, Sequence, Value};
 
 impl Session {
     pub(super) async fn check_view(&self, name: &str, deadline: Deadline) -> Result<Output> {
@@ -100,12 +102,13 @@ impl Session {
             Ok((name, Arc::new(ViewTable::new(plan, None)) as Arc<dyn TableProvider>))
         };
         let feeders: Tables = legs.into_iter().map(scans).collect::<DataFusionResult<_>>().map_err(invalid)?;
-        let Statement::Query(query) = parse(&def.query)? else {
+        let Statement::Query(query) = parse(def.sql())? else {
             return Err(Error::invalid(Invalid::Mismatch, format!("the query of {} is none", table.name)));
         };
         // What went since then cannot be read by beginning anew.
         let kept = Arc::new(snapshot.kept());
-        let (schema, expected) = frontend.query_over(&query, feeders, &kept, Duration::ZERO, deadline).await?;
+        let (schema, expected) =
+            frontend.query_over(&query, feeders, Sums::Exact, &kept, Duration::ZERO, deadline).await?;
         let quoted = table.name.replace('"', "\"\"");
         let Statement::Query(all) = parse(&format!("SELECT * FROM \"{quoted}\""))? else {
             unreachable!("it is a query")
@@ -241,9 +244,23 @@ impl TableProvider for Scans {
 /// The rows that only one side has, each with how often.
 fn differences(schema: &SchemaRef, expected: &[RecordBatch], found: &[RecordBatch]) -> Result<Output> {
     let mut counts: BTreeMap<Vec<Value>, i64> = BTreeMap::new();
+    // For a column of DECIMALs: the larger scale of the two sides.
+    let decimal = |at: usize| {
+        let scales = expected.iter().chain(found).filter_map(|batch| match batch.column(at).data_type() {
+            DataType::Decimal128(_, scale) => Some(*scale),
+            _ => None,
+        });
+        scales.max().map(|scale| ColumnType::Decimal { precision: DECIMAL128_MAX_PRECISION, scale })
+    };
+    let decimals: Vec<Option<ColumnType>> = (0..schema.fields().len()).map(decimal).collect();
+    let comparable = |(column, decimal): (&ArrayRef, &Option<ColumnType>)| match decimal {
+        Some(of) => cast_with_options(column, &of.to_arrow(), &CastOptions { safe: false, ..CastOptions::default() }),
+        None => Ok(shown(column)),
+    };
     for (batches, one) in [(expected, -1), (found, 1)] {
         for batch in batches {
-            let columns: Vec<ArrayRef> = batch.columns().iter().map(shown).collect();
+            let columns = batch.columns().iter().zip(&decimals).map(comparable);
+            let columns = columns.collect::<Result<Vec<ArrayRef>, _>>().map_err(|err| invalid(err.into()))?;
             for row in 0..batch.num_rows() {
                 let cells = columns.iter().map(|column| Value::of_cell(column, row)).collect();
                 *counts.entry(cells).or_default() += one;
@@ -254,7 +271,10 @@ fn differences(schema: &SchemaRef, expected: &[RecordBatch], found: &[RecordBatc
     let kind = |count: &i64| if *count < 0 { "missing" } else { "not expected" };
     let names: Vec<&String> = schema.fields().iter().map(|field| field.name()).collect();
     let row = |cells: &Vec<Value>| {
-        let cells = names.iter().zip(cells).map(|(name, cell)| format!("{name} = {cell}"));
+        let cells = names.iter().zip(cells).zip(&decimals).map(|((name, cell), decimal)| match decimal {
+            Some(of) if !cell.is_null() => format!("{name} = {}", show_value(cell, *of)),
+            _ => format!("{name} = {cell}"),
+        });
         cells.collect::<Vec<_>>().join(", ")
     };
     let (schema, batch) = batch(vec![
@@ -287,6 +307,20 @@ mod tests {
     use arrow::util::pretty::pretty_format_batches;
 
     use super::*;
+
+    #[test]
+    fn decimals_are_compared_by_value() {
+        let rows = |unscaled: i128, scale: i8| {
+            batch(vec![("s", false, ScalarValue::Decimal128(Some(unscaled), 12, scale).to_array().unwrap())]).unwrap()
+        };
+        let told = |(schema, expected), (_, found)| match differences(&schema, &[expected], &[found]).unwrap() {
+            Output::Rows { batches, .. } => pretty_format_batches(&batches).unwrap().to_string(),
+            other => panic!("{other:?}"),
+        };
+        assert!(!told(rows(11, 1), rows(110, 2)).contains("s = "));
+        let different = told(rows(11, 1), rows(11, 2));
+        assert!(different.contains("s = 1.10") && different.contains("s = 0.11"), "{different}");
+    }
 
     #[test]
     fn rows_that_only_one_side_has_are_told_with_how_often() {

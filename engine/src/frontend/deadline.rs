@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::options::Pauses;
+use crate::options::{Options, Pauses};
+use crate::sql::Budget;
 
 /// The moment at which nobody waits for a statement any more. Goes by timers, not by the wall clock.
 #[derive(Clone, Copy, Debug)]
@@ -25,6 +26,18 @@ impl Deadline {
     /// Whether no time is left.
     pub fn is_over(self) -> bool {
         self.left().is_zero()
+    }
+
+    /// How long a statement that needs a node waits while that is silent: half of the time that is left, so that a restart fits
+    /// into a long deadline. A short deadline is used up, so that an election fits into it.
+    pub fn patience(self, options: &Options) -> Duration {
+        let election = Duration::from_millis(options.election_max_ms.saturating_add(options.rpc_timeout_ms));
+        (self.left() / 2).max(election.saturating_mul(3)).min(self.left())
+    }
+
+    /// What planning may take until then.
+    pub fn budget(self) -> Budget {
+        Budget::until(move || self.is_over())
     }
 
     /// Waits for the next pause if it ends before the deadline. False, at once: it does not.

@@ -115,7 +115,7 @@ impl Session {
         let positions = positions(&insert.columns.clone().unwrap_or_else(all), &table)?;
         let columns = table.schema.columns();
         let snapshot = self.frontend().snapshot();
-        let evaluator = self.frontend().planner().evaluator(snapshot.now());
+        let evaluator = self.frontend().planner().evaluator(snapshot.now()).within(deadline.budget());
         let mut given: Vec<Option<ArrayRef>> = vec![None; columns.len()];
         let rows = match &insert.source {
             Source::Values(values) => {

@@ -25,6 +25,16 @@ use super::{Frontend, Output};
 use crate::error::{Error, Invalid, Result};
 use crate::meta::catalog;
 use crate::sql::{Insert, Planner, Source, Statement, TARGET, Tables, explain_view, invalid};
+use crate::view::use_exact_sums;
+
+/// How a query adds floats.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sums {
+    /// Rounds after each addition.
+    Rounded,
+    /// Rounds once, as a view does.
+    Exact,
+}
 
 impl Frontend {
     /// What a statement reads that begins now.
@@ -40,7 +50,7 @@ impl Frontend {
         staleness: Duration,
         deadline: Deadline,
     ) -> Result<(SchemaRef, Vec<RecordBatch>)> {
-        self.query_over(query, Tables::new(), snapshot, staleness, deadline).await
+        self.query_over(query, Tables::new(), Sums::Rounded, snapshot, staleness, deadline).await
     }
 
     /// The rows of `query`, which may name `tables` besides those of the catalog.
@@ -51,6 +61,7 @@ impl Frontend {
         &self,
         query: &ast::Query,
         tables: Tables,
+        sums: Sums,
         snapshot: &Arc<Snapshot>,
         staleness: Duration,
         deadline: Deadline,
@@ -59,7 +70,7 @@ impl Frontend {
         loop {
             let left = deadline.left().max(Duration::from_millis(1));
             let late = || Error::Deadline { waiting_for: "the rows of a query".to_string() };
-            let once = timeout(left, self.query_once(query, tables.clone(), snapshot, staleness, deadline));
+            let once = timeout(left, self.query_once(query, tables.clone(), sums, snapshot, staleness, deadline));
             match once.await.unwrap_or_else(|_| Err(late())) {
                 Err(Error::TooOld { .. }) if snapshot.try_begin_anew() && deadline.pause(&mut pauses).await => {}
                 Err(err @ Error::Invalid { code: Invalid::ViewNotReady, .. }) => {
@@ -87,14 +98,18 @@ impl Frontend {
         &self,
         query: &ast::Query,
         tables: Tables,
+        sums: Sums,
         snapshot: &Arc<Snapshot>,
         staleness: Duration,
         deadline: Deadline,
     ) -> Result<(SchemaRef, Vec<RecordBatch>)> {
         let tables = self.tables(query, tables, snapshot, staleness, deadline).await?;
-        let state = self.planner().at(snapshot.now());
-        let plan = self.planner().plan(&state, query, &tables)?;
-        let physical = self.planner().physical(&state, &plan).await?;
+        let (mut state, budget) = (self.planner().at(snapshot.now()), deadline.budget());
+        if sums == Sums::Exact {
+            use_exact_sums(&mut state);
+        }
+        let plan = self.planner().plan_within(&state, query, &tables, &budget)?;
+        let (_, physical) = self.planner().optimized_within(&state, &plan, &budget).await?;
         if staleness.is_zero() {
             snapshot.settle(self.routes(), deadline).await?;
         }
@@ -188,10 +203,9 @@ impl Frontend {
             _ => return Err(Error::invalid(Invalid::Unsupported, "EXPLAIN of a statement that reads no table")),
         };
         let tables = self.tables(query, extra, &snapshot, Duration::ZERO, deadline).await?;
-        let state = self.planner().at(snapshot.now());
-        let plan = self.planner().plan(&state, query, &tables)?;
-        let optimized = state.optimize(&plan).map_err(invalid)?;
-        let physical = self.planner().physical(&state, &plan).await?;
+        let (state, budget) = (self.planner().at(snapshot.now()), deadline.budget());
+        let plan = self.planner().plan_within(&state, query, &tables, &budget)?;
+        let (optimized, physical) = self.planner().optimized_within(&state, &plan, &budget).await?;
         let mut lines = vec![
             ("logical_plan".to_string(), optimized.display_indent().to_string()),
             (

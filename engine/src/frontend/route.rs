@@ -551,6 +551,7 @@ fn writes(request: &Request) -> bool {
                     | MetaRequest::AlterTable { .. }
                     | MetaRequest::MoveReplica { .. }
                     | MetaRequest::RefillView { .. }
+                    | MetaRequest::RedefineView { .. }
                     | MetaRequest::ControlJob { .. }
                     | MetaRequest::Join { .. }
             )
@@ -572,6 +573,28 @@ fn late(group: RegionId, request: &Request, last: Option<Error>, uncertain: bool
         return Error::Unknown { message: format!("{name} to {group} was not answered before the deadline{last}") };
     }
     Error::Deadline { waiting_for: format!("an answer of {group} to {name}{last}") }
+}
+
+/// All answers, or the first error other than `Deadline`. If all errors are that, one error names what each waited for.
+pub(super) fn all_answered<T>(answers: Vec<Result<T>>) -> Result<Vec<T>> {
+    /// So many are named; the others are counted.
+    const NAMED: usize = 8;
+    let (mut answered, mut late) = (Vec::new(), Vec::new());
+    for answer in answers {
+        match answer {
+            Ok(answer) => answered.push(answer),
+            Err(Error::Deadline { waiting_for }) => late.push(waiting_for),
+            Err(err) => return Err(err),
+        }
+    }
+    if late.is_empty() {
+        return Ok(answered);
+    }
+    if late.len() > NAMED {
+        let more = late.len() - NAMED;
+        late.splice(NAMED.., [format!("{more} more")]);
+    }
+    Err(Error::Deadline { waiting_for: late.join(", and for ") })
 }
 
 /// A node that answers something else than it was asked.

@@ -103,7 +103,7 @@ impl Session {
         match statement {
             Statement::CreateTable(table) => {
                 let now = self.frontend.shared.clock.now();
-                let table = table.resolve(&self.frontend.planner().evaluator(now))?;
+                let table = table.resolve(&self.frontend.planner().evaluator(now).within(deadline.budget()))?;
                 let request = |request| MetaRequest::CreateTable { table: table.clone(), request };
                 self.change_table(request, deadline).await
             }
@@ -126,7 +126,8 @@ impl Session {
             Statement::CheckIndex { name, table } => self.frontend.check_index(name, table, deadline).await,
             Statement::Checksum { table } => self.frontend.checksum(table, deadline).await,
             Statement::AlterTable(alter) => {
-                let evaluator = self.frontend.planner().evaluator(self.frontend.shared.clock.now());
+                let evaluator =
+                    self.frontend.planner().evaluator(self.frontend.shared.clock.now()).within(deadline.budget());
                 self.alter(&alter.name, deadline, |table| alter.resolve(&table.schema, &evaluator)).await
             }
             Statement::TruncateTable { name } => {

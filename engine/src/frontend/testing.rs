@@ -472,7 +472,10 @@ impl State {
             return Err(Error::NotLeader { region: RegionId::META, hint });
         }
         match request {
-            MetaRequest::RefillView { .. } | MetaRequest::ControlJob { .. } | MetaRequest::FailView { .. } => {
+            MetaRequest::RefillView { .. }
+            | MetaRequest::RedefineView { .. }
+            | MetaRequest::ControlJob { .. }
+            | MetaRequest::FailView { .. } => {
                 Err(Error::invalid(Invalid::Unsupported, "views, in a cluster without logs"))
             }
             MetaRequest::Join { .. } | MetaRequest::LoseReplica { .. } => {

@@ -16,10 +16,10 @@ use super::route::mismatch;
 use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{CreateTable, TableDef};
+use crate::meta::catalog::{CreateTable, PlanVersion, TableDef};
 use crate::meta::request::{Control, MetaAnswer, MetaRequest, ViewStatus};
 use crate::region::request::{LegStatus, PositionStatus};
-use crate::sql::{CreateView, JobVerb};
+use crate::sql::{CreateView, JobVerb, redefine_view};
 use crate::types::{ProcedureId, RegionId, TableId};
 
 impl Session {
@@ -30,8 +30,17 @@ impl Session {
     }
 
     pub(super) async fn refill_view(&self, name: &str, deadline: Deadline) -> Result<Output> {
-        let refilled =
-            self.change_table(|request| MetaRequest::RefillView { name: name.into(), request }, deadline).await;
+        let views = self.frontend().routes().views(deadline).await?;
+        let is_older =
+            |table: &TableDef| table.view.as_ref().is_some_and(|view| view.plan_version() < PlanVersion::CURRENT);
+        let older = views.into_iter().map(|status| status.view).find(|view| view.name == name && is_older(view));
+        // Meta cannot plan: all its replicas must decide alike, also when a later release replays the log.
+        let redefined = older.map(|view| redefine_view(&view).map(|table| (view.id, table))).transpose()?;
+        let request = |request| match redefined.clone() {
+            Some((of, table)) => MetaRequest::RedefineView { of, table, request },
+            None => MetaRequest::RefillView { name: name.into(), request },
+        };
+        let refilled = self.change_table(request, deadline).await;
         if refilled.is_err() {
             // It may be another table now all the same.
             self.frontend().routes().forget(name);
@@ -179,7 +188,7 @@ impl Frontend {
             feeders.insert(name, table);
         }
         let now = self.shared.clock.now();
-        view.resolve(&feeders, &self.planner().evaluator(now))
+        view.resolve(&feeders, &self.planner().evaluator(now).within(deadline.budget()))
     }
 
     /// The views with what is known of their fills.
@@ -232,7 +241,7 @@ impl Frontend {
             let legs = status.view.view.iter().flat_map(|view| &view.legs);
             legs.map(|leg| leg.name.clone()).collect::<Vec<_>>().join(", ")
         };
-        let query = |status: &ViewStatus| status.view.view.as_ref().map(|view| view.query.clone());
+        let query = |status: &ViewStatus| status.view.view.as_ref().map(|view| view.sql().to_string());
         batch(vec![
             ("view_id", false, Arc::new(UInt32Array::from_iter_values(views.iter().map(|status| status.view.id.0)))),
             ("view_name", false, texts(views.iter().map(|status| Some(status.view.name.clone())))),

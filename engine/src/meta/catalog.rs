@@ -1,6 +1,7 @@
 //! The objects of the catalog as they are stored and sent.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -89,7 +90,7 @@ pub struct IndexState {
 /// feeders.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewDef {
-    /// The query.
+    /// The query, after a comment that names its [`PlanVersion`]; see [`ViewDef::sql`].
     pub query: String,
     /// The scans of the query, in the order in which they stand there.
     pub legs: Vec<LegDef>,
@@ -97,6 +98,54 @@ pub struct ViewDef {
     pub chunk_rows: Option<u64>,
     /// Rows a second at most that each region of a feeder is read with, until the view is ready; none: as fast as it goes.
     pub rate_limit: Option<u64>,
+}
+
+impl ViewDef {
+    /// The version of the planner that the view was created with.
+    pub fn plan_version(&self) -> PlanVersion {
+        self.parts().0
+    }
+
+    /// The query without the comment.
+    pub fn sql(&self) -> &str {
+        self.parts().1
+    }
+
+    fn parts(&self) -> (PlanVersion, &str) {
+        let marked = || {
+            let (number, sql) = self.query.strip_prefix("/* plan ")?.split_once(" */ ")?;
+            Some((PlanVersion(number.parse().ok()?), sql))
+        };
+        marked().unwrap_or((PlanVersion::FIRST, &self.query))
+    }
+}
+
+/// Numbers the meaning of a view's query. It goes up when a fix changes the rows that a stored view computes, or their layout.
+///
+/// It is stored as a comment before the query, `/* plan 2 */ SELECT ..`, because a [`ViewDef`] of version 1 has no field for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PlanVersion(pub u32);
+
+impl PlanVersion {
+    /// A query without the comment.
+    pub const FIRST: PlanVersion = PlanVersion(1);
+    /// New views get this one. Version 2 differs from version 1 in three things:
+    ///
+    /// - A key that GROUP BY names twice counts once.
+    /// - `round` of a DECIMAL has the same type wherever it occurs.
+    /// - `date_trunc` and `date_bin` have a bucket for every time; that of a DATE is a TIMESTAMP(6).
+    pub const CURRENT: PlanVersion = PlanVersion(2);
+
+    /// The [`ViewDef::query`] of a view of `sql` that has this version.
+    pub fn mark(self, sql: &str) -> String {
+        if self == PlanVersion::FIRST { sql.to_string() } else { format!("/* plan {self} */ {sql}") }
+    }
+}
+
+impl fmt::Display for PlanVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
 }
 
 /// The columns of a view that are the engine's own, and how its rows are laid out.

@@ -149,6 +149,15 @@ pub enum Command {
         /// What took effect.
         progress: Progress,
     },
+    /// As `StartRefill`, for a view of an older plan version: the new view has another definition.
+    StartRedefine {
+        /// The view that the definition was made of. Any other view of that name is refilled as it is.
+        of: TableId,
+        /// The new view.
+        table: Box<CreateTable>,
+        /// Names the statement.
+        request: StatementId,
+    },
 }
 
 /// Bounds of what one cluster keeps.

@@ -112,6 +112,15 @@ pub enum MetaRequest {
     Procedures,
     /// A session id that was never given out.
     OpenSession,
+    /// As `RefillView`, for a view of an older plan version: the new view has another definition.
+    RedefineView {
+        /// The view that the definition was made of.
+        of: TableId,
+        /// The new view.
+        table: CreateTable,
+        /// Names the statement.
+        request: (SessionId, u64),
+    },
 }
 
 /// What a user wants of a fill.

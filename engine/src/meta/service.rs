@@ -81,6 +81,10 @@ impl Service {
                 let command = Command::StartRefill { name, request };
                 self.statement(command, request, within).await
             }
+            MetaRequest::RedefineView { of, table, request } => {
+                let command = Command::StartRedefine { of, table: Box::new(table), request };
+                self.statement(command, request, within).await
+            }
             MetaRequest::ControlJob { job, control, request } => {
                 let command = Command::StartControl { job, control, request };
                 self.statement(command, request, within).await

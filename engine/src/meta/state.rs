@@ -199,7 +199,13 @@ impl MetaState {
                 })
             }
             Command::StartRefill { name, request } => {
-                self.statement(Verb::Refill, name.clone(), request, |state| state.start_refill(&name, request))
+                self.statement(Verb::Refill, name.clone(), request, |state| state.start_refill(&name, None, request))
+            }
+            Command::StartRedefine { of, table, request } => {
+                let name = table.name.clone();
+                self.statement(Verb::Refill, name.clone(), request, |state| {
+                    state.start_refill(&name, Some((of, *table)), request)
+                })
             }
             Command::StartControl { job, control, request } => {
                 self.statement(Verb::Control, job.to_string(), request, |state| {

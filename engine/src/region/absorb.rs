@@ -86,12 +86,17 @@ impl Region {
             return Ok(());
         }
         let name = &state.table.name;
+        let failed = |reason: &str| {
+            let message = format!("materialized view {name} has failed: {reason}; REFILL or DROP it");
+            Err(Error::invalid(Invalid::ViewFailed, message))
+        };
+        // The failure reaches the log later, but the rows are wrong already.
+        if let Some(reason) = self.program().and_then(Program::outdated) {
+            return failed(reason);
+        }
         match state.side.filled.as_ref().map(|filled| &filled.state) {
             Some(FillState::Ready(_)) => Ok(()),
-            Some(FillState::Failed(reason)) => {
-                let message = format!("materialized view {name} has failed: {reason}; REFILL or DROP it");
-                Err(Error::invalid(Invalid::ViewFailed, message))
-            }
+            Some(FillState::Failed(reason)) => failed(reason),
             Some(FillState::Filling) | None => {
                 let message = format!(
                     "materialized view {name} is still being filled; WAIT FOR MATERIALIZED VIEW {name}, or see SHOW JOBS"

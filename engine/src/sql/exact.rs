@@ -31,20 +31,29 @@ use datafusion::scalar::ScalarValue;
 pub(super) use self::casts::NARROW_CAST;
 use self::casts::{narrowed, unseen};
 use self::functions::pattern;
-use self::times::{Time, compared, finer, in_unit, is_span, parsed, span_beside, unit};
+pub(super) use self::times::unit;
+use self::times::{Time, compared, finer, in_unit, is_span, parsed, span_beside};
+use super::budget::Budget;
 use super::subquery::{refuse_condition, refuse_correlated, refuse_lateral};
 use crate::error::{Error, Invalid};
+use crate::meta::catalog::PlanVersion;
 use crate::types::{ColumnType, widens};
 
 /// What the rows of the subquery of `a = ANY (SELECT ..)` are called.
 const COMPARED: &str = "__compared";
 
 /// `plan`, with constants as the columns beside them have them. What depends on the time is a constant if `context` knows that.
-pub(super) fn exact(plan: LogicalPlan, context: SimplifyContext) -> Result<LogicalPlan> {
+pub(super) fn exact(
+    plan: LogicalPlan,
+    context: SimplifyContext,
+    version: PlanVersion,
+    budget: &Budget,
+) -> Result<LogicalPlan> {
     let simplifier = ExprSimplifier::new(context);
     // Whether columns may have got another type by now.
     let mut is_other = false;
     plan.transform_up_with_subqueries(|plan| {
+        budget.check_time()?;
         let plan = match plan {
             LogicalPlan::Union(union) => {
                 is_other = true;
@@ -68,8 +77,8 @@ pub(super) fn exact(plan: LogicalPlan, context: SimplifyContext) -> Result<Logic
         let names = NamePreserver::new(&plan);
         let written = |expr: Expr| {
             let name = names.save(&expr);
-            let of = Sides { schema: &schema, simplifier: &simplifier, listed: listed_again(&expr)? };
-            let written = expr.transform_up(|expr| of.written(expr))?;
+            let of = Sides { schema: &schema, simplifier: &simplifier, listed: listed_again(&expr)?, version };
+            let written = expr.transform_up(|expr| budget.check_time().and_then(|()| of.written(expr)))?;
             Ok(written.update_data(|expr| name.restore(expr)))
         };
         let written = plan.map_expressions(|expr| match expr {
@@ -183,7 +192,7 @@ fn lists(expr: &Expr, each: &mut dyn FnMut(&Expr)) -> Result<()> {
 /// `expr`, which names no column, with what DataFusion would compute wrongly of its constants.
 pub(super) fn folded(expr: Expr, simplifier: &ExprSimplifier) -> Result<Expr> {
     let schema = DFSchema::empty();
-    let of = Sides { schema: &schema, simplifier, listed: Vec::new() };
+    let of = Sides { schema: &schema, simplifier, listed: Vec::new(), version: PlanVersion::CURRENT };
     expr.transform_up(|expr| match expr {
         Expr::BinaryExpr(binary) => of.computed(binary),
         Expr::ScalarFunction(call) => of.function(call),
@@ -212,6 +221,7 @@ struct Sides<'a> {
     simplifier: &'a ExprSimplifier,
     /// See [`listed_again`].
     listed: Vec<Expr>,
+    version: PlanVersion,
 }
 
 impl Sides<'_> {
@@ -678,7 +688,7 @@ fn unless_null(expr: &Expr) -> Expr {
 }
 
 /// Whether `expr` may have another value for each row.
-fn reads_rows(expr: &Expr) -> bool {
+pub(super) fn reads_rows(expr: &Expr) -> bool {
     let is_subquery = |expr: &Expr| Ok(matches!(expr, Expr::ScalarSubquery(_)));
     !expr.column_refs().is_empty() || expr.contains_outer() || expr.exists(is_subquery).unwrap_or(true)
 }

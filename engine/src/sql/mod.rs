@@ -8,11 +8,13 @@
 //! 4. [`CreateView::resolve`] does for a materialized view what 2. does for a table, and [`view_plan`] says how its rows come
 //!    from those of the tables that it reads.
 //!
-//! Pure: nothing here asks a node, waits, or reads a clock; the time of a statement is passed in. Running a statement is
+//! Pure: nothing here asks a node, waits, or reads a clock; the time of a statement and its [`Budget`] are passed in. Running a statement is
 //! the [`frontend`](crate::frontend)'s.
 
 mod aggregates;
 mod alter;
+mod buckets;
+mod budget;
 mod cast;
 mod chain;
 mod checked;
@@ -20,6 +22,7 @@ mod create;
 mod error;
 mod exact;
 mod names;
+mod optimizer;
 mod parser;
 pub mod partition;
 mod planner;
@@ -36,6 +39,7 @@ use datafusion::sql::sqlparser::ast;
 use crate::types::NodeId;
 
 pub use alter::{AlterTable, Written};
+pub use budget::Budget;
 pub(crate) use cast::{show, show_value};
 pub use cast::{to_column, to_scalar, to_value};
 pub use checked::{checked, checked_condition};
@@ -47,7 +51,8 @@ pub use planner::{Evaluator, Planner, TARGET, Tables};
 pub use setting::Setting;
 pub use values::{Values, for_column, is_default};
 pub use view::{
-    AggregatePlan, Call, CreateView, Function, LegPlan, ViewPlan, explain as explain_view, plan as view_plan,
+    AggregatePlan, Call, CreateView, Function, LegPlan, StoredPlan, ViewPlan, explain as explain_view,
+    plan as view_plan, redefine as redefine_view, stored_plan as stored_view_plan,
 };
 
 /// One statement, as written: names are folded (an unquoted one to lower case), nothing is looked up.

@@ -38,13 +38,17 @@ use datafusion::sql::resolve::resolve_table_references;
 use datafusion::sql::sqlparser::ast;
 
 use super::aggregates::aggregate_functions;
+use super::buckets::widened;
+use super::budget::Budget;
 use super::cast::{repeat, to_column, to_scalar};
 use super::chain::{ChainUnions, OnePartition};
 use super::checked::CheckedArithmetic;
 use super::error::invalid;
 use super::exact::{exact, folded};
+use super::optimizer;
 use super::parser::expression;
 use crate::error::{Error, Invalid, Result};
+use crate::meta::catalog::PlanVersion;
 use crate::types::{Column, ColumnDefault, Timestamp};
 
 /// What an UPDATE or DELETE calls its table while it reads: no table can be called so.
@@ -57,11 +61,21 @@ pub type Tables = BTreeMap<String, Arc<dyn TableProvider>>;
 pub struct Planner {
     base: SessionState,
     runtime: Arc<RuntimeEnv>,
+    version: PlanVersion,
 }
 
 impl Planner {
     /// With all functions that DataFusion was built with.
     pub fn new() -> Planner {
+        Planner::of_version(PlanVersion::CURRENT)
+    }
+
+    /// Gives a query the meaning that it has in a view of `version`.
+    pub(super) fn of_version(version: PlanVersion) -> Planner {
+        let mut functions = SessionStateDefaults::default_scalar_functions();
+        if version > PlanVersion::FIRST {
+            functions = functions.into_iter().map(widened).collect();
+        }
         // Queries must not write to the disk behind the seam's back: one that does not fit in memory fails.
         let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
         let runtime = RuntimeEnvBuilder::new()
@@ -80,13 +94,14 @@ impl Planner {
             .with_config(config())
             .with_runtime_env(runtime.clone())
             .with_expr_planners(SessionStateDefaults::default_expr_planners())
-            .with_scalar_functions(SessionStateDefaults::default_scalar_functions())
+            .with_scalar_functions(functions)
             .with_aggregate_functions(aggregate_functions())
             .with_window_functions(SessionStateDefaults::default_window_functions())
             .with_table_function_list(SessionStateDefaults::default_table_functions())
+            .with_optimizer_rules(optimizer::rules())
             .with_physical_optimizer_rules(rules)
             .build();
-        Planner { base, runtime }
+        Planner { base, runtime, version }
     }
 
     /// What a statement that begins at `now` is planned with.
@@ -117,23 +132,50 @@ impl Planner {
 
     /// The meaning of `query` over `tables`.
     pub fn plan(&self, state: &SessionState, query: &ast::Query, tables: &Tables) -> Result<LogicalPlan> {
+        self.plan_within(state, query, tables, &Budget::default())
+    }
+
+    /// As [`Planner::plan`], within `budget`.
+    pub fn plan_within(
+        &self,
+        state: &SessionState,
+        query: &ast::Query,
+        tables: &Tables,
+        budget: &Budget,
+    ) -> Result<LogicalPlan> {
+        budget.check_query(query).map_err(invalid)?;
         let names = Names { state, tables };
         let options = ParserOptions::from(&state.config_options().sql_parser);
         let plan = SqlToRel::new_with_options(&names, options)
             .sql_statement_to_plan(ast::Statement::Query(Box::new(query.clone())))
             .map_err(invalid)?;
+        budget.check_plan(&plan).map_err(invalid)?;
         SQLOptions::new()
             .with_allow_ddl(false)
             .with_allow_dml(false)
             .with_allow_statements(false)
             .verify_plan(&plan)
             .map_err(|err| Error::invalid(Invalid::Unsupported, err.strip_backtrace()))?;
-        exact(plan, simplify_context(state.execution_props())).map_err(invalid)
+        exact(plan, simplify_context(state.execution_props()), self.version, budget).map_err(invalid)
     }
 
     /// How `plan` is run: optimised, in one partition.
     pub async fn physical(&self, state: &SessionState, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
-        state.create_physical_plan(plan).await.map_err(invalid)
+        self.optimized_within(state, plan, &Budget::default()).await.map(|(_, physical)| physical)
+    }
+
+    /// `plan` optimised, and how that is run; within `budget`.
+    pub async fn optimized_within(
+        &self,
+        state: &SessionState,
+        plan: &LogicalPlan,
+        budget: &Budget,
+    ) -> Result<(LogicalPlan, Arc<dyn ExecutionPlan>)> {
+        let optimized = optimizer::optimize(state, plan, budget).map_err(invalid)?;
+        budget.check_time().map_err(invalid)?;
+        let physical = state.query_planner().create_physical_plan(&optimized, state).await.map_err(invalid)?;
+        budget.check_time().map_err(invalid)?;
+        Ok((optimized, physical))
     }
 
     /// What one physical plan is run with. When its memory is used up, the query fails.
@@ -154,9 +196,13 @@ impl Planner {
         ))
     }
 
-    /// Evaluates the constants of a statement that begins at `now`.
+    /// Evaluates the constants of a statement that begins at `now`. It has no deadline unless [`Evaluator::within`] gives it one.
     pub fn evaluator(&self, now: Timestamp) -> Evaluator<'_> {
-        Evaluator { base: &self.base, props: started(now, self.base.config_options().clone()) }
+        Evaluator {
+            base: &self.base,
+            props: started(now, self.base.config_options().clone()),
+            budget: Budget::until(|| false),
+        }
     }
 }
 
@@ -227,9 +273,20 @@ fn key(table: &TableReference) -> String {
 pub struct Evaluator<'a> {
     base: &'a SessionState,
     props: ExecutionProps,
+    budget: Budget,
 }
 
 impl Evaluator<'_> {
+    /// The same evaluator, bounded by `budget`.
+    pub fn within(self, budget: Budget) -> Self {
+        Evaluator { budget, ..self }
+    }
+
+    /// What the statement may take.
+    pub(super) fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
     /// See [`Planner::is_table_function`].
     pub fn is_table_function(&self, name: &str) -> bool {
         self.base.table_functions().contains_key(name)
@@ -285,6 +342,7 @@ impl Evaluator<'_> {
         let expr = SqlToRel::new_with_options(&names, options)
             .sql_to_expr(expr.clone(), &schema, &mut PlannerContext::new())
             .map_err(invalid)?;
+        self.budget.check_expression(&expr).map_err(invalid)?;
         let simplifier = ExprSimplifier::new(simplify_context(props));
         let expr = folded(expr, &simplifier).map_err(invalid)?;
         let expr = simplifier.coerce(expr, &schema).map_err(invalid)?;

@@ -2,12 +2,14 @@
 //!
 //! The plan is made from the definition in the catalog ([`plan`]), on every node and after every restart, and is the same each
 //! time: it depends on the text of the query and the columns of its feeders as they were at CREATE, on no catalog, clock or option.
+//! What a new release does with a view whose plan it would make differently is in [`version`].
 
 mod explain;
 mod plan;
 mod resolve;
 #[cfg(test)]
 mod tests;
+mod version;
 
 use std::sync::Arc;
 
@@ -18,7 +20,8 @@ use crate::types::ColumnType;
 
 pub use explain::explain;
 pub use plan::plan;
-pub use resolve::CreateView;
+pub use resolve::{CreateView, redefine};
+pub use version::{StoredPlan, stored_plan};
 
 /// What a view does with the rows of its feeders.
 #[derive(Clone, Debug)]

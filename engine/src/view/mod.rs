@@ -17,6 +17,7 @@ mod expression;
 mod fold;
 mod group;
 mod leg;
+mod reference;
 #[cfg(test)]
 mod tests;
 
@@ -28,10 +29,11 @@ use arrow::datatypes::{DataType, Field, Schema as ArrowSchema, SchemaRef};
 pub use exact::ExactSum;
 pub use fold::{Broken, Fold, Folded, Groups, Writes};
 pub use leg::{Delta, Leg};
+pub use reference::use_exact_sums;
 
 use crate::error::{Error, Invalid, Result};
 use crate::meta::catalog::TableDef;
-use crate::sql::{self, ViewPlan};
+use crate::sql::{self, StoredPlan, ViewPlan};
 use group::Calls;
 
 /// The column of a [`Delta`] of a view with aggregates that has what the changes come to in the group: BINARY, never NULL.
@@ -57,13 +59,15 @@ pub struct Program {
     legs: Vec<Leg>,
     fold: Option<Fold>,
     delta: SchemaRef,
+    outdated: Option<String>,
 }
 
 impl Program {
     /// The query of the view `table`.
     pub fn compile(table: &TableDef) -> Result<Program> {
         let view = table.view.as_ref().ok_or_else(|| mismatch(table, "it is no view"))?;
-        Program::new(table, &sql::view_plan(view)?)
+        let StoredPlan { plan, outdated } = sql::stored_view_plan(view)?;
+        Ok(Program { outdated, ..Program::new(table, &plan)? })
     }
 
     /// What `plan` does for the view `table`.
@@ -92,7 +96,13 @@ impl Program {
         let calls = fold.as_ref().map(|fold| fold.calls().clone());
         let leg = |(at, leg)| Leg::new(table, plan, at as u32, leg, calls.as_ref(), &delta);
         let legs = plan.legs.iter().enumerate().map(leg).collect::<Result<Vec<_>>>()?;
-        Ok(Program { legs, fold, delta })
+        Ok(Program { legs, fold, delta, outdated: None })
+    }
+
+    /// Why the view must be refilled, if an older release filled it and computed its query differently. Such a program only
+    /// replays what is in the log of a region.
+    pub fn outdated(&self) -> Option<&str> {
+        self.outdated.as_deref()
     }
 
     /// What becomes of the rows that the scan numbered `leg` reads.

@@ -105,6 +105,7 @@ const UNITS: &[Unit] = &[
             "server::message",
             "server::router",
             "sql",
+            "view",
         ],
     ),
     // The node puts all of it together, a frontend for the clients that speak SQL to it included.

@@ -12,7 +12,13 @@ use crate::meta::view::{After, Doing, Feeder, Then, View, ViewState, ViewWork};
 use crate::types::{ProcedureId, RegionId, Schema, TableId};
 
 impl MetaState {
-    pub(super) fn start_refill(&mut self, name: &str, request: StatementId) -> Started {
+    /// `redefined`: the definition that the new view gets if the old one still has this id.
+    pub(super) fn start_refill(
+        &mut self,
+        name: &str,
+        redefined: Option<(TableId, CreateTable)>,
+        request: StatementId,
+    ) -> Started {
         if let Some(by) = self.locks.get(&Lock::Name(name.to_string())) {
             return Started::Held { by: *by };
         }
@@ -31,15 +37,17 @@ impl MetaState {
                 );
             }
         }
+        let id = view.id;
+        let table = redefined.filter(|(of, _)| *of == id).map_or_else(|| CreateTable::again(view), |(_, table)| table);
         // Or there would be none afterwards.
-        if let Some(error) = view.view.as_ref().and_then(|view| self.unfit_feeder(view)) {
+        if let Some(error) = table.view.as_ref().and_then(|view| self.unfit_feeder(view)) {
             return Started::Decided(Err(error));
         }
-        match self.drop_table(view.id, None) {
+        match self.drop_table(id, None) {
             Ok(_) => {
                 // The view that comes is the one that goes: nobody writes to either.
                 self.locks.remove(&Lock::Name(name.to_string()));
-                self.start_create(CreateTable::again(view), request)
+                self.start_create(table, request)
             }
             Err(by) => Started::Held { by },
         }

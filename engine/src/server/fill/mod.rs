@@ -25,6 +25,8 @@ mod advance;
 mod backfill;
 mod pace;
 mod plan;
+#[cfg(test)]
+mod scripts;
 mod send;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -248,6 +250,9 @@ impl Reader<'_> {
             return self.until_gone(id).await;
         }
         let program = Program::compile(&first.view).map_err(|err| End::Failed(err.to_string()))?;
+        if let Some(reason) = program.outdated() {
+            return Err(End::Failed(reason.to_string()));
+        }
         let mut destinations = self.greet(id, &first).await?;
         let mut visible = self.region.watch_visible();
         let mut changes = self.region.watch_legs();

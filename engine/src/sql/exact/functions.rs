@@ -9,7 +9,8 @@ use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, lit};
 use datafusion::scalar::ScalarValue;
 
-use super::{Sides, are_apart, as_double, decimal_beside, unseen, unsupported};
+use super::{Sides, are_apart, as_double, decimal_beside, parsed, unseen, unsupported};
+use crate::meta::catalog::PlanVersion;
 
 impl Sides<'_> {
     pub(super) fn function(&self, mut call: ScalarFunction) -> Result<Transformed<Expr>> {
@@ -36,6 +37,16 @@ impl Sides<'_> {
                 Ok(Transformed::yes(unseen(part, of, true)))
             }
             ("date_part", _, Some(DataType::Duration(unit))) => span_part(call, unit),
+            ("round", _, Some(digits)) if digits.is_integer() && self.version > PlanVersion::FIRST => self.round(call),
+            ("date_trunc" | "date_bin", ..) if self.version > PlanVersion::FIRST => {
+                let mut is_other = false;
+                for argument in &mut call.args {
+                    if let Some(time) = distant_time(argument) {
+                        (*argument, is_other) = (time, true);
+                    }
+                }
+                Ok(Transformed::new_transformed(Expr::ScalarFunction(call), is_other))
+            }
             ("regexp_like", ..) => {
                 let pattern = call.args.get(1).and_then(pattern);
                 let is_other = pattern.is_some();
@@ -68,6 +79,23 @@ impl Sides<'_> {
             }
             _ => Ok(Transformed::no(Expr::ScalarFunction(call))),
         }
+    }
+
+    /// `round(x, digits)` with a type that no later step changes.
+    ///
+    /// DataFusion 55 (`RoundFunc::return_field_from_args`) gives a rounded DECIMAL the scale `digits` only while that is a literal.
+    /// Type coercion hides the literal in a CAST, and simplification uncovers it again. All that is typed in between, such as a sum
+    /// or a comparison, gets the wrong scale. So constant digits become the INT literal that needs no CAST.
+    fn round(&self, mut call: ScalarFunction) -> Result<Transformed<Expr>> {
+        if let Some(digits) = self.constant(&call.args[1]).and_then(|digits| digits.cast_to(&DataType::Int32).ok()) {
+            call.args[1] = lit(digits);
+        }
+        let rounded = Expr::ScalarFunction(call);
+        Ok(Transformed::yes(match self.type_of(&rounded) {
+            // The CAST pins the type: digits that are a column of a subquery may still turn out to be a constant.
+            Some(of @ DataType::Decimal128(..)) => Expr::Cast(Cast::new(Box::new(rounded), of)),
+            _ => rounded,
+        }))
     }
 
     /// Gives values of which one is chosen one type, if DECIMALs are among them, or such as [`are_apart`].
@@ -105,6 +133,16 @@ impl Sides<'_> {
         }
         Ok(true)
     }
+}
+
+/// `TIMESTAMP '..'` in microseconds, if nanoseconds do not reach it.
+fn distant_time(expr: &Expr) -> Option<Expr> {
+    let Expr::Cast(Cast { expr, field }) = expr else { return None };
+    if *field.data_type() != DataType::Timestamp(TimeUnit::Nanosecond, None) {
+        return None;
+    }
+    let nanoseconds = parsed(text(expr)?).filter(|time| i64::try_from(*time).is_err())?;
+    Some(lit(ScalarValue::TimestampMicrosecond(Some(nanoseconds.div_euclid(1_000).try_into().ok()?), None)))
 }
 
 /// A part of the time between two times, which is counted in `unit`.
@@ -145,5 +183,23 @@ pub(super) fn pattern(expr: &Expr) -> Option<Expr> {
         ".*" => Some(lit("")),
         text if text.contains(['\\', '(']) => Some(lit(format!("{text}()"))),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use datafusion::common::DFSchema;
+    use datafusion::logical_expr::simplify::SimplifyContext;
+    use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+
+    use super::*;
+
+    #[test]
+    fn datafusion_still_changes_the_type_of_round_when_it_coerces() {
+        let schema = DFSchema::empty();
+        let written = round(vec![lit(ScalarValue::Decimal128(Some(114), 12, 2)), lit(1_i64)]);
+        let coerced = ExprSimplifier::new(SimplifyContext::default()).coerce(written.clone(), &schema).unwrap();
+        let types = [written, coerced].map(|expr| expr.get_type(&schema).unwrap());
+        assert_ne!(types[0], types[1], "DataFusion keeps the type now: remove the literal from Sides::round");
     }
 }

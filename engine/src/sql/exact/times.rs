@@ -53,7 +53,7 @@ pub(super) struct Time {
 }
 
 /// Nanoseconds that a time of that type is counted in; none: it is no time.
-pub(super) fn unit(of: &DataType) -> Option<i128> {
+pub(in crate::sql) fn unit(of: &DataType) -> Option<i128> {
     match of {
         DataType::Date32 => Some(86_400_000_000_000),
         DataType::Timestamp(TimeUnit::Second, None) => Some(1_000_000_000),

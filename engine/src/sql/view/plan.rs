@@ -17,16 +17,18 @@ use datafusion::datasource::empty::EmptyTable;
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::simplify::SimplifyContext;
-use datafusion::logical_expr::utils::conjunction;
+use datafusion::logical_expr::utils::{conjunction, grouping_set_to_exprlist};
 use datafusion::logical_expr::{Aggregate, Cast, Distinct, Expr, ExprSchemable, LogicalPlan, Union, Volatility};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::sql::sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier, TableFactor, Visit, Visitor};
 
+use super::version::stored_plan;
 use super::{AggregatePlan, Call, Function, LegPlan, ViewPlan};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{ViewDef, columns};
+use crate::meta::catalog::{PlanVersion, ViewDef, columns};
 use crate::sql::error::invalid;
-use crate::sql::{Planner, Statement, Tables, parse};
+use crate::sql::optimizer::keeping_case;
+use crate::sql::{Budget, Planner, Statement, Tables, parse};
 use crate::types::{ColumnType, Schema};
 
 /// Scans of one query at most. A common table expression counts as often as it is read.
@@ -41,9 +43,14 @@ const DEPTH: usize = 600;
 ///
 /// The columns are called as DataFusion calls them, without the table: `a` of `t.a`, and `avg(t.a)` of `AVG(a)`. AS is wise.
 pub fn plan(view: &ViewDef) -> Result<ViewPlan> {
+    stored_plan(view).map(|stored| stored.plan)
+}
+
+/// The plan that `version` makes of `view`.
+pub(super) fn plan_as(view: &ViewDef, version: PlanVersion) -> Result<ViewPlan> {
     let schemas = view.legs.iter().map(|leg| (leg.name.as_str(), &leg.schema)).collect();
-    let query = read(&view.query)?;
-    let (plan, scans) = take_apart(&query, &schemas)?;
+    let query = read(view.sql())?;
+    let (plan, scans) = take_apart(&query, &schemas, version, &Budget::default())?;
     if !scans.iter().eq(view.legs.iter().map(|leg| &leg.name)) {
         let message = format!("the view was created over other tables than its query reads: {}", scans.join(", "));
         return Err(Error::invalid(Invalid::Mismatch, message));
@@ -60,18 +67,23 @@ pub(super) fn read(text: &str) -> Result<Box<ast::Query>> {
 }
 
 /// What `query` is over tables with these columns, and the tables that it scans, leg by leg.
-pub(super) fn take_apart(query: &ast::Query, schemas: &BTreeMap<&str, &Schema>) -> Result<(ViewPlan, Vec<String>)> {
+pub(super) fn take_apart(
+    query: &ast::Query,
+    schemas: &BTreeMap<&str, &Schema>,
+    version: PlanVersion,
+    budget: &Budget,
+) -> Result<(ViewPlan, Vec<String>)> {
     refuse_by_name(query)?;
     let tables: Tables = schemas
         .iter()
         .map(|(name, schema)| (name.to_string(), Arc::new(EmptyTable::new(Arc::new(visible(schema)))) as _))
         .collect();
-    let planner = Planner::new();
+    let planner = Planner::of_version(version);
     let state = planner.timeless();
-    let plan = planner.plan(&state, query, &tables).map_err(named_twice)?;
+    let plan = planner.plan_within(&state, query, &tables, budget).map_err(named_twice)?;
     let config = state.config_options();
     let plan = state.analyzer().execute_and_check(plan, config, |_, _| {}).map_err(invalid)?;
-    let mut walk = Walk { config, nodes: 0 };
+    let mut walk = Walk { config, version, budget, nodes: 0 };
     let relation = walk.relation(&plan)?;
     walk.finish(&plan, relation)
 }
@@ -223,6 +235,8 @@ struct Groups {
 
 struct Walk<'a> {
     config: &'a Arc<ConfigOptions>,
+    version: PlanVersion,
+    budget: &'a Budget,
     /// How large all that was written out is.
     nodes: usize,
 }
@@ -304,7 +318,13 @@ impl Walk<'_> {
     }
 
     fn aggregate(&mut self, aggregate: &Aggregate) -> Result<Relation> {
-        self.fold(&aggregate.input, &aggregate.group_expr, &aggregate.aggr_expr, &aggregate.schema)
+        aggregate.group_expr.iter().try_for_each(allowed)?;
+        let groups = match self.version {
+            PlanVersion::FIRST => aggregate.group_expr.clone(),
+            // The schema of the aggregate has one column for a key that is named twice.
+            _ => grouping_set_to_exprlist(&aggregate.group_expr).map_err(invalid)?.into_iter().cloned().collect(),
+        };
+        self.fold(&aggregate.input, &groups, &aggregate.aggr_expr, &aggregate.schema)
     }
 
     /// The rows of `input` by `groups`, with the aggregates `calls`. The result has the columns of `schema`.
@@ -317,7 +337,6 @@ impl Walk<'_> {
         // What the legs give: each once.
         let mut inputs: Vec<(&Expr, ColumnType)> = Vec::new();
         for group in groups {
-            allowed(group)?;
             inputs.push((group, column_type(&group.get_type(over).map_err(invalid)?, group)?));
         }
         let mut fields: Vec<Field> =
@@ -366,6 +385,7 @@ impl Walk<'_> {
 
     /// `expr` over `schema`, with `outputs` in place of the columns of that.
     fn written_out(&mut self, expr: &Expr, schema: &DFSchema, outputs: &[Expr]) -> Result<Expr> {
+        self.budget.check_time().map_err(invalid)?;
         allowed(expr)?;
         let mut size = Size::of(expr);
         expr.apply(|part| {
@@ -401,7 +421,7 @@ impl Walk<'_> {
             Relation::Rows(legs) => legs.first().map(|leg| (&leg.outputs, &leg.input)),
             Relation::Groups(groups) => Some((&groups.outputs, &groups.input)),
         };
-        // `round(x, 2)` has two digits behind the point, where it is known that the 2 is a constant.
+        // Simplification may change the scale of a DECIMAL: in version 1 it did so for each `round(x, 2)`.
         for (output, (name, of)) in only.iter().flat_map(|(outputs, _)| *outputs).zip(&mut columns) {
             let input = only.expect("it has an output").1;
             let decimal = self.simplified(output.clone(), input)?.get_type(input.as_ref()).map_err(invalid)?;
@@ -458,7 +478,8 @@ impl Walk<'_> {
     fn simplified(&self, expr: Expr, schema: &Arc<DFSchema>) -> Result<Expr> {
         let context =
             SimplifyContext::builder().with_schema(schema.clone()).with_config_options(self.config.clone()).build();
-        ExprSimplifier::new(context).simplify(expr).map_err(invalid)
+        self.budget.check_expression(&expr).map_err(invalid)?;
+        keeping_case(expr, schema, |expr| ExprSimplifier::new(context).simplify(expr)).map_err(invalid)
     }
 }
 

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use datafusion::logical_expr::Expr;
 use datafusion::sql::sqlparser::ast;
 
-use super::plan::{read, refuse_by_name, take_apart};
+use super::plan::{plan_as, read, refuse_by_name, take_apart};
 use super::{LegPlan, ViewPlan};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{self, LegDef, PartitionRule, TableDef, ViewDef, columns};
+use crate::meta::catalog::{self, LegDef, PartitionExpr, PartitionRule, PlanVersion, TableDef, ViewDef, columns};
+use crate::sql::cast::{to_scalar, to_value};
 use crate::sql::create::{Partition, check_name};
 use crate::sql::names::suggest;
 use crate::sql::parser::text_of_query;
 use crate::sql::partition;
 use crate::sql::planner::{Evaluator, Planner};
-use crate::types::{Column, ColumnId, ColumnType, MergeMode, Schema, TableOptions};
+use crate::types::{Column, ColumnId, ColumnType, MergeMode, Schema, TableId, TableOptions};
 
 /// A `CREATE MATERIALIZED VIEW` as written.
 #[derive(Clone, Debug)]
@@ -77,9 +78,12 @@ impl CreateView {
         let text = text_of_query(&self.query)?;
         let query = read(&text)?;
         let schemas = feeders.iter().map(|(name, feeder)| (name.as_str(), &feeder.schema)).collect();
-        let (plan, scans) = take_apart(&query, &schemas)?;
-        let legs: Vec<LegDef> =
-            scans.iter().zip(&plan.legs).map(|(name, leg)| leg_of(&feeders[name], name, leg)).collect();
+        let (plan, scans) = take_apart(&query, &schemas, PlanVersion::CURRENT, evaluator.budget())?;
+        let legs: Vec<LegDef> = scans
+            .iter()
+            .zip(&plan.legs)
+            .map(|(name, leg)| leg_of(feeders[name].id, &feeders[name].schema, name, leg))
+            .collect();
         let layout = layout(&plan, &legs);
         let partition = self.partition(&plan, &layout, regions, evaluator)?;
         Ok(catalog::CreateTable {
@@ -88,7 +92,7 @@ impl CreateView {
             partition,
             replicas,
             if_not_exists: self.if_not_exists,
-            view: Some(Box::new(ViewDef { query: text, legs, chunk_rows, rate_limit })),
+            view: Some(Box::new(ViewDef { query: PlanVersion::CURRENT.mark(&text), legs, chunk_rows, rate_limit })),
         })
     }
 
@@ -164,18 +168,69 @@ impl CreateView {
     }
 }
 
+/// What REFILL creates in the place of the view `table`: the same query and options, with the current plan version. The types of
+/// its columns and the layout of its rows may differ.
+pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
+    let Some(view) = table.view.as_deref() else {
+        return Err(Error::invalid(Invalid::UnknownTable, format!("there is no materialized view {:?}", table.name)));
+    };
+    let plan = plan_as(view, PlanVersion::CURRENT)?;
+    let leg = |(def, leg): (&LegDef, &LegPlan)| leg_of(def.feeder, &def.schema, &def.name, leg);
+    let legs: Vec<LegDef> = view.legs.iter().zip(&plan.legs).map(leg).collect();
+    let Layout { schema, places } = layout(&plan, &legs);
+    let partition = match &table.partition {
+        PartitionRule::Hash { regions, .. } => PartitionRule::Hash { columns: places, regions: *regions },
+        PartitionRule::Expressions { columns, expressions } => {
+            let expressions: Option<Vec<_>> =
+                expressions.iter().map(|expr| retyped(expr, &table.schema, &schema)).collect();
+            let Some(expressions) = expressions.filter(|_| columns.iter().all(|column| places.contains(column))) else {
+                let message = format!(
+                    "the partitions of view {} do not fit the columns that its query has now; DROP and CREATE it",
+                    table.name
+                );
+                return Err(Error::invalid(Invalid::PartitionRule, message));
+            };
+            PartitionRule::Expressions { columns: columns.clone(), expressions }
+        }
+    };
+    let view = ViewDef { query: PlanVersion::CURRENT.mark(view.sql()), legs, ..view.clone() };
+    Ok(catalog::CreateTable {
+        schema,
+        partition,
+        view: Some(Box::new(view)),
+        ..catalog::CreateTable::again(table.clone())
+    })
+}
+
+/// `expr` over the columns of `was`, with its bounds in the types that these have in `is`. None: a bound would change its value.
+fn retyped(expr: &PartitionExpr, was: &Schema, is: &Schema) -> Option<PartitionExpr> {
+    let side = |side: &PartitionExpr| retyped(side, was, is).map(Box::new);
+    Some(match expr {
+        PartitionExpr::And(a, b) => PartitionExpr::And(side(a)?, side(b)?),
+        PartitionExpr::Or(a, b) => PartitionExpr::Or(side(a)?, side(b)?),
+        PartitionExpr::Compare { column, op, value } => {
+            let (from, to) = (was.column(column)?.1.column_type, is.column(column)?.1.column_type);
+            let before = to_scalar(value, from);
+            let after = before.cast_to(&to.to_arrow()).ok()?;
+            if after.cast_to(&from.to_arrow()).ok()? != before {
+                return None;
+            }
+            PartitionExpr::Compare { column: column.clone(), op: *op, value: to_value(&after, to)? }
+        }
+    })
+}
+
 fn set<T: std::str::FromStr + PartialOrd + From<u8>>(option: &mut Option<T>, value: &str) -> bool {
     *option = value.parse().ok().filter(|number: &T| *number >= T::from(1));
     option.is_some()
 }
 
-fn leg_of(feeder: &TableDef, name: &str, leg: &LegPlan) -> LegDef {
-    let schema = &feeder.schema;
+fn leg_of(feeder: TableId, schema: &Schema, name: &str, leg: &LegPlan) -> LegDef {
     let key = schema.key().into_iter().map(|at| schema.columns()[at].id);
     let named = leg.filter.iter().chain(&leg.outputs).flat_map(Expr::column_refs);
     let used = named.filter_map(|column| schema.column(&column.name)).map(|(_, column)| column.id);
     let uses = used.chain(key).collect();
-    LegDef { feeder: feeder.id, name: name.to_string(), schema: schema.clone(), uses }
+    LegDef { feeder, name: name.to_string(), schema: schema.clone(), uses }
 }
 
 /// How the rows are stored, see [`columns`].

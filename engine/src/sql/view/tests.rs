@@ -18,9 +18,9 @@ use goldenscript::{Command, Context, Runner};
 
 use super::*;
 use crate::error::Result;
-use crate::meta::catalog::{self, LegDef, TableDef, ViewDef, columns};
+use crate::meta::catalog::{self, LegDef, PlanVersion, TableDef, ViewDef, columns};
 use crate::sql::partition::show_rule;
-use crate::sql::{Planner, Statement, parse};
+use crate::sql::{Budget, Planner, Statement, parse};
 use crate::types::{Schema, TableId, Timestamp};
 
 #[test]
@@ -95,13 +95,13 @@ impl Script {
     /// Without what `CREATE MATERIALIZED VIEW` finds out besides.
     fn definition(&self, query: &ast::Query) -> Result<ViewDef> {
         let schemas = self.feeders.iter().map(|(name, feeder)| (name.as_str(), &feeder.schema)).collect();
-        let (_, scans) = plan::take_apart(query, &schemas)?;
+        let (_, scans) = plan::take_apart(query, &schemas, PlanVersion::CURRENT, &Budget::default())?;
         let leg = |name: &String| {
             let TableDef { id, schema, .. } = &*self.feeders[name];
             LegDef { feeder: *id, name: name.clone(), schema: schema.clone(), uses: BTreeSet::new() }
         };
         let legs = scans.iter().map(leg).collect();
-        Ok(ViewDef { query: query.to_string(), legs, chunk_rows: None, rate_limit: None })
+        Ok(ViewDef { query: PlanVersion::CURRENT.mark(&query.to_string()), legs, chunk_rows: None, rate_limit: None })
     }
 
     fn add(&mut self, created: catalog::CreateTable) {
@@ -164,7 +164,8 @@ fn show_plan(plan: &ViewPlan, legs: &[LegDef]) -> String {
 
 fn show_created(created: &catalog::CreateTable) -> String {
     let catalog::CreateTable { name, schema, partition, replicas, if_not_exists, view } = created;
-    let ViewDef { query, legs, chunk_rows, rate_limit } = view.as_deref().expect("a view");
+    let view = view.as_deref().expect("a view");
+    let (query, ViewDef { legs, chunk_rows, rate_limit, .. }) = (view.sql(), view);
     let key = schema.key();
     let columns = schema.columns().iter().enumerate().map(|(at, column)| {
         assert!(column.nullable && column.id.0 == at as u32 + 1);

@@ -1,0 +1,61 @@
+//! DataFusion's logical optimizer, with workarounds for two of its rules and with a deadline.
+//!
+//! Each workaround has a test that runs DataFusion's own rule and fails when the workaround can go.
+
+mod case;
+mod projections;
+
+use std::sync::Arc;
+
+use datafusion::common::tree_node::Transformed;
+use datafusion::error::Result;
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+
+pub(super) use self::case::keeping_case;
+use super::budget::Budget;
+
+type Rule = Arc<dyn OptimizerRule + Send + Sync>;
+
+/// The rules that queries are optimized with.
+pub(super) fn rules() -> Vec<Rule> {
+    let corrected = |rule: Rule| -> Rule {
+        match rule.name() {
+            "simplify_expressions" => Arc::new(case::KeepCase(rule)),
+            "optimize_projections" => Arc::new(projections::KeepProjections(rule)),
+            _ => rule,
+        }
+    };
+    Optimizer::new().rules.into_iter().map(corrected).collect()
+}
+
+/// Does what [`SessionState::optimize`] does, but stops at the deadline of `budget`.
+pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan, budget: &Budget) -> Result<LogicalPlan> {
+    budget.check_time()?;
+    let plan = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
+    let timed = |rule: &Rule| Arc::new(Timed { rule: rule.clone(), budget: budget.clone() }) as Rule;
+    Optimizer::with_rules(state.optimizers().iter().map(timed).collect()).optimize(plan, state, |_, _| {})
+}
+
+/// A rule that checks the deadline before each rewrite.
+#[derive(Debug)]
+struct Timed {
+    rule: Rule,
+    budget: Budget,
+}
+
+impl OptimizerRule for Timed {
+    fn name(&self) -> &str {
+        self.rule.name()
+    }
+
+    fn apply_order(&self) -> Option<ApplyOrder> {
+        self.rule.apply_order()
+    }
+
+    fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
+        self.budget.check_time()?;
+        self.rule.rewrite(plan, config)
+    }
+}

@@ -1,0 +1,96 @@
+//! The number for the meaning of a view's plan.
+//!
+//! A view is stored as text and planned again at each open, so a fix to the planner can change what a stored view computes. Its
+//! definition therefore names the [`PlanVersion`] that it was created with, and the planner can still plan as each version did.
+//!
+//! A view of an older version is planned under its own version and under the current one:
+//!
+//! - If both plans compute the same, the view runs the current plan. Nothing that is stored changes.
+//! - Otherwise the view is *outdated*. Its regions keep the old plan, because they replay their logs with it. They refuse reads,
+//!   and the leaders of its feeders fail the view before they send it a row. REFILL then creates it with the current version.
+//!
+//! A fix that only turns an error into a result needs no new version: no stored row came from that error.
+
+use arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::DFSchema;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::logical_expr::{Expr, ExprSchemable};
+
+use super::ViewPlan;
+use super::plan::plan_as;
+use crate::error::{Error, Invalid, Result};
+use crate::meta::catalog::{PlanVersion, ViewDef};
+
+/// How a stored view runs.
+#[derive(Clone, Debug)]
+pub struct StoredPlan {
+    /// The plan that fits the stored rows.
+    pub plan: ViewPlan,
+    /// Why the view must be refilled; none: it goes on.
+    pub outdated: Option<String>,
+}
+
+/// Plans the stored `view`, and finds out whether it is outdated.
+pub fn stored_plan(view: &ViewDef) -> Result<StoredPlan> {
+    let (version, current) = (view.plan_version(), PlanVersion::CURRENT);
+    if version > current {
+        let message = format!("the view has plan version {version}, this release knows {current}; run a newer release");
+        return Err(Error::invalid(Invalid::Mismatch, message));
+    }
+    let plan = plan_as(view, version)?;
+    if version == current {
+        return Ok(StoredPlan { plan, outdated: None });
+    }
+    Ok(match plan_as(view, current) {
+        Ok(now) if meaning(&now) == meaning(&plan) && !had_null_bins(&now) => StoredPlan { plan: now, outdated: None },
+        _ => {
+            let outdated = format!(
+                "it was filled with plan version {version}, and version {current} computes its query differently, so it \
+                 needs a REFILL"
+            );
+            StoredPlan { plan, outdated: Some(outdated) }
+        }
+    })
+}
+
+/// All expressions of `plan`, each with the columns that it is over.
+fn expressions(plan: &ViewPlan) -> impl Iterator<Item = (&Expr, &DFSchema)> {
+    let legs = plan.legs.iter().map(|leg| (&leg.filter, &leg.outputs, &leg.input));
+    let fold = plan.aggregate.iter().map(|fold| (&fold.having, &fold.outputs, &fold.input));
+    legs.chain(fold)
+        .flat_map(|(condition, outputs, input)| condition.iter().chain(outputs).map(move |expr| (expr, &**input)))
+}
+
+/// What decides the rows of a view and their layout. Functions count by name; a cast to the same type does not count.
+fn meaning(plan: &ViewPlan) -> impl PartialEq + use<> {
+    let text = |(expr, input): (&Expr, &DFSchema)| {
+        let bare = expr.clone().transform_up(|part| {
+            Ok(match part {
+                Expr::Cast(cast) if cast.expr.get_type(input)? == *cast.field.data_type() => {
+                    Transformed::yes(*cast.expr)
+                }
+                part => Transformed::no(part),
+            })
+        });
+        bare.map_or_else(|_| expr.to_string(), |bare| bare.data.to_string())
+    };
+    let fold = plan.aggregate.as_ref().map(|fold| (fold.groups, fold.calls.clone()));
+    (plan.columns.clone(), fold, expressions(plan).map(text).collect::<Vec<_>>())
+}
+
+/// Whether `plan` has a `date_bin` that version 1 computed as NULL for some times. It had a result for a TIMESTAMP(9) without
+/// an origin.
+fn had_null_bins(plan: &ViewPlan) -> bool {
+    expressions(plan).any(|(expr, input)| {
+        let is_affected = |part: &Expr| {
+            Ok(match part {
+                Expr::ScalarFunction(call) if call.name() == "date_bin" => match call.args[1].get_type(input)? {
+                    DataType::Timestamp(unit, None) => unit != TimeUnit::Nanosecond || call.args.len() > 2,
+                    _ => false,
+                },
+                _ => false,
+            })
+        };
+        expr.exists(is_affected).unwrap_or(true)
+    })
+}
