@@ -1,11 +1,13 @@
 //! `ADMIN ..`: what a cluster does by itself sooner or later, now.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::time::sleep;
 
 use super::deadline::Deadline;
-use super::route::mismatch;
+use super::route::{all_answered, mismatch};
 use super::{Frontend, Output};
 use crate::error::{Error, Invalid, Result};
 use crate::meta::catalog::{RegionDef, TableDef};
@@ -40,19 +42,46 @@ impl Frontend {
         Ok(Output::Done)
     }
 
-    /// Asks every replica of `table`; answers when all have done it. The first that has not is named by the error.
+    /// Asks every replica of `table`; answers when all have done it. The error names each node that has not, because
+    /// it is silent or too slow. The other nodes have done it then.
     async fn each_replica(
         &self,
         table: &TableDef,
         request: impl Fn(RegionId) -> Request,
         deadline: Deadline,
     ) -> Result<()> {
-        let replicas = table.regions.iter().flat_map(|def| def.replicas.values().map(|node| (def.id, *node)));
-        let asked = replicas.map(|(region, node)| self.routes().replica(region, node, request(region), deadline));
-        join_all(asked).await.into_iter().collect()
+        let nodes: BTreeSet<NodeId> = table.regions.iter().flat_map(|def| def.replicas.values().copied()).collect();
+        let (request, patience) = (&request, deadline.patience(self.options()));
+        let asked = nodes.into_iter().map(|node| async move {
+            let regions = regions_on(table, None, node)?;
+            let asked = regions.iter().map(|region| self.routes().replica(*region, node, request(*region), deadline));
+            tokio::select! {
+                biased;
+                answers = join_all(asked) => all_answered(answers).map(drop),
+                () = self.until_silent(node, patience, deadline) => {
+                    let name = regions.first().map_or("", |region| request(*region).kind().name());
+                    let regions: Vec<String> = regions.iter().map(ToString::to_string).collect();
+                    let waiting_for = format!("{name} of {} on {node}, which does not answer", regions.join(", "));
+                    Err(Error::Deadline { waiting_for })
+                }
+            }
+        });
+        all_answered(join_all(asked).await).map(drop)
     }
 
-    /// Asks the leader of every region of `table`; the same as above.
+    /// Returns when `node` has answered no probe for `patience`. A node that is busy with a long request still answers probes.
+    async fn until_silent(&self, node: NodeId, patience: Duration, deadline: Deadline) {
+        let interval = Duration::from_millis(self.options().retry_max_ms);
+        let mut silent = Deadline::after(patience);
+        while !silent.is_over() {
+            sleep(interval).await;
+            if self.routes().status(node, deadline).await.is_ok() {
+                silent = Deadline::after(patience);
+            }
+        }
+    }
+
+    /// Asks the leader of every region of `table`; answers when all have done it.
     async fn each_region(
         &self,
         table: &TableDef,
@@ -68,7 +97,7 @@ impl Frontend {
                 }
             }
         });
-        join_all(asked).await.into_iter().collect()
+        all_answered(join_all(asked).await).map(drop)
     }
 
     /// Asks whoever leads to hand over, until the replica on `to` says that it leads. It may lose to another one that stands

@@ -9,7 +9,7 @@ use futures::future::{join_all, try_join_all};
 
 use super::deadline::Deadline;
 use super::jobs::Job;
-use super::route::mismatch;
+use super::route::{all_answered, mismatch};
 use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
 use crate::error::{Error, Invalid, Result};
@@ -79,8 +79,9 @@ impl Session {
     /// A region that has the other columns sends back whoever comes with those of before, until all regions have them. So nothing
     /// begins while one of them cannot follow: the others can be written meanwhile.
     pub(super) async fn all_can_follow(&self, table: &TableDef, deadline: Deadline) -> Result<()> {
-        let asked = table.regions.iter().map(|region| self.frontend().routes().moment(region, deadline));
-        let all = try_join_all(asked).await.map(drop);
+        let patience = Deadline::after(deadline.patience(self.frontend().options()));
+        let asked = table.regions.iter().map(|region| self.frontend().routes().moment(region, patience));
+        let all = all_answered(join_all(asked).await).map(drop);
         all.map_err(|err| match err {
             Error::Deadline { waiting_for } => {
                 let name = &table.name;

@@ -239,6 +239,7 @@ scripts! {
     retries
     sessions
     settings
+    silent_node
     system
     truncate
     types

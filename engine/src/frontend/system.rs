@@ -204,27 +204,33 @@ impl Frontend {
 }
 
 impl Frontend {
-    /// One row for each pin of each region, as its leader says.
+    /// One row for each pin of each region, as its leader says; one without a pin for a region that did not answer.
     async fn pins(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
         let tables = self.routes().tables(deadline).await?;
         let regions = tables.iter().flat_map(|table| table.regions.iter().map(move |region| (&table.name, region)));
-        let asked = regions.map(|(table, region)| async move { (table, self.routes().pins(region, deadline).await) });
-        let mut pins: Vec<(&String, PinStatus)> = Vec::new();
-        for (table, answer) in join_all(asked).await {
-            pins.extend(answer?.into_iter().map(|pin| (table, pin)));
+        let soon = self.soon(deadline);
+        let asked =
+            regions.map(|(table, region)| async move { (table, region.id, self.routes().pins(region, soon).await) });
+        let mut pins: Vec<(&String, RegionId, Option<PinStatus>)> = Vec::new();
+        for (table, region, answer) in join_all(asked).await {
+            match answer {
+                Ok(answer) => pins.extend(answer.into_iter().map(|pin| (table, region, Some(pin)))),
+                Err(Error::Deadline { .. }) => pins.push((table, region, None)),
+                Err(err) => return Err(err),
+            }
         }
         let column = |value: fn(&PinStatus) -> u64| -> ArrayRef {
-            Arc::new(UInt64Array::from_iter_values(pins.iter().map(|(_, pin)| value(pin))))
+            Arc::new(pins.iter().map(|(.., pin)| pin.as_ref().map(value)).collect::<UInt64Array>())
         };
-        let at = TimestampMillisecondArray::from_iter_values(pins.iter().map(|(_, pin)| pin.at.0));
+        let at: TimestampMillisecondArray = pins.iter().map(|(.., pin)| Some(pin.as_ref()?.at.0)).collect();
         batch(vec![
-            ("table_name", false, texts(pins.iter().map(|(table, _)| Some((*table).clone())))),
-            ("region", false, texts(pins.iter().map(|(_, pin)| Some(pin.region.to_string())))),
-            ("pin", false, texts(pins.iter().map(|(_, pin)| Some(pin.name.clone())))),
-            ("sequence", false, column(|pin| pin.sequence.0)),
-            ("newer", false, column(|pin| pin.newer)),
-            ("bytes", false, column(|pin| pin.bytes)),
-            ("pinned_at", false, Arc::new(at)),
+            ("table_name", false, texts(pins.iter().map(|(table, ..)| Some((*table).clone())))),
+            ("region", false, texts(pins.iter().map(|(_, region, _)| Some(region.to_string())))),
+            ("pin", true, texts(pins.iter().map(|(.., pin)| Some(pin.as_ref()?.name.clone())))),
+            ("sequence", true, column(|pin| pin.sequence.0)),
+            ("newer", true, column(|pin| pin.newer)),
+            ("bytes", true, column(|pin| pin.bytes)),
+            ("pinned_at", true, Arc::new(at)),
         ])
     }
 }

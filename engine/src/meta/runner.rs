@@ -15,7 +15,7 @@ use super::balance::{HandOver, hand_overs};
 use super::command::{Command, Entry, Outcome, Progress};
 use super::detector::{Detector, InVain, Repair, hopeless, left_behind, next_repair};
 use super::machine::Machine;
-use super::procedure::{Action, Procedure, Target};
+use super::procedure::{Action, Procedure, ProcedureState, Target};
 use super::state::MetaState;
 use super::{Group, Nodes};
 use crate::clock::Clock;
@@ -155,6 +155,8 @@ impl Runner {
         let mut attempt = 0;
         let mut step = None;
         let mut since = Instant::now();
+        // When a call to a node timed out last.
+        let mut silent: BTreeMap<NodeId, Instant> = BTreeMap::new();
         while self.leads(term) {
             let procedure = self.machine.read(|state| state.procedure(id).cloned());
             let Some(procedure) = procedure else {
@@ -166,8 +168,17 @@ impl Runner {
                 since = Instant::now();
                 self.obstacles.note(id, None);
             }
-            let asked = procedure.next(term, attempt).into_iter().map(|action| self.ask(action));
-            let answers: Vec<Answered> = join_all(asked).await;
+            // These look for each region's leader round by round, and a round lasts as long as its slowest call. A client waits
+            // for them, so a node that just was silent is left out.
+            let is_urgent =
+                matches!(procedure.state, ProcedureState::Altering { .. } | ProcedureState::Truncating { .. });
+            silent.retain(|_, at| is_urgent && at.elapsed() < self.call);
+            let (skipped, asked): (Vec<Action>, Vec<Action>) =
+                procedure.next(term, attempt).into_iter().partition(|action| silent.contains_key(&action.node));
+            let mut answers: Vec<Answered> = join_all(asked.into_iter().map(|action| self.ask(action))).await;
+            let timed_out = answers.iter().filter(|(.., answer)| matches!(answer, Err(Error::Unknown { .. })));
+            silent.extend(timed_out.map(|(node, ..)| (*node, Instant::now())));
+            answers.extend(skipped.into_iter().map(|action| (action.node, action.target, Err(no_answer(action.node)))));
             let obstacle = obstacle(&answers);
             let mut progress = procedure.progress(answers.into_iter().map(|(_, target, answer)| (target, answer)));
             if progress.is_none() {
@@ -324,7 +335,7 @@ impl Runner {
     async fn ask(&self, Action { target, node, request }: Action) -> Answered {
         let answer = match timeout(self.call, self.nodes.call(node, request, self.call)).await {
             Ok(answer) => answer,
-            Err(_) => Err(Error::Unknown { message: format!("node {node} did not answer in time") }),
+            Err(_) => Err(no_answer(node)),
         };
         if let Err(error) = &answer {
             tracing::debug!(%node, ?target, %error, "a step of a procedure failed on a node");
@@ -366,6 +377,10 @@ impl Runner {
 
 /// Who answered, about what, and what.
 type Answered = (NodeId, Target, Result<Response>);
+
+fn no_answer(node: NodeId) -> Error {
+    Error::Unknown { message: format!("node {node} did not answer in time") }
+}
 
 /// Of the answers that got a procedure nowhere, the one that tells most: who answers and fails, before who does not answer,
 /// before who is only the wrong one to ask.
