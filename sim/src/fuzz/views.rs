@@ -21,6 +21,16 @@ const QUERIES: &[(&str, &str)] = &[
         "SELECT g, count(*) AS v, sum(x) AS total FROM (SELECT v % 4 AS g, v AS x FROM THIS UNION ALL SELECT v % 5, v FROM OTHER) \
          GROUP BY g",
     ),
+    (
+        "a key twice, behind a guard",
+        "SELECT v % 3 AS g, count(*) AS v, avg(round(CAST(v % 1000 AS DECIMAL(12, 2)) / 8, 1)) AS mean FROM THIS \
+         WHERE CASE WHEN CAST(v % 5 AS INT) = 0 THEN v % 5 * 9223372036854775807 = 0 ELSE v % 2 = 0 END GROUP BY v % 3, 1",
+    ),
+    (
+        "distant months, sums that cancel",
+        "SELECT date_trunc('month', to_timestamp_seconds(v % 8 * 30000000000)) AS m, count(*) AS v, \
+         sum(CASE v % 3 WHEN 0 THEN 1e16 WHEN 1 THEN -1e16 ELSE 0.07 END) AS total FROM THIS GROUP BY 1",
+    ),
 ];
 
 /// A view.

@@ -8,7 +8,8 @@
 //! returns of it. No SELECT returns rows of a view before a region of it is READY. No view fails, unless the scenario claims that one
 //! does.
 //!
-//! The query is run by DataFusion over the model's rows ([`query`]); nothing of the engine's own way of computing a view is used.
+//! The query is run by DataFusion over the model's rows ([`query`]); nothing of the engine's own way of computing a view is used, except
+//! that floats are added by `ExactSum`, which has property tests of its own: a rounded sum is no reference where large terms cancel.
 //!
 //! Does not check: float results to the last digits; rows over which the query cannot be computed for now (they are judged with the
 //! first batch after which it can; at calm it must); that the replicas hold what they said they wrote (digests and scans do).
@@ -43,7 +44,7 @@ pub(super) const NAME: &str = "views";
 const STRIDE: u64 = 64;
 /// The signature of a region with a wrong row.
 const WRONG: &str = "a region of a view is not what its query gives";
-/// Floats that differ by less than this part of them are the same: they were added up in another order.
+/// Floats that differ by less than this part of them are the same.
 const TOLERANCE: f64 = 1e-9;
 
 /// The cells of a row that SELECT shows, in the order of the view's columns.
@@ -324,7 +325,7 @@ fn compare(
     if equal == expected.len() && equal == found.len() {
         return Ok(());
     }
-    let query = view.view.as_ref().map(|def| def.query.clone()).unwrap_or_default();
+    let query = view.view.as_ref().map(|def| def.sql().to_string()).unwrap_or_default();
     let mut evidence = vec![format!("view {}: {query}", view.name)];
     evidence.extend(place.map(|place| place()).unwrap_or_default());
     evidence.push(format!("{} rows expected, {} found", expected.len(), found.len()));
@@ -347,7 +348,7 @@ fn is_about(a: &Value, b: &Value) -> bool {
 }
 
 fn unable(view: &TableDef, why: &str) -> Violation {
-    let query = view.view.as_ref().map(|def| def.query.clone()).unwrap_or_default();
+    let query = view.view.as_ref().map(|def| def.sql().to_string()).unwrap_or_default();
     violation(
         "the query of a view cannot be run over what it has",
         vec![format!("view {}: {query}", view.name), why.into()],

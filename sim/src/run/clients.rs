@@ -346,8 +346,7 @@ impl Clients {
             state.model.tables().map(|table| (table.name.clone(), table.clone())).collect()
         };
         for table in tables.into_values().filter(|table| table.view.is_none()) {
-            let columns: Vec<String> =
-                table.schema.columns().iter().map(|column| format!("\"{}\"", column.name)).collect();
+            let columns: Vec<String> = table.schema.columns().iter().map(|column| quoted(&column.name)).collect();
             let sql = format!("SELECT {} FROM {}", columns.join(", "), quoted(&table.name));
             let mut before;
             let output = loop {
@@ -421,7 +420,7 @@ impl Clients {
         }
         for (table, _) in views.into_iter().filter(|(_, view)| view.state == ViewState::Ready) {
             let shown = table.schema.columns().iter().filter(|column| !columns::is_hidden(&column.name));
-            let shown: Vec<String> = shown.map(|column| format!("\"{}\"", column.name)).collect();
+            let shown: Vec<String> = shown.map(|column| quoted(&column.name)).collect();
             let sql = format!("SELECT {} FROM {}", shown.join(", "), quoted(&table.name));
             loop {
                 let before = self.hub.state().model.sequences(&table);

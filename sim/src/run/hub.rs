@@ -618,6 +618,8 @@ impl State {
     fn is_due(&self, oracle: &str, lasting: bool) -> bool {
         match oracle {
             FillOracle::NAME | ViewOracle::NAME => self.views.is_due(),
+            // A run that writes no row shows nothing, unless it has a view: then it shows that the view can be made and read.
+            ScanOracle::NAME => self.rows() > 0 || !self.views.is_due(),
             // Also one that never had all rows.
             IndexOracle::NAME => {
                 (self.indexes.is_due() && !lasting)

@@ -20,6 +20,7 @@ use datafusion::physical_plan::{ExecutionPlan, collect};
 use engine::meta::catalog::{LegDef, TableDef, ViewDef};
 use engine::sql::{Planner, Statement, Tables, parse};
 use engine::types::{Column, TableId, Timestamp, Value};
+use engine::view::use_exact_sums;
 
 use super::shown;
 use crate::oracle::model::Row;
@@ -80,12 +81,13 @@ impl Queries {
     }
 
     fn prepare(&self, def: &ViewDef) -> Result<Prepared, String> {
-        let Statement::Query(query) = parse(&def.query).map_err(|err| err.to_string())? else {
+        let Statement::Query(query) = parse(def.sql()).map_err(|err| err.to_string())? else {
             return Err("its text is no query".to_string());
         };
         let empty = |leg: &LegDef| (leg.name.clone(), Arc::new(EmptyTable::new(shown_schema(leg))) as _);
         let tables: Tables = def.legs.iter().map(empty).collect();
-        let state = self.planner.at(Timestamp(0));
+        let mut state = self.planner.at(Timestamp(0));
+        use_exact_sums(&mut state);
         let plan = self.planner.plan(&state, &query, &tables).map_err(|err| err.to_string())?;
         let feed = |leg| Arc::new(Feed { schema: shown_schema(leg), rows: Mutex::default() });
         let scans: Vec<Arc<Feed>> = def.legs.iter().map(feed).collect();

@@ -11,12 +11,13 @@ use engine::{Error, Result};
 use super::rows::condition;
 use super::{Client, PATIENCE};
 use crate::oracle::model::key_types;
+use crate::run::clients::quoted;
 use crate::run::steps::Failed;
 
 /// Begins when the table has `rows` rows: the steps that insert them may still be under way.
 pub(super) async fn run(client: Client, table: &str, column: &str, rows: u64, ops: u64) -> Result<(), Failed> {
     let table = client.table(table).await?;
-    let enough = format!("SELECT count(*) FROM {} HAVING count(*) >= {rows}", table.name);
+    let enough = format!("SELECT count(*) FROM {} HAVING count(*) >= {rows}", quoted(&table.name));
     while client.rows(0, &enough).await?.is_empty() {
         madsim::time::sleep(Duration::from_millis(100)).await;
     }
@@ -25,7 +26,7 @@ pub(super) async fn run(client: Client, table: &str, column: &str, rows: u64, op
         client.turn().await;
         let Some(key) = client.draws.pick(format!("op{op}/key"), &keys).cloned() else { continue };
         let condition = condition(&table, &key);
-        let sql = format!("UPDATE {} SET {column} = {column} + 1 WHERE {condition}", table.name);
+        let sql = format!("UPDATE {} SET {column} = {column} + 1 WHERE {condition}", quoted(&table.name));
         let output = client.clients.execute(&client.name, &sql, PATIENCE).await;
         client.affected(op, 1, output)?;
     }
@@ -34,9 +35,9 @@ pub(super) async fn run(client: Client, table: &str, column: &str, rows: u64, op
 
 /// The keys of the first rows of the table: what all clients increment.
 async fn first_keys(client: &Client, table: &TableDef) -> Result<Vec<Vec<Value>>> {
-    let columns: Vec<&str> = table.schema.key().iter().map(|at| table.schema.columns()[*at].name.as_str()).collect();
+    let columns: Vec<String> = table.schema.key().iter().map(|at| quoted(&table.schema.columns()[*at].name)).collect();
     let columns = columns.join(", ");
-    let sql = format!("SELECT {columns} FROM {} ORDER BY {columns} LIMIT 8", table.name);
+    let sql = format!("SELECT {columns} FROM {} ORDER BY {columns} LIMIT 8", quoted(&table.name));
     let Output::Rows { batches, .. } = client.clients.execute(&client.name, &sql, PATIENCE).await? else {
         return Err(Error::Stopped);
     };

@@ -10,7 +10,7 @@ use engine::types::{Column, ColumnType, Key};
 use super::rows::{Cells, batch_of, condition, field_cell, key_cell, key_of, key_values, literal};
 use super::{Client, PATIENCE, Verb, unfit};
 use crate::oracle::model::{Row, row};
-use crate::run::clients::{as_rows, keyed};
+use crate::run::clients::{as_rows, keyed, quoted};
 use crate::run::steps::Failed;
 use crate::scenario::Mix;
 use crate::scenario::period::Period;
@@ -74,9 +74,9 @@ impl Mutate {
                 let value = field_cell(table.schema.columns()[column].column_type, client.of_all * 1_000_000 + op);
                 let mut cells = self.held[at].clone();
                 cells[column] = value.clone();
-                let name = &table.schema.columns()[column].name;
+                let name = quoted(&table.schema.columns()[column].name);
                 let condition = condition(table, &key_values(table, &cells));
-                let sql = format!("UPDATE {} SET {name} = {} WHERE {condition}", table.name, literal(&value));
+                let sql = format!("UPDATE {} SET {name} = {} WHERE {condition}", quoted(&table.name), literal(&value));
                 let output = client.clients.execute(&client.name, &sql, PATIENCE).await;
                 let answer = output.as_ref().map(|_| ()).map_err(Clone::clone);
                 client.clients.told(table, &key_of(table, &cells), Some(&row(&table.schema, cells.clone())), &answer);
@@ -86,7 +86,7 @@ impl Mutate {
             Verb::Delete => {
                 let row = self.held.swap_remove(at);
                 let condition = condition(table, &key_values(table, &row));
-                let sql = format!("DELETE FROM {} WHERE {condition}", table.name);
+                let sql = format!("DELETE FROM {} WHERE {condition}", quoted(&table.name));
                 let output = client.clients.execute(&client.name, &sql, PATIENCE).await;
                 let answer = output.as_ref().map(|_| ()).map_err(Clone::clone);
                 client.clients.told(table, &key_of(table, &row), None, &answer);
@@ -96,7 +96,7 @@ impl Mutate {
                 let row = self.held[at].clone();
                 let key = key_of(table, &row);
                 let condition = condition(table, &key_values(table, &row));
-                let sql = format!("SELECT * FROM {} WHERE {condition}", table.name);
+                let sql = format!("SELECT * FROM {} WHERE {condition}", quoted(&table.name));
                 let floor = client.clients.floor(table, &key, self.staleness);
                 let output = client.clients.execute(&client.name, &sql, PATIENCE).await;
                 let Output::Rows { batches, .. } = output.map_err(|err| client.failed(op, &err))? else {

@@ -5,6 +5,7 @@ use engine::meta::catalog::TableDef;
 use engine::types::{ColumnType, Key, Value, encode_key};
 
 use crate::oracle::model::key_types;
+use crate::run::clients::quoted;
 
 /// The cells of a row in the order of the table.
 pub(super) type Cells = Vec<Value>;
@@ -31,9 +32,9 @@ pub(super) fn condition(table: &TableDef, key: &[Value]) -> String {
         .zip(key)
         .map(|(column, value)| match (column.column_type, value) {
             (ColumnType::Timestamp(_), Value::Timestamp(count)) => {
-                format!("{} = arrow_cast({count}, '{}')", column.name, timestamp(column.column_type))
+                format!("{} = arrow_cast({count}, '{}')", quoted(&column.name), timestamp(column.column_type))
             }
-            _ => format!("{} = {}", column.name, literal(value)),
+            _ => format!("{} = {}", quoted(&column.name), literal(value)),
         })
         .collect();
     parts.join(" AND ")
