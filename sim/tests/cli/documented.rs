@@ -78,8 +78,8 @@ fn in_shell_line(line: &str) -> Vec<Vec<String>> {
             (Some("cargo"), "sim" | "sim-fast") => "sim",
             (Some("cargo"), "real") => "seedbed",
             (_, "sim" | "seedbed") if is_first => word,
-            (_, path) if is_first && path.ends_with("/sim") => "sim",
-            (_, path) if is_first && path.ends_with("/seedbed") => "seedbed",
+            (_, "bin/sim" | "target/debug/sim") if is_first => "sim",
+            (_, "bin/seedbed" | "target/real/release/seedbed") if is_first => "seedbed",
             (Some("--wrap"), quoted) => {
                 found.extend(in_shell_line(quoted));
                 continue;
