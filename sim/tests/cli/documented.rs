@@ -147,7 +147,7 @@ fn documents(folder: &Path) -> Vec<PathBuf> {
         let has_extension = |known: &[&str]| path.extension().is_some_and(|own| known.iter().any(|one| own == *one));
         if path.is_dir() && !path.ends_with("target") && !path.ends_with(".git") {
             found.extend(documents(&path));
-        } else if has_extension(&["md", "yml", "yaml", "sh"]) || folder.ends_with(".ci") {
+        } else if has_extension(&["md", "yml", "yaml", "sh"]) || folder == root().join(".ci") {
             found.push(path);
         }
     }
