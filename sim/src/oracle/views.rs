@@ -15,6 +15,7 @@
 //! first batch after which it can; at calm it must); that the replicas hold what they said they wrote (digests and scans do).
 
 mod absorbed;
+mod float_sum;
 mod query;
 #[cfg(test)]
 mod tests;

@@ -20,8 +20,8 @@ use datafusion::physical_plan::{ExecutionPlan, collect};
 use engine::meta::catalog::{LegDef, TableDef, ViewDef};
 use engine::sql::{Planner, Statement, Tables, parse};
 use engine::types::{Column, TableId, Timestamp, Value};
-use engine::view::use_exact_sums;
 
+use super::float_sum::with_exact_sums;
 use super::shown;
 use crate::oracle::model::Row;
 
@@ -86,9 +86,9 @@ impl Queries {
         };
         let empty = |leg: &LegDef| (leg.name.clone(), Arc::new(EmptyTable::new(shown_schema(leg))) as _);
         let tables: Tables = def.legs.iter().map(empty).collect();
-        let mut state = self.planner.at(Timestamp(0));
-        use_exact_sums(&mut state);
+        let state = self.planner.at(Timestamp(0));
         let plan = self.planner.plan(&state, &query, &tables).map_err(|err| err.to_string())?;
+        let plan = with_exact_sums(plan).map_err(|err| err.to_string())?;
         let feed = |leg| Arc::new(Feed { schema: shown_schema(leg), rows: Mutex::default() });
         let scans: Vec<Arc<Feed>> = def.legs.iter().map(feed).collect();
         let mut rest = scans.iter().zip(&def.legs);
