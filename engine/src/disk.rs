@@ -82,14 +82,19 @@ pub trait File: fmt::Debug + Send + Sync + 'static {
 /// Writes a whole file so that after a crash it is there entirely or not at all: temporary name, content, sync,
 /// rename, sync of the folder. An error leaves it unknown whether the file is there: look before anything else.
 pub async fn write_atomically(disk: &dyn Disk, path: &str, bytes: Bytes) -> io::Result<()> {
+    let temporary = write_temporary(disk, path, bytes).await?;
+    disk.rename(&temporary, path).await?;
+    disk.sync_dir(parent(path)).await
+}
+
+/// The first half of [`write_atomically`]: syncs `bytes` to a temporary file beside `path`, and returns its name.
+pub(crate) async fn write_temporary(disk: &dyn Disk, path: &str, bytes: Bytes) -> io::Result<String> {
     let temporary = format!("{path}.tmp");
     remove_if_there(disk, &temporary).await?;
     let file = disk.open(&temporary, Open::Create).await?;
     file.write_at(0, bytes).await?;
     file.sync().await?;
-    drop(file);
-    disk.rename(&temporary, path).await?;
-    disk.sync_dir(parent(path)).await
+    Ok(temporary)
 }
 
 /// Removes the folder `path` with all that is in it. Whether there was one.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{Disk, parent, read_whole, write_atomically};
+use crate::disk::{Disk, parent, read_whole, write_atomically, write_temporary};
 use crate::error::{Error, Invalid, Result};
 use crate::format::{self, STORE_FORMAT};
 use crate::types::{Incarnation, NodeId, ReplicaId};
@@ -78,9 +78,17 @@ impl Identity {
 
     async fn write(self, disk: &dyn Disk) -> Result<Identity> {
         Identity::refuse_taken(disk).await?;
-        // The identity makes the folder a store, so it comes last.
-        write_format(disk).await?;
-        self.store(disk).await?;
+        let written = async {
+            let identity = write_temporary(disk, IDENTITY, with_checksum(&(AFTER_FORMAT_1, &self)));
+            let (format, identity) =
+                futures::future::join(write_temporary(disk, FORMAT, format_text()), identity).await;
+            let (format, identity) = (format?, identity?);
+            // The identity makes the folder a store, so it comes last. If a power loss keeps it alone, the first start adds the number.
+            disk.rename(&format, FORMAT).await?;
+            disk.rename(&identity, IDENTITY).await?;
+            disk.sync_dir("").await
+        };
+        written.await.map_err(|err| Error::io(&err, format!("write {IDENTITY}")))?;
         Ok(self)
     }
 
@@ -152,8 +160,11 @@ pub async fn check_format(disk: &dyn Disk) -> Result<Option<u32>> {
 }
 
 async fn write_format(disk: &dyn Disk) -> Result<()> {
-    let written = write_atomically(disk, FORMAT, format!("{STORE_FORMAT}\n").into()).await;
-    written.map_err(|err| Error::io(&err, format!("write {FORMAT}")))
+    write_atomically(disk, FORMAT, format_text()).await.map_err(|err| Error::io(&err, format!("write {FORMAT}")))
+}
+
+fn format_text() -> Bytes {
+    format!("{STORE_FORMAT}\n").into()
 }
 
 /// The name of the cluster that the store on `disk` belongs to; none if the disk holds no store.
@@ -182,9 +193,13 @@ pub async fn store_dropped(disk: &dyn Disk, dropped: &BTreeSet<ReplicaId>) -> Re
 
 /// Writes a small value with its checksum, atomically.
 pub(super) async fn store<T: Serialize>(disk: &dyn Disk, path: &str, value: &T) -> Result<()> {
+    write_atomically(disk, path, with_checksum(value)).await.map_err(|err| Error::io(&err, format!("write {path}")))
+}
+
+fn with_checksum<T: Serialize>(value: &T) -> Bytes {
     let mut bytes = postcard::to_allocvec(value).expect("plain data has an encoding");
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
-    write_atomically(disk, path, bytes.into()).await.map_err(|err| Error::io(&err, format!("write {path}")))
+    bytes.into()
 }
 
 /// Reads what [`store`] wrote. None: there is no such file. What is read is durable: the process may have died right before it was.
