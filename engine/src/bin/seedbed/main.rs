@@ -78,8 +78,12 @@ fn main() -> ExitCode {
 fn run(args: Args) -> Result<()> {
     // A query may keep a thread for seconds, and others are to go on.
     let threads = 2 * std::thread::available_parallelism().map_or(1, usize::from) + 2;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();
-    let runtime = runtime.map_err(|err| Error::io(&err, "start the runtime"))?;
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    // The stack that the deepest statements are tested with. The simulation's builder lacks the method.
+    #[cfg(not(madsim))]
+    runtime.thread_stack_size(8 << 20);
+    let runtime =
+        runtime.worker_threads(threads).enable_all().build().map_err(|err| Error::io(&err, "start the runtime"))?;
     let done = runtime.block_on(async {
         match args.command {
             Command::Init { config } => {
