@@ -275,7 +275,8 @@ impl Tree {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.args(arguments).current_dir(&self.path).env("CARGO_TARGET_DIR", &self.build);
         // Each patch changes a few lines, so incremental builds pay even where CI has turned them off.
-        command.env("CARGO_INCREMENTAL", "1");
+        // Setting the variable to 1 would make sim/vendor incremental too, and rebuild all that depends on it.
+        command.env_remove("CARGO_INCREMENTAL");
         // The environment of the `cargo run` that we are in is not for the copy.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
