@@ -1,4 +1,9 @@
 //! The real server on this machine: three processes on loopback, one of them killed and started again, then all.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "it starts the server and looks at its files from outside"
+)]
 
 use std::fmt::Write as _;
 use std::net::TcpListener;
@@ -43,10 +48,9 @@ impl Cluster {
         let mut cluster = Cluster { folder, nodes: (0..count).map(|_| None).collect() };
         (1..=count).for_each(|node| done(&seedbed(&["init", "--config"], &cluster.config(node), &[])));
         (1..=count).for_each(|node| cluster.serve(node));
-        let again = until("the cluster is formed", || {
+        until("the cluster is formed", || {
             seedbed(&["bootstrap", "--config"], &cluster.config(1), &[]).status.success().then_some(())
         });
-        let () = again;
         cluster
     }
 
