@@ -110,6 +110,8 @@ pub const SIGNATURES: usize = 100;
 
 /// Scenarios that a brief summary lists one by one.
 pub const LISTED_SCENARIOS: usize = 12;
+/// Exemptions that a brief summary lists one by one.
+const LISTED_EXEMPTIONS: usize = 4;
 
 /// `{"v":1,"type":"seed",..}`
 #[derive(Debug, Serialize)]
@@ -331,7 +333,11 @@ impl Summary {
 
     /// [`Summary::lines`] for one screen: without the lists of oracles, effects, marks and cells.
     pub fn brief_lines(&self, wall_ms: u64) -> Vec<String> {
-        [self.totals(wall_ms), self.exempted(), self.missing()].concat()
+        let mut exempted = self.exempted();
+        if exempted.len() > LISTED_EXEMPTIONS {
+            exempted = vec![format!("{} exemptions of oracles; --verbose lists them", exempted.len())];
+        }
+        [self.totals(wall_ms), exempted, self.missing()].concat()
     }
 
     fn totals(&self, wall_ms: u64) -> Vec<String> {
