@@ -81,7 +81,7 @@ fn run(args: Args) -> Result<()> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     // The stack that the deepest statements are tested with. The simulation's builder lacks the method.
     #[cfg(not(madsim))]
-    runtime.thread_stack_size(8 << 20);
+    runtime.thread_stack_size(16 << 20);
     let runtime =
         runtime.worker_threads(threads).enable_all().build().map_err(|err| Error::io(&err, "start the runtime"))?;
     let done = runtime.block_on(async {

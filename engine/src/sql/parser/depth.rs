@@ -7,7 +7,7 @@ use super::unsupported;
 use crate::error::{Error, Invalid, Result};
 
 /// How deep a statement may be. Operators make a tree as deep as their chain is long, and everything that walks the tree
-/// recurses; what this lets through fits a stack of 8 MiB, also unoptimized (see `deep_statements_are_refused`).
+/// recurses; what this lets through fits a stack of 16 MiB, also unoptimized (see `deep_statements_are_refused`).
 const DEPTH: usize = 600;
 /// What a parenthesis, a cast, IS, LIKE, a join or a UNION adds to the depth, where a plain word adds one: DataFusion needs
 /// more stack for them.
