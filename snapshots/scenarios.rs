@@ -13,9 +13,9 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use libtest_mimic::{Arguments, Failed, Trial};
-use sim::runner::judge::{result_file, story_file};
-use sim::runner::project::Project;
 use sim::scenario::Scenario;
+use sim::sweep::judge::{result_file, story_file};
+use sim::sweep::project::Project;
 use tempfile::TempDir;
 
 fn main() {

@@ -1,16 +1,16 @@
-//! The deterministic harness: whole clusters in one thread under a simulated network, disk and clock; a seed decides
-//! everything that happens.
+//! The deterministic simulator. It runs a whole cluster in one thread on a simulated network, disk and clock. The seed
+//! decides everything that happens.
 //!
-//! A seed of a scenario goes this way:
+//! The path of one seed:
 //!
-//! 1. [`scenario::read`] makes data of the TOML file, or says at which line and column it is wrong.
-//! 2. [`plan::Plan::resolve`] makes every random choice of faults and workload for the seed: plain data again.
-//! 3. [`runner::pool`] hands the plan to a free worker process ([`runner::process`]), one process per seed.
-//! 4. [`worker::main`] reads the plan from its standard input, and on a fresh thread [`run::run_plan`] runs it:
-//!    a [`cluster`] of nodes of the product on a simulated [`disk`], [`net`] and [`clock`], clients, faults, [`oracle`]s.
-//! 5. The report comes back as one line of JSON; [`runner::judge`] compares it with the reviewed snapshots.
-//! 6. A failure is run once more with everything recorded, and kept ([`report::directory`]).
-//! 7. [`report`] says it to people, to machines, to GitHub.
+//! 1. [`scenario::read`] decodes the TOML file, or reports the line and column of each mistake.
+//! 2. [`plan::Plan::resolve`] draws the seed's faults and workload. The plan is plain data.
+//! 3. [`sweep::pool`] gives the plan to a worker process ([`sweep::process`]). Each seed has its own process.
+//! 4. [`sweep::worker::main`] calls [`run::run_plan`] on a fresh thread. The run starts a [`run::cluster`] of unchanged
+//!    nodes on a simulated [`disk`], [`net`] and [`clock`], with clients, faults and [`oracle`]s.
+//! 5. The worker returns an [`outcome::report::SeedReport`]. [`sweep::judge`] compares it with the reviewed snapshots.
+//! 6. A failing seed runs again with all events recorded, and is kept in a run directory ([`report::directory`]).
+//! 7. [`report`] writes the failure screen, the timeline, JSON, JUnit and GitHub's annotations.
 #![warn(missing_docs)]
 
 #[cfg(not(madsim))]
@@ -27,7 +27,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub mod archive;
 pub mod cli;
 pub mod clock;
-pub mod cluster;
 pub mod determinism;
 pub mod disk;
 pub mod draw;
@@ -35,10 +34,15 @@ pub mod fuzz;
 pub mod hash;
 pub mod net;
 pub mod oracle;
+pub mod outcome;
 pub mod plan;
 pub mod report;
 pub mod run;
-pub mod runner;
 pub mod scenario;
+pub mod sweep;
+pub mod text;
 pub mod trace;
-pub mod worker;
+
+// Former paths.
+#[doc(hidden)]
+pub use {run::cluster, sweep as runner, sweep::worker};

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
-    if arguments.next().is_some_and(|first| first == sim::worker::ARGUMENT) && arguments.next().is_none() {
-        return sim::worker::main();
+    if arguments.next().is_some_and(|first| first == sim::sweep::worker::ARGUMENT) && arguments.next().is_none() {
+        return sim::sweep::worker::main();
     }
     sim::cli::main()
 }

@@ -17,9 +17,9 @@ use engine::server::{Node, NodeConfig, Seams, print_rows};
 use engine::types::NodeId;
 use madsim::time::sleep;
 use sim::archive::Archive;
-use sim::cluster::Cluster;
 use sim::disk::SimDisk;
 use sim::plan::Plan;
+use sim::run::cluster::Cluster;
 use sim::run::hub::Hub;
 use sim::trace::Trace;
 

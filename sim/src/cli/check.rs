@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal};
 use clap::Args;
 
 use super::{Ended, Failure, project, say};
+use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::report::text::counted;
-use crate::run::outcome::Outcome;
 use crate::scenario::Scenario;
 
 #[derive(Debug, Args)]

@@ -52,7 +52,7 @@ fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failu
         say("the fingerprints are the same");
         return Ok(false);
     }
-    say(crate::runner::sweep::where_they_part(&was.report, &is.report));
+    say(crate::sweep::batch::where_they_part(&was.report, &is.report));
     say("the events of one of them were not recorded; `sim replay` records them");
     Ok(true)
 }

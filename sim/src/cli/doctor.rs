@@ -12,17 +12,17 @@ use clap::Args;
 use super::diff::first_event;
 use super::{Ended, Failure, Format, Work, note, project, say, scenarios, stop_on_signals};
 use crate::draw::Draws;
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::report::directory::{EVENTS, RunFile};
 use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
-use crate::run::outcome::Outcome;
-use crate::run::report::SeedReport;
-use crate::runner::pool;
-use crate::runner::process::aslr_can_be_switched;
-use crate::runner::seeds::{self, Wanted};
-use crate::runner::sweep::{Recording, Sweep, TRACE, argument, where_they_part};
 use crate::scenario::Scenario;
+use crate::sweep::batch::{Recording, Sweep, TRACE, argument, where_they_part};
+use crate::sweep::pool;
+use crate::sweep::process::aslr_can_be_switched;
+use crate::sweep::seeds::{self, Wanted};
 
 #[derive(Debug, Args)]
 pub(super) struct Doctor {

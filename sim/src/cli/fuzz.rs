@@ -5,8 +5,8 @@ use clap::Args;
 use super::run::Run;
 use super::{Ended, Failure, say};
 use crate::fuzz;
-use crate::run::outcome::Outcome;
-use crate::runner::seeds::{END, Wanted};
+use crate::outcome::Outcome;
+use crate::sweep::seeds::{END, Wanted};
 
 /// Scenarios without `--seeds` and `--for`.
 const SOME: u64 = 20;

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::{Detail, Ended, Failure, Format, note, report_file, write_junit};
+use crate::outcome::Outcome;
 use crate::report::directory::{RUN, RunFile, read_run, read_sum};
 use crate::report::index;
 use crate::report::summary::Summary;
-use crate::run::outcome::Outcome;
-use crate::runner::seeds::Shard;
+use crate::sweep::seeds::Shard;
 
 #[derive(Debug, Args)]
 pub(super) struct Merge {

@@ -21,18 +21,18 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
+use crate::outcome::Outcome;
 use crate::report::directory::{RunDirectory, RunFile, SumFile};
 use crate::report::index::{self, INDEX};
 use crate::report::summary::{Done, Summary};
 use crate::report::text::github;
 use crate::report::{junit, markdown};
-use crate::run::outcome::Outcome;
-use crate::runner::process::Workers;
-use crate::runner::project::Project;
-use crate::runner::sweep::{SelfTests, Sweep};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
+use crate::sweep::batch::{SelfTests, Sweep};
+use crate::sweep::process::Workers;
+use crate::sweep::project::Project;
 
 /// A usage error: a bad option, a bad scenario file.
 const USAGE: u8 = 2;

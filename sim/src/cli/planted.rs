@@ -25,12 +25,12 @@ use clap::Args;
 
 use super::{Ended, Failure, note, project, say};
 use crate::hash::Hash128;
-use crate::run::outcome::Outcome;
-use crate::runner::process::{cpu_ms_of_children, run_within};
-use crate::runner::project::Project;
-use crate::runner::seeds::Shard;
+use crate::outcome::Outcome;
 use crate::scenario::period::Period;
 use crate::scenario::position::one_of;
+use crate::sweep::process::{cpu_ms_of_children, run_within};
+use crate::sweep::project::Project;
+use crate::sweep::seeds::Shard;
 
 #[derive(Debug, Args)]
 pub(super) struct Planted {

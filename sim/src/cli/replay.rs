@@ -6,27 +6,27 @@ use clap::Args;
 
 use super::{Ended, Failure, Format, Work, note, project, say, stop_on_signals};
 use crate::fuzz;
+use crate::outcome::Outcome;
 use crate::plan::{self, Plan};
 use crate::report::directory::{LOG, PLAN, Repro, RunFile, only_seed, read_repro, write};
 use crate::report::summary::{Done, Summary};
 use crate::report::text::{counted, seconds};
 use crate::run::log;
-use crate::run::outcome::Outcome;
-use crate::runner::judge::{judge, judge_alone};
-use crate::runner::log::node_file;
-use crate::runner::project::Project;
-use crate::runner::sweep::{Recording, argument, compared};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
+use crate::sweep::batch::{Recording, argument, compared};
+use crate::sweep::judge::{judge, judge_alone};
+use crate::sweep::log::node_file;
+use crate::sweep::project::Project;
 
 #[derive(Debug, Args)]
 pub(super) struct Replay {
     /// The directory of a kept seed, a plan (a TOML file), or a scenario (`fuzz`: a generated one) with --seed.
     what: String,
     /// The seed of a scenario.
-    #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(..crate::runner::seeds::END))]
+    #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(..crate::sweep::seeds::END))]
     seed: Option<u64>,
     /// Stop at this virtual time.
     #[arg(long, value_name = "TIME")]

@@ -9,17 +9,17 @@ use clap::Args;
 
 use super::{Ended, Failure, Format, Work, note, project, report_file, say, scenarios, stop_on_signals, write_junit};
 use crate::fuzz;
+use crate::outcome::Outcome;
 use crate::report::directory::RunFile;
 use crate::report::progress::Progress;
 use crate::report::summary::Summary;
 use crate::report::text::counted;
-use crate::run::outcome::Outcome;
-use crate::runner::judge::result_file;
-use crate::runner::project::Project;
-use crate::runner::seeds::{self, Seeds, Shard, Wanted};
-use crate::runner::sweep::{self, Sweep};
 use crate::scenario::Scenario;
 use crate::scenario::period::Period;
+use crate::sweep::batch::{self, Sweep};
+use crate::sweep::judge::result_file;
+use crate::sweep::project::Project;
+use crate::sweep::seeds::{self, Seeds, Shard, Wanted};
 
 #[derive(Debug, Args)]
 pub(super) struct Run {
@@ -206,7 +206,7 @@ impl Run {
         if let Some(shard) = self.shard {
             command += &format!(" --shard {}/{}", shard.part, shard.of);
         }
-        command += &sweep::argument(self.work.profile);
+        command += &batch::argument(self.work.profile);
         command + &self.work.self_test.clone().unwrap_or_default().argument()
     }
 }

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::{Ended, Failure, project, say};
+use crate::outcome::Outcome;
 use crate::report::directory::{RunFile, read_repro, read_run, seed_directories};
 use crate::report::index::INDEX;
 use crate::report::text::{FailureScreen, seconds};
 use crate::report::timeline::TIMELINE;
-use crate::run::outcome::Outcome;
-use crate::runner::project::Project;
+use crate::sweep::project::Project;
 
 #[derive(Debug, Args)]
 pub(super) struct Show {

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::summary::Summary;
 use super::text::{columns, result_text, story_text};
 use super::timeline;
+use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
-use crate::run::report::SeedReport;
 
 /// The directory of one run.
 #[derive(Clone, Debug)]

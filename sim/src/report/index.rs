@@ -92,8 +92,8 @@ fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::outcome::Outcome;
-    use crate::run::report::SeedReport;
+    use crate::outcome::Outcome;
+    use crate::outcome::report::SeedReport;
 
     fn run() -> RunFile {
         RunFile {

@@ -6,7 +6,7 @@ use std::fmt::Write;
 use super::directory::RunFile;
 use super::summary::{Done, OfScenario, Summary};
 use super::text::{counted, outcomes};
-use crate::run::outcome::Outcome;
+use crate::outcome::Outcome;
 
 /// Failure screens that one scenario shows; of further kinds of failure there is the command.
 const SCREENS: usize = 5;

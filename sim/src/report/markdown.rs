@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::directory::RunFile;
 use super::summary::{Done, Summary};
 use super::text::{counted, outcomes};
-use crate::run::outcome::Outcome;
+use crate::outcome::Outcome;
 
 /// Screens on the page.
 const SCREENS: usize = 10;

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::text::FailureScreen;
 use crate::fuzz;
-use crate::run::outcome::Outcome;
-use crate::run::report::SeedReport;
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
 use crate::scenario::Scenario;
 
 /// One seed that is over.
@@ -526,7 +526,7 @@ fn cell_lines(scenario: &str, cells: &BTreeMap<String, BTreeMap<Outcome, u64>>) 
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::run::report::Exempted;
+    use crate::outcome::report::Exempted;
 
     pub(in crate::report) fn done(seed: u64, outcome: Outcome, signature: &str) -> Done {
         let mut report = SeedReport::failed(outcome, signature, "what");

@@ -6,10 +6,11 @@ use std::fmt::Write;
 use engine::types::NodeId;
 
 use super::timeline::TIMELINE;
-use crate::cluster::CLIENTS;
 use crate::hash::Hash128;
-use crate::run::outcome::Outcome;
-use crate::run::report::{ResultRows, SeedReport, StoryLine};
+use crate::outcome::Outcome;
+use crate::outcome::report::{ResultRows, SeedReport, StoryLine};
+use crate::run::cluster::CLIENTS;
+pub use crate::text::{counted, region_name, seconds, with_region_names};
 
 /// A failure says what it has to say in this many lines.
 pub const SCREEN_LINES: usize = 40;
@@ -187,32 +188,6 @@ pub fn columns(lines: &[StoryLine], room: usize) -> Vec<String> {
     text
 }
 
-/// Region `t5/0` by the name of its table: `flights/0`.
-pub fn region_name(tables: &BTreeMap<u32, String>, region: &str) -> Option<String> {
-    let (table, number) = region.strip_prefix('t')?.split_once('/')?;
-    Some(format!("{}/{number}", tables.get(&table.parse().ok()?)?))
-}
-
-/// The text with each region by the name of its table.
-pub fn with_region_names(tables: &BTreeMap<u32, String>, text: &str) -> String {
-    let is_within = |letter: char| letter.is_alphanumeric() || matches!(letter, '/' | '_');
-    let word = |piece: &str| {
-        let (word, rest) = piece.split_at(piece.trim_end_matches(|letter| !is_within(letter)).len());
-        region_name(tables, word).map_or_else(|| piece.to_string(), |name| name + rest)
-    };
-    text.split_inclusive(|letter| !is_within(letter)).map(word).collect()
-}
-
-/// `1 row`, `2 rows`
-pub fn counted(count: u64, one: &str) -> String {
-    format!("{count} {one}{}", if count == 1 { "" } else { "s" })
-}
-
-/// `12.345 s`
-pub fn seconds(ms: u64) -> String {
-    format!("{}.{:03} s", ms / 1000, ms % 1000)
-}
-
 /// A message of GitHub's log for a failed seed.
 pub fn github(scenario: &str, file: &str, screen: &FailureScreen<'_>) -> String {
     let escaped = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
@@ -261,7 +236,7 @@ fn clipped(text: &str, width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::report::Failure;
+    use crate::outcome::report::Failure;
 
     #[test]
     fn regions_have_the_names_of_their_tables() {

@@ -23,9 +23,9 @@ use engine::types::{Key, NodeId, RegionId, Sequence, Value, encode_keys};
 use engine::{Error, Result};
 
 use super::hub::{Hub, now};
-use crate::cluster::{CLIENTS, Cluster};
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::{Job, SILENT, Violation, judge_checksums};
+use crate::run::cluster::{CLIENTS, Cluster};
 use crate::scenario::Load;
 use crate::scenario::position::nearest;
 use crate::scenario::sql_type::SqlType;

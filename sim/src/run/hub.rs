@@ -17,7 +17,6 @@ use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
 use tokio::sync::{mpsc, watch};
 
 use super::marks::{Marks, Scene};
-use super::report::{Exempted, Failure, StoryLine};
 use super::story::Story;
 use crate::draw::Draws;
 use crate::net::Frame;
@@ -26,13 +25,14 @@ use crate::oracle::{
     ClientOracle, DiskImageOracle, FillOracle, IndexOracle, LIVENESS, Oracle, RaftOracle, ReplicaOracle, ScanOracle,
     ViewOracle, Violation,
 };
+use crate::outcome::report::{Exempted, Failure, StoryLine};
 use crate::plan::Plan;
-use crate::report::text::{counted, region_name};
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::happened::{Role, Tally};
 use crate::scenario::{Each, Rule, Trigger};
+use crate::text::{counted, region_name};
 use crate::trace::Trace;
 
 /// Lines of what happened last that a failure shows.

@@ -4,9 +4,9 @@ use std::fmt;
 use std::io::Write;
 use std::sync::{Mutex, PoisonError};
 
-use super::report::SeedReport;
+use super::message::Message;
+use crate::outcome::report::SeedReport;
 use crate::trace::Seen;
-use crate::worker::Message;
 
 type Known = Box<dyn Fn() -> SeedReport + Send>;
 

@@ -4,30 +4,34 @@
 //! but the plan's data.
 
 mod clients;
+pub mod cluster;
 pub mod hub;
+mod inject;
 pub mod leak;
 pub mod live;
 pub mod log;
 pub mod marks;
-pub mod outcome;
-pub mod report;
+pub mod message;
+pub mod probes;
 mod self_test;
 mod simulate;
 mod steps;
 mod story;
-mod strike;
-pub mod watch;
 mod workload;
+
+// Former paths.
+#[doc(hidden)]
+pub use {self::probes as watch, crate::outcome, crate::outcome::report};
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::scenario::period::Period;
 use live::Live;
-use report::SeedReport;
 
 pub use self_test::SelfTest;
 

@@ -13,23 +13,23 @@ use tokio::sync::mpsc;
 use super::Setup;
 use super::clients::{Clients, as_text, quoted};
 use super::hub::{Hub, State, Strike, now};
+use super::inject::{Injector, rule_label};
 use super::live::Live;
-use super::outcome::Outcome;
-use super::report::{Checkpoint, Failure, ResultRows, SeedReport};
 use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, check, failed as failed_with};
-use super::strike::{Striker, rule_label};
-use super::{watch, workload};
-use crate::cluster::Cluster;
+use super::{probes, workload};
 use crate::draw::Draws;
 use crate::oracle::{LIVENESS, Violation};
+use crate::outcome::Outcome;
+use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
 use crate::plan::{Plan, PlannedFault};
-use crate::report::text::with_region_names;
+use crate::run::cluster::Cluster;
 use crate::scenario::Held;
 use crate::scenario::fault::Fault;
 use crate::scenario::target::{Regions, Target};
+use crate::text::with_region_names;
+use crate::text::without_numbers;
 use crate::trace::{self, Listener, Trace};
-use crate::worker::without_numbers;
 
 /// A look at a replica with more events than these is followed by a pause of [`READ`] for each: reads take no virtual time, and one with
 /// a page for each row that is read whole after every flush would leave none for anything else.
@@ -127,7 +127,7 @@ struct Run {
 struct Parts {
     cluster: Cluster,
     clients: Clients,
-    striker: Striker,
+    injector: Injector,
     result: Vec<ResultRows>,
 }
 
@@ -155,30 +155,30 @@ impl Run {
         }
         hub.state().under_way.remove(&start);
         let clients = Clients::new(cluster.clone(), hub.clone(), directory.to_path_buf());
-        let striker = Striker::new(cluster.clone(), clients.clone(), hub.clone(), draws.clone());
+        let injector = Injector::new(cluster.clone(), clients.clone(), hub.clone(), draws.clone());
         self.parts = Some(Parts {
             cluster: cluster.clone(),
             clients: clients.clone(),
-            striker: striker.clone(),
+            injector: injector.clone(),
             result: Vec::new(),
         });
 
         madsim::task::spawn(sweep());
-        let by_rules = striker.clone();
+        let by_rules = injector.clone();
         madsim::task::spawn(async move {
             while let Some(strike) = struck.recv().await {
-                let striker = by_rules.clone();
+                let injector = by_rules.clone();
                 madsim::task::spawn(async move {
                     if !strike.after.is_zero() {
                         madsim::time::sleep(strike.after).await;
                     }
                     let label = rule_label(&strike.rule);
-                    if striker.strike(&strike.rule, &label, &strike.fault, strike.it).await {
-                        if strike.fault.is_a_death() && !striker.has_killed(&label) {
-                            return striker.hub().state().missed(&strike);
+                    if injector.strike(&strike.rule, &label, &strike.fault, strike.it).await {
+                        if strike.fault.is_a_death() && !injector.has_killed(&label) {
+                            return injector.hub().state().missed(&strike);
                         }
                         let what = strike.fault.to_string();
-                        striker.hub().state().story.fault(&strike.rule, what, strike.seen);
+                        injector.hub().state().story.fault(&strike.rule, what, strike.seen);
                     }
                 });
             }
@@ -195,7 +195,7 @@ impl Run {
                 }
                 for (node, region) in due {
                     let before = seen.trace().events();
-                    watch::compare(&watched, &seen, node, region).await;
+                    probes::compare(&watched, &seen, node, region).await;
                     let took = seen.trace().events() - before;
                     if took > LARGE_LOOK {
                         madsim::time::sleep(took as u32 * READ).await;
@@ -204,7 +204,7 @@ impl Run {
             }
         });
         for fault in plan.faults.clone() {
-            madsim::task::spawn(planned(striker.clone(), cluster.clone(), hub.clone(), fault));
+            madsim::task::spawn(planned(injector.clone(), cluster.clone(), hub.clone(), fault));
         }
         for moment in 0..3 {
             madsim::task::spawn(look(cluster.clone(), hub.clone(), draws.clone(), moment));
@@ -223,7 +223,7 @@ impl Run {
                 ended
             }));
         }
-        let mut steps = Steps::new(cluster.clone(), hub.clone(), clients.clone(), striker.clone(), beside);
+        let mut steps = Steps::new(cluster.clone(), hub.clone(), clients.clone(), injector.clone(), beside);
         // Whether it came to its end. What is excused is no reason not to go on: others may find worse.
         let excused = |ended: Result<(), Failed>| match ended {
             Err(failed) if failed.outcome == Outcome::Liveness && hub.state().excuse(&late(&failed.what)) => Ok(false),
@@ -252,15 +252,15 @@ impl Run {
     /// After the storm: everything is lifted, the replicas come together, and what is there is judged. What the scenario asks for at the
     /// end is there only if all was done.
     async fn close(&mut self, plan: &Plan, is_whole: bool) -> Result<(), Failed> {
-        let Some(Parts { cluster, clients, striker, result }) = &mut self.parts else { return Ok(()) };
+        let Some(Parts { cluster, clients, injector, result }) = &mut self.parts else { return Ok(()) };
         self.hub.note("calm", "all faults are lifted");
         self.hub.state().under_way.insert("the checks after the faults".to_string());
-        striker.calm();
-        striker.answered().await?;
+        injector.calm();
+        injector.answered().await?;
         let options = cluster.options().clone();
         // A few elections, reconnections and retries at their slowest, and the replay of what was missed.
         let lost: BTreeSet<NodeId> = cluster.ids().into_iter().filter(|node| cluster.is_wiped(*node)).collect();
-        let replacing = if !lost.is_empty() { 2 * options.node_dead_ms.min(watch::REPLACED_WITHIN_MS) } else { 0 };
+        let replacing = if !lost.is_empty() { 2 * options.node_dead_ms.min(probes::REPLACED_WITHIN_MS) } else { 0 };
         let bound = Duration::from_millis(
             10 * options.election_max_ms + 10 * options.retry_max_ms + 5 * options.rpc_timeout_ms + 60_000 + replacing,
         );
@@ -275,11 +275,11 @@ impl Run {
             // In this order: what is under way makes and drops replicas and changes members.
             let unfinished = self.hub.state().unfinished(&lost);
             let apart = match unfinished {
-                None => watch::apart(cluster, &self.hub, &everything()).await,
+                None => probes::apart(cluster, &self.hub, &everything()).await,
                 unfinished => unfinished,
             };
             let apart = match apart {
-                None => watch::stray(cluster, &self.hub).await,
+                None => probes::stray(cluster, &self.hub).await,
                 apart => apart,
             };
             let apart = apart.or_else(|| self.hub.state().behind());
@@ -300,18 +300,18 @@ impl Run {
         if let Some((node, stop)) = cluster.stopped().iter().find(|(_, stop)| !may_stop(stop)) {
             return Err(Failed { outcome: Outcome::Safety, what: format!("{node} stopped by itself: {stop}") });
         }
-        let judged = self.hub.state().images.judge_given_up(|node| striker.has_damaged(node));
+        let judged = self.hub.state().images.judge_given_up(|node| injector.has_damaged(node));
         clients.fail_on(judged);
         for region in &everything() {
             let replicas = self.hub.state().replicas_of(*region);
             for (node, _) in replicas {
-                watch::compare(cluster, &self.hub, node, *region).await;
+                probes::compare(cluster, &self.hub, node, *region).await;
             }
-            watch::look_at_pins(cluster, &self.hub, *region).await;
+            probes::look_at_pins(cluster, &self.hub, *region).await;
         }
-        watch::look_at_views(cluster, &self.hub, &everything()).await;
+        probes::look_at_views(cluster, &self.hub, &everything()).await;
         for node in cluster.ids() {
-            watch::look_at_disk(cluster, &self.hub, node).await;
+            probes::look_at_disk(cluster, &self.hub, node).await;
         }
         clients.compare_all().await.map_err(|err| Failed {
             outcome: Outcome::Liveness,
@@ -338,7 +338,7 @@ impl Run {
             report.ops = parts.clients.answered();
             report.history = parts.clients.history();
             report.effects =
-                parts.striker.effects().iter().map(|(effect, did)| (effect.name().to_string(), *did)).collect();
+                parts.injector.effects().iter().map(|(effect, did)| (effect.name().to_string(), *did)).collect();
             report.result = parts.result.clone();
         }
         let refused = {
@@ -404,9 +404,9 @@ impl Run {
             let of_table = state.model.tables().filter(|known| known.name == table).last();
             of_table.map_or(1, |table| table.regions.len() as u32)
         };
-        let striker = self.parts.as_ref().map(|parts| &parts.striker);
+        let injector = self.parts.as_ref().map(|parts| &parts.injector);
         let unproved =
-            striker.map(|striker| state.tally.unproved(&regions_of, &striker.effects())).into_iter().flatten();
+            injector.map(|injector| state.tally.unproved(&regions_of, &injector.effects())).into_iter().flatten();
         let oracles = state.idle_oracles(plan.expect.may_idle).into_iter();
         let oracles = oracles.map(|oracle| format!("the oracle {oracle} judged nothing"));
         if plan.expect.may_idle {
@@ -414,7 +414,7 @@ impl Run {
         }
         let met = plan.rules.iter().filter(|rule| state.struck(&rule.name) > 0);
         let met: Vec<String> = met.map(|rule| rule_label(&rule.name)).collect();
-        let faults = striker.map(|striker| striker.idle(&plan.faults, &met)).into_iter().flatten();
+        let faults = injector.map(|injector| injector.idle(&plan.faults, &met)).into_iter().flatten();
         state.idle_rules().into_iter().chain(unproved).chain(faults).chain(oracles).collect()
     }
 }
@@ -467,7 +467,7 @@ async fn sweep() {
 
 /// A fault of a storm, at its moment or at the first one after it at which it can do something: its victim runs, and has
 /// writes pending where the plan wants that.
-async fn planned(striker: Striker, cluster: Cluster, hub: Hub, planned: PlannedFault) {
+async fn planned(injector: Injector, cluster: Cluster, hub: Hub, planned: PlannedFault) {
     madsim::time::sleep(planned.at.duration()).await;
     // Whoever leads is asked to hand over: where nobody does, it waits for the election.
     let heard = match &planned.fault {
@@ -483,7 +483,7 @@ async fn planned(striker: Striker, cluster: Cluster, hub: Hub, planned: PlannedF
             runs && (!planned.writes_pending || hub.state().has_writes_pending(node))
         };
         let targets: Vec<&Target> = planned.fault.targets().into_iter().chain(&heard).collect();
-        let mut victims = targets.iter().flat_map(|target| striker.would_hit(&planned.name, target));
+        let mut victims = targets.iter().flat_map(|target| injector.would_hit(&planned.name, target));
         if targets.is_empty() || victims.any(fits) {
             break;
         }
@@ -491,7 +491,7 @@ async fn planned(striker: Striker, cluster: Cluster, hub: Hub, planned: PlannedF
     }
     // Who is to take over may be cut off or behind, and not any more a moment later.
     let patience = now() + Duration::from_secs(20);
-    while !striker.strike_planned(&planned).await && heard.is_some() && now() < patience {
+    while !injector.strike_planned(&planned).await && heard.is_some() && now() < patience {
         madsim::time::sleep(Duration::from_secs(1)).await;
     }
 }
@@ -501,7 +501,7 @@ async fn look(cluster: Cluster, hub: Hub, draws: Draws, moment: u64) {
     let at = draws.range(format!("look/{moment}/at"), 200..20_000);
     madsim::time::sleep(Duration::from_millis(at)).await;
     if let Some(node) = draws.pick(format!("look/{moment}/node"), &cluster.ids()) {
-        watch::look_at_disk(&cluster, &hub, *node).await;
+        probes::look_at_disk(&cluster, &hub, *node).await;
     }
 }
 

@@ -13,13 +13,13 @@ use tokio::sync::mpsc;
 
 use super::clients::Clients;
 use super::hub::{Hub, It, now};
-use super::outcome::Outcome;
-use super::strike::Striker;
-use super::watch;
-use crate::cluster::Cluster;
-use crate::report::text::counted;
+use super::inject::Injector;
+use super::probes;
+use crate::outcome::Outcome;
+use crate::run::cluster::Cluster;
 use crate::scenario::target::Target;
 use crate::scenario::{Action, Load, Statement, Step, Unknown, Until, Wait};
+use crate::text::counted;
 
 /// What a statement without a time of its own gets.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -68,7 +68,7 @@ pub struct Steps {
     cluster: Cluster,
     hub: Hub,
     clients: Clients,
-    striker: Striker,
+    injector: Injector,
     beside: Beside,
     started: BTreeMap<String, JoinHandle<Result<(), Failed>>>,
     /// How many events of each condition earlier waits have used up.
@@ -77,8 +77,8 @@ pub struct Steps {
 
 impl Steps {
     /// Nothing done yet.
-    pub fn new(cluster: Cluster, hub: Hub, clients: Clients, striker: Striker, beside: Beside) -> Steps {
-        Steps { cluster, hub, clients, striker, beside, started: BTreeMap::new(), waited: BTreeMap::new() }
+    pub fn new(cluster: Cluster, hub: Hub, clients: Clients, injector: Injector, beside: Beside) -> Steps {
+        Steps { cluster, hub, clients, injector, beside, started: BTreeMap::new(), waited: BTreeMap::new() }
     }
 
     /// Runs all of them, and waits for statements that were started and never joined.
@@ -119,7 +119,7 @@ impl Steps {
                 }
             }
             Action::Fault(fault) => {
-                let struck = self.striker.strike("step", &what, fault, It::default()).await;
+                let struck = self.injector.strike("step", &what, fault, It::default()).await;
                 let told = if struck { fault.to_string() } else { format!("{fault}: nobody to hit") };
                 self.hub.state().story.step(step.line, told);
             }
@@ -164,7 +164,7 @@ impl Steps {
     /// Who is meant now. An old leader is the one that a step has hit last.
     fn nodes(&self, name: &str, target: &Target) -> Vec<NodeId> {
         let name = if *target == Target::OldLeader { "step" } else { name };
-        self.striker.nodes(name, target, It::default())
+        self.injector.nodes(name, target, It::default())
     }
 
     async fn wait(&mut self, wait: &Wait) -> Result<(), Failed> {
@@ -213,7 +213,7 @@ impl Steps {
                     let Some(leader) = leader.filter(|leader| self.cluster.is_up(*leader)) else {
                         return Err(format!("{region} has no leader"));
                     };
-                    match watch::status(&self.cluster, leader, region).await {
+                    match probes::status(&self.cluster, leader, region).await {
                         Some(status) if status.is_leader => {}
                         _ => return Err(format!("{leader} does not lead {region}")),
                     }
@@ -225,7 +225,7 @@ impl Steps {
                 if regions.is_empty() {
                     return Err("there is no such region".into());
                 }
-                match watch::apart(&self.cluster, &self.hub, &regions).await {
+                match probes::apart(&self.cluster, &self.hub, &regions).await {
                     None => Ok(()),
                     Some(why) => Err(why),
                 }

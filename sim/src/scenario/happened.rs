@@ -13,7 +13,7 @@ use super::condition::Condition;
 use super::period::as_text;
 use super::position::nearest;
 use super::target::{Region, Regions, table_name};
-use crate::run::report::Effect;
+use crate::outcome::report::Effect;
 
 /// One sentence about what must have happened, with what proves it.
 #[derive(Clone, Debug, PartialEq, Eq)]

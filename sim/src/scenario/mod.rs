@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use engine::options::Options;
 use serde::{Deserialize, Serialize};
 
-use crate::run::outcome::Outcome;
+use crate::outcome::Outcome;
 use condition::Condition;
 use durable::Durable;
 use fault::{Fault, StormKind};

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use engine::types::parse_duration_ms;
 
+pub(crate) use crate::text::as_text;
+
 /// A span of virtual time, whole milliseconds: no timer of the simulation is finer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Period {
@@ -72,24 +74,6 @@ impl FromStr for Offset {
         Ok(Offset { ms: sign * ms })
     }
 }
-
-/// Serde as text, both ways, for a type with `Display` and `FromStr`.
-macro_rules! as_text {
-    ($($type:ty),*) => {$(
-        impl serde::Serialize for $type {
-            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.collect_str(self)
-            }
-        }
-
-        impl<'de> serde::Deserialize<'de> for $type {
-            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                <String as serde::Deserialize>::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
-            }
-        }
-    )*};
-}
-pub(crate) use as_text;
 
 as_text!(Period, Offset);
 

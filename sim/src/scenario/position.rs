@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::matrix::{Edit, original};
+pub(crate) use crate::text::{nearest, one_of};
 
 /// Something wrong at a place of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,20 +161,6 @@ fn in_words(message: String) -> String {
     }
 }
 
-/// How many names are read where one of them is meant.
-const READABLE: usize = 40;
-
-/// `expected WHAT, found "given"; did you mean ..? (..)`: the near miss before the list of all, which is left out where it is long.
-pub(crate) fn one_of(what: &str, given: &str, known: &[&str]) -> String {
-    let near = nearest(given, known).map(|near| format!("; did you mean \"{near}\"?"));
-    let all = match known.len() {
-        0 => " (there is none)".to_string(),
-        many if many > READABLE && near.is_some() => String::new(),
-        _ => format!(" ({})", known.join(", ")),
-    };
-    format!("expected {what}, found \"{given}\"{}{all}", near.unwrap_or_default())
-}
-
 /// `; did you mean ..?` with the nearest name of those that are in the folder of `path`, which is not there.
 pub(crate) fn beside(path: &Path) -> String {
     let (Some(folder), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
@@ -184,23 +171,6 @@ pub(crate) fn beside(path: &Path) -> String {
     let names: Vec<String> = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     nearest(name, &names).map_or(String::new(), |near| format!("; did you mean \"{near}\"?"))
-}
-
-/// The known name that a person most likely meant: at most a third of its letters are wrong, or one is the beginning of the
-/// other.
-pub(crate) fn nearest<'a>(given: &str, known: &[&'a str]) -> Option<&'a str> {
-    let given = given.to_lowercase();
-    let length = given.chars().count();
-    let begins = |name: &str| length >= 3 && (name.starts_with(&given) || (name.len() >= 3 && given.starts_with(name)));
-    known
-        .iter()
-        .map(|name| (strsim::damerau_levenshtein(&given, &name.to_lowercase()), *name))
-        .filter(|(distance, name)| {
-            *distance <= name.chars().count().max(length).max(3) / 3 && *distance < length.max(1)
-                || begins(&name.to_lowercase())
-        })
-        .min()
-        .map(|(_, name)| name)
 }
 
 #[cfg(test)]

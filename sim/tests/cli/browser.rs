@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use sim::runner::process::run_within;
+use sim::sweep::process::run_within;
 
 /// Browsers that understand these arguments, the preferred one first. Ubuntu 24.04's chromium has no usable sandbox.
 const BROWSERS: &[&str] = &["google-chrome", "google-chrome-stable", "chromium", "chromium-browser", "chrome"];

@@ -37,7 +37,7 @@ fn collect_keys(value: &Value, keys: &mut BTreeSet<String>) {
 
 #[test]
 fn the_patches_are_few_and_cover_each_oracle_and_each_kind_of_fault() {
-    let project = sim::runner::project::Project::find(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let project = sim::sweep::project::Project::find(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
     let files = fs::read_dir(project.root.join("sim/planted")).unwrap();
     let patches: Vec<String> = files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect();
     assert!(patches.len() <= PATCHES_MAX, "{} patches", patches.len());

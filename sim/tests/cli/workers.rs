@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use sim::outcome::Outcome;
+use sim::outcome::report::SeedReport;
 use sim::run::SelfTest;
-use sim::run::outcome::Outcome;
-use sim::run::report::SeedReport;
-use sim::runner::pool;
-use sim::runner::process::{Keep, Workers};
-use sim::worker::{Job, Work};
+use sim::sweep::pool;
+use sim::sweep::process::{Keep, Workers};
+use sim::sweep::worker::{Job, Work};
 
 fn workers() -> Workers {
     Workers::new(PathBuf::from(env!("CARGO_BIN_EXE_sim")), Duration::from_secs(60))

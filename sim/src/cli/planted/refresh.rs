@@ -7,9 +7,9 @@ use std::process::Command;
 use super::Bug;
 use super::carry::{Sources, carry};
 use crate::cli::{Ended, Failure, say};
+use crate::outcome::Outcome;
 use crate::report::directory::write;
-use crate::run::outcome::Outcome;
-use crate::runner::project::Project;
+use crate::sweep::project::Project;
 
 pub(super) fn refresh(project: &Project, bugs: &[Bug]) -> Ended {
     let sources = sources(project).map_err(Failure::harness)?;

@@ -6,8 +6,8 @@ use std::io::{self, Write};
 use serde_json::{Value, json};
 
 use super::{SLICES, Timeline, Tone, Track, in_a_page};
+use crate::outcome::Outcome;
 use crate::report::directory::Repro;
-use crate::run::outcome::Outcome;
 
 const PAGE: &str = include_str!("page.html");
 /// What stands in the page where the run goes.

@@ -7,8 +7,8 @@ use engine::event::Event;
 
 use super::recorded::{Census, Recorded, each};
 use super::{Bar, Group, Kind, Mark, SLICES, Timeline, Tone, Track};
-use crate::cluster::CLIENTS;
 use crate::report::text::region_name;
+use crate::run::cluster::CLIENTS;
 
 /// So many events of a kind are shown one by one: the last ones, for a run ends where it fails.
 const FEW: u64 = 1_000;

@@ -9,8 +9,8 @@ use engine::Error;
 use engine::frontend::Output;
 
 use super::{Client, PATIENCE, unfit};
+use crate::outcome::Outcome;
 use crate::run::clients::{Clients, as_text};
-use crate::run::outcome::Outcome;
 use crate::run::steps::{Failed, failed};
 
 /// One statement of so many is about what all clients have together.

@@ -27,8 +27,8 @@ use super::clients::{Clients, as_text};
 use super::hub::now;
 use crate::draw::Draws;
 use crate::oracle::{ClientOracle, Violation};
+use crate::outcome::Outcome;
 use crate::plan::PlannedWorkload;
-use crate::run::outcome::Outcome;
 use crate::run::steps::{Beside, Failed, failed};
 use crate::scenario::{Mix, WorkloadKind};
 

@@ -8,7 +8,7 @@ use super::super::raw;
 use super::super::{Exempt, Expect, Held};
 use super::{Decoder, text_span};
 use crate::oracle::NAMES;
-use crate::run::outcome::Outcome;
+use crate::outcome::Outcome;
 
 /// How a scenario may be declared to end: all but `pass` are canaries.
 pub(in crate::scenario) const EXPECTED_OUTCOMES: &[&str] = &["pass", "safety", "liveness", "panic", "vacuous"];

@@ -18,9 +18,9 @@ use nix::sys::time::TimeValLike;
 use nix::unistd::Pid;
 
 use super::log::LogFiles;
-use crate::run::outcome::Outcome;
-use crate::run::report::SeedReport;
-use crate::worker::{ARGUMENT, Job, Message, WALL_LIMIT};
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
+use crate::sweep::worker::{ARGUMENT, Job, Message, WALL_LIMIT};
 
 /// How workers are started. The same for all of a sweep; only `doctor` varies it, to show that nothing depends on it.
 #[derive(Clone, Debug)]

@@ -13,17 +13,17 @@ use super::pool;
 use super::process::{Keep, NO_WORKER, Workers};
 use super::project::Project;
 use crate::fuzz;
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write, write_seed};
 use crate::report::summary::{Done, SIGNATURES};
 use crate::report::text::seconds;
-use crate::run::outcome::Outcome;
-use crate::run::report::SeedReport;
 use crate::run::{SelfTest, Setup};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
-use crate::worker::{Job, Work};
+use crate::sweep::worker::{Job, Work};
 
 /// Failures of one signature whose files are kept; further ones are only counted.
 pub const KEPT: u64 = 10;
@@ -346,7 +346,7 @@ impl fmt::Display for SelfTests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::report::Checkpoint;
+    use crate::outcome::report::Checkpoint;
 
     #[test]
     fn where_two_runs_part_is_told_with_its_time() {

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
 use crate::report::text::{first_difference, result_text, story_text};
-use crate::run::outcome::Outcome;
-use crate::run::report::SeedReport;
 use crate::scenario::Scenario;
 
 /// Judges what the worker reported. A scenario that must fail passes if it failed as declared; a result or a story that
@@ -75,7 +75,7 @@ fn reviewed(file: &Path) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::report::ResultRows;
+    use crate::outcome::report::ResultRows;
 
     fn scenario(outcome: &str) -> Scenario {
         let expect = match outcome {

@@ -1,9 +1,11 @@
 //! How a seed ends, and what a sweep's process exits with.
 
+pub mod report;
+
 use std::fmt;
 use std::str::FromStr;
 
-use crate::scenario::period::as_text;
+use crate::text::{as_text, one_of};
 
 /// How one seed ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,7 +89,7 @@ impl FromStr for Outcome {
     fn from_str(text: &str) -> Result<Outcome, String> {
         let names: Vec<&str> = Outcome::ALL.iter().map(|(_, name, _)| *name).collect();
         let found = Outcome::ALL.iter().find(|(_, name, _)| *name == text);
-        found.map(|(outcome, ..)| *outcome).ok_or_else(|| crate::scenario::position::one_of("an outcome", text, &names))
+        found.map(|(outcome, ..)| *outcome).ok_or_else(|| one_of("an outcome", text, &names))
     }
 }
 

@@ -17,13 +17,13 @@ use tokio::sync::mpsc;
 
 use super::clients::Clients;
 use super::hub::{Hub, It, Strike};
-use super::report::Effect as Did;
 use super::steps::{Failed, PATIENCE, failed};
-use crate::cluster::{CLIENTS, Cluster, Still};
 use crate::disk::{Class, Fate, Moment, Op, RuleId, SimDisk, Site};
 use crate::draw::Draws;
 use crate::net::{Frame, FrameFate, Obstacle, SimNet};
+use crate::outcome::report::Effect as Did;
 use crate::plan::PlannedFault;
+use crate::run::cluster::{CLIENTS, Cluster, Still};
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::{Direction, Fault, Side};
 use crate::scenario::target::{Region, Regions, Target};
@@ -35,7 +35,7 @@ const SUPERVISED_EVERY: Duration = Duration::from_secs(1);
 
 /// See the module. Clones share what is under way.
 #[derive(Clone)]
-pub struct Striker {
+pub struct Injector {
     cluster: Cluster,
     clients: Clients,
     hub: Hub,
@@ -136,19 +136,19 @@ struct Aim {
     met: u64,
 }
 
-impl Striker {
+impl Injector {
     /// Strikes `cluster`.
-    pub fn new(cluster: Cluster, clients: Clients, hub: Hub, draws: Draws) -> Striker {
+    pub fn new(cluster: Cluster, clients: Clients, hub: Hub, draws: Draws) -> Injector {
         let (deaths, mut died) = mpsc::unbounded_channel();
-        let striker = Striker { cluster, clients, hub, draws, shared: Arc::default(), deaths };
-        let (cutter, tells) = (striker.clone(), striker.hub.waits_for_sendings());
-        striker.cluster.net().on_frame(Some(Arc::new(move |frame| match tells {
+        let injector = Injector { cluster, clients, hub, draws, shared: Arc::default(), deaths };
+        let (cutter, tells) = (injector.clone(), injector.hub.waits_for_sendings());
+        injector.cluster.net().on_frame(Some(Arc::new(move |frame| match tells {
             true => cutter.fate_of_told(frame),
             false => cutter.fate(frame),
         })));
-        let executor = striker.clone();
-        striker.hub.strike_at_once_by(Some(Arc::new(move |strike| executor.strike_dead(strike))));
-        let undertaker = striker.clone();
+        let executor = injector.clone();
+        injector.hub.strike_at_once_by(Some(Arc::new(move |strike| executor.strike_dead(strike))));
+        let undertaker = injector.clone();
         madsim::task::spawn(async move {
             while let Some(Dead { node, incarnation, power, back, by }) = died.recv().await {
                 // Something else ended it at the same moment: it dies of this one another time.
@@ -160,15 +160,15 @@ impl Striker {
                 undertaker.kill(node, power).await;
                 undertaker.keep_down(node, back.is_none());
                 if let Some(back) = back {
-                    undertaker.later(back, vec![node], Striker::bring_back);
+                    undertaker.later(back, vec![node], Injector::bring_back);
                 }
             }
         });
-        madsim::task::spawn(striker.clone().supervise());
-        if striker.hub.waits_for_durable_steps() {
-            striker.cluster.ids().into_iter().for_each(|node| striker.watch(node));
+        madsim::task::spawn(injector.clone().supervise());
+        if injector.hub.waits_for_durable_steps() {
+            injector.cluster.ids().into_iter().for_each(|node| injector.watch(node));
         }
-        striker
+        injector
     }
 
     /// Starts processes again that ended by themselves, as whoever runs a server has it done; not where a store is damaged, which
@@ -195,7 +195,7 @@ impl Striker {
         self.strike_within(Reach::Everything, name, label, fault, it).await
     }
 
-    /// As [`Striker::strike`], for a fault of a storm: it destroys what its plan lets it.
+    /// As [`Injector::strike`], for a fault of a storm: it destroys what its plan lets it.
     pub async fn strike_planned(&self, planned: &PlannedFault) -> bool {
         let reach = if planned.repairable { Reach::Repairable } else { Reach::Detectable };
         self.strike_within(reach, &planned.name, planned.label(), &planned.fault, It::default()).await
@@ -244,7 +244,7 @@ impl Striker {
                     }
                 }
                 if let Some(after) = death.restart_after {
-                    self.later(after.duration(), nodes.clone(), Striker::bring_back);
+                    self.later(after.duration(), nodes.clone(), Injector::bring_back);
                 }
                 !nodes.is_empty()
             }
@@ -265,8 +265,8 @@ impl Striker {
                     self.did(label, Did::Pauses, u64::from(self.cluster.pause(*node, Still::Paused)));
                 }
                 if let Some(lasts) = stay.lasts {
-                    self.later(lasts.duration(), nodes.clone(), |striker, node| {
-                        striker.cluster.resume(node, Still::Paused);
+                    self.later(lasts.duration(), nodes.clone(), |injector, node| {
+                        injector.cluster.resume(node, Still::Paused);
                     });
                 }
                 !nodes.is_empty()
@@ -379,10 +379,12 @@ impl Striker {
                     }
                 }
                 if let Some(freeze) = freeze {
-                    self.later(freeze.duration(), nodes.clone(), |striker, node| striker.cluster.clock(node).thaw());
+                    self.later(freeze.duration(), nodes.clone(), |injector, node| injector.cluster.clock(node).thaw());
                 }
                 if let Some(lasts) = lasts {
-                    self.later(lasts.duration(), nodes.clone(), |striker, node| striker.cluster.clock(node).correct());
+                    self.later(lasts.duration(), nodes.clone(), |injector, node| {
+                        injector.cluster.clock(node).correct()
+                    });
                 }
                 !nodes.is_empty()
             }
@@ -424,7 +426,7 @@ impl Striker {
         self.count(Did::UnsyncedBytesLost, loss.bytes);
         self.count(Did::SectorsTorn, loss.sectors_torn);
         self.count(Did::DirectoryEntriesLost, loss.entries);
-        super::watch::look_at_disk(&self.cluster, &self.hub, node).await;
+        super::probes::look_at_disk(&self.cluster, &self.hub, node).await;
     }
 
     /// One of these regions that is led, drawn where there are several, and its leader.
@@ -459,8 +461,8 @@ impl Striker {
 
     /// Is asked about every operation of the node's disk.
     fn watch(&self, node: NodeId) {
-        let striker = self.clone();
-        self.cluster.disk(node).on_op(Arc::new(move |site| striker.at_operation(node, site)));
+        let injector = self.clone();
+        self.cluster.disk(node).on_op(Arc::new(move |site| injector.at_operation(node, site)));
     }
 
     /// Whether the node dies at this operation of its disk.
@@ -515,7 +517,7 @@ impl Striker {
         nodes
     }
 
-    /// As [`Striker::strike_now`]; who is to die of it neither writes nor sends anything from this moment on.
+    /// As [`Injector::strike_now`]; who is to die of it neither writes nor sends anything from this moment on.
     fn strike_dead(&self, strike: Strike) {
         let power = matches!(strike.fault, Fault::PowerLoss(_));
         self.strike_now(strike).into_iter().for_each(|node| self.cluster.halt(node, power));
@@ -726,14 +728,14 @@ impl Striker {
     fn place(&self, label: &str, obstacles: Vec<Obstacle>, lasts: Option<Duration>) {
         let numbers = self.keep(label, obstacles);
         let Some(lasts) = lasts else { return };
-        let striker = self.clone();
+        let injector = self.clone();
         madsim::task::spawn(async move {
             madsim::time::sleep(lasts).await;
             // Where nobody had anything to send meanwhile nobody was cut off: they are when they have.
-            while striker.have_held(&numbers) == Some(false) && !striker.shared().calm {
+            while injector.have_held(&numbers) == Some(false) && !injector.shared().calm {
                 madsim::time::sleep(Duration::from_millis(100)).await;
             }
-            numbers.into_iter().for_each(|number| striker.lift(number));
+            numbers.into_iter().for_each(|number| injector.lift(number));
         });
     }
 
@@ -753,11 +755,11 @@ impl Striker {
         }
     }
 
-    fn later(&self, after: Duration, nodes: Vec<NodeId>, act: fn(&Striker, NodeId)) {
-        let striker = self.clone();
+    fn later(&self, after: Duration, nodes: Vec<NodeId>, act: fn(&Injector, NodeId)) {
+        let injector = self.clone();
         madsim::task::spawn(async move {
             madsim::time::sleep(after).await;
-            nodes.iter().for_each(|node| act(&striker, *node));
+            nodes.iter().for_each(|node| act(&injector, *node));
         });
     }
 
@@ -794,7 +796,7 @@ impl Striker {
         chosen
     }
 
-    /// As [`Striker::nodes`], only to look: nothing is drawn and nothing written down.
+    /// As [`Injector::nodes`], only to look: nothing is drawn and nothing written down.
     pub fn would_hit(&self, name: &str, target: &Target) -> Vec<NodeId> {
         match target {
             Target::RandomNode | Target::RandomReplica(_) | Target::RandomFollower(_) => self.cluster.ids(),

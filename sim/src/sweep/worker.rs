@@ -17,11 +17,13 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use serde::{Deserialize, Serialize};
 
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
 use crate::run::live::Live;
 use crate::run::log;
-use crate::run::outcome::Outcome;
-use crate::run::report::SeedReport;
+pub use crate::run::message::Message;
 use crate::run::{SelfTest, Setup, run_plan, run_self_test};
+pub use crate::text::without_numbers;
 
 /// The only argument of a worker.
 pub const ARGUMENT: &str = "worker";
@@ -62,28 +64,6 @@ pub enum Work {
         /// With which seed.
         seed: u64,
     },
-}
-
-/// What a worker says.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Message {
-    /// A recorded event.
-    Event(String),
-    /// The end.
-    Report(Box<SeedReport>),
-    /// The system refused a limit or a setting. The run goes on without it.
-    Warning(String),
-}
-
-impl Message {
-    /// Writes it as one line.
-    pub fn write(&self, to: &mut dyn Write) -> io::Result<()> {
-        let mut line = serde_json::to_vec(self)?;
-        line.push(b'\n');
-        to.write_all(&line)?;
-        to.flush()
-    }
 }
 
 /// The first panic of the process, for the report.
@@ -155,7 +135,7 @@ fn work() -> Result<(), String> {
         report = report.turned(Outcome::Panic, panicked.signature(), what);
     }
     let usage = getrusage(UsageWho::RUSAGE_SELF).map_err(|err| format!("no resource usage: {err}"))?;
-    report.cpu_ms = crate::runner::process::cpu_ms(&usage);
+    report.cpu_ms = crate::sweep::process::cpu_ms(&usage);
     report.peak_memory_kb = usage.max_rss().unsigned_abs() / RSS_UNITS_PER_KB;
     heard.hush();
     Message::Report(Box::new(report)).write(&mut messages).map_err(|err| format!("no report: {err}"))
@@ -232,19 +212,6 @@ fn note_panic(info: &PanicHookInfo<'_>) {
     let _ = writeln!(io::stderr(), "panic at {place}: {message}\n{}", std::backtrace::Backtrace::force_capture());
     let mut first = PANIC.lock().unwrap_or_else(PoisonError::into_inner);
     first.get_or_insert(Panicked { place, message });
-}
-
-/// `text` with `#` for each number: what happens to one of many is the same as what happens to another one.
-pub fn without_numbers(text: &str) -> String {
-    let mut without = String::new();
-    for c in text.chars() {
-        match c {
-            '0'..='9' if without.ends_with('#') => {}
-            '0'..='9' => without.push('#'),
-            _ => without.push(c),
-        }
-    }
-    without
 }
 
 impl Panicked {

@@ -16,10 +16,10 @@ use engine::types::{
 };
 
 use super::hub::Hub;
-use crate::cluster::Cluster;
 use crate::disk::FileInfo;
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::{IndexOracle, ReplicaOracle, Scanned, images, or_nothing};
+use crate::run::cluster::Cluster;
 
 /// Replicas on a disk that was lost are waited for until they are made elsewhere, if a node counts as dead so soon.
 pub const REPLACED_WITHIN_MS: u64 = 60_000;

@@ -6,9 +6,9 @@ use engine::server::message::Request;
 use engine::types::{NodeId, RegionId};
 
 use super::super::hub::now;
-use super::Striker;
-use crate::cluster::Still;
-use crate::run::report::Effect as Did;
+use super::Injector;
+use crate::outcome::report::Effect as Did;
+use crate::run::cluster::Still;
 use crate::scenario::fault::Direction;
 
 /// A slow node stands still once in this time.
@@ -17,7 +17,7 @@ const CYCLE_MS: u64 = 200;
 /// How often it is looked whether something is so by now.
 const LOOK: Duration = Duration::from_millis(100);
 
-impl Striker {
+impl Injector {
     /// Stops the node for `percent` of the time, as long as it lasts.
     pub(super) async fn slow(self, label: String, node: NodeId, percent: u64, lasts: Option<Duration>) {
         let until = lasts.map(|lasts| now() + lasts);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use engine::types::NodeId;
 
 use super::super::hub::It;
-use super::Striker;
+use super::Injector;
 use crate::net::{Obstacle, SimNet, Slowness};
 use crate::scenario::fault::{Direction, SlowLink};
 use crate::scenario::target::Target;
@@ -13,7 +13,7 @@ use crate::scenario::target::Target;
 /// A node and those at the other ends of its links.
 type Ends = (NodeId, Vec<NodeId>);
 
-impl Striker {
+impl Injector {
     /// Each of `target` with the other ends: `to`, or everybody.
     pub(super) fn ends(&self, name: &str, target: &Target, to: Option<&Target>, it: It) -> Vec<Ends> {
         let to = to.map(|to| self.nodes(name, to, it));
@@ -69,14 +69,14 @@ impl Striker {
     ) -> bool {
         let ends = self.ends(name, target, to, it);
         let hits = !ends.is_empty();
-        let (striker, label) = (self.clone(), label.to_string());
+        let (injector, label) = (self.clone(), label.to_string());
         let strike = move || {
-            if striker.shared().calm {
+            if injector.shared().calm {
                 return true;
             }
             let links = ends.iter().flat_map(|(node, others)| others.iter().map(move |other| (*node, *other)));
-            let broken: u64 = links.map(|(node, other)| what(striker.cluster.net(), node, other)).sum();
-            striker.credit(&label, broken);
+            let broken: u64 = links.map(|(node, other)| what(injector.cluster.net(), node, other)).sum();
+            injector.credit(&label, broken);
             broken > 0
         };
         if hits && !strike() {

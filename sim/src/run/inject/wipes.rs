@@ -6,9 +6,9 @@ use std::time::Duration;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::super::hub::It;
-use super::Striker;
+use super::Injector;
 use super::disks::Reach;
-use crate::run::report::Effect as Did;
+use crate::outcome::report::Effect as Did;
 use crate::scenario::fault::Death;
 use crate::scenario::target::Regions;
 
@@ -25,7 +25,7 @@ pub(super) enum Part {
 /// A folder, and who cannot do without it.
 type Victim = (String, Vec<ReplicaId>);
 
-impl Striker {
+impl Injector {
     /// The machine loses power and all that is on its disk, and may get another one.
     pub(super) async fn wipe(&self, reach: Reach, name: &str, label: &str, death: &Death, it: It) -> bool {
         let mut hit = false;
@@ -43,8 +43,8 @@ impl Striker {
             self.cluster.wipe(node, death.restart_after.is_some());
             self.did(label, Did::DisksWiped, 1);
             if let Some(after) = death.restart_after {
-                self.later(after.duration(), vec![node], |striker, node| {
-                    striker.cluster.replace_disk(node);
+                self.later(after.duration(), vec![node], |injector, node| {
+                    injector.cluster.replace_disk(node);
                 });
             }
             hit = true;
@@ -88,7 +88,7 @@ impl Striker {
             self.did(label, did, u64::from(self.cluster.disk(node).wipe_folder(&folder)));
             self.keep_down(node, death.restart_after.is_none());
             if let Some(after) = death.restart_after {
-                self.later(after.duration(), vec![node], Striker::bring_back);
+                self.later(after.duration(), vec![node], Injector::bring_back);
             }
             hit = true;
         }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::super::hub::It;
-use super::{Aim, Striker};
+use super::{Aim, Injector};
 use crate::disk::{Class, Effect, Failure, Guard, Moment, Op, Rule};
 use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, FileClass};
 
@@ -27,7 +27,7 @@ pub(super) enum Reach {
     Repairable,
 }
 
-impl Striker {
+impl Injector {
     pub(super) fn fail_disk(&self, reach: Reach, name: &str, label: &str, fault: &DiskFault, it: It) -> bool {
         let nodes = self.nodes(name, &fault.node, it);
         let class = match fault.files {
@@ -86,11 +86,11 @@ impl Striker {
                 account.armed.push((disk.clone(), armed));
             }
             if let Some(lasts) = fault.lasts {
-                let striker = self.clone();
+                let injector = self.clone();
                 madsim::task::spawn(async move {
                     madsim::time::sleep(lasts.duration()).await;
                     // A disk that had nothing to do meanwhile was neither slow nor broken: it is so when it has.
-                    while disk.fired(armed) == 0 && !striker.shared().calm {
+                    while disk.fired(armed) == 0 && !injector.shared().calm {
                         madsim::time::sleep(Duration::from_millis(100)).await;
                     }
                     disk.disarm(armed);
@@ -107,11 +107,11 @@ impl Striker {
 
     /// Who decides which files on the node's disk may be damaged; none: all.
     fn guard(&self, reach: Reach, node: NodeId) -> Option<Guard> {
-        let striker = self.clone();
+        let injector = self.clone();
         match reach {
             Reach::Everything => None,
-            Reach::Detectable => Some(Arc::new(move |path| !striker.is_end_of_log(node, path))),
-            Reach::Repairable => Some(Arc::new(move |path| striker.can_spare(node, path))),
+            Reach::Detectable => Some(Arc::new(move |path| !injector.is_end_of_log(node, path))),
+            Reach::Repairable => Some(Arc::new(move |path| injector.can_spare(node, path))),
         }
     }
 

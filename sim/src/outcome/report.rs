@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::outcome::Outcome;
+use super::Outcome;
 use crate::draw::Decision;
 
 /// The report of one seed of one scenario.
@@ -36,7 +36,7 @@ pub struct SeedReport {
     pub exempted: BTreeMap<String, Exempted>,
     /// How much each fault did, by the name of an [`Effect`].
     pub effects: BTreeMap<String, u64>,
-    /// How often each situation was reached that a sweep should reach, by the name of a [`Mark`](super::marks::Mark).
+    /// How often each situation was reached that a sweep should reach, by the name of a [`Mark`](crate::run::marks::Mark).
     pub marks: BTreeMap<String, u64>,
     /// What clients were told, by client, in its order: of each answer a checksum without times. Where the clients of a
     /// scenario own their rows it is the same under every schedule and every set of options.
@@ -46,6 +46,9 @@ pub struct SeedReport {
     pub result: Vec<ResultRows>,
     /// The story, as it is reviewed: no times, nodes by role.
     pub story: Vec<String>,
+    /// The lines of the fill snapshot. Empty if the scenario has none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fills: Vec<String>,
     /// What was decided during the run, by name.
     pub decisions: Vec<Decision>,
     /// Names of the tables that there were, by their ids.
@@ -144,6 +147,7 @@ impl SeedReport {
             history: BTreeMap::new(),
             result: Vec::new(),
             story: Vec::new(),
+            fills: Vec::new(),
             decisions: Vec::new(),
             tables: BTreeMap::new(),
             failure: None,

@@ -1,0 +1,14 @@
+//! A sweep: many runs, each in a worker process. It chooses the seeds, starts the workers and checks their reports.
+
+pub mod batch;
+pub mod judge;
+pub mod log;
+pub mod pool;
+pub mod process;
+pub mod project;
+pub mod seeds;
+pub mod worker;
+
+// Former path.
+#[doc(hidden)]
+pub use batch as sweep;

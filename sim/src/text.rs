@@ -1,0 +1,91 @@
+//! Small helpers for the text that every layer prints: counts, times, names of regions, suggestions.
+
+use std::collections::BTreeMap;
+
+/// Region `t5/0` by the name of its table: `flights/0`.
+pub fn region_name(tables: &BTreeMap<u32, String>, region: &str) -> Option<String> {
+    let (table, number) = region.strip_prefix('t')?.split_once('/')?;
+    Some(format!("{}/{number}", tables.get(&table.parse().ok()?)?))
+}
+
+/// The text with each region by the name of its table.
+pub fn with_region_names(tables: &BTreeMap<u32, String>, text: &str) -> String {
+    let is_within = |letter: char| letter.is_alphanumeric() || matches!(letter, '/' | '_');
+    let word = |piece: &str| {
+        let (word, rest) = piece.split_at(piece.trim_end_matches(|letter| !is_within(letter)).len());
+        region_name(tables, word).map_or_else(|| piece.to_string(), |name| name + rest)
+    };
+    text.split_inclusive(|letter| !is_within(letter)).map(word).collect()
+}
+
+/// `1 row`, `2 rows`
+pub fn counted(count: u64, one: &str) -> String {
+    format!("{count} {one}{}", if count == 1 { "" } else { "s" })
+}
+
+/// `12.345 s`
+pub fn seconds(ms: u64) -> String {
+    format!("{}.{:03} s", ms / 1000, ms % 1000)
+}
+
+/// `text` with `#` for each number: what happens to one of many is the same as what happens to another one.
+pub fn without_numbers(text: &str) -> String {
+    let mut without = String::new();
+    for c in text.chars() {
+        match c {
+            '0'..='9' if without.ends_with('#') => {}
+            '0'..='9' => without.push('#'),
+            _ => without.push(c),
+        }
+    }
+    without
+}
+
+/// How many names are read where one of them is meant.
+const READABLE: usize = 40;
+
+/// `expected WHAT, found "given"; did you mean ..? (..)`: the near miss before the list of all, which is left out where it is long.
+pub(crate) fn one_of(what: &str, given: &str, known: &[&str]) -> String {
+    let near = nearest(given, known).map(|near| format!("; did you mean \"{near}\"?"));
+    let all = match known.len() {
+        0 => " (there is none)".to_string(),
+        many if many > READABLE && near.is_some() => String::new(),
+        _ => format!(" ({})", known.join(", ")),
+    };
+    format!("expected {what}, found \"{given}\"{}{all}", near.unwrap_or_default())
+}
+
+/// The known name that a person most likely meant: at most a third of its letters are wrong, or one is the beginning of the
+/// other.
+pub(crate) fn nearest<'a>(given: &str, known: &[&'a str]) -> Option<&'a str> {
+    let given = given.to_lowercase();
+    let length = given.chars().count();
+    let begins = |name: &str| length >= 3 && (name.starts_with(&given) || (name.len() >= 3 && given.starts_with(name)));
+    known
+        .iter()
+        .map(|name| (strsim::damerau_levenshtein(&given, &name.to_lowercase()), *name))
+        .filter(|(distance, name)| {
+            *distance <= name.chars().count().max(length).max(3) / 3 && *distance < length.max(1)
+                || begins(&name.to_lowercase())
+        })
+        .min()
+        .map(|(_, name)| name)
+}
+
+/// Serde as text, both ways, for a type with `Display` and `FromStr`.
+macro_rules! as_text {
+    ($($type:ty),*) => {$(
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                <String as serde::Deserialize>::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+            }
+        }
+    )*};
+}
+pub(crate) use as_text;
