@@ -33,6 +33,16 @@ pub struct ClientOracle {
     evaluations: u64,
 }
 
+impl super::Oracle for ClientOracle {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn evaluations(&self) -> u64 {
+        self.evaluations
+    }
+}
+
 impl ClientOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;

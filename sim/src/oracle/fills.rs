@@ -128,6 +128,24 @@ pub struct Job {
     pub rows: u64,
 }
 
+impl super::Oracle for FillOracle {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
+        self.on_event(context.model, event)
+    }
+
+    fn evaluations(&self) -> u64 {
+        self.evaluations
+    }
+
+    fn is_required(&self, contents: super::Contents) -> bool {
+        contents.views
+    }
+}
+
 impl FillOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;

@@ -56,6 +56,21 @@ impl Promise {
     }
 }
 
+impl super::Oracle for DiskImageOracle {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
+        self.on_event(context.node, event);
+        Ok(())
+    }
+
+    fn evaluations(&self) -> u64 {
+        self.evaluations
+    }
+}
+
 impl DiskImageOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;

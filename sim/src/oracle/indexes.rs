@@ -6,6 +6,7 @@
 //!
 //! Does not check: the entries of an index that is being filled (no read uses it). Which index a query takes (golden scripts do).
 
+use engine::event::Event;
 use engine::region::request::IndexCheck;
 use engine::types::{ColumnId, NodeId, RegionId, ReplicaId, Sequence, Value};
 
@@ -19,6 +20,27 @@ pub(super) const NAME: &str = "indexes";
 pub struct IndexOracle {
     evaluations: u64,
     is_due: bool,
+}
+
+impl super::Oracle for IndexOracle {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, _: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
+        if let Event::IndexComplete { .. } = event {
+            self.note_complete();
+        }
+        Ok(())
+    }
+
+    fn evaluations(&self) -> u64 {
+        self.evaluations
+    }
+
+    fn is_required(&self, contents: super::Contents) -> bool {
+        contents.indexes
+    }
 }
 
 impl IndexOracle {

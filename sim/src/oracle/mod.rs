@@ -1,18 +1,21 @@
-//! Oracles: each watches one promise of the product while the run goes on, and at its end.
+//! Oracles. Each checks one promise of the engine, during the run and at its end.
 //!
-//! An oracle hears every [`Event`] synchronously, in the order in which they happened. It never awaits, draws or calls
-//! back into the cluster. It counts how often it judged something: one that was due and never did makes a run vacuous.
+//! Every oracle implements [`Oracle`] and is registered in `run/hub/oracles.rs`. It receives each [`Event`] synchronously and in
+//! order. It never awaits, draws or calls the cluster: the probes and the clients of a run bring it what they read. It counts its
+//! checks, and an oracle that was due and checked nothing makes the run vacuous.
 
 mod clients;
 mod fills;
 pub mod images;
 mod indexes;
+mod liveness;
 pub mod model;
 mod raft;
 mod replicas;
 mod scans;
 mod views;
 
+use std::any::Any;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -23,6 +26,8 @@ pub use clients::ClientOracle;
 pub use fills::{FillOracle, Job};
 pub use images::DiskImageOracle;
 pub use indexes::IndexOracle;
+pub use liveness::LivenessOracle;
+use model::Model;
 pub use raft::RaftOracle;
 pub use replicas::{ReplicaOracle, SILENT, judge_checksums};
 pub use scans::{ScanOracle, Scanned};
@@ -64,19 +69,61 @@ pub fn or_nothing(what: Option<impl Display>) -> String {
     what.map_or_else(|| "nothing".to_string(), |what| what.to_string())
 }
 
-/// Watches one promise.
-pub trait Oracle: Send {
-    /// Its name, as reports and planted bugs use it.
+/// What an oracle may read when it receives an event.
+pub struct Context<'a> {
+    /// Virtual time of the event.
+    pub at: Duration,
+    /// The node that emitted it.
+    pub node: NodeId,
+    /// What each region must hold, including this event.
+    pub model: &'a Model,
+    /// The oracles that are registered before this one. They have received the event.
+    pub earlier: &'a [&'a dyn Oracle],
+}
+
+impl Context<'_> {
+    /// The oracle of type `T`, if it is registered before this one.
+    pub fn earlier<T: Oracle>(&self) -> Option<&T> {
+        self.earlier.iter().find_map(|oracle| (*oracle as &dyn Any).downcast_ref())
+    }
+}
+
+/// What a run contained. It decides which oracles must have checked something.
+#[derive(Clone, Copy, Debug)]
+pub struct Contents {
+    /// A row was committed.
+    pub rows: bool,
+    /// A view was created.
+    pub views: bool,
+    /// An index was there to be checked.
+    pub indexes: bool,
+}
+
+/// Checks one promise.
+pub trait Oracle: Any + Send {
+    /// Its name in reports, exemptions and planted bugs: one of [`NAMES`].
     fn name(&self) -> &'static str;
 
-    /// Judges what just happened on `node`, at virtual time `at`.
-    fn on_event(&mut self, at: Duration, node: NodeId, event: &Event) -> Result<(), Violation>;
+    /// Checks an event of `node` at virtual time `at`. For an oracle that needs nothing but the events.
+    fn on_event(&mut self, _at: Duration, _node: NodeId, _event: &Event) -> Result<(), Violation> {
+        Ok(())
+    }
 
-    /// The node lost its processes, and with `power` what its disk had not synced.
-    fn on_crash(&mut self, node: NodeId, power: bool);
+    /// Checks an event against the model or another oracle. The run calls this; by default it calls [`Oracle::on_event`].
+    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+        self.on_event(context.at, context.node, event)
+    }
 
-    /// How often it judged something.
+    /// The node lost its process, and with `power` also what its disk had not synced.
+    fn on_crash(&mut self, _node: NodeId, _power: bool) {}
+
+    /// The number of checks that it made.
     fn evaluations(&self) -> u64;
+
+    /// Whether it must have checked something in a run with these contents.
+    fn is_required(&self, _contents: Contents) -> bool {
+        true
+    }
 }
 
 #[cfg(test)]

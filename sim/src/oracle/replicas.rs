@@ -130,8 +130,6 @@ impl Oracle for ReplicaOracle {
         }
     }
 
-    fn on_crash(&mut self, _node: NodeId, _power: bool) {}
-
     fn evaluations(&self) -> u64 {
         self.evaluations
     }

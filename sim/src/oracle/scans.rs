@@ -42,6 +42,21 @@ pub struct Scanned {
     pub rows: Vec<(Key, Row)>,
 }
 
+impl super::Oracle for ScanOracle {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn evaluations(&self) -> u64 {
+        self.evaluations
+    }
+
+    fn is_required(&self, contents: super::Contents) -> bool {
+        // A run without rows still shows something if it has a view: that the view can be created and read.
+        contents.rows || !contents.views
+    }
+}
+
 impl ScanOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;

@@ -74,6 +74,25 @@ struct Judged {
     has_failed: bool,
 }
 
+impl super::Oracle for ViewOracle {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
+        let fills = context.earlier().expect("the oracle of fills is registered before that of views");
+        self.on_event(context.model, fills, event)
+    }
+
+    fn evaluations(&self) -> u64 {
+        self.evaluations
+    }
+
+    fn is_required(&self, contents: super::Contents) -> bool {
+        contents.views
+    }
+}
+
 impl ViewOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;

@@ -1,8 +1,11 @@
-//! Where the run's events arrive: they extend the fingerprint, feed the model and the oracles, arm the rules, count for
-//! the claims and make the story. Everything here happens synchronously at the event; nothing here acts on the cluster:
-//! what a rule wants done goes to the run as a [`Strike`].
+//! The hub receives every event of a run. An event extends the fingerprint, updates the model, goes to the oracles, counts for
+//! the rules and the claims, and adds to the story.
+//!
+//! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Strike`] for the injector.
 
+mod oracles;
 mod places;
+mod rules;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,66 +13,33 @@ use std::time::Duration;
 
 use engine::event::{Event, Fields, Listen};
 use engine::meta::catalog::TableDef;
-use engine::meta::view::ViewState;
 use engine::meta::{Entry, MetaState, Outcome, Step};
-use engine::region::request::LegStatus;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
 use tokio::sync::{mpsc, watch};
 
+use self::rules::Armed;
+pub use self::rules::{Executor, It, Strike};
 use super::marks::{Marks, Scene};
 use super::story::Story;
 use crate::draw::Draws;
 use crate::net::Frame;
 use crate::oracle::model::Model;
 use crate::oracle::{
-    ClientOracle, DiskImageOracle, FillOracle, IndexOracle, LIVENESS, Oracle, RaftOracle, ReplicaOracle, ScanOracle,
+    ClientOracle, DiskImageOracle, FillOracle, IndexOracle, LivenessOracle, RaftOracle, ReplicaOracle, ScanOracle,
     ViewOracle, Violation,
 };
 use crate::outcome::report::{Exempted, Failure, StoryLine};
 use crate::plan::Plan;
+use crate::scenario::Trigger;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
-use crate::scenario::fault::{Fault, Profile};
+use crate::scenario::fault::Profile;
 use crate::scenario::happened::{Role, Tally};
-use crate::scenario::{Each, Rule, Trigger};
-use crate::text::{counted, region_name};
+use crate::text::region_name;
 use crate::trace::Trace;
 
 /// Lines of what happened last that a failure shows.
 const AROUND: usize = 24;
-/// So long all that is in a feeder must be in a view at calm; then what was there when that was asked first.
-const UP_TO_DATE: Duration = Duration::from_secs(5);
-
-/// A rule has met its event: its fault is to be carried out.
-#[derive(Clone, Debug)]
-pub struct Strike {
-    /// Which rule, for reports.
-    pub rule: String,
-    /// After this.
-    pub after: Duration,
-    /// Before whatever caused it goes on.
-    pub at_once: bool,
-    /// What.
-    pub fault: Fault,
-    /// What `it` stands for.
-    pub it: It,
-    /// For whom the rule counted the event.
-    pub by: It,
-    /// How the event's region stood at the event: the fault strikes later, and others maybe before it.
-    pub seen: Option<String>,
-}
-
-/// What the event of a rule was about.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct It {
-    /// Where it happened.
-    pub node: Option<NodeId>,
-    /// In which region.
-    pub region: Option<RegionId>,
-}
-
-/// Carries out a strike before whatever caused it goes on.
-pub type Executor = Arc<dyn Fn(Strike) + Send + Sync>;
 
 /// See the module. Clones are the same hub.
 #[derive(Clone)]
@@ -110,6 +80,7 @@ pub struct State {
     pub story: Story,
     raft: RaftOracle,
     states: ReplicaOracle,
+    liveness: LivenessOracle,
     leaders: BTreeMap<RegionId, (u64, ReplicaId)>,
     replicas: BTreeMap<ReplicaId, (RegionId, NodeId)>,
     /// Where replicas were made, those too that are not in the catalog yet.
@@ -128,8 +99,6 @@ pub struct State {
     failure: Option<(Failure, String)>,
     /// Oracles that do not count, with what they found.
     exempted: BTreeMap<String, Exempted>,
-    /// How often it was asked whether the replicas have come together.
-    convergence_asked: u64,
     /// Since when views have been asked to be up to their feeders, and to what is there then.
     due: Option<(Duration, BTreeMap<RegionId, Sequence>)>,
     rows: u64,
@@ -141,13 +110,6 @@ pub struct State {
     knows_history: bool,
 }
 
-/// A rule with what it has counted.
-struct Armed {
-    rule: Rule,
-    met: BTreeMap<It, u64>,
-    struck: u64,
-}
-
 impl Hub {
     /// A hub for `plan`, the strikes of its rules, and the versions to compare.
     pub fn new(
@@ -156,7 +118,6 @@ impl Hub {
     ) -> (Hub, mpsc::UnboundedReceiver<Strike>, mpsc::UnboundedReceiver<(NodeId, RegionId)>) {
         let (strikes, struck) = mpsc::unbounded_channel();
         let (swaps, swapped) = mpsc::unbounded_channel();
-        let rules = plan.rules.iter().map(|rule| Armed { rule: rule.clone(), met: BTreeMap::new(), struck: 0 });
         let may_fail = plan.expect.happened.iter().any(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));
         let state = State {
             model: Model::default(),
@@ -170,6 +131,7 @@ impl Hub {
             story: Story::default(),
             raft: RaftOracle::default(),
             states: ReplicaOracle::default(),
+            liveness: LivenessOracle::default(),
             leaders: BTreeMap::new(),
             replicas: (1..=u64::from(plan.cluster.nodes))
                 .map(|node| (ReplicaId(node), (RegionId::META, NodeId(node))))
@@ -179,7 +141,7 @@ impl Hub {
             meta: MetaState::new(),
             meta_applied: None,
             pending: BTreeMap::new(),
-            rules: rules.collect(),
+            rules: plan.rules.iter().map(Armed::new).collect(),
             waits: plan.awaited().into_iter().map(|condition| (condition.clone(), 0)).collect(),
             around: VecDeque::new(),
             under_way: BTreeSet::new(),
@@ -190,7 +152,6 @@ impl Hub {
                 .iter()
                 .map(|one| (one.oracle.clone(), Exempted { reason: one.reason.clone(), ..Exempted::default() }))
                 .collect(),
-            convergence_asked: 0,
             due: None,
             rows: 0,
             applied: BTreeMap::new(),
@@ -326,10 +287,7 @@ impl Hub {
             }
         }
         state.pending.retain(|(_, at), _| *at != node);
-        for oracle in state.listening() {
-            oracle.on_crash(node, power);
-        }
-        state.images.on_crash(node, power);
+        state.tell_crash(node, power);
         drop(state);
         self.0.pulse.send_modify(|count| *count += 1);
     }
@@ -391,19 +349,13 @@ impl State {
         if self.knows_history {
             self.model.on_event(event);
         }
-        self.images.on_event(node, event);
         if is_worth_a_line(event) {
             let regions: &dyn Fn(&str) -> Option<String> = &|region| region_name(&self.tables, region);
             let told = Fields { event, regions: Some(regions) };
             let line = format!("{} {told}", event.name());
             self.remember(at, node.0, line);
         }
-        let violations: Vec<Violation> =
-            self.listening().filter_map(|oracle| oracle.on_event(at, node, event).err()).collect();
-        violations.into_iter().for_each(|violation| self.fail(at, violation));
-        if self.knows_history {
-            self.judge_views(at, event);
-        }
+        self.check_event(at, node, event);
         let tables = std::mem::take(&mut self.tables);
         let table = |id: u32| tables.get(&id).cloned();
         self.tally.event(node, event, &table);
@@ -414,52 +366,6 @@ impl State {
         let mut strikes: Vec<Strike> =
             self.rules.iter_mut().filter_map(|armed| armed.hear(node, event, &table)).collect();
         self.tables = tables;
-        for strike in &mut strikes {
-            strike.seen = self.hit(strike.it);
-        }
-        strikes
-    }
-
-    /// And indexes. Of the fill first: what a region of a view must have follows from how far it is.
-    fn judge_views(&mut self, at: Duration, event: &Event) {
-        if let Event::IndexComplete { .. } = event {
-            self.indexes.note_complete();
-        }
-        let filled = self.fills.on_event(&self.model, event);
-        for (region, at_position) in self.fills.take_resumed() {
-            self.story.resumed(region, at_position);
-        }
-        let judged = filled.and_then(|()| self.views.on_event(&self.model, &self.fills, event));
-        if let Err(violation) = judged {
-            self.fail(at, violation);
-        }
-    }
-
-    fn step(&mut self, node: NodeId, seen: &Seen) -> Vec<Strike> {
-        let region = seen.replica.and_then(|replica| self.replicas.get(&replica)).map(|(region, _)| *region);
-        self.meet(node, region, |trigger, table| match trigger {
-            Trigger::Durable(durable) => durable.matches(node, seen, region, table),
-            _ => false,
-        })
-    }
-
-    fn sending(&mut self, frame: &Frame) -> Vec<Strike> {
-        self.meet(frame.from, None, |trigger, _| match trigger {
-            Trigger::Sending(sending) => sending.matches(frame),
-            _ => false,
-        })
-    }
-
-    /// What the rules want done of which `is_met` says that it has happened, on `node`.
-    fn meet(
-        &mut self,
-        node: NodeId,
-        region: Option<RegionId>,
-        is_met: impl Fn(&Trigger, &dyn Fn(u32) -> Option<String>) -> bool,
-    ) -> Vec<Strike> {
-        let table = |id: u32| self.tables.get(&id).cloned();
-        let met = self.rules.iter_mut().filter(|armed| is_met(&armed.rule.on, &table));
-        let mut strikes: Vec<Strike> = met.filter_map(|armed| armed.count(node, region, &table)).collect();
         for strike in &mut strikes {
             strike.seen = self.hit(strike.it);
         }
@@ -505,12 +411,6 @@ impl State {
                 self.learn(&table);
             }
         }
-    }
-
-    /// The oracles that hear all events.
-    fn listening(&mut self) -> impl Iterator<Item = &mut dyn Oracle> {
-        let raft = self.knows_history.then_some(&mut self.raft as &mut dyn Oracle);
-        raft.into_iter().chain([&mut self.states as &mut dyn Oracle])
     }
 
     /// A replica has taken the place of another one.
@@ -562,154 +462,6 @@ impl State {
         self.failure.as_ref()
     }
 
-    /// Why a view that is neither paused nor failed is not up to its feeders; none: all are. Rows may expire all the time: then it is
-    /// enough to have what was there some time ago.
-    pub fn behind(&mut self) -> Option<String> {
-        let (since, mut due) = self.due.take().unwrap_or_else(|| (now(), BTreeMap::new()));
-        let is_patient = now() < since + UP_TO_DATE;
-        let mut views = self.views();
-        views.retain(|(_, view)| !view.is_paused && !matches!(view.state, ViewState::Failed(_)));
-        // A view that another one reads is the older one: what is due of it is known when it has what is due itself.
-        views.sort_unstable_by_key(|(table, _)| table.id);
-        let mut behind = None;
-        for (table, view) in views {
-            for feeder in self.fills.feeders(&self.model, &table) {
-                due.entry(feeder).or_insert_with(|| self.fills.sequence(feeder));
-            }
-            let needed = if is_patient { &BTreeMap::new() } else { &due };
-            let lag = self.fills.lag(&self.model, &table, needed).filter(|_| self.knows_history);
-            let why = match view.state {
-                ViewState::Ready => lag,
-                _ => Some(lag.unwrap_or_else(|| "the catalog says so".to_string())),
-            };
-            let state = view.state.name();
-            behind = why.map(|why| format!("view {} is {state} and not up to its feeders: {why}", table.name));
-            if behind.is_some() {
-                break;
-            }
-        }
-        self.due = Some((since, due));
-        behind
-    }
-
-    /// At calm: holds each view that is READY against its query over all that is in its feeders, if it has all that.
-    pub fn judge_whole_views(&mut self) -> Result<(), Violation> {
-        for (table, view) in self.views() {
-            if view.state == ViewState::Ready && self.fills.lag(&self.model, &table, &BTreeMap::new()).is_none() {
-                self.views.judge_whole(&self.model, &table)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// At calm: `region` has the legs that the catalog says, as its log and its leader know them.
-    pub fn judge_residue(&mut self, region: RegionId, leader: &[LegStatus]) -> Result<(), Violation> {
-        let views = self.meta.views().filter(|(_, view)| !matches!(view.state, ViewState::Failed(_)));
-        self.fills.judge_residue(&self.model, views.map(|(table, _)| table), region, leader)
-    }
-
-    /// Oracles that had something to judge in this run and judged nothing; those that are exempt need not. `lasting`: what is not there
-    /// any more does not count, for it may have come and gone between two looks.
-    pub fn idle_oracles(&self, lasting: bool) -> Vec<String> {
-        let idle = self.evaluations().into_iter().filter(|(_, count)| *count == 0).map(|(oracle, _)| oracle);
-        idle.filter(|oracle| self.is_due(oracle, lasting) && !self.exempted.contains_key(oracle)).collect()
-    }
-
-    fn is_due(&self, oracle: &str, lasting: bool) -> bool {
-        match oracle {
-            FillOracle::NAME | ViewOracle::NAME => self.views.is_due(),
-            // A run that writes no row shows nothing, unless it has a view: then it shows that the view can be made and read.
-            ScanOracle::NAME => self.rows() > 0 || !self.views.is_due(),
-            // Also one that never had all rows.
-            IndexOracle::NAME => {
-                (self.indexes.is_due() && !lasting)
-                    || self.meta.tables().any(|table| !table.schema.indexes().is_empty())
-            }
-            _ => true,
-        }
-    }
-
-    /// Begins to count the events of `condition`; answers the counter.
-    pub fn count(&mut self, condition: &Condition) -> usize {
-        if let Some(at) = self.waits.iter().position(|(known, _)| known == condition) {
-            return at;
-        }
-        self.waits.push((condition.clone(), 0));
-        self.waits.len() - 1
-    }
-
-    /// How often the condition of the counter was met.
-    pub fn counted(&self, counter: usize) -> u64 {
-        self.waits[counter].1
-    }
-
-    /// How often the rule of that name struck.
-    pub fn struck(&self, rule: &str) -> u64 {
-        self.rules.iter().filter(|armed| armed.rule.name == rule).map(|armed| armed.struck).sum()
-    }
-
-    /// A strike came too late: whom it was for had died of something else. The next event of the rule counts in its place.
-    pub fn missed(&mut self, strike: &Strike) {
-        for armed in self.rules.iter_mut().filter(|armed| armed.rule.name == strike.rule) {
-            armed.struck = armed.struck.saturating_sub(1);
-            if let Some(met) = armed.met.get_mut(&strike.by) {
-                *met = met.saturating_sub(1);
-            }
-        }
-    }
-
-    /// Rules that never struck, with what was seen.
-    pub fn idle_rules(&self) -> Vec<String> {
-        let idle = self.rules.iter().filter(|armed| armed.struck == 0);
-        idle.map(|armed| {
-            let met: u64 = armed.met.values().sum();
-            format!(
-                "rule \"{}\" (line {}) never struck: {} happened {}, it strikes at number {}",
-                armed.rule.name,
-                armed.rule.line,
-                armed.rule.on,
-                counted(met, "time"),
-                armed.rule.nth
-            )
-        })
-        .collect()
-    }
-
-    /// It is asked whether the replicas have come together.
-    pub fn asks_for_convergence(&mut self) {
-        self.convergence_asked += 1;
-    }
-
-    /// Whether all faults are over.
-    pub fn is_calm(&self) -> bool {
-        self.convergence_asked > 0
-    }
-
-    /// How often each oracle judged something: all of [`crate::oracle::NAMES`].
-    pub fn evaluations(&self) -> BTreeMap<String, u64> {
-        let listening: [&dyn Oracle; 2] = [&self.raft, &self.states];
-        let listening = listening.into_iter().map(|oracle| (oracle.name(), oracle.evaluations()));
-        let others = [
-            (ClientOracle::NAME, self.clients.evaluations()),
-            (DiskImageOracle::NAME, self.images.evaluations()),
-            (ScanOracle::NAME, self.scans.evaluations()),
-            (FillOracle::NAME, self.fills.evaluations()),
-            (IndexOracle::NAME, self.indexes.evaluations()),
-            (ViewOracle::NAME, self.views.evaluations()),
-            (LIVENESS, self.convergence_asked),
-        ];
-        listening.chain(others).map(|(name, count)| (name.to_string(), count)).collect()
-    }
-
-    /// What exemptions excused so far.
-    pub fn exempted(&self) -> BTreeMap<String, Exempted> {
-        let evaluations = self.evaluations();
-        let idle = |oracle: &String| evaluations.get(oracle).is_none_or(|count| *count == 0);
-        let with_idle =
-            |(oracle, one): (&String, &Exempted)| (oracle.clone(), Exempted { idle: idle(oracle), ..one.clone() });
-        self.exempted.iter().map(with_idle).collect()
-    }
-
     /// What happened last.
     pub fn around(&self) -> Vec<StoryLine> {
         self.around.iter().cloned().collect()
@@ -728,46 +480,6 @@ impl State {
     /// Rows committed.
     pub fn rows(&self) -> u64 {
         self.rows
-    }
-}
-
-impl Armed {
-    fn hear(&mut self, node: NodeId, event: &Event, table: &dyn Fn(u32) -> Option<String>) -> Option<Strike> {
-        match &self.rule.on {
-            Trigger::Event(condition) if condition.matches(node, event, table, None) => {
-                self.count(node, event.region(), table)
-            }
-            _ => None,
-        }
-    }
-
-    /// What it waits for has happened on `node`, in `region` if it is of one.
-    fn count(
-        &mut self,
-        node: NodeId,
-        region: Option<RegionId>,
-        table: &dyn Fn(u32) -> Option<String>,
-    ) -> Option<Strike> {
-        let it = It { node: Some(node), region };
-        let by = match &self.rule.each {
-            None => It::default(),
-            Some(Each::Node) => It { node: Some(node), region: None },
-            Some(Each::Region) => It { node: None, region },
-            Some(Each::RegionOf(name)) => {
-                let region = region.filter(|region| table(region.table().0).as_ref() == Some(name))?;
-                It { node: None, region: Some(region) }
-            }
-            Some(Each::Replica) => it,
-        };
-        let met = self.met.entry(by).or_default();
-        *met += 1;
-        if *met < self.rule.nth || *met >= self.rule.nth + self.rule.times {
-            return None;
-        }
-        self.struck += 1;
-        let after = self.rule.after.map_or(Duration::ZERO, |after| after.duration());
-        let Rule { name, at_once, fault, .. } = &self.rule;
-        Some(Strike { rule: name.clone(), after, at_once: *at_once, fault: fault.clone(), it, by, seen: None })
     }
 }
 
@@ -798,7 +510,7 @@ fn is_worth_a_line(event: &Event) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::oracle::NAMES;
+    use crate::oracle::{LIVENESS, NAMES};
     use crate::scenario::parse;
 
     fn plan(expect: &str) -> Plan {

@@ -1,0 +1,147 @@
+//! The one list of oracles, and what the run asks of all of them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use engine::event::Event;
+use engine::meta::view::ViewState;
+use engine::region::request::LegStatus;
+use engine::types::{NodeId, RegionId};
+
+use super::{State, now};
+use crate::oracle::model::Model;
+use crate::oracle::{Contents, Context, NEED_HISTORY, Oracle, Violation};
+use crate::outcome::report::Exempted;
+
+/// For this long after the faults, a view must reach the newest rows of its feeders. Afterwards it must reach the rows that were
+/// there at the first check.
+const UP_TO_DATE: Duration = Duration::from_secs(5);
+
+macro_rules! register {
+    ($($field:ident),*) => {
+        impl State {
+            fn oracles(&self) -> impl Iterator<Item = &dyn Oracle> {
+                [$(&self.$field as &dyn Oracle),*].into_iter()
+            }
+
+            fn oracles_mut(&mut self) -> (&Model, impl Iterator<Item = &mut dyn Oracle>) {
+                (&self.model, [$(&mut self.$field as &mut dyn Oracle),*].into_iter())
+            }
+        }
+    };
+}
+
+// Fields of `State`, in the order in which they receive an event. An oracle may read those before it.
+register!(images, raft, states, indexes, fills, views, clients, scans, liveness);
+
+impl State {
+    /// Gives an event to every oracle. The model has received it.
+    pub(super) fn check_event(&mut self, at: Duration, node: NodeId, event: &Event) {
+        let knows_history = self.knows_history;
+        let (model, oracles) = self.oracles_mut();
+        let mut earlier: Vec<&dyn Oracle> = Vec::with_capacity(oracles.size_hint().0);
+        let mut violations = Vec::new();
+        for oracle in oracles.filter(|oracle| knows_history || !NEED_HISTORY.contains(&oracle.name())) {
+            violations.extend(oracle.observe(&Context { at, node, model, earlier: &earlier }, event).err());
+            earlier.push(oracle);
+        }
+        for (region, at_position) in self.fills.take_resumed() {
+            self.story.resumed(region, at_position);
+        }
+        violations.into_iter().for_each(|violation| self.fail(at, violation));
+    }
+
+    /// Tells every oracle that a node lost its process.
+    pub(super) fn tell_crash(&mut self, node: NodeId, power: bool) {
+        self.oracles_mut().1.for_each(|oracle| oracle.on_crash(node, power));
+    }
+
+    /// The number of checks that each oracle made.
+    pub fn evaluations(&self) -> BTreeMap<String, u64> {
+        self.oracles().map(|oracle| (oracle.name().to_string(), oracle.evaluations())).collect()
+    }
+
+    /// Oracles that had something to check in this run, checked nothing, and are not exempt.
+    ///
+    /// With `lasting`, an index that was dropped does not count: it may have come and gone between two probes.
+    pub fn idle_oracles(&self, lasting: bool) -> Vec<String> {
+        let has_index = self.meta.tables().any(|table| !table.schema.indexes().is_empty());
+        let indexes = has_index || (self.indexes.is_due() && !lasting);
+        let contents = Contents { rows: self.rows() > 0, views: self.views.is_due(), indexes };
+        let idle = self.oracles().filter(|oracle| oracle.evaluations() == 0 && oracle.is_required(contents));
+        let mut idle: Vec<String> = idle.map(|oracle| oracle.name().to_string()).collect();
+        idle.retain(|oracle| !self.is_exempt(oracle));
+        idle.sort_unstable();
+        idle
+    }
+
+    /// Whether the scenario exempts this oracle.
+    pub fn is_exempt(&self, oracle: &str) -> bool {
+        self.exempted.contains_key(oracle)
+    }
+
+    /// What the exemptions have excused so far.
+    pub fn exempted(&self) -> BTreeMap<String, Exempted> {
+        let evaluations = self.evaluations();
+        let idle = |oracle: &String| evaluations.get(oracle).is_none_or(|count| *count == 0);
+        let with_idle =
+            |(oracle, one): (&String, &Exempted)| (oracle.clone(), Exempted { idle: idle(oracle), ..one.clone() });
+        self.exempted.iter().map(with_idle).collect()
+    }
+
+    /// The run checks whether the replicas have converged.
+    pub fn asks_for_convergence(&mut self) {
+        self.liveness.convergence_checked();
+    }
+
+    /// Whether all faults are over.
+    pub fn is_calm(&self) -> bool {
+        self.liveness.evaluations() > 0
+    }
+
+    /// Why a view that is neither paused nor failed is not up to its feeders; none: all are. Rows may expire all the time: then it is
+    /// enough to have what was there some time ago.
+    pub fn behind(&mut self) -> Option<String> {
+        let (since, mut due) = self.due.take().unwrap_or_else(|| (now(), BTreeMap::new()));
+        let is_patient = now() < since + UP_TO_DATE;
+        let mut views = self.views();
+        views.retain(|(_, view)| !view.is_paused && !matches!(view.state, ViewState::Failed(_)));
+        // A view that another one reads is the older one: what is due of it is known when it has what is due itself.
+        views.sort_unstable_by_key(|(table, _)| table.id);
+        let mut behind = None;
+        for (table, view) in views {
+            for feeder in self.fills.feeders(&self.model, &table) {
+                due.entry(feeder).or_insert_with(|| self.fills.sequence(feeder));
+            }
+            let needed = if is_patient { &BTreeMap::new() } else { &due };
+            let lag = self.fills.lag(&self.model, &table, needed).filter(|_| self.knows_history);
+            let why = match view.state {
+                ViewState::Ready => lag,
+                _ => Some(lag.unwrap_or_else(|| "the catalog says so".to_string())),
+            };
+            let state = view.state.name();
+            behind = why.map(|why| format!("view {} is {state} and not up to its feeders: {why}", table.name));
+            if behind.is_some() {
+                break;
+            }
+        }
+        self.due = Some((since, due));
+        behind
+    }
+
+    /// At calm: holds each view that is READY against its query over all that is in its feeders, if it has all that.
+    pub fn judge_whole_views(&mut self) -> Result<(), Violation> {
+        for (table, view) in self.views() {
+            if view.state == ViewState::Ready && self.fills.lag(&self.model, &table, &BTreeMap::new()).is_none() {
+                self.views.judge_whole(&self.model, &table)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// At calm: `region` has the legs that the catalog says, as its log and its leader know them.
+    pub fn judge_residue(&mut self, region: RegionId, leader: &[LegStatus]) -> Result<(), Violation> {
+        let views = self.meta.views().filter(|(_, view)| !matches!(view.state, ViewState::Failed(_)));
+        self.fills.judge_residue(&self.model, views.map(|(table, _)| table), region, leader)
+    }
+}

@@ -1,0 +1,182 @@
+//! Rules and waits: they count events, and a rule fires when its count is reached.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::event::Event;
+use engine::types::{NodeId, RegionId};
+
+use super::State;
+use crate::net::Frame;
+use crate::scenario::condition::Condition;
+use crate::scenario::durable::Seen;
+use crate::scenario::fault::Fault;
+use crate::scenario::{Each, Rule, Trigger};
+use crate::text::counted;
+
+/// A rule has met its event: its fault is to be carried out.
+#[derive(Clone, Debug)]
+pub struct Strike {
+    /// Which rule, for reports.
+    pub rule: String,
+    /// After this.
+    pub after: Duration,
+    /// Before whatever caused it goes on.
+    pub at_once: bool,
+    /// What.
+    pub fault: Fault,
+    /// What `it` stands for.
+    pub it: It,
+    /// For whom the rule counted the event.
+    pub by: It,
+    /// How the event's region stood at the event: the fault strikes later, and others maybe before it.
+    pub seen: Option<String>,
+}
+
+/// What the event of a rule was about.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct It {
+    /// Where it happened.
+    pub node: Option<NodeId>,
+    /// In which region.
+    pub region: Option<RegionId>,
+}
+
+/// Carries out a strike before whatever caused it goes on.
+pub type Executor = Arc<dyn Fn(Strike) + Send + Sync>;
+
+/// A rule with what it has counted.
+pub(super) struct Armed {
+    pub(super) rule: Rule,
+    met: BTreeMap<It, u64>,
+    struck: u64,
+}
+
+impl State {
+    pub(super) fn step(&mut self, node: NodeId, seen: &Seen) -> Vec<Strike> {
+        let region = seen.replica.and_then(|replica| self.replicas.get(&replica)).map(|(region, _)| *region);
+        self.meet(node, region, |trigger, table| match trigger {
+            Trigger::Durable(durable) => durable.matches(node, seen, region, table),
+            _ => false,
+        })
+    }
+
+    pub(super) fn sending(&mut self, frame: &Frame) -> Vec<Strike> {
+        self.meet(frame.from, None, |trigger, _| match trigger {
+            Trigger::Sending(sending) => sending.matches(frame),
+            _ => false,
+        })
+    }
+
+    /// What the rules want done of which `is_met` says that it has happened, on `node`.
+    fn meet(
+        &mut self,
+        node: NodeId,
+        region: Option<RegionId>,
+        is_met: impl Fn(&Trigger, &dyn Fn(u32) -> Option<String>) -> bool,
+    ) -> Vec<Strike> {
+        let table = |id: u32| self.tables.get(&id).cloned();
+        let met = self.rules.iter_mut().filter(|armed| is_met(&armed.rule.on, &table));
+        let mut strikes: Vec<Strike> = met.filter_map(|armed| armed.count(node, region, &table)).collect();
+        for strike in &mut strikes {
+            strike.seen = self.hit(strike.it);
+        }
+        strikes
+    }
+
+    /// Begins to count the events of `condition`; answers the counter.
+    pub fn count(&mut self, condition: &Condition) -> usize {
+        if let Some(at) = self.waits.iter().position(|(known, _)| known == condition) {
+            return at;
+        }
+        self.waits.push((condition.clone(), 0));
+        self.waits.len() - 1
+    }
+
+    /// How often the condition of the counter was met.
+    pub fn counted(&self, counter: usize) -> u64 {
+        self.waits[counter].1
+    }
+
+    /// How often the rule of that name struck.
+    pub fn struck(&self, rule: &str) -> u64 {
+        self.rules.iter().filter(|armed| armed.rule.name == rule).map(|armed| armed.struck).sum()
+    }
+
+    /// A strike came too late: whom it was for had died of something else. The next event of the rule counts in its place.
+    pub fn missed(&mut self, strike: &Strike) {
+        for armed in self.rules.iter_mut().filter(|armed| armed.rule.name == strike.rule) {
+            armed.struck = armed.struck.saturating_sub(1);
+            if let Some(met) = armed.met.get_mut(&strike.by) {
+                *met = met.saturating_sub(1);
+            }
+        }
+    }
+
+    /// Rules that never struck, with what was seen.
+    pub fn idle_rules(&self) -> Vec<String> {
+        let idle = self.rules.iter().filter(|armed| armed.struck == 0);
+        idle.map(|armed| {
+            let met: u64 = armed.met.values().sum();
+            format!(
+                "rule \"{}\" (line {}) never struck: {} happened {}, it strikes at number {}",
+                armed.rule.name,
+                armed.rule.line,
+                armed.rule.on,
+                counted(met, "time"),
+                armed.rule.nth
+            )
+        })
+        .collect()
+    }
+}
+
+impl Armed {
+    pub(super) fn new(rule: &Rule) -> Armed {
+        Armed { rule: rule.clone(), met: BTreeMap::new(), struck: 0 }
+    }
+
+    pub(super) fn hear(
+        &mut self,
+        node: NodeId,
+        event: &Event,
+        table: &dyn Fn(u32) -> Option<String>,
+    ) -> Option<Strike> {
+        match &self.rule.on {
+            Trigger::Event(condition) if condition.matches(node, event, table, None) => {
+                self.count(node, event.region(), table)
+            }
+            _ => None,
+        }
+    }
+
+    /// What it waits for has happened on `node`, in `region` if it is of one.
+    fn count(
+        &mut self,
+        node: NodeId,
+        region: Option<RegionId>,
+        table: &dyn Fn(u32) -> Option<String>,
+    ) -> Option<Strike> {
+        let it = It { node: Some(node), region };
+        let by = match &self.rule.each {
+            None => It::default(),
+            Some(Each::Node) => It { node: Some(node), region: None },
+            Some(Each::Region) => It { node: None, region },
+            Some(Each::RegionOf(name)) => {
+                let region = region.filter(|region| table(region.table().0).as_ref() == Some(name))?;
+                It { node: None, region: Some(region) }
+            }
+            Some(Each::Replica) => it,
+        };
+        let met = self.met.entry(by).or_default();
+        *met += 1;
+        if *met < self.rule.nth || *met >= self.rule.nth + self.rule.times {
+            return None;
+        }
+        self.struck += 1;
+        let after = self.rule.after.map_or(Duration::ZERO, |after| after.duration());
+        let Rule { name, at_once, fault, .. } = &self.rule;
+        Some(Strike { rule: name.clone(), after, at_once: *at_once, fault: fault.clone(), it, by, seen: None })
+    }
+}
