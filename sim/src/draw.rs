@@ -12,6 +12,7 @@
 
 use std::fmt::Display;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ use crate::hash::Hash128;
 #[derive(Clone, Debug)]
 pub struct Draws {
     seed: u64,
+    /// 0 until [`Draws::reseed`] is called.
+    salt: Arc<AtomicU64>,
     /// Whether each single draw is put down beside the decisions.
     every: bool,
     decisions: Arc<Mutex<Vec<Decision>>>,
@@ -42,7 +45,7 @@ pub struct Decision {
 impl Draws {
     /// The draws of `seed`.
     pub fn new(seed: u64) -> Draws {
-        Draws { seed, every: false, decisions: Arc::default() }
+        Draws { seed, salt: Arc::default(), every: false, decisions: Arc::default() }
     }
 
     /// Like [`Draws::new`], and every single draw is put down among the decisions too: for comparing two runs by name.
@@ -53,6 +56,11 @@ impl Draws {
     /// The seed.
     pub fn seed(&self) -> u64 {
         self.seed
+    }
+
+    /// Changes every later draw, also those of clones. Salt 0 gives the seed's own values.
+    pub fn reseed(&self, salt: u64) {
+        self.salt.store(salt, Ordering::Relaxed);
     }
 
     /// 64 uniform bits.
@@ -126,10 +134,11 @@ impl Draws {
         self.decisions.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The key: the seed, eight zero bytes that are free for a later purpose, the hash of the name.
+    /// The key: the seed, the salt, the hash of the name.
     fn stream(&self, name: impl Display) -> ChaCha8Rng {
         let mut key = [0; 32];
         key[..8].copy_from_slice(&self.seed.to_le_bytes());
+        key[8..16].copy_from_slice(&self.salt.load(Ordering::Relaxed).to_le_bytes());
         key[16..].copy_from_slice(&Hash128::of_display(name).to_le_bytes());
         ChaCha8Rng::from_seed(key)
     }
@@ -175,6 +184,17 @@ mod tests {
         assert_eq!(Draws::new(7).u64(format!("disk/n{}/fsync/{}", 2, 17)), alone);
         assert_ne!(draws.u64("disk/n2/fsync/18"), alone);
         assert_ne!(Draws::new(8).u64("disk/n2/fsync/17"), alone);
+    }
+
+    #[test]
+    fn a_salt_changes_the_draws_of_every_clone() {
+        let draws = Draws::new(1);
+        let salted = |salt| {
+            draws.clone().reseed(salt);
+            draws.u64("a")
+        };
+        assert!(salted(1) != VALUE && salted(1) != salted(2));
+        assert_eq!(salted(0), VALUE);
     }
 
     #[test]

@@ -86,7 +86,14 @@ struct State {
     last: Duration,
     checkpoints: Vec<Checkpoint>,
     listener: Option<Listener>,
+    /// What to call after the event of each number.
+    due: Vec<(u64, Action)>,
+    /// The time from which events are ignored, and what to call at the first such event.
+    end: Option<(Duration, Action)>,
+    has_ended: bool,
 }
+
+type Action = Box<dyn FnOnce() + Send>;
 
 impl Default for Trace {
     fn default() -> Trace {
@@ -103,7 +110,25 @@ impl Trace {
     /// Without events yet; `listener` hears all of them.
     pub fn heard_by(listener: Option<Listener>) -> Trace {
         let hash = Hash128::default().finish();
-        Trace(Arc::new(Mutex::new(State { hash, events: 0, last: Duration::ZERO, checkpoints: Vec::new(), listener })))
+        let (checkpoints, due) = (Vec::new(), Vec::new());
+        let state =
+            State { hash, events: 0, last: Duration::ZERO, checkpoints, listener, due, end: None, has_ended: false };
+        Trace(Arc::new(Mutex::new(state)))
+    }
+
+    /// Calls `action` right after the event `number`, counted from 1, or at once if that event is past. The source of the
+    /// event may hold its locks then.
+    pub fn after_event(&self, number: u64, action: impl FnOnce() + Send + 'static) {
+        if number <= self.events() {
+            return action();
+        }
+        self.state().due.push((number, Box::new(action)));
+    }
+
+    /// Ends the trace before its first event at or after `time`, and calls `ended` then. A timer would change the
+    /// schedule. This does not, so the trace is an exact prefix of the whole run.
+    pub fn end_at(&self, time: Duration, ended: impl FnOnce() + Send + 'static) {
+        self.state().end = Some((time, Box::new(ended)));
     }
 
     /// Adds an event with its payload. `text` says it to people.
@@ -118,6 +143,14 @@ impl Trace {
     /// As [`Trace::event`], where the caller has a digest of the payload already.
     pub fn digested(&self, at: Duration, node: u64, kind: &'static str, payload: u128, text: fmt::Arguments<'_>) {
         let mut state = self.state();
+        if state.has_ended {
+            return;
+        }
+        if let Some((_, ended)) = state.end.take_if(|(time, _)| at >= *time) {
+            state.has_ended = true;
+            drop(state);
+            return ended();
+        }
         let at_ns = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
         let kind_hash = Hash128::of(kind.as_bytes());
         for word in [at_ns, node, kind_hash as u64, payload as u64, (payload >> 64) as u64] {
@@ -135,6 +168,12 @@ impl Trace {
         }
         if let Some(listener) = &state.listener {
             listener(&Seen { at, node, kind, payload: Fingerprint(payload), text });
+        }
+        if !state.due.is_empty() {
+            let events = state.events;
+            let due: Vec<_> = state.due.extract_if(.., |(number, _)| *number == events).collect();
+            drop(state);
+            due.into_iter().for_each(|(_, action)| action());
         }
     }
 

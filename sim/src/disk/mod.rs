@@ -211,10 +211,15 @@ impl SimDisk {
 
     /// The power failed, and `keep` of what was not synced is kept.
     pub fn power_loss_keeping(&self, keep: Keep) -> Loss {
+        self.power_loss_named(keep, &(self.effects().power_losses + 1).to_string())
+    }
+
+    /// As [`SimDisk::power_loss_keeping`]. The draws depend on `name`, not on the number of earlier power losses.
+    pub fn power_loss_named(&self, keep: Keep, name: &str) -> Loss {
         let mut state = self.0.state();
         state.end_incarnation();
         state.effects.power_losses += 1;
-        let name = format!("disk/n{}/loss/{}", self.0.node, state.effects.power_losses);
+        let name = format!("disk/n{}/loss/{name}", self.0.node);
         let loss = state.store.lose(keep, &self.0.draws, &name);
         state.effects.bytes_lost += loss.bytes;
         state.effects.sectors_torn += loss.sectors_torn;
