@@ -6,6 +6,7 @@
 
 use std::path::Path;
 
+use super::views::{Index, View};
 use super::{Dice, sleep, sql};
 use crate::scenario::fault::StormKind;
 use crate::scenario::parse;
@@ -40,6 +41,10 @@ const ALWAYS: &[(&str, u64)] = &[("ProcedureStep", 5), ("Applied", 20), ("Append
 const WITH_VIEW: &[(&str, u64)] = &[("RoundStarted", 1), ("BatchSent", 1), ("LegLive", 1), ("ViewReady", 1)];
 const WITH_INDEX: &[(&str, u64)] = &[("IndexComplete", 1)];
 
+/// Places in a fill.
+const PROGRESS: &[&str] =
+    &["0%", "first batch", "25%", "50%", "90%", "100%", "end of round 1", "50% of round 2", "going live"];
+
 /// The faults of a seed, as sections of the file.
 #[derive(Debug)]
 pub(super) struct Faults {
@@ -53,11 +58,11 @@ pub(super) fn wiping(dice: &Dice, nodes: u64) -> Option<u64> {
     (1..=STORMS).find(|number| dice.has(&format!("storm {number}"), "wipe")).filter(|_| fits("\"wipe\"", nodes))
 }
 
-pub(super) fn draw(dice: &Dice, nodes: u64, views: bool, indexes: bool) -> Faults {
+pub(super) fn draw(dice: &Dice, nodes: u64, views: &[View], indexes: &[Index]) -> Faults {
     let mut faults = Faults { sections: Vec::new(), until_ms: 0 };
     let mut events = ALWAYS.to_vec();
-    events.extend(if views { WITH_VIEW } else { &[] });
-    events.extend(if indexes { WITH_INDEX } else { &[] });
+    events.extend(if !views.is_empty() { WITH_VIEW } else { &[] });
+    events.extend(if !indexes.is_empty() { WITH_INDEX } else { &[] });
     let lasting = |strike: &str, name: &str| {
         strike.replace("TIME", &format!("{}ms", dice.spread(format_args!("{name}/time"), 100, 12_000)))
     };
@@ -68,6 +73,17 @@ pub(super) fn draw(dice: &Dice, nodes: u64, views: bool, indexes: bool) -> Fault
         let at_once = if at_once { "at_once = true\n" } else { "" };
         let strike = lasting(strike, &format!("rule/{event}"));
         faults.sections.push(format!("[[on]]\nevent = \"{event}\"\nnth = {nth}\n{at_once}do = {{ {strike} }}\n"));
+    }
+    let fills = views.iter().map(|view| &view.name).chain(indexes.iter().map(|index| &index.name));
+    for fill in fills.filter(|fill| dice.has("progress", fill)) {
+        let name = format!("progress/{fill}");
+        let progress = dice.pick(format_args!("{name}/place"), PROGRESS);
+        let choices = [STRIKES, &["transfer_leader = \"it\""]].concat();
+        let fault = dice.pick(format_args!("{name}/fault"), &choices);
+        let fault = lasting(fault, &name);
+        let each = if dice.has("progress of each region", fill) { "each = \"region\"\n" } else { "" };
+        let rule = format!("[[on]]\nfill = \"{fill}\"\nprogress = \"{progress}\"\n{each}do = {{ {fault} }}\n");
+        faults.sections.push(rule);
     }
     // One node sends nothing to another one.
     let moments = MOMENTS.iter().filter(|(moment, _)| nodes > 1 || !moment.starts_with("sending"));

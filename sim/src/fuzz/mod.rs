@@ -45,7 +45,7 @@ pub fn text(seed: u64) -> String {
     let tables = tables::draw(&dice, replicas);
     let views = views::draw(&dice, &tables, replicas);
     let indexes = views::draw_indexes(&dice, &tables);
-    let faults = faults::draw(&dice, nodes, !views.is_empty(), !indexes.is_empty());
+    let faults = faults::draw(&dice, nodes, &views, &indexes);
 
     let work = clients::draw(&dice, &tables);
 

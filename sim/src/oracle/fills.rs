@@ -30,7 +30,7 @@ use super::model::{Frontier, Model, is_before};
 pub(super) const NAME: &str = "fills";
 
 /// Bits of an epoch below its term.
-const EPOCH_ATTEMPTS: u32 = 24;
+pub(crate) const EPOCH_ATTEMPTS: u32 = 24;
 
 /// See the module.
 #[derive(Debug, Default)]

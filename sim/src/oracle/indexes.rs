@@ -6,9 +6,11 @@
 //!
 //! Does not check: the entries of an index that is being filled (no read uses it). Which index a query takes (golden scripts do).
 
+use std::collections::BTreeMap;
+
 use engine::event::Event;
 use engine::region::request::IndexCheck;
-use engine::types::{ColumnId, NodeId, RegionId, ReplicaId, Sequence, Value};
+use engine::types::{ColumnId, NodeId, RegionId, ReplicaId, Sequence, TableId, Value};
 
 use super::model::{Model, Row};
 use super::{Job, Scanned, Violation};
@@ -20,6 +22,8 @@ pub(super) const NAME: &str = "indexes";
 pub struct IndexOracle {
     evaluations: u64,
     is_due: bool,
+    /// By table and name: whether each comparison of the index's entries with its rows came out right.
+    compared: BTreeMap<(TableId, String), bool>,
 }
 
 impl super::Oracle for IndexOracle {
@@ -62,6 +66,11 @@ impl IndexOracle {
         self.evaluations
     }
 
+    /// Whether the index had exactly the entries of its rows each time; none if it was never compared.
+    pub fn was_right(&self, table: TableId, name: &str) -> Option<bool> {
+        self.compared.get(&(table, name.to_string())).copied()
+    }
+
     /// Judges the entries of an index.
     pub fn judge_entries(
         &mut self,
@@ -72,7 +81,9 @@ impl IndexOracle {
     ) -> Result<(), Violation> {
         self.evaluations += 1;
         let IndexCheck { region, rows, missing, extra } = found;
-        if (*missing, *extra) == (0, 0) {
+        let is_right = (*missing, *extra) == (0, 0);
+        *self.compared.entry((region.table(), name.to_string())).or_insert(true) &= is_right;
+        if is_right {
             return Ok(());
         }
         let whose = format!("index {name} of {replica} of {region} on {node}");

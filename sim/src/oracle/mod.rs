@@ -23,6 +23,7 @@ use engine::event::Event;
 use engine::types::NodeId;
 
 pub use clients::ClientOracle;
+pub(crate) use fills::EPOCH_ATTEMPTS;
 pub use fills::{FillOracle, Job};
 pub use images::DiskImageOracle;
 pub use indexes::IndexOracle;
@@ -32,6 +33,7 @@ pub use raft::RaftOracle;
 pub use replicas::{ReplicaOracle, SILENT, judge_checksums};
 pub use scans::{ScanOracle, Scanned};
 pub use views::ViewOracle;
+pub(crate) use views::{is_shown, rows_routed_to};
 
 /// Every oracle, as reports, exemptions and planted bugs name it. Each is due in every run, those of views and of indexes in every
 /// run that has one: one that is due and judged nothing makes the run vacuous.

@@ -37,6 +37,7 @@ use super::Violation;
 use super::fills::FillOracle;
 use super::model::{Frontier, Model, Row};
 use absorbed::Absorbed;
+pub(crate) use absorbed::rows_routed_to;
 use query::Queries;
 
 pub(super) const NAME: &str = "views";
@@ -266,7 +267,7 @@ fn shown(schema: &Schema) -> impl Iterator<Item = &Column> {
 }
 
 /// Whether SELECT shows a row: of a view with aggregates not those that hold the state of its groups.
-fn is_shown(schema: &Schema, row: &Row) -> bool {
+pub(crate) fn is_shown(schema: &Schema, row: &Row) -> bool {
     schema.column(columns::PART).is_none_or(|(_, part)| row.get(&part.id) == Some(&Value::UInt(0)))
 }
 

@@ -3,6 +3,7 @@
 //!
 //! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Strike`] for the injector.
 
+mod endings;
 mod oracles;
 mod places;
 mod rules;
@@ -17,8 +18,10 @@ use engine::meta::{Entry, MetaState, Outcome, Step};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
 use tokio::sync::{mpsc, watch};
 
+pub(super) use self::endings::Ending;
 use self::rules::Armed;
 pub use self::rules::{Executor, It, Strike};
+use super::fills::Journal;
 use super::marks::{Marks, Scene};
 use super::story::Story;
 use crate::draw::Draws;
@@ -78,6 +81,8 @@ pub struct State {
     pub tally: Tally,
     /// What reviewers read.
     pub story: Story,
+    /// How far each fill is, if the plan needs to know.
+    pub(super) journal: Option<Journal>,
     raft: RaftOracle,
     states: ReplicaOracle,
     liveness: LivenessOracle,
@@ -129,6 +134,7 @@ impl Hub {
             views: ViewOracle::new(may_fail),
             tally: Tally::new(&plan.expect.happened),
             story: Story::default(),
+            journal: Journal::of(plan),
             raft: RaftOracle::default(),
             states: ReplicaOracle::default(),
             liveness: LivenessOracle::default(),
@@ -288,6 +294,7 @@ impl Hub {
         }
         state.pending.retain(|(_, at), _| *at != node);
         state.tell_crash(node, power);
+        state.journal.iter_mut().for_each(|journal| journal.crashed(node));
         drop(state);
         self.0.pulse.send_modify(|count| *count += 1);
     }
@@ -365,6 +372,7 @@ impl State {
         }
         let mut strikes: Vec<Strike> =
             self.rules.iter_mut().filter_map(|armed| armed.hear(node, event, &table)).collect();
+        strikes.extend(self.follow_fills(node, event, &table));
         self.tables = tables;
         for strike in &mut strikes {
             strike.seen = self.hit(strike.it);

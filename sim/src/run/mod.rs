@@ -5,6 +5,7 @@
 
 mod clients;
 pub mod cluster;
+mod fills;
 pub mod hub;
 mod inject;
 pub mod leak;

@@ -150,6 +150,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         happened,
         exempt: Vec::new(),
         may_idle: false,
+        fills: None,
         outcome: Outcome::Pass,
     };
     let plan = Plan {

@@ -17,9 +17,9 @@ use super::inject::{Injector, rule_label};
 use super::live::Live;
 use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, check, failed as failed_with};
-use super::{probes, workload};
+use super::{fills, probes, workload};
 use crate::draw::Draws;
-use crate::oracle::{LIVENESS, Violation};
+use crate::oracle::{LIVENESS, ViewOracle, Violation};
 use crate::outcome::Outcome;
 use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
 use crate::plan::{Plan, PlannedFault};
@@ -326,7 +326,8 @@ impl Run {
         }
         // What the engine says of its own views must agree with the oracle: of one that the seed draws.
         let views = self.hub.state().ready_views();
-        if let Some(name) = Draws::new(plan.seed).pick("checked view", &views) {
+        let is_exempt = self.hub.state().is_exempt(ViewOracle::NAME);
+        if let Some(name) = Draws::new(plan.seed).pick("checked view", &views).filter(|_| !is_exempt) {
             check(clients, &format!("ADMIN CHECK MATERIALIZED VIEW {}", quoted(name))).await?;
         }
         Ok(())
@@ -353,6 +354,8 @@ impl Run {
             self.hub.state().excuse(&late(what));
         }
         let mut report = summary(&self.hub, report);
+        let fills = if is_whole { fills::snapshot(&mut self.hub.state(), plan) } else { fills::Snapshot::default() };
+        report.fills = fills.lines;
         let state = self.hub.state();
         if let Some((failure, signature)) = state.failure() {
             report.outcome = Outcome::Safety;
@@ -387,6 +390,7 @@ impl Run {
             return report;
         }
         let mut vacuous = self.idle(plan, &state);
+        vacuous.extend(fills.too_late.into_iter().filter(|_| !plan.expect.may_idle));
         let reads = !plan.expect.result.is_empty() || !plan.expect.holds.is_empty();
         if reads && !is_whole {
             vacuous.push("it did not come to its end, where `result` and `holds` are asked".to_string());

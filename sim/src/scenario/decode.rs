@@ -5,6 +5,7 @@ mod clients;
 mod expect;
 mod faults;
 mod names;
+mod progress;
 mod rules;
 mod steps;
 

@@ -7,7 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use engine::event::Event;
-use engine::types::{NodeId, ReplicaId};
+use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::condition::Condition;
 use super::period::as_text;
@@ -101,13 +101,14 @@ const EVENTS: &[(&str, &str)] = &[
     ("a replica was reopened after a failed write", "ReplicaReopening"),
     ("a stale route was refreshed", "RouteRefreshed"),
     ("requests were cut off with a connection", "PeerLost with unanswered > 0"),
-    ("a fill was resumed", "FillResumed with is_live = false"),
+    (RESUMED, "FillResumed with is_live = false"),
     ("a live view was resumed", "FillResumed with is_live = true"),
     ("a batch was refused", "BatchRefused"),
     ("a view became ready", "ViewReady"),
     ("a view failed", "ViewFailed"),
 ];
 
+const RESUMED: &str = "a fill was resumed";
 const LOST: &str = "rows were unacknowledged when the ";
 const CHANGED: &str = "the leader of ";
 const EACH: &str = "each region of ";
@@ -116,6 +117,11 @@ impl Happened {
     /// Whether it claims that an event of one of these kinds happened.
     pub fn is_about(&self, kinds: &[&str]) -> bool {
         matches!(&self.claim, Claim::Event(condition) if kinds.contains(&condition.event.as_str()))
+    }
+
+    /// Whether it claims that a fill was resumed. That counts once for each new attempt that still had rows to store.
+    pub fn is_about_resumed_fills(&self) -> bool {
+        self.text.starts_with(RESUMED)
     }
 
     /// Every form that a sentence can have, for messages and the schema.
@@ -252,12 +258,24 @@ impl Tally {
         };
         for (sentence, counts) in &mut self.counts {
             let counted = match &sentence.claim {
+                Claim::Event(_) if sentence.is_about_resumed_fills() => false,
                 Claim::Event(condition) => condition.matches(node, event, table, None),
                 Claim::LeaderChanged(regions) => is_another && regions.contain(&region, table, None),
                 Claim::Effect(_) | Claim::Lost(..) => false,
             };
             if counted {
                 *counts.entry(region.clone()).or_default() += 1;
+            }
+        }
+    }
+
+    /// A new attempt to fill a view or an index from `region` stored its first rows.
+    pub fn fill_resumed(&mut self, node: NodeId, region: RegionId, table: &dyn Fn(u32) -> Option<String>) {
+        let (replica, view) = Default::default();
+        let event = Event::FillResumed { region, replica, view, leg: 0, round: 0, is_live: false };
+        for (sentence, counts) in self.counts.iter_mut().filter(|(sentence, _)| sentence.is_about_resumed_fills()) {
+            if matches!(&sentence.claim, Claim::Event(condition) if condition.matches(node, &event, table, None)) {
+                *counts.entry(region.to_string()).or_default() += 1;
             }
         }
     }
@@ -296,6 +314,9 @@ impl Tally {
     }
 
     fn instead(&self, sentence: &Happened) -> String {
+        if sentence.is_about_resumed_fills() {
+            return " (a fill counts as resumed only if rows were left to send)".to_string();
+        }
         let kind = match &sentence.claim {
             Claim::Event(condition) => condition.event.as_str(),
             Claim::LeaderChanged(_) => "BecameLeader",

@@ -11,6 +11,7 @@ pub mod happened;
 mod matrix;
 pub mod period;
 pub mod position;
+pub mod progress;
 mod raw;
 pub mod schema;
 pub mod sending;
@@ -30,6 +31,7 @@ use fault::{Fault, StormKind};
 use happened::Happened;
 use period::Period;
 use position::{Problem, Problems};
+use progress::{FillDetail, FillPlace};
 use sending::Sending;
 use sql_type::SqlType;
 use target::{Regions, Target};
@@ -297,6 +299,8 @@ pub enum Trigger {
     Durable(Durable),
     /// A moment before or after a node sends something.
     Sending(Sending),
+    /// A place in a fill.
+    Fill(FillPlace),
 }
 
 /// What a rule counts by.
@@ -422,6 +426,9 @@ pub struct Expect {
     pub exempt: Vec<Exempt>,
     /// Faults that meet nothing do not make it vacuous: who draws a scenario cannot know.
     pub may_idle: bool,
+    /// Asks for a fill snapshot with this detail. A rule with `progress` asks for one too, and the detail is then inferred.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fills: Option<FillDetail>,
     /// How it must end: anything but `pass` makes it a canary.
     pub outcome: Outcome,
 }
@@ -534,6 +541,7 @@ impl std::fmt::Display for Trigger {
             Trigger::Event(condition) => condition.fmt(f),
             Trigger::Durable(durable) => durable.fmt(f),
             Trigger::Sending(sending) => sending.fmt(f),
+            Trigger::Fill(place) => place.fmt(f),
         }
     }
 }
@@ -545,6 +553,9 @@ impl std::str::FromStr for Trigger {
     fn from_str(text: &str) -> Result<Trigger, String> {
         if !text.starts_with(|c: char| c.is_ascii_lowercase()) {
             return text.parse().map(Trigger::Event);
+        }
+        if text.starts_with(FillPlace::PREFIX) {
+            return text.parse().map(Trigger::Fill);
         }
         if text.contains(" sending ") {
             return text.parse().map(Trigger::Sending);

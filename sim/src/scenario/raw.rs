@@ -240,6 +240,7 @@ pub(super) struct Expect {
     pub exempt: Vec<Spanned<Exempt>>,
     #[serde(default)]
     pub may_idle: bool,
+    pub fills: Text,
     pub outcome: Text,
 }
 
@@ -273,6 +274,9 @@ pub(super) struct Rule {
     pub event: Text,
     pub durable: Option<Spanned<Durable>>,
     pub sending: Option<Spanned<Sending>>,
+    pub fill: Text,
+    /// A number of rows, or text.
+    pub progress: Any,
     /// A number, or the least and the most.
     pub nth: Any,
     pub times: Number,
@@ -285,8 +289,9 @@ pub(super) struct Rule {
 }
 
 /// The words of a rule that are no fields of events.
-pub(super) const RULE_KEYS: &[&str] =
-    &["name", "event", "durable", "sending", "nth", "times", "after", "at_once", "each", "do", "node"];
+pub(super) const RULE_KEYS: &[&str] = &[
+    "name", "event", "durable", "sending", "fill", "progress", "nth", "times", "after", "at_once", "each", "do", "node",
+];
 
 impl<'de> Deserialize<'de> for Rule {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Rule, D::Error> {
@@ -307,6 +312,8 @@ impl<'de> Deserialize<'de> for Rule {
                         "event" => rule.event = Some(map.next_value()?),
                         "durable" => rule.durable = Some(map.next_value()?),
                         "sending" => rule.sending = Some(map.next_value()?),
+                        "fill" => rule.fill = Some(map.next_value()?),
+                        "progress" => rule.progress = Some(map.next_value()?),
                         "nth" => rule.nth = Some(map.next_value()?),
                         "times" => rule.times = Some(map.next_value()?),
                         "after" => rule.after = Some(map.next_value()?),

@@ -187,6 +187,11 @@ fn rule(kinds: &[&str]) -> Value {
             "side": words(Side::WORDS),
             "when": words(When::WORDS),
         })),
+        "fill": text("The view or index in whose fill the rule fires. It goes with `progress`."),
+        "progress": { "type": ["string", "integer"], "description":
+            "How much of a source region is durably stored when the rule fires: a share (\"50%\"), a number of rows (128), \
+             \"first batch\", each optionally \"of round 2\"; or \"end of round 1\", or \"going live\". The region is the \
+             one that `region` names, each one with `each`, or else the first one that has rows." },
         "nth": { "description": "It strikes at the n-th such event; two numbers: at one from .. to, drawn by the seed.",
                  "oneOf": [count(1, "The n-th."),
                            { "type": "array", "items": count(1, "From, to."), "minItems": 2, "maxItems": 2 },
@@ -205,7 +210,8 @@ fn rule(kinds: &[&str]) -> Value {
         }
     }
     json!({ "type": "object", "additionalProperties": false, "properties": properties, "required": ["do"],
-            "oneOf": [{ "required": ["event"] }, { "required": ["durable"] }, { "required": ["sending"] }] })
+            "oneOf": [{ "required": ["event"] }, { "required": ["durable"] }, { "required": ["sending"] },
+                      { "required": ["fill", "progress"] }] })
 }
 
 fn workload() -> Value {
@@ -254,6 +260,9 @@ fn expect() -> Value {
         })) },
         "may_idle": { "type": "boolean", "description":
             "Faults that meet nothing do not make it vacuous (false if absent)." },
+        "fills": { "enum": super::progress::FillDetail::WORDS, "description":
+            "Asks for a fill snapshot, with rows and keys (exact) or without (bounds). A rule with `progress` asks for one too; \
+             it is exact unless a write may race with a fill." },
         "outcome": words(EXPECTED_OUTCOMES),
     }))
 }

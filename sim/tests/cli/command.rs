@@ -433,7 +433,7 @@ fn a_statement_that_is_refused_and_a_rule_that_never_strikes_are_told_by_their_l
     let rule = "[[on]]\nname = \"never\"\nevent = \"SnapshotInstalled\"\ndo = { crash = \"it\" }";
     project.write("scenarios/one.toml", &with(rule));
     let output = project.sim("run one --seeds 1..1", 14);
-    assert!(output.contains(&format!("rule \"never\" (line {line}) never struck")), "{output}");
+    assert!(output.contains(&format!("rule \"never\" (line {line}) never fired")), "{output}");
 }
 
 #[test]

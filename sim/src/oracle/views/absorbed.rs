@@ -142,6 +142,30 @@ impl Absorbed {
     }
 }
 
+/// How many of `rows`, which `source` has at `upto`, count in `region` of the view. It is 0 if that cannot be computed.
+pub(crate) fn rows_routed_to(
+    model: &Model,
+    view: &TableDef,
+    region: RegionId,
+    source: Source,
+    upto: Sequence,
+    rows: &[(Key, Sequence)],
+) -> usize {
+    let routed = || {
+        let leg = view.view.as_ref()?.legs.get(source.leg as usize)?;
+        let asked = model
+            .region(source.feeder)?
+            .visible(upto)
+            .filter(|(key, sequence, _)| rows.iter().any(|(wanted, version)| wanted == *key && version == sequence));
+        let changes = asked.map(|(key, sequence, row)| Change { key: key.clone(), sequence, sign: 1, row }).collect();
+        let (keys, _) =
+            Absorbed::new(view, region).ok()?.routes[source.leg as usize].keys(source, leg, changes).ok()?;
+        let share = split(&keys, view).ok()?.into_iter().find(|share| view.regions[share.region].id == region)?;
+        Some(share.rows.num_rows())
+    };
+    routed().unwrap_or(0)
+}
+
 impl Route {
     fn new(view: &TableDef, plan: &ViewPlan, leg: &LegPlan) -> Computed<Route> {
         let input = leg.input.as_arrow();

@@ -9,6 +9,7 @@ use engine::types::{NodeId, RegionId};
 
 use super::State;
 use crate::net::Frame;
+use crate::run::fills::Moved;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::Fault;
@@ -54,6 +55,38 @@ pub(super) struct Armed {
 }
 
 impl State {
+    /// Gives an event to the journal of fills, and fires the rules whose `progress` it completes.
+    pub(super) fn follow_fills(
+        &mut self,
+        node: NodeId,
+        event: &Event,
+        table: &dyn Fn(u32) -> Option<String>,
+    ) -> Vec<Strike> {
+        let Some(mut journal) = self.journal.take() else { return Vec::new() };
+        let mut strikes = Vec::new();
+        for Moved { id, is_resumed } in journal.record(&self.model, node, event) {
+            if is_resumed {
+                self.tally.fill_resumed(node, id.source, table);
+            }
+            let leader = self.leader(id.source).unwrap_or(node);
+            for armed in &mut self.rules {
+                let Trigger::Fill(place) = &armed.rule.on else { continue };
+                let each = armed.rule.each.is_some();
+                let by = It { node: None, region: each.then_some(id.source) };
+                if armed.met.get(&by).is_some_and(|met| *met > 0) {
+                    continue;
+                }
+                let Some(position) = journal.reached(&self.model, id, place, each) else { continue };
+                if let Some(strike) = armed.count(leader, Some(id.source), table) {
+                    journal.interrupt(id, &strike.rule, position);
+                    strikes.push(strike);
+                }
+            }
+        }
+        self.journal = Some(journal);
+        strikes
+    }
+
     pub(super) fn step(&mut self, node: NodeId, seen: &Seen) -> Vec<Strike> {
         let region = seen.replica.and_then(|replica| self.replicas.get(&replica)).map(|(region, _)| *region);
         self.meet(node, region, |trigger, table| match trigger {
@@ -106,6 +139,9 @@ impl State {
 
     /// A strike came too late: whom it was for had died of something else. The next event of the rule counts in its place.
     pub fn missed(&mut self, strike: &Strike) {
+        if let (Some(journal), Some(source)) = (&mut self.journal, strike.it.region) {
+            journal.missed(source, &strike.rule);
+        }
         for armed in self.rules.iter_mut().filter(|armed| armed.rule.name == strike.rule) {
             armed.struck = armed.struck.saturating_sub(1);
             if let Some(met) = armed.met.get_mut(&strike.by) {
@@ -114,19 +150,20 @@ impl State {
         }
     }
 
-    /// Rules that never struck, with what was seen.
+    /// Rules that never fired, with what was seen.
     pub fn idle_rules(&self) -> Vec<String> {
         let idle = self.rules.iter().filter(|armed| armed.struck == 0);
         idle.map(|armed| {
-            let met: u64 = armed.met.values().sum();
-            format!(
-                "rule \"{}\" (line {}) never struck: {} happened {}, it strikes at number {}",
-                armed.rule.name,
-                armed.rule.line,
-                armed.rule.on,
-                counted(met, "time"),
-                armed.rule.nth
-            )
+            let Rule { name, line, on, nth, .. } = &armed.rule;
+            let why = match (on, &self.journal) {
+                (Trigger::Fill(place), Some(journal)) => {
+                    format!("it waits for the {place}, and {}", journal.extent(&self.model, &place.fill))
+                }
+                _ => {
+                    format!("{on} happened {}, and it fires at number {nth}", counted(armed.met.values().sum(), "time"))
+                }
+            };
+            format!("rule \"{name}\" (line {line}) never fired: {why}")
         })
         .collect()
     }

@@ -67,7 +67,8 @@ impl Decoder<'_> {
             self.parse_sql(&query, None);
             holds.push(Held { line: self.source.line(query.span().start), sql: query.into_inner() });
         }
-        Some(Expect { result, holds, happened, exempt, may_idle: raw.may_idle, outcome })
+        let fills = self.parsed(&raw.fills);
+        Some(Expect { result, holds, happened, exempt, may_idle: raw.may_idle, fills, outcome })
     }
 }
 

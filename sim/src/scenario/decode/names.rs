@@ -19,11 +19,20 @@ pub(super) struct Names {
     made: BTreeMap<String, u32>,
     /// What is spoken of, with its place; a table by its name, or one region of it.
     spoken: Vec<(Range<usize>, String, Option<u32>)>,
+    /// Views and indexes that are made.
+    filled: Vec<String>,
+    /// Those that rules name, with their places.
+    fills: Vec<(Range<usize>, String)>,
 }
 
 impl Decoder<'_> {
     /// Notes what a statement makes.
     pub(super) fn makes(&mut self, statement: &Statement) {
+        match statement {
+            Statement::CreateView(view) => self.names.filled.push(view.name.clone()),
+            Statement::CreateIndex { name, .. } => self.names.filled.push(name.clone()),
+            _ => {}
+        }
         let (name, regions) = match statement {
             Statement::CreateTable(table) => (&table.name, regions(&table.partition, &table.options)),
             Statement::CreateView(view) => (&view.name, regions(&view.partition, &view.options)),
@@ -36,6 +45,11 @@ impl Decoder<'_> {
     /// Notes a table that the scenario speaks of at `span`.
     pub(super) fn speaks_of(&mut self, span: Range<usize>, table: &str) {
         self.names.spoken.push((span, table.to_string(), None));
+    }
+
+    /// Notes a view or an index whose fill a rule waits for.
+    pub(super) fn speaks_of_fill(&mut self, span: Range<usize>, name: &str) {
+        self.names.fills.push((span, name.to_string()));
     }
 
     pub(super) fn speaks_of_region(&mut self, span: Range<usize>, region: &Region) {
@@ -81,9 +95,13 @@ impl Decoder<'_> {
 
     /// When all is read: puts down what no step makes. Where none makes anything, or one cannot be read, nobody knows.
     pub(super) fn check_names(&mut self) {
-        let Names { made, spoken } = std::mem::take(&mut self.names);
+        let Names { made, spoken, filled, fills } = std::mem::take(&mut self.names);
         if made.is_empty() || self.has_wrong_sql || self.has_store {
             return;
+        }
+        let filled: Vec<&str> = filled.iter().map(String::as_str).collect();
+        for (span, name) in fills.into_iter().filter(|(_, name)| !filled.contains(&name.as_str())) {
+            self.source.wrong(span, one_of("a view or an index that a step creates", &name, &filled));
         }
         let known: Vec<&str> = made.keys().map(String::as_str).collect();
         for (span, table, region) in spoken {

@@ -23,7 +23,14 @@ impl Decoder<'_> {
         if !self.rule_names.insert(name.clone()) {
             self.source.wrong(span.clone(), format!("there is a rule \"{name}\" already"));
         }
+        let is_of_fill = raw.fill.is_some() || raw.progress.is_some();
         let trigger = match (&raw.event, raw.durable.take(), raw.sending.take()) {
+            (None, None, None) if is_of_fill => self.fill_place(&mut raw, span.clone()).map(Trigger::Fill),
+            _ if is_of_fill => {
+                self.source
+                    .wrong(span.clone(), "expected `fill` without `event`, `durable` and `sending`: make two rules");
+                None
+            }
             (None, Some(durable), None) => self.durable(durable, &mut raw).map(Trigger::Durable),
             (None, None, Some(sending)) => self.sending(sending, &mut raw).map(Trigger::Sending),
             (_, None, None) => self.event(&mut raw, span.clone()).map(Trigger::Event),
@@ -67,7 +74,9 @@ impl Decoder<'_> {
             let message = "expected `at_once` with power_loss or crash and without `after`: all else strikes later";
             self.source.wrong(at_once.span(), message);
         }
-        let rule = Rule { name, line, on: trigger?, nth, times, after, at_once: at_once.is_some(), each, fault };
+        // A node that dies at a place in a fill must not send the next batch.
+        let at_once = at_once.is_some() || (is_of_fill && fault.is_a_death() && after.is_none());
+        let rule = Rule { name, line, on: trigger?, nth, times, after, at_once, each, fault };
         Some(DrawnRule { rule, nth_most })
     }
 
@@ -182,6 +191,11 @@ impl Decoder<'_> {
 
 /// Why a rule cannot count by `each`: what it waits for does not tell.
 fn lacks(trigger: &Trigger, each: &Each) -> Option<String> {
+    if let (Trigger::Fill(_), Each::Node | Each::Replica) = (trigger, each) {
+        return Some(
+            "expected \"region\" or \"region of TABLE\": a fill has a position in each source region".to_string(),
+        );
+    }
     let field = match each {
         Each::Node => return None,
         Each::Region | Each::RegionOf(_) => "region",
@@ -196,5 +210,6 @@ fn lacks(trigger: &Trigger, each: &Each) -> Option<String> {
         Trigger::Durable(durable) => (!durable.file.is_of_a_replica())
             .then(|| format!("a {} has no {field} to count by: it is not of one replica", durable.file)),
         Trigger::Sending(_) => Some(format!("a sending has no {field} to count by")),
+        Trigger::Fill(_) => None,
     }
 }
