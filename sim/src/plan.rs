@@ -4,12 +4,14 @@
 //! fault taken out of a storm leaves all others what they were. What only the run can decide (who leads, when an event
 //! comes) is not here; the run puts it down as it is decided.
 
+mod branch;
 mod storm;
 
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::branch::{At, Branch, Mute};
 use crate::draw::Draws;
 use crate::oracle::{LIVENESS, NEED_HISTORY};
 use crate::scenario::condition::Condition;
@@ -45,6 +47,9 @@ pub struct Plan {
     /// The cell of the scenario's matrix, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cell: Option<String>,
+    /// Whether the report lists the points at which a branch can inject a fault. This does not change the run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub list_points: bool,
     /// What is done, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<Step>,
@@ -57,6 +62,12 @@ pub struct Plan {
     /// The faults of the storms, by time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<PlannedFault>,
+    /// The faults that are not injected.
+    #[serde(default, rename = "mute", skip_serializing_if = "Vec::is_empty")]
+    pub mutes: Vec<Mute>,
+    /// The places where the run is reseeded, gets another fault, or loses its later faults.
+    #[serde(default, rename = "branch", skip_serializing_if = "Vec::is_empty")]
+    pub branches: Vec<Branch>,
 }
 
 /// A workload with the choices that its clients make.
@@ -83,7 +94,7 @@ pub struct PlannedFault {
     pub name: String,
     /// Virtual time since the first step.
     pub at: Period,
-    /// Strikes only when the target has writes under way: at `at` or at the first such moment after it.
+    /// Is injected only when the target has pending writes: at `at` or at the first such moment after it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writes_pending: bool,
     /// Damages only what replicas can repair; it waits until there is such a thing.
@@ -169,6 +180,9 @@ impl Plan {
             rules: rules.collect(),
             workloads: workloads.collect(),
             faults,
+            mutes: Vec::new(),
+            branches: Vec::new(),
+            list_points: false,
         }
     }
 
@@ -225,7 +239,7 @@ impl Plan {
         all
     }
 
-    /// Whether random faults strike: such a plan has no reviewed story.
+    /// Whether it has random faults: such a plan has no reviewed story.
     pub fn has_storm(&self) -> bool {
         !self.faults.is_empty()
     }
@@ -239,7 +253,7 @@ impl Plan {
             return Err(format!("seed = {}: expected a number below 2^53", self.seed));
         }
         if self.workloads.iter().any(|workload| workload.clients.is_empty()) {
-            return Err("a workload without clients: take it out".to_string());
+            return Err("a workload has no clients: add one or remove the workload".to_string());
         }
         let mut loads = self.workloads.iter().filter_map(|workload| workload.load_percent);
         if let Some(percent) = loads.find(|percent| !(1..=100).contains(percent)) {
@@ -265,12 +279,12 @@ impl Plan {
                 Action::Wait(Wait { until: Until::Fired(rule), .. })
                     if !self.rules.iter().any(|known| known.name == *rule) =>
                 {
-                    return Err(format!("{name} waits for the rule \"{rule}\", which is not there"));
+                    return Err(format!("{name} waits for the rule \"{rule}\", which the plan does not have"));
                 }
                 _ => {}
             }
         }
-        Ok(())
+        self.check_branches()
     }
 
     /// A fault that is no rule's.
@@ -446,6 +460,32 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
                     assert!(!from.is_empty() && !to.is_empty() && from.len() + to.len() == 3);
                 }
             }
+        }
+    }
+
+    #[test]
+    fn mutes_and_branches_are_printed_and_checked() {
+        let usual = plan(STORM, 7).to_toml().unwrap();
+        let read = |more: &str| Plan::read(&format!("{usual}{more}\n"), "plan.toml").map_err(|err| err.to_string());
+        let edited = read(
+            "[[mute]]\nsource = \"step 9\"\nnth = 2\n[[mute]]\nsource = \"fault storm 1/crash/1\"\n\
+             [[branch]]\nat = \"point 3\"\nreseed = 1\nmute_later = true\ndo = { crash = { target = \"it\" } }",
+        );
+        let edited = edited.unwrap();
+        assert_eq!((edited.mutes.len(), edited.branches[0].at), (2, At::Point(3)));
+        assert_eq!(Plan::read(&edited.to_toml().unwrap(), "plan.toml").unwrap(), edited);
+        for (more, hint) in [
+            ("[[mute]]\nsource = \"fault storm 1/crsh/1\"", "did you mean \"fault storm 1/crash/1\"?"),
+            ("[[mute]]\nsource = \"step 3\"", "expected the source of a fault"),
+            ("[[mute]]\nsource = \"line 9\"", "expected \"step LINE\""),
+            ("[[mute]]\nsource = \"step 9\"\nnth = 0", "counted from 1"),
+            ("[[branch]]\nat = \"event 3\"", "branch 1 changes nothing"),
+            ("[[branch]]\nat = \"point 0\"\nreseed = 1", "(from 1)"),
+            ("[[branch]]\nat = \"event 3\"\ndo = \"heal\"", "needs at = \"point N\""),
+            ("[[branch]]\nat = \"point 3\"\ndo = { restart = \"n9\" }", "no node n9"),
+        ] {
+            let message = read(more).unwrap_err();
+            assert!(message.contains(hint), "{more}: {message}");
         }
     }
 

@@ -23,34 +23,40 @@ use crate::sweep::project::Project;
 
 #[derive(Debug, Args)]
 pub(super) struct Replay {
-    /// The directory of a kept seed, a plan (a TOML file), or a scenario (`fuzz`: a generated one) with --seed.
+    /// A run directory, a plan (a TOML file), or a scenario with --seed. The scenario `fuzz` is the generated one.
     what: String,
     /// The seed of a scenario.
     #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(..crate::sweep::seeds::END))]
     seed: Option<u64>,
-    /// Stop at this virtual time.
+    /// Stop at this virtual time. The events are an exact prefix of the whole run. A run that ends earlier is checked as usual.
     #[arg(long, value_name = "TIME")]
     until: Option<Period>,
-    /// Schedule otherwise: draw so many numbers first. What is reviewed must stay the same.
+    /// Use another schedule of tasks, the N-th. Results and stories must stay the same.
     #[arg(long, value_name = "N")]
     stir: Option<u64>,
-    /// Keep a log, of all and of each node: a level, or a filter like `engine=debug,openraft=info`.
+    /// Keep a log of the run and one of each node: a level, or a filter like `engine=debug,openraft=info`.
     #[arg(long, value_name = "LEVEL")]
     trace: Option<String>,
-    /// The log of this node only: n2.
+    /// Show the log of this node only, such as n2.
     #[arg(long, value_name = "nN", requires = "trace")]
     node: Option<Target>,
-    /// Print the log on the standard error too; it is long.
+    /// Also print the log on the standard error. It is long.
     #[arg(long, requires = "trace")]
     show_log: bool,
     /// Keep the files of each node, as they are at the end, in `disks` of the run directory.
     #[arg(long)]
     disks: bool,
+    /// List the points at which a [[branch]] of the plan can inject a fault, in `points` of the run directory.
+    #[arg(long)]
+    points: bool,
     #[command(flatten)]
     work: Work,
 }
 
-/// How a command ends that does not run a seed to its end.
+/// The file that --points writes.
+const POINTS: &str = "points";
+
+/// The last option of a command that does not run a seed to its end.
 const UNTIL: &str = " --until ";
 
 /// What is to be replayed.
@@ -80,7 +86,7 @@ impl Replay {
             log::parse(filter).map_err(|err| Failure::usage(format!("--trace: {err}")))?;
         }
         if self.seed.is_none() && self.work.profile != Profile::Default {
-            return Err(Failure::usage("--profile goes with --seed: a plan has its own"));
+            return Err(Failure::usage("--profile needs --seed: a plan has its own profile"));
         }
         let mut subject = self.subject(&project)?;
         subject.check_data()?;
@@ -111,25 +117,32 @@ impl Replay {
         }
         let recording =
             Recording { directory: Some(&kept), trace: self.trace.clone(), until: self.until, disks: self.disks };
-        let report = sweep.run_plan(subject.plan.clone(), &subject.data, &recording, &stop);
+        let plan = Plan { list_points: self.points || subject.plan.list_points, ..subject.plan.clone() };
+        let lists_points = plan.list_points;
+        let mut report = sweep.run_plan(plan, &subject.data, &recording, &stop);
         if report.outcome == Outcome::Interrupted {
             note("interrupted");
             return Ok(Outcome::Interrupted);
         }
-        let mut report = match (&subject.scenario, self.until) {
+        if lists_points {
+            let lines: Vec<String> = report.points.drain(..).map(|point| format!("{point}\n")).collect();
+            write(&kept.join(POINTS), &lines.concat()).map_err(Failure::harness)?;
+            note(format!("points: {}, {}", project.shown(&kept.join(POINTS)), counted(lines.len() as u64, "line")));
+        }
+        let mut report = match &subject.scenario {
             // A run that was cut short has no end to review.
-            (_, Some(_)) => report,
-            (Some(scenario), None) if project.has(scenario) && subject.plan.profile != Profile::Unbounded => {
+            _ if report.stopped => report,
+            Some(scenario) if project.has(scenario) && subject.plan.profile != Profile::Unbounded => {
                 judge(report, scenario, subject.plan.seed, &project.snapshots())
             }
-            (_, None) => judge_alone(report, subject.plan.expect.outcome),
+            _ => judge_alone(report, subject.plan.expect.outcome),
         };
         if let Some(before) = &subject.before {
             let differences = before.other_build(&sweep.build);
             if !differences.is_empty() {
                 note("warning: this seed was recorded by another build, so its schedule and fingerprint may differ");
                 differences.iter().for_each(|difference| note(format!("  {difference}")));
-            } else if self.until.is_none() {
+            } else if !report.stopped {
                 report = compared(report, &before.report);
             }
         }
@@ -151,7 +164,9 @@ impl Replay {
         if format != Format::Json {
             let report = &done.report;
             let outcome = match self.until {
-                Some(until) if report.outcome == Outcome::Pass => format!("stopped at {until}, as asked"),
+                Some(until) if report.stopped && report.outcome == Outcome::Pass => {
+                    format!("stopped at {until}, as asked")
+                }
                 _ => report.outcome.to_string(),
             };
             say(format!(
@@ -234,12 +249,14 @@ impl Replay {
         let data = source.parent().unwrap_or(&project.root).to_path_buf();
         let same = scenario.filter(|one| is_of(&plan, one));
         if same.is_none() && plan.scenario != fuzz::NAME {
-            note(format!("{} says something else now, or is gone: this is the plan that was kept", repro.source));
+            note(format!("{} is gone or differs from the kept plan: the kept plan is replayed", repro.source));
         }
         let (command, was_cut_short) = match repro.command.split_once(UNTIL) {
             Some((command, _)) => (command.to_string(), true),
             None => (repro.command.clone(), false),
         };
+        // No scenario has mutes or branches. If a scenario was run, they were added to its plan afterwards.
+        let was_edited = command.contains(" --seed ") && !(plan.mutes.is_empty() && plan.branches.is_empty());
         Ok(Subject {
             data,
             source: repro.source.clone(),
@@ -247,7 +264,7 @@ impl Replay {
             command,
             scenario: same,
             plan,
-            before: (!was_cut_short).then_some(repro),
+            before: (!was_cut_short && !was_edited).then_some(repro),
         })
     }
 
@@ -261,7 +278,7 @@ impl Replay {
                 }
                 note(format!("log: {}, {}", project.shown(&path), counted(text.lines().count() as u64, "line")));
             }
-            Err(err) if err.kind() == std::io::ErrorKind::NotFound && node.is_some() => note("the node said nothing"),
+            Err(err) if err.kind() == std::io::ErrorKind::NotFound && node.is_some() => note("the node logged nothing"),
             Err(err) => return Err(Failure::harness(format!("{}: {err}", path.display()))),
         }
         Ok(())
@@ -283,7 +300,7 @@ impl Subject {
         let missing = self.plan.loads().into_iter().find(|(_, file)| !self.data.join(file).is_file());
         let Some((line, file)) = missing else { return Ok(()) };
         let message = format!(
-            "there is no file {}: the step of line {line} of {} loads it; data is looked for beside the scenario",
+            "there is no file {}: the step of line {line} of {} loads it; data files are relative to the scenario",
             self.data.join(file).display(),
             self.source,
         );

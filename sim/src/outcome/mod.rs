@@ -1,5 +1,6 @@
 //! How a seed ends, and what a sweep's process exits with.
 
+pub mod injected;
 pub mod report;
 
 use std::fmt;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Outcome;
+use super::injected::{InjectedFault, Point};
 use crate::draw::Decision;
 
 /// The report of one seed of one scenario.
@@ -54,6 +55,18 @@ pub struct SeedReport {
     /// Names of the tables that there were, by their ids.
     #[serde(default)]
     pub tables: BTreeMap<u32, String>,
+    /// The faults that were injected or muted, in order. Empty in the reports of older programs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<InjectedFault>,
+    /// The virtual time of the first step in microseconds. The times of a storm's faults count from there.
+    #[serde(default)]
+    pub first_step_us: u64,
+    /// The points that the run passed, if its plan asks for the list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub points: Vec<Point>,
+    /// Whether the run was stopped at the requested time before it ended.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
     /// What went wrong.
     pub failure: Option<Failure>,
 }
@@ -150,6 +163,10 @@ impl SeedReport {
             fills: Vec::new(),
             decisions: Vec::new(),
             tables: BTreeMap::new(),
+            faults: Vec::new(),
+            first_step_us: 0,
+            points: Vec::new(),
+            stopped: false,
             failure: None,
         }
     }

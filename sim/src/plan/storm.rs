@@ -149,7 +149,7 @@ impl Drawn<'_> {
     }
 
     /// Of one operation. `repairable`: the files that are meant where what is damaged must be repairable; the disk does it to no other
-    /// one (`run::strike::disks`).
+    /// one (`run::inject::disks`).
     fn damage(&self, op: DiskOp, repairable: FileClass, effect: DiskEffect, lasts: Option<Period>) -> Fault {
         let files = if self.profile == Profile::Unbounded { FileClass::Any } else { repairable };
         let nth = self.number("nth", 1, 5);

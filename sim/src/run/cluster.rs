@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use engine::clock::Clock;
 use engine::error::Invalid;
-use engine::event::Events;
+use engine::event::{Events, Listen};
 use engine::frontend::Frontend;
 use engine::options::Options;
 use engine::server::message::{Request, Response};
@@ -25,7 +25,7 @@ use madsim::runtime::{Handle, NodeHandle};
 
 use crate::archive::Archive;
 use crate::clock::SimClock;
-use crate::disk::{DiskOptions, SimDisk};
+use crate::disk::{DiskOptions, Keep, SimDisk};
 use crate::draw::Draws;
 use crate::net::{NetConfig, SimNet, TraceWhat};
 use crate::run::hub::{Hub, now};
@@ -49,6 +49,7 @@ struct Shared {
     name: String,
     net: SimNet,
     hub: Hub,
+    listener: Arc<dyn Listen>,
     options: Mutex<Options>,
     addresses: BTreeMap<NodeId, String>,
     nodes: BTreeMap<NodeId, Machine>,
@@ -122,6 +123,18 @@ impl Cluster {
         trace: &Trace,
         hub: &Hub,
     ) -> Result<Cluster> {
+        Cluster::start_heard_by(Arc::new(hub.clone()), directory, wanted, draws, trace, hub).await
+    }
+
+    /// As [`Cluster::start_in`]. The engine's events go to `listener`, which must pass them on to the hub.
+    pub(super) async fn start_heard_by(
+        listener: Arc<dyn Listen>,
+        directory: &Path,
+        wanted: &scenario::Cluster,
+        draws: &Draws,
+        trace: &Trace,
+        hub: &Hub,
+    ) -> Result<Cluster> {
         let scenario::Cluster { nodes, options, disks, store } = wanted;
         let usual = DiskOptions::default();
         let disks = DiskOptions {
@@ -166,7 +179,7 @@ impl Cluster {
         let host = Handle::current().create_node().name("clients").build();
         let client_net = net.boot(CLIENTS);
         let shared_options = Arc::new(options.clone());
-        let events = Events::heard_by(CLIENTS, Arc::new(hub.clone()));
+        let events = Events::heard_by(CLIENTS, listener.clone());
         let (client_options, client_addresses) = (shared_options.clone(), addresses.clone());
         let client_name = name.clone();
         let made = host.spawn(async move {
@@ -184,6 +197,7 @@ impl Cluster {
             name,
             net,
             hub: hub.clone(),
+            listener,
             options: Mutex::new(options.clone()),
             addresses,
             nodes: machines,
@@ -303,7 +317,7 @@ impl Cluster {
             disk: machine.disk.mount(),
             net: self.0.net.boot(node),
             clock: Arc::new(machine.clock.clone()),
-            events: Events::heard_by(node, Arc::new(self.0.hub.clone())),
+            events: Events::heard_by(node, self.0.listener.clone()),
         };
         let cluster = self.clone();
         let host = runtime.get_node(machine.id).expect("the machine was made at the start");
@@ -358,6 +372,11 @@ impl Cluster {
 
     /// Ends the process at once; with `power`, the machine loses what its disk had not synced.
     pub fn kill(&self, node: NodeId, power: bool) -> crate::disk::Loss {
+        self.kill_named(node, power, None)
+    }
+
+    /// As [`Cluster::kill`]. `loss_name` names the draws of a power loss in place of its number on that disk.
+    pub(super) fn kill_named(&self, node: NodeId, power: bool, loss_name: Option<&str>) -> crate::disk::Loss {
         let machine = self.machine(node);
         let (was_up, was_paused) = {
             let mut state = machine.state();
@@ -377,7 +396,7 @@ impl Cluster {
         Handle::current().kill(machine.id);
         let loss = if power {
             self.0.net.power_loss(node);
-            machine.disk.power_loss()
+            loss_name.map_or_else(|| machine.disk.power_loss(), |name| machine.disk.power_loss_named(Keep::Drawn, name))
         } else {
             self.0.net.crash(node);
             machine.disk.crash();

@@ -3,6 +3,7 @@
 //! It is called once per process, on a thread that did nothing before. It reads no environment, no clock, and no file
 //! but the plan's data.
 
+mod branch;
 mod clients;
 pub mod cluster;
 mod fills;
@@ -43,7 +44,7 @@ pub struct Setup {
     pub plan: Plan,
     /// Where the plan's data files are. Never part of what happens.
     pub directory: PathBuf,
-    /// Stops at this virtual time, with what is known then.
+    /// Stops after this millisecond of virtual time. The events are an exact prefix of those of the whole run.
     pub until: Option<Period>,
     /// Where the files of the nodes are written to at the end.
     pub disks: Option<PathBuf>,

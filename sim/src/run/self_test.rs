@@ -167,6 +167,9 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         rules: Vec::new(),
         workloads: Vec::new(),
         faults: Vec::new(),
+        mutes: Vec::new(),
+        branches: Vec::new(),
+        list_points: false,
     };
     Setup { plan, directory: PathBuf::from("/"), until: None, disks: None }
 }

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use engine::server::Stop;
 use engine::types::{NodeId, RegionId};
 use madsim::runtime::{Handle, Runtime};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::Setup;
+use super::branch::Branches;
 use super::clients::{Clients, as_text, quoted};
 use super::hub::{Hub, State, Strike, now};
-use super::inject::{Injector, rule_label};
+use super::inject::{History, Injector, Listener, rule_label};
 use super::live::Live;
 use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, check, failed as failed_with};
@@ -22,14 +23,13 @@ use crate::draw::Draws;
 use crate::oracle::{LIVENESS, ViewOracle, Violation};
 use crate::outcome::Outcome;
 use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
-use crate::plan::{Plan, PlannedFault};
+use crate::plan::Plan;
 use crate::run::cluster::Cluster;
 use crate::scenario::Held;
-use crate::scenario::fault::Fault;
-use crate::scenario::target::{Regions, Target};
+use crate::scenario::period::Period;
 use crate::text::with_region_names;
 use crate::text::without_numbers;
-use crate::trace::{self, Listener, Trace};
+use crate::trace::{self, Trace};
 
 /// A look at a replica with more events than these is followed by a pause of [`READ`] for each: reads take no virtual time, and one with
 /// a page for each row that is read whole after every flush would leave none for anything else.
@@ -43,33 +43,42 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
     let plan = &setup.plan;
     let runtime = Runtime::with_seed_and_config(plan.seed, madsim::Config::default());
     let recorder = live.clone();
-    let trace = Trace::heard_by(live.records().then(|| -> Listener { Arc::new(move |seen| recorder.event(seen)) }));
+    let trace =
+        Trace::heard_by(live.records().then(|| -> trace::Listener { Arc::new(move |seen| recorder.event(seen)) }));
     runtime.block_on(async {
         for _ in 0..plan.stir {
             let _: u64 = madsim::rand::random();
             tokio::task::yield_now().await;
         }
-        let (hub, struck, swapped) = Hub::new(plan, trace);
-        let known = hub.clone();
+        let stopped = stopped_after(setup.until, &trace);
+        let (hub, fired, swapped) = Hub::new(plan, trace);
+        let (branches, history) = (Branches::new(plan, hub.draws(), hub.trace()), History::default());
+        let records = Records { hub: hub.clone(), branches, history, first_step: Arc::default() };
+        let known = records.clone();
         live.on_panic(move || broken_off(&known));
         if let Some(trial) = trial {
             madsim::task::spawn(misbehave(trial, plan.seed, hub.clone()));
         }
-        let mut run = Run { hub: hub.clone(), parts: None };
-        let until = setup.until.map(|until| until.duration());
+        let mut run = Run { hub: hub.clone(), records, parts: None };
         let ended = tokio::select! {
             biased;
             () = failed(&hub) => Ended::Found,
-            () = sleep_or_never(until) => Ended::Stopped,
-            ended = run.all(plan, &setup.directory, struck, swapped) => match ended {
+            until = stopped => Ended::Stopped(until),
+            ended = run.all(plan, &setup.directory, fired, swapped) => match ended {
                 Ok(is_whole) => Ended::Finished { is_whole },
                 Err(failed) => Ended::Failed(failed),
             },
-            () = sleep_or_never(Some(plan.budget.duration())) => {
+            () = sleep_in_a_task(plan.budget.duration()) => {
                 let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
                 let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
                 Ended::Failed(Failed { outcome: Outcome::Liveness, what })
             }
+        };
+        // The run goes on for a moment after the trace has ended. What it finds then is not part of the prefix.
+        let ended_ms = hub.state().failure().and_then(|(failure, _)| failure.at_ms).unwrap_or(now().as_millis() as u64);
+        let ended = match (setup.until, ended) {
+            (Some(until), _) if ended_ms > until.ms => Ended::Stopped(until),
+            (_, ended) => ended,
         };
         let dumped = match (&setup.disks, &run.parts) {
             (Some(folder), Some(parts)) => parts.cluster.dump_disks(folder),
@@ -97,16 +106,27 @@ enum Ended {
     /// An oracle found something; the hub knows what.
     Found,
     /// At the virtual time that the user named.
-    Stopped,
+    Stopped(Period),
     /// Something was not as the scenario says, or did not end.
     Failed(Failed),
 }
 
-/// In a task of its own: whoever waits for it is woken by each event, and madsim keeps a timer for each poll of a `Sleep`.
-async fn sleep_or_never(until: Option<Duration>) {
-    match until {
-        Some(until) => drop(madsim::task::spawn(madsim::time::sleep(until)).await),
-        None => std::future::pending().await,
+/// Sleeps in a task of its own: each event wakes the caller, and madsim keeps a timer for each poll of a `Sleep`.
+async fn sleep_in_a_task(time: Duration) {
+    drop(madsim::task::spawn(madsim::time::sleep(time)).await);
+}
+
+/// Ends the trace after the millisecond `until`. The future is ready at the first event after that, and never without `until`.
+fn stopped_after(until: Option<Period>, trace: &Trace) -> impl Future<Output = Period> + use<> {
+    let (stop, stopped) = oneshot::channel();
+    if let Some(until) = until {
+        trace.end_at(until.duration() + Duration::from_millis(1), move || _ = stop.send(until));
+    }
+    async move {
+        match stopped.await {
+            Ok(until) => until,
+            Err(_) => std::future::pending().await,
+        }
     }
 }
 
@@ -119,8 +139,18 @@ async fn failed(hub: &Hub) {
     }
 }
 
+/// The parts of a run that its report is made from, also after a panic.
+#[derive(Clone)]
+struct Records {
+    hub: Hub,
+    branches: Branches,
+    history: History,
+    first_step: Arc<OnceLock<Duration>>,
+}
+
 struct Run {
     hub: Hub,
+    records: Records,
     parts: Option<Parts>,
 }
 
@@ -136,7 +166,7 @@ impl Run {
         &mut self,
         plan: &Plan,
         directory: &std::path::Path,
-        mut struck: mpsc::UnboundedReceiver<Strike>,
+        fired: mpsc::UnboundedReceiver<Strike>,
         mut swapped: mpsc::UnboundedReceiver<(NodeId, RegionId)>,
     ) -> Result<bool, Failed> {
         let hub = self.hub.clone();
@@ -148,14 +178,17 @@ impl Run {
         };
         let start = "the cluster's start".to_string();
         hub.state().under_way.insert(start.clone());
-        let cluster = Cluster::start_in(directory, &plan.cluster, &draws, &trace, &hub).await.map_err(broken)?;
+        let listener = Arc::new(Listener::new(hub.clone(), self.records.history.clone()));
+        let cluster = Cluster::start_heard_by(listener.clone(), directory, &plan.cluster, &draws, &trace, &hub);
+        let cluster = cluster.await.map_err(broken)?;
         // Nodes that start from stores run only after the rules are armed, so a rule can meet their upgrade.
         if plan.cluster.store.is_none() {
             cluster.bootstrap().await.map_err(broken)?;
         }
         hub.state().under_way.remove(&start);
         let clients = Clients::new(cluster.clone(), hub.clone(), directory.to_path_buf());
-        let injector = Injector::new(cluster.clone(), clients.clone(), hub.clone(), draws.clone());
+        let injector = Injector::new(cluster.clone(), clients.clone(), &listener, self.records.branches.clone());
+        self.records.first_step.get_or_init(now);
         self.parts = Some(Parts {
             cluster: cluster.clone(),
             clients: clients.clone(),
@@ -164,25 +197,7 @@ impl Run {
         });
 
         madsim::task::spawn(sweep());
-        let by_rules = injector.clone();
-        madsim::task::spawn(async move {
-            while let Some(strike) = struck.recv().await {
-                let injector = by_rules.clone();
-                madsim::task::spawn(async move {
-                    if !strike.after.is_zero() {
-                        madsim::time::sleep(strike.after).await;
-                    }
-                    let label = rule_label(&strike.rule);
-                    if injector.strike(&strike.rule, &label, &strike.fault, strike.it).await {
-                        if strike.fault.is_a_death() && !injector.has_killed(&label) {
-                            return injector.hub().state().missed(&strike);
-                        }
-                        let what = strike.fault.to_string();
-                        injector.hub().state().story.fault(&strike.rule, what, strike.seen);
-                    }
-                });
-            }
-        });
+        madsim::task::spawn(injector.clone().serve_rules(fired));
         let (watched, seen) = (cluster.clone(), hub.clone());
         madsim::task::spawn(async move {
             while let Some(first) = swapped.recv().await {
@@ -204,7 +219,7 @@ impl Run {
             }
         });
         for fault in plan.faults.clone() {
-            madsim::task::spawn(planned(injector.clone(), cluster.clone(), hub.clone(), fault));
+            madsim::task::spawn(injector.clone().inject_planned(fault));
         }
         for moment in 0..3 {
             madsim::task::spawn(look(cluster.clone(), hub.clone(), draws.clone(), moment));
@@ -342,6 +357,11 @@ impl Run {
                 parts.injector.effects().iter().map(|(effect, did)| (effect.name().to_string(), *did)).collect();
             report.result = parts.result.clone();
         }
+        if let Ended::Stopped(until) = ended {
+            let mut report = SeedReport { stopped: true, virtual_ms: until.ms, ..summary(&self.records, report) };
+            report.faults.retain(|fault| fault.at_us / 1_000 <= until.ms);
+            return report;
+        }
         let refused = {
             let state = &mut *self.hub.state();
             state.clients.judge_refused(&state.model)
@@ -353,7 +373,7 @@ impl Run {
         if let Ended::Failed(Failed { outcome: Outcome::Liveness, what }) = &ended {
             self.hub.state().excuse(&late(what));
         }
-        let mut report = summary(&self.hub, report);
+        let mut report = summary(&self.records, report);
         let fills = if is_whole { fills::snapshot(&mut self.hub.state(), plan) } else { fills::Snapshot::default() };
         report.fills = fills.lines;
         let state = self.hub.state();
@@ -364,7 +384,6 @@ impl Run {
             return report;
         }
         match ended {
-            Ended::Stopped => return report,
             Ended::Failed(Failed { outcome, what })
                 if outcome != Outcome::Liveness || !report.exempted.contains_key(LIVENESS) =>
             {
@@ -383,7 +402,7 @@ impl Run {
                 report.signature = signature;
                 return report;
             }
-            Ended::Finished { .. } | Ended::Found | Ended::Failed(_) => {}
+            Ended::Finished { .. } | Ended::Found | Ended::Stopped(_) | Ended::Failed(_) => {}
         }
         // What is refused, missing or late is what unbounded damage does; what is wrong an oracle has found.
         if state.is_beyond_repair() {
@@ -391,9 +410,11 @@ impl Run {
         }
         let mut vacuous = self.idle(plan, &state);
         vacuous.extend(fills.too_late.into_iter().filter(|_| !plan.expect.may_idle));
+        vacuous.extend(self.records.branches.unreached(report.events));
         let reads = !plan.expect.result.is_empty() || !plan.expect.holds.is_empty();
         if reads && !is_whole {
-            vacuous.push("it did not come to its end, where `result` and `holds` are asked".to_string());
+            vacuous
+                .push("`result` and `holds` were not checked, because a step or workload did not finish".to_string());
         }
         if !vacuous.is_empty() {
             let what = vacuous.join("; ");
@@ -412,7 +433,7 @@ impl Run {
         let unproved =
             injector.map(|injector| state.tally.unproved(&regions_of, &injector.effects())).into_iter().flatten();
         let oracles = state.idle_oracles(plan.expect.may_idle).into_iter();
-        let oracles = oracles.map(|oracle| format!("the oracle {oracle} judged nothing"));
+        let oracles = oracles.map(|oracle| format!("the oracle {oracle} checked nothing"));
         if plan.expect.may_idle {
             return unproved.chain(oracles).collect();
         }
@@ -430,8 +451,9 @@ fn late(what: &str) -> Violation {
 }
 
 /// What is known of a run that does not come to its end, as seen from outside of it.
-fn broken_off(hub: &Hub) -> SeedReport {
-    let mut report = summary(hub, SeedReport::new(Outcome::Panic));
+fn broken_off(records: &Records) -> SeedReport {
+    let hub = &records.hub;
+    let mut report = summary(records, SeedReport::new(Outcome::Panic));
     // There is no virtual time outside.
     let at_ms = hub.trace().last().as_millis() as u64;
     report.virtual_ms = at_ms;
@@ -439,7 +461,11 @@ fn broken_off(hub: &Hub) -> SeedReport {
     report
 }
 
-fn summary(hub: &Hub, mut report: SeedReport) -> SeedReport {
+fn summary(records: &Records, mut report: SeedReport) -> SeedReport {
+    let Records { hub, branches, history, first_step } = records;
+    report.faults = history.faults();
+    report.first_step_us = first_step.get().map_or(0, |at| at.as_micros() as u64);
+    report.points = branches.points();
     let trace = hub.trace();
     let state = hub.state();
     report.fingerprint = trace.fingerprint().to_string();
@@ -466,37 +492,6 @@ async fn sweep() {
     loop {
         madsim::time::sleep(Duration::from_secs(5)).await;
         let _ = Handle::current().metrics().num_tasks();
-    }
-}
-
-/// A fault of a storm, at its moment or at the first one after it at which it can do something: its victim runs, and has
-/// writes pending where the plan wants that.
-async fn planned(injector: Injector, cluster: Cluster, hub: Hub, planned: PlannedFault) {
-    madsim::time::sleep(planned.at.duration()).await;
-    // Whoever leads is asked to hand over: where nobody does, it waits for the election.
-    let heard = match &planned.fault {
-        Fault::TransferLeader { region: Regions::One(region), .. } => Some(Target::Leader(region.clone())),
-        Fault::TransferLeader { .. } => Some(Target::RandomNode),
-        _ => None,
-    };
-    let mut pulse = hub.pulse();
-    let patience = now() + Duration::from_secs(5);
-    while now() < patience {
-        let fits = |node: NodeId| {
-            let runs = cluster.is_up(node) && !cluster.is_paused(node);
-            runs && (!planned.writes_pending || hub.state().has_writes_pending(node))
-        };
-        let targets: Vec<&Target> = planned.fault.targets().into_iter().chain(&heard).collect();
-        let mut victims = targets.iter().flat_map(|target| injector.would_hit(&planned.name, target));
-        if targets.is_empty() || victims.any(fits) {
-            break;
-        }
-        let _ = madsim::time::timeout(Duration::from_millis(500), pulse.changed()).await;
-    }
-    // Who is to take over may be cut off or behind, and not any more a moment later.
-    let patience = now() + Duration::from_secs(20);
-    while !injector.strike_planned(&planned).await && heard.is_some() && now() < patience {
-        madsim::time::sleep(Duration::from_secs(1)).await;
     }
 }
 

@@ -119,8 +119,7 @@ impl Steps {
                 }
             }
             Action::Fault(fault) => {
-                let struck = self.injector.strike("step", &what, fault, It::default()).await;
-                let told = if struck { fault.to_string() } else { format!("{fault}: nobody to hit") };
+                let told = self.injector.inject_step(step.line, fault).await;
                 self.hub.state().story.step(step.line, told);
             }
         }
@@ -232,7 +231,9 @@ impl Steps {
             }
             Until::Up(target) | Until::Down(target) => {
                 let is_up = matches!(until, Until::Up(_));
-                let is_so = !nodes.is_empty() && nodes.iter().all(|node| self.cluster.is_up(*node) == is_up);
+                let fits =
+                    |node: &NodeId| self.cluster.is_up(*node) == is_up || !is_up && self.injector.has_spared(*node);
+                let is_so = !nodes.is_empty() && nodes.iter().all(fits);
                 let why = match (nodes.is_empty(), is_up) {
                     (true, _) => "nobody now",
                     (false, true) => "down",

@@ -239,9 +239,9 @@ fn a_plan_repeats_the_fingerprint_also_when_it_is_run_elsewhere() {
     let (directory, _) = project.json("replay kept", 0);
     assert_eq!(first[0]["fingerprint"], directory[0]["fingerprint"]);
     let replayed = || all(&project.command("replay kept").output().unwrap());
-    assert!(!replayed().contains("says something else now"), "{}", replayed());
+    assert!(!replayed().contains("is gone or differs"), "{}", replayed());
     project.write("scenarios/two.toml", &STORM.replace("ops = 30", "ops = 31"));
-    assert!(replayed().contains("scenarios/two.toml says something else now"), "{}", replayed());
+    assert!(replayed().contains("scenarios/two.toml is gone or differs"), "{}", replayed());
     // A fault less is another run; what is left of the plan is what it was.
     let text = std::fs::read_to_string(project.path("kept/two@7/plan.toml")).unwrap();
     let cut = text.rfind("[[faults]]").unwrap();

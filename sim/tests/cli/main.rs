@@ -1,6 +1,7 @@
 //! The harness tried from outside: what it says of wrong scenarios, what becomes of workers that misbehave, what the
 //! command line prints and how it exits.
 
+mod branch;
 mod browser;
 mod builds;
 mod ci;

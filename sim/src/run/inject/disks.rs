@@ -1,4 +1,4 @@
-//! Disks that fail, and the atlas: what of a cluster's data a storm may destroy, so that replicas can repair it.
+//! Faults of disks, and the limits that keep the damage of a storm repairable.
 //!
 //! A storm damages files of rows, which a replica can have from others, and manifests, without which another replica is made; never
 //! bytes of a log, or of meta's. It damages or wipes a replica only while all others of its region are whole, and wipes a log or a disk
@@ -12,16 +12,17 @@ use std::time::Duration;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::super::hub::It;
-use super::{Aim, Injector};
+use super::Injector;
+use super::hooks::Aim;
 use crate::disk::{Class, Effect, Failure, Guard, Moment, Op, Rule};
 use crate::scenario::fault::{DiskEffect, DiskFault, DiskOp, FileClass};
 
 /// What a fault may destroy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reach {
-    /// What it names: whoever wrote the scenario knows.
+    /// Whatever the scenario names.
     Everything,
-    /// What is found to be damaged: all but the end of a log, where nobody can tell it from a write that was cut off.
+    /// Anything but the end of a log, where damage looks like a torn write.
     Detectable,
     /// What replicas can repair.
     Repairable,
@@ -67,8 +68,8 @@ impl Injector {
                 let moment = if before { Moment::Before } else { Moment::After };
                 let power = matches!(deadly, DiskEffect::PowerLossBefore | DiskEffect::PowerLossAfter);
                 for node in &nodes {
-                    let (label, nth) = (label.to_string(), fault.nth);
-                    self.aim(*node, Aim { label, moment, power, class, ops, nth, met: 0 });
+                    let (label, injection, nth) = (label.to_string(), self.current, fault.nth);
+                    self.aim(*node, Aim { label, injection, moment, power, class, ops, nth, met: 0 });
                 }
                 return !nodes.is_empty();
             }
@@ -105,7 +106,7 @@ impl Injector {
         !nodes.is_empty()
     }
 
-    /// Who decides which files on the node's disk may be damaged; none: all.
+    /// The filter for the files that may be damaged on the node's disk. `None` allows all.
     fn guard(&self, reach: Reach, node: NodeId) -> Option<Guard> {
         let injector = self.clone();
         match reach {

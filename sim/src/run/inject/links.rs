@@ -1,27 +1,51 @@
-//! Links that are worse than usual, and connections that break.
+//! Faults of the network: partitions, slow links, broken connections and lost frames.
 
 use std::time::Duration;
 
+use engine::server::message::Kind;
 use engine::types::NodeId;
 
 use super::super::hub::It;
 use super::Injector;
-use crate::net::{Obstacle, SimNet, Slowness};
+use crate::net::{Frame, FrameFate, Obstacle, SimNet, Slowness};
+use crate::outcome::report::Effect as Did;
+use crate::run::cluster::CLIENTS;
 use crate::scenario::fault::{Direction, SlowLink};
 use crate::scenario::target::Target;
 
 /// A node and those at the other ends of its links.
 type Ends = (NodeId, Vec<NodeId>);
 
+/// An obstacle in the network, with the label of its account.
+pub(super) struct Placed {
+    label: String,
+    obstacle: Obstacle,
+}
+
+/// Frames that are to be lost or late.
+pub(super) struct Cut {
+    pub(super) label: String,
+    pub(super) kind: Kind,
+    pub(super) answer: bool,
+    /// They arrive so much later.
+    pub(super) late: Option<Duration>,
+    pub(super) from: Option<NodeId>,
+    pub(super) to: Option<NodeId>,
+    pub(super) nth: u64,
+    pub(super) times: u64,
+    pub(super) met: u64,
+}
+
 impl Injector {
-    /// Each of `target` with the other ends: `to`, or everybody.
+    /// Each node of `target` with the other ends of its links: `to`, or all.
     pub(super) fn ends(&self, name: &str, target: &Target, to: Option<&Target>, it: It) -> Vec<Ends> {
-        let to = to.map(|to| self.nodes(name, to, it));
+        let to = to.map(|to| self.resolve(name, to, it));
         let others = |node: NodeId| match &to {
             None => self.others(node),
             Some(to) => to.iter().copied().filter(|other| *other != node).collect(),
         };
         let ends = self.nodes(name, target, it).into_iter().map(|node| (node, others(node)));
+        self.add_victims(to.as_deref().unwrap_or_default());
         ends.filter(|(_, others)| !others.is_empty()).collect()
     }
 
@@ -58,7 +82,7 @@ impl Injector {
         self.worsen(label, &ends, link.direction, link.lasts.map(|lasts| lasts.duration()), slow)
     }
 
-    /// Does `what` to the connections between them. Where there are none, to the next ones that are made before all is calm.
+    /// Applies `what` to the connections between the nodes. If there are none, it waits for the next ones until calm.
     pub(super) fn break_connections(
         &self,
         name: &str,
@@ -70,7 +94,7 @@ impl Injector {
         let ends = self.ends(name, target, to, it);
         let hits = !ends.is_empty();
         let (injector, label) = (self.clone(), label.to_string());
-        let strike = move || {
+        let try_break = move || {
             if injector.shared().calm {
                 return true;
             }
@@ -79,13 +103,99 @@ impl Injector {
             injector.credit(&label, broken);
             broken > 0
         };
-        if hits && !strike() {
+        if hits && !try_break() {
             madsim::task::spawn(async move {
-                while !strike() {
+                while !try_break() {
                     madsim::time::sleep(Duration::from_millis(100)).await;
                 }
             });
         }
         hits
+    }
+
+    /// Decides whether a frame is delivered, late or lost.
+    pub(super) fn fate(&self, frame: &Frame) -> FrameFate {
+        // An answer travels the other way; the scenario names the ends of the call.
+        let (asker, asked) = if frame.answer { (frame.to, frame.from) } else { (frame.from, frame.to) };
+        let hit: Vec<(String, Option<Duration>)> = {
+            let mut shared = self.shared();
+            let aimed = |cut: &&mut Cut| {
+                cut.kind == frame.kind
+                    && cut.answer == frame.answer
+                    && cut.from.is_none_or(|from| from == asker)
+                    && cut.to.is_none_or(|to| to == asked)
+            };
+            let met = shared.cuts.iter_mut().filter(aimed).map(|cut| {
+                cut.met += 1;
+                (cut.nth..cut.nth + cut.times).contains(&cut.met).then(|| (cut.label.clone(), cut.late))
+            });
+            met.flatten().collect()
+        };
+        hit.iter().for_each(|(label, _)| self.credit(label, 1));
+        match hit.first() {
+            None => FrameFate::Deliver,
+            Some((_, Some(late))) => FrameFate::Strand(*late),
+            Some((_, None)) => {
+                self.count(if frame.answer { Did::AnswersLost } else { Did::RequestsLost }, 1);
+                FrameFate::Cut
+            }
+        }
+    }
+
+    pub(super) fn obstruct(&self, a: &[NodeId], b: &[NodeId], direction: Direction) -> Obstacle {
+        match direction {
+            Direction::Both => self.cluster.net().partition(a, b),
+            Direction::Out => self.cluster.net().partition_one_way(a, b),
+            Direction::In => self.cluster.net().partition_one_way(b, a),
+        }
+    }
+
+    /// All other nodes, and the clients.
+    pub(super) fn others(&self, node: NodeId) -> Vec<NodeId> {
+        self.cluster.ids().into_iter().chain([CLIENTS]).filter(|other| *other != node).collect()
+    }
+
+    /// Keeps the obstacles until they are lifted. Returns their numbers.
+    pub(super) fn keep(&self, label: &str, obstacles: Vec<Obstacle>) -> Vec<u64> {
+        let mut shared = self.shared();
+        let mut numbers = Vec::new();
+        for obstacle in obstacles {
+            shared.last_obstacle += 1;
+            let number = shared.last_obstacle;
+            shared.obstacles.insert(number, Placed { label: label.to_string(), obstacle });
+            numbers.push(number);
+        }
+        numbers
+    }
+
+    /// As [`Injector::keep`]. With `lasts`, lifts them when that time is over and they have held something.
+    pub(super) fn place(&self, label: &str, obstacles: Vec<Obstacle>, lasts: Option<Duration>) {
+        let numbers = self.keep(label, obstacles);
+        let Some(lasts) = lasts else { return };
+        let injector = self.clone();
+        madsim::task::spawn(async move {
+            madsim::time::sleep(lasts).await;
+            // An obstacle that has held nothing has had no effect yet, so it stays.
+            while injector.have_held(&numbers) == Some(false) && !injector.shared().calm {
+                madsim::time::sleep(Duration::from_millis(100)).await;
+            }
+            numbers.into_iter().for_each(|number| injector.lift(number));
+        });
+    }
+
+    /// Whether the obstacles have held anything; none if they are all lifted.
+    fn have_held(&self, numbers: &[u64]) -> Option<bool> {
+        let shared = self.shared();
+        let placed = numbers.iter().filter_map(|number| shared.obstacles.get(number));
+        placed.map(|placed| self.cluster.net().held(&placed.obstacle) > 0).reduce(|one, other| one || other)
+    }
+
+    /// Lifts an obstacle, unless it was healed before; what it held is on its account.
+    pub(super) fn lift(&self, number: u64) {
+        let placed = self.shared().obstacles.remove(&number);
+        if let Some(Placed { label, obstacle }) = placed {
+            let held = self.cluster.net().lift(obstacle);
+            self.credit(&label, held);
+        }
     }
 }

@@ -1,12 +1,13 @@
-//! Processes that are slow or die again and again, leadership that comes back, nodes that are left behind.
+//! Faults of processes: kills, restarts, slow nodes, crash loops, leader transfers and starved followers.
 
 use std::time::Duration;
 
 use engine::server::message::Request;
-use engine::types::{NodeId, RegionId};
+use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::super::hub::now;
 use super::Injector;
+use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::run::cluster::Still;
 use crate::scenario::fault::Direction;
@@ -14,10 +15,81 @@ use crate::scenario::fault::Direction;
 /// A slow node stands still once in this time.
 const CYCLE_MS: u64 = 200;
 
-/// How often it is looked whether something is so by now.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often the supervisor checks for processes that stopped by themselves.
+const SUPERVISED_EVERY: Duration = Duration::from_secs(1);
+
+/// The interval at which a fault checks what it waits for.
+const POLL: Duration = Duration::from_millis(100);
 
 impl Injector {
+    /// Restarts processes that stopped by themselves, as a service manager does. A node with a damaged store stays down.
+    pub(super) async fn supervise(self) {
+        while !self.shared().calm {
+            madsim::time::sleep(SUPERVISED_EVERY).await;
+            for (node, stop) in self.cluster.stopped() {
+                if !self.shared().calm && !matches!(stop.0, engine::Error::Damaged { .. }) {
+                    self.bring_back(node);
+                }
+            }
+        }
+    }
+
+    /// Kills the node, then checks its disk.
+    pub(super) async fn kill(&self, node: NodeId, power: bool) {
+        let loss_name = power.then(|| self.name_power_loss(node));
+        let loss = self.cluster.kill_named(node, power, loss_name.as_deref());
+        let events = self.hub.trace().events();
+        self.record(|record| record.events_after = events);
+        self.shared().spared.remove(&node);
+        self.count(if power { Did::PowerLosses } else { Did::Crashes }, 1);
+        self.count(Did::UnsyncedBytesLost, loss.bytes);
+        self.count(Did::SectorsTorn, loss.sectors_torn);
+        self.count(Did::DirectoryEntriesLost, loss.entries);
+        crate::run::probes::look_at_disk(&self.cluster, &self.hub, node).await;
+    }
+
+    /// The name of the draws that decide what the node's next power loss tears. It belongs to the fault: a muted fault keeps
+    /// its number, and a branch's fault takes none.
+    pub(super) fn name_power_loss(&self, node: NodeId) -> String {
+        if let Some(branch @ Source::Branch(_)) = self.record(|record| record.source.clone()) {
+            return branch.to_string();
+        }
+        let mut shared = self.shared();
+        let count = shared.power_losses.entry(node).or_default();
+        *count += 1;
+        count.to_string()
+    }
+
+    pub(super) fn later(&self, after: Duration, nodes: Vec<NodeId>, act: fn(&Injector, NodeId)) {
+        let injector = self.clone();
+        madsim::task::spawn(async move {
+            madsim::time::sleep(after).await;
+            nodes.iter().for_each(|node| act(&injector, *node));
+        });
+    }
+
+    /// Notes whether the node stays down until it is restarted. True: it does, and did not before.
+    pub(super) fn keep_down(&self, node: NodeId, stays: bool) -> bool {
+        let mut shared = self.shared();
+        if stays {
+            return shared.kept_down.insert(node);
+        }
+        shared.kept_down.remove(&node);
+        false
+    }
+
+    /// Starts the node at the end of a fault, unless another fault keeps it down.
+    pub(super) fn bring_back(&self, node: NodeId) {
+        if !self.shared().kept_down.contains(&node) {
+            self.cluster.boot(node);
+        }
+    }
+
+    /// Asks `leader` to hand the region over. Returns whether it accepted.
+    pub(super) async fn transfer(&self, region: RegionId, leader: NodeId, to: ReplicaId) -> bool {
+        self.cluster.ask(leader, Request::Transfer { region, to }, Duration::from_secs(2)).await.is_ok()
+    }
+
     /// Stops the node for `percent` of the time, as long as it lasts.
     pub(super) async fn slow(self, label: String, node: NodeId, percent: u64, lasts: Option<Duration>) {
         let until = lasts.map(|lasts| now() + lasts);
@@ -49,11 +121,11 @@ impl Injector {
         }
     }
 
-    /// Asks whoever leads the region to hand over to `leader`, until that leads again.
+    /// Asks the region's current leader to hand over to `leader`, until one accepts.
     pub(super) async fn give_back(self, label: String, region: RegionId, leader: NodeId, after: Duration) {
-        // To be asked is not to have won: the time counts from when another one leads.
+        // The time counts from the election of another leader, not from the request.
         while self.hub.state().leader(region) == Some(leader) && !self.shared().calm {
-            madsim::time::sleep(LOOK).await;
+            madsim::time::sleep(POLL).await;
         }
         madsim::time::sleep(after).await;
         while !self.shared().calm {
@@ -64,10 +136,10 @@ impl Injector {
             // It may have been moved meanwhile.
             let Some((_, to)) = replicas.into_iter().find(|(node, _)| *node == leader) else { return };
             let Some(leads) = leads.filter(|leads| *leads != leader) else { return };
-            if self.cluster.ask(leads, Request::Transfer { region, to }, Duration::from_secs(2)).await.is_ok() {
+            if self.transfer(region, leads, to).await {
                 return self.did(&label, Did::Transfers, 1);
             }
-            madsim::time::sleep(LOOK).await;
+            madsim::time::sleep(POLL).await;
         }
     }
 
@@ -80,7 +152,7 @@ impl Injector {
                 self.did(&label, Did::Starved, 1);
                 break;
             }
-            madsim::time::sleep(LOOK).await;
+            madsim::time::sleep(POLL).await;
         }
         numbers.into_iter().for_each(|number| self.lift(number));
     }

@@ -1,5 +1,4 @@
-//! Machines that lose what they have stored: all of it, their log, or the files of one replica. A storm waits until the atlas
-//! (`disks`) lets it.
+//! Wipes of a whole disk, a log, or the files of one replica. A storm's wipe waits until the loss is repairable (see `disks`).
 
 use std::time::Duration;
 
@@ -12,8 +11,8 @@ use crate::outcome::report::Effect as Did;
 use crate::scenario::fault::Death;
 use crate::scenario::target::Regions;
 
-/// How often it is looked whether something can be spared by now.
-const LOOK: Duration = Duration::from_millis(100);
+/// The interval at which a wipe checks whether its loss is repairable.
+const POLL: Duration = Duration::from_millis(100);
 
 /// What a store loses.
 #[derive(Clone, Copy)]
@@ -22,7 +21,7 @@ pub(super) enum Part {
     Replica,
 }
 
-/// A folder, and who cannot do without it.
+/// A folder, and the replicas that need it.
 type Victim = (String, Vec<ReplicaId>);
 
 impl Injector {
@@ -31,7 +30,7 @@ impl Injector {
         let mut hit = false;
         for node in self.nodes(name, &death.target, it) {
             while reach == Reach::Repairable && !self.can_lose(node) && !self.shared().calm {
-                madsim::time::sleep(LOOK).await;
+                madsim::time::sleep(POLL).await;
             }
             if self.shared().calm || self.cluster.is_wiped(node) {
                 continue;
@@ -73,7 +72,7 @@ impl Injector {
                 if victim.is_some() || reach == Reach::Everything {
                     break victim;
                 }
-                madsim::time::sleep(LOOK).await;
+                madsim::time::sleep(POLL).await;
             };
             let Some((folder, replicas)) = victim else { continue };
             self.shared().wiped.entry(node).or_default().extend(&replicas);

@@ -1,0 +1,234 @@
+//! What each kind of fault does to the cluster.
+
+use std::collections::BTreeMap;
+
+use super::links::Cut;
+use super::wipes::Part;
+use super::{Injection, Injector};
+use crate::net::SimNet;
+use crate::outcome::report::Effect as Did;
+use crate::run::cluster::Still;
+use crate::run::steps::{Failed, PATIENCE, failed};
+use crate::scenario::fault::{Fault, Side};
+use crate::scenario::target::Target;
+use engine::types::NodeId;
+
+impl Injector {
+    /// Applies the fault. Returns whether it found a target.
+    pub(super) async fn apply(&self, injection: &Injection) -> bool {
+        let (name, label, fault) = (injection.name.as_str(), injection.label.as_str(), &injection.fault);
+        let (reach, it) = (injection.reach, injection.it);
+        match fault {
+            Fault::PowerLoss(death) | Fault::Crash(death) => {
+                let power = matches!(fault, Fault::PowerLoss(_));
+                // A node counts as hit even if the same rule has just killed it for another of its regions.
+                let nodes = self.nodes(name, &death.target, it);
+                for node in &nodes {
+                    let (was_up, stays) = (self.cluster.is_up(*node), death.restart_after.is_none());
+                    // Keeping down a node that would have come back is an effect too.
+                    let stays = (was_up || stays) && self.keep_down(*node, stays);
+                    // Before the kill, which takes a moment: another injection of the rule may find the node down meanwhile.
+                    if was_up || stays {
+                        self.credit(label, 1);
+                    }
+                    if was_up {
+                        self.kill(*node, power).await;
+                    }
+                }
+                if let Some(after) = death.restart_after {
+                    self.later(after.duration(), nodes.clone(), Injector::bring_back);
+                }
+                !nodes.is_empty()
+            }
+            Fault::Restart(target) => {
+                let nodes = self.nodes(name, target, it);
+                for node in &nodes {
+                    let is_spared = self.shared().spared.remove(node);
+                    if self.cluster.is_up(*node) {
+                        if is_spared || self.branches.has_muted(&injection.source) {
+                            self.record(|record| record.muted = true);
+                            self.shared().muted.insert(label.to_string());
+                            continue;
+                        }
+                        self.record(|record| record.disrupts = true);
+                        self.kill(*node, false).await;
+                    }
+                    self.keep_down(*node, false);
+                    self.did(label, Did::Restarts, u64::from(self.cluster.boot(*node)));
+                }
+                !nodes.is_empty()
+            }
+            Fault::Pause(stay) => {
+                let nodes = self.running(name, &stay.target, it);
+                for node in &nodes {
+                    self.did(label, Did::Pauses, u64::from(self.cluster.pause(*node, Still::Paused)));
+                }
+                if let Some(lasts) = stay.lasts {
+                    self.later(lasts.duration(), nodes.clone(), |injector, node| {
+                        injector.cluster.resume(node, Still::Paused);
+                    });
+                }
+                !nodes.is_empty()
+            }
+            Fault::Resume(target) => {
+                let nodes = self.nodes(name, target, it);
+                for node in &nodes {
+                    self.did(label, Did::Resumes, u64::from(self.cluster.resume(*node, Still::Paused)));
+                }
+                !nodes.is_empty()
+            }
+            Fault::Slow { target, percent, lasts } => {
+                let nodes = self.running(name, target, it);
+                let lasts = lasts.map(|lasts| lasts.duration());
+                for node in &nodes {
+                    madsim::task::spawn(self.clone().slow(label.to_string(), *node, *percent, lasts));
+                }
+                !nodes.is_empty()
+            }
+            Fault::CrashLoop { target, times, every } => {
+                let nodes = self.nodes(name, target, it);
+                for node in &nodes {
+                    madsim::task::spawn(self.clone().crash_loop(label.to_string(), *node, *times, every.duration()));
+                }
+                !nodes.is_empty()
+            }
+            Fault::Wipe(death) => self.wipe(reach, name, label, death, it).await,
+            Fault::WipeReplica(death) => self.wipe_part(Part::Replica, reach, name, label, death, it).await,
+            Fault::WipeLog(death) => self.wipe_part(Part::Log, reach, name, label, death, it).await,
+            Fault::TransferLeader { region, to, back_after } => {
+                let Some((id, leader, successor)) = self.handover(name, region, to.as_ref(), it) else { return false };
+                let asked = self.transfer(id, leader, successor).await;
+                self.did(label, Did::Transfers, u64::from(asked));
+                if let (true, Some(after)) = (asked, back_after) {
+                    madsim::task::spawn(self.clone().give_back(label.to_string(), id, leader, after.duration()));
+                }
+                asked
+            }
+            Fault::Starve(stay) => {
+                let nodes = self.nodes(name, &stay.target, it);
+                let lasts = stay.lasts.map(|lasts| lasts.duration());
+                for node in &nodes {
+                    madsim::task::spawn(self.clone().starve(label.to_string(), *node, lasts));
+                }
+                !nodes.is_empty()
+            }
+            Fault::Isolate(cutoff) => {
+                let nodes = self.nodes(name, &cutoff.target, it);
+                let cut_off = |node: &NodeId| self.obstruct(&[*node], &self.others(*node), cutoff.direction);
+                let obstacles = nodes.iter().map(cut_off);
+                self.place(label, obstacles.collect(), cutoff.lasts.map(|lasts| lasts.duration()));
+                !nodes.is_empty()
+            }
+            Fault::Partition { from, to, direction, lasts } => {
+                let side = |targets: &[Target]| -> Vec<NodeId> {
+                    targets.iter().flat_map(|target| self.nodes(name, target, it)).collect()
+                };
+                let (from, to) = (side(from), side(to));
+                if from.is_empty() || to.is_empty() {
+                    return false;
+                }
+                let obstacle = self.obstruct(&from, &to, *direction);
+                self.place(label, vec![obstacle], lasts.map(|lasts| lasts.duration()));
+                true
+            }
+            Fault::Link(link) => self.slow_link(name, label, link, it),
+            Fault::Clog { target, to, direction, lasts } => {
+                let ends = self.ends(name, target, to.as_ref(), it);
+                let clog = |from: &[NodeId], to: &[NodeId]| self.cluster.net().clog(from, to);
+                self.worsen(label, &ends, *direction, lasts.map(|lasts| lasts.duration()), clog)
+            }
+            Fault::Reset { target, to } => self.break_connections(name, label, (target, to.as_ref()), it, SimNet::cut),
+            Fault::HalfOpen { target, to } => {
+                self.break_connections(name, label, (target, to.as_ref()), it, SimNet::forget)
+            }
+            Fault::Heal => {
+                let placed: Vec<u64> = self.shared().obstacles.keys().copied().collect();
+                placed.iter().for_each(|number| self.lift(*number));
+                self.did(label, Did::Heals, placed.len() as u64);
+                !placed.is_empty()
+            }
+            Fault::Cut { kind, side, nth, times, late, from, to } => {
+                // A target that resolves to no node must not match every node.
+                let one = |target: &Option<Target>| match target {
+                    None => Some(None),
+                    Some(target) => self.nodes(name, target, it).first().copied().map(Some),
+                };
+                let (Some(from), Some(to)) = (one(from), one(to)) else { return false };
+                let (label, answer) = (label.to_string(), *side == Side::Answer);
+                if answer {
+                    self.hub.state().story.answers_are_lost();
+                }
+                let late = late.map(|late| late.duration());
+                let cut = Cut { label, kind: kind.0, answer, late, from, to, nth: *nth, times: *times, met: 0 };
+                self.shared().cuts.push(cut);
+                true
+            }
+            Fault::Disk(fault) => self.fail_disk(reach, name, label, fault, it),
+            Fault::Clock { node, offset, drift_ppm, freeze, lasts } => {
+                let nodes = self.nodes(name, node, it);
+                for node in &nodes {
+                    let clock = self.cluster.clock(*node);
+                    let before = clock.ahead_ms();
+                    clock.step(offset.ms);
+                    clock.set_drift(*drift_ppm);
+                    let is_off = clock.ahead_ms() != before || *drift_ppm != 0 || freeze.is_some();
+                    self.did(label, Did::ClocksChanged, u64::from(is_off));
+                    if freeze.is_some() {
+                        clock.freeze();
+                    }
+                }
+                if let Some(freeze) = freeze {
+                    self.later(freeze.duration(), nodes.clone(), |injector, node| injector.cluster.clock(node).thaw());
+                }
+                if let Some(lasts) = lasts {
+                    self.later(lasts.duration(), nodes.clone(), |injector, node| {
+                        injector.cluster.clock(node).correct()
+                    });
+                }
+                !nodes.is_empty()
+            }
+            Fault::Option(changes) => {
+                let set = self.set_options(changes);
+                let before = self.cluster.reconfigured();
+                if let Some(account) = self.shared().accounts.get_mut(label).filter(|_| set) {
+                    account.reconfigured.get_or_insert(before);
+                }
+                set
+            }
+            Fault::Sql(sql) => {
+                let statement = madsim::task::spawn(self.clone().send_statement(label.to_string(), sql.clone()));
+                self.shared().statements.push(statement);
+                true
+            }
+        }
+    }
+
+    async fn send_statement(self, label: String, sql: String) -> Result<(), Failed> {
+        let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
+        self.clients.execute(&label, &sql, PATIENCE).await.map_err(wrong)?;
+        self.credit(&label, 1);
+        self.clients.learn().await.map_err(wrong)
+    }
+
+    /// Waits for the answers to the statements that rules have sent so far.
+    pub async fn answered(&self) -> Result<(), Failed> {
+        let statements = std::mem::take(&mut self.shared().statements);
+        for statement in statements {
+            statement.await.expect("the task is never aborted, and a panic ends the run")?;
+        }
+        Ok(())
+    }
+
+    fn set_options(&self, changes: &BTreeMap<String, toml::Value>) -> bool {
+        let mut options = self.cluster.options();
+        let Ok(toml::Value::Table(mut table)) = toml::Value::try_from(&*options) else { return false };
+        table.extend(changes.iter().map(|(name, value)| (name.clone(), value.clone())));
+        match toml::Value::Table(table).try_into::<engine::options::Options>() {
+            Ok(changed) if changed.validate().is_ok() => {
+                *options = changed;
+                true
+            }
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The list of injected faults that a run reports, each with the engine's last event before it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use engine::event::Event;
+use engine::types::{NodeId, RegionId};
+
+use super::Injection;
+use crate::outcome::injected::{Anchor, InjectedFault};
+use crate::run::hub::now;
+
+/// The injections of one run, in order. Clones share them.
+#[derive(Clone, Default)]
+pub struct History(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    faults: Vec<InjectedFault>,
+    /// The number of the engine's events so far, by name and node.
+    counts: BTreeMap<&'static str, BTreeMap<NodeId, u64>>,
+    last: Option<LastEvent>,
+}
+
+#[derive(Clone, Copy)]
+struct LastEvent {
+    name: &'static str,
+    node: NodeId,
+    region: Option<RegionId>,
+    at_us: u64,
+}
+
+impl History {
+    /// All injections so far.
+    pub fn faults(&self) -> Vec<InjectedFault> {
+        self.state().faults.clone()
+    }
+
+    pub(super) fn on_event(&self, node: NodeId, event: &Event) {
+        let (name, mut state) = (event.name(), self.state());
+        *state.counts.entry(name).or_default().entry(node).or_default() += 1;
+        state.last = Some(LastEvent { name, node, region: event.region(), at_us: now().as_micros() as u64 });
+    }
+
+    /// Records the start of an injection after so many `events`. Returns its index and its number within its source.
+    pub(super) fn begin(&self, injection: &Injection, events: u64) -> (usize, u64) {
+        let mut state = self.state();
+        let before = state.faults.iter().rfind(|fault| fault.source == injection.source);
+        let nth = before.map_or(1, |fault| fault.nth + 1);
+        let anchor = state.last.map(|LastEvent { name, node, region, at_us }| Anchor {
+            event: name.to_string(),
+            node: node.0,
+            region: region.map(|region| region.to_string()),
+            at_us,
+            nth: state.counts[name].values().sum(),
+            nth_on_node: state.counts[name][&node],
+        });
+        state.faults.push(InjectedFault {
+            source: injection.source.clone(),
+            nth,
+            verb: injection.fault.verb().to_string(),
+            what: injection.fault.to_string(),
+            at_us: now().as_micros() as u64,
+            events_before: events,
+            events_after: events,
+            victims: Vec::new(),
+            region: injection.it.region.map(|region| region.to_string()),
+            hit: false,
+            muted: false,
+            disrupts: injection.always_disrupts(),
+            anchor,
+        });
+        (state.faults.len() - 1, nth)
+    }
+
+    /// Reads or changes the injection at `index`.
+    pub(super) fn with<T>(&self, index: usize, change: impl FnOnce(&mut InjectedFault) -> T) -> T {
+        change(&mut self.state().faults[index])
+    }
+
+    /// Whether a muted fault was aimed at the node.
+    pub(super) fn has_spared(&self, node: NodeId) -> bool {
+        self.state().faults.iter().any(|fault| fault.muted && fault.victims.contains(&node.0))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

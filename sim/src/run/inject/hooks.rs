@@ -1,0 +1,269 @@
+//! Injects faults at exact points: before or after a disk operation or a send, and at an event of the engine.
+//!
+//! A hook runs inside a node's task. It cannot end that task, and a task that it spawned would die with the node. So it
+//! only stops the node's disk and network, and defers the rest to the injector's own task.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use engine::event::{Event, Listen};
+use engine::types::{NodeId, RegionId};
+use tokio::sync::mpsc;
+
+use super::{History, Injection, Injector, rule_label};
+use crate::disk::{Class, Fate, Moment, Op, Site};
+use crate::net::{Frame, FrameFate};
+use crate::run::cluster::CLIENTS;
+use crate::run::hub::{Hub, It, Strike};
+use crate::scenario::durable::Seen;
+use crate::scenario::fault::{Death, Fault};
+
+/// Receives the engine's events, and passes them to the history, the hub and the branches, in this order.
+pub struct Listener {
+    pub(super) hub: Hub,
+    pub(super) history: History,
+    /// Set once the cluster runs, if the plan needs points.
+    injector: OnceLock<Injector>,
+}
+
+/// Work that a hook leaves to the injector's task.
+pub(super) enum Deferred {
+    Kill(Doomed),
+    Inject(Box<Injection>),
+}
+
+/// A node that a hook has stopped.
+pub(super) struct Doomed {
+    node: NodeId,
+    /// Which of its starts is to be killed.
+    incarnation: u64,
+    /// Whether it loses power.
+    power: bool,
+    restart_after: Option<Duration>,
+    by: Killer,
+    /// The index of the injection in the history.
+    injection: Option<usize>,
+}
+
+enum Killer {
+    Aims(Vec<Aim>),
+    Rule(Box<Strike>),
+    /// With the branch's label.
+    Branch(String),
+}
+
+/// A disk operation at which the node is to die.
+pub(super) struct Aim {
+    pub(super) label: String,
+    /// The index of the injection in the history.
+    pub(super) injection: Option<usize>,
+    pub(super) moment: Moment,
+    pub(super) power: bool,
+    pub(super) class: Option<Class>,
+    pub(super) ops: &'static [Op],
+    pub(super) nth: u64,
+    pub(super) met: u64,
+}
+
+impl Listener {
+    /// A listener for a cluster that has no injector yet.
+    pub fn new(hub: Hub, history: History) -> Listener {
+        Listener { hub, history, injector: OnceLock::new() }
+    }
+}
+
+impl Listen for Listener {
+    fn on_event(&self, node: NodeId, event: &Event) {
+        self.history.on_event(node, event);
+        self.hub.on_event(node, event);
+        if let Some(injector) = self.injector.get().filter(|_| node != CLIENTS) {
+            injector.pass_point(node, event.region(), format_args!("at {}", event.name()));
+        }
+    }
+}
+
+impl Injector {
+    /// Installs the hooks that the plan needs. A hook that injects nothing does not change the run.
+    pub(super) fn install_hooks(&self, listener: &Listener) {
+        let needs_points = self.branches.needs_points();
+        let (injector, watches_sends) = (self.clone(), needs_points || self.hub.waits_for_sendings());
+        self.cluster.net().on_frame(Some(Arc::new(move |frame| match watches_sends {
+            true => injector.at_send(frame),
+            false => injector.fate(frame),
+        })));
+        let injector = self.clone();
+        self.hub.strike_at_once_by(Some(Arc::new(move |fired| injector.fire_and_halt(fired))));
+        if needs_points || self.hub.waits_for_durable_steps() {
+            self.cluster.ids().into_iter().for_each(|node| self.watch(node));
+        }
+        if needs_points {
+            listener.injector.get_or_init(|| self.clone());
+        }
+    }
+
+    /// Does the work that hooks have deferred.
+    pub(super) async fn run_deferred(self, mut pending: mpsc::UnboundedReceiver<Deferred>) {
+        while let Some(deferred) = pending.recv().await {
+            match deferred {
+                Deferred::Kill(doomed) => self.working_on(doomed.injection).kill_doomed(doomed).await,
+                Deferred::Inject(injection) => {
+                    let injector = self.clone();
+                    madsim::task::spawn(async move { injector.inject(&injection).await });
+                }
+            }
+        }
+    }
+
+    async fn kill_doomed(&self, doomed: Doomed) {
+        let Doomed { node, incarnation, power, restart_after, by, .. } = doomed;
+        // Another fault killed the node at the same moment.
+        if self.cluster.disk(node).incarnation() != incarnation {
+            return self.missed(node, by);
+        }
+        match &by {
+            Killer::Aims(aims) => aims.iter().for_each(|aim| self.credit(&aim.label, 1)),
+            Killer::Rule(fired) => self.credit(&rule_label(&fired.rule), 1),
+            Killer::Branch(label) => self.credit(label, 1),
+        }
+        self.kill(node, power).await;
+        self.keep_down(node, restart_after.is_none());
+        if let Some(after) = restart_after {
+            self.later(after, vec![node], Injector::bring_back);
+        }
+    }
+
+    /// The node was dead already, so the next such operation or step counts in place of this one.
+    fn missed(&self, node: NodeId, by: Killer) {
+        match by {
+            Killer::Aims(_) if self.shared().calm => {}
+            Killer::Aims(aims) => aims.into_iter().for_each(|aim| self.aim(node, Aim { met: aim.nth - 1, ..aim })),
+            Killer::Rule(fired) => self.hub.state().missed(&fired),
+            Killer::Branch(_) => {}
+        }
+    }
+
+    /// Kills the node exactly before or after the n-th such operation from now on. A disk may have several aims.
+    pub(super) fn aim(&self, node: NodeId, aim: Aim) {
+        self.shared().aims.entry(node).or_default().push(aim);
+        self.watch(node);
+    }
+
+    /// Installs the hook on the node's disk.
+    fn watch(&self, node: NodeId) {
+        let injector = self.clone();
+        self.cluster.disk(node).on_op(Arc::new(move |site| injector.at_operation(node, site)));
+    }
+
+    /// Decides whether the node dies at this operation of its disk.
+    fn at_operation(&self, node: NodeId, site: &Site<'_>) -> Fate {
+        let hit: Vec<Aim> = {
+            let mut shared = self.shared();
+            let aims = shared.aims.entry(node).or_default();
+            for aim in aims.iter_mut() {
+                let aimed = aim.moment == site.moment && aim.ops.contains(&site.op);
+                aim.met += u64::from(aimed && aim.class.is_none_or(|class| class == site.class));
+            }
+            aims.extract_if(.., |aim| aim.met == aim.nth).collect()
+        };
+        let mut dead = Vec::new();
+        if let Some(&Aim { power, injection, .. }) = hit.first() {
+            // The node restarts by itself, because the scenario is about what it finds then.
+            self.working_on(injection).doom(node, power, Some(Duration::from_millis(100)), Killer::Aims(hit));
+            dead.push(node);
+        }
+        if let Some(seen) = Seen::of(site) {
+            for fired in self.hub.durable(node, &seen) {
+                dead.extend(self.fire(fired));
+            }
+            let region = seen.replica.and_then(|replica| self.hub.state().region_of(replica));
+            dead.extend(self.pass_point(node, region, format_args!("{} {} of {}", seen.when, seen.step, seen.file)));
+        }
+        if dead.contains(&node) { Fate::Die } else { Fate::Live }
+    }
+
+    /// Decides the fate of a frame, and asks to be called again when the frame has left.
+    fn at_send(&self, frame: &Frame) -> FrameFate {
+        if frame.from != CLIENTS {
+            self.hub.sending(frame).into_iter().for_each(|fired| self.fire_and_halt(fired));
+            let when = if frame.sent { "after" } else { "before" };
+            let side = if frame.answer { "answer" } else { "request" };
+            self.pass_point(frame.from, None, format_args!("{when} sending {} {side}", frame.kind.name()));
+        }
+        if frame.sent {
+            return FrameFate::Deliver;
+        }
+        match self.fate(frame) {
+            FrameFate::Deliver => FrameFate::Tell,
+            other => other,
+        }
+    }
+
+    /// Injects a rule's crash or power loss at once and returns the victims. Any other fault goes to the rules' task.
+    fn fire(&self, fired: Strike) -> Vec<NodeId> {
+        let (Fault::PowerLoss(death) | Fault::Crash(death), true) = (&fired.fault, fired.after.is_zero()) else {
+            self.hub.carry_out(fired);
+            return Vec::new();
+        };
+        let killer = || Killer::Rule(Box::new(fired.clone()));
+        let Some(nodes) = self.inject_death(&Injection::of_rule(&fired), death, killer) else { return Vec::new() };
+        if nodes.is_empty() {
+            self.hub.state().missed(&fired);
+        } else {
+            self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen);
+        }
+        nodes
+    }
+
+    /// As [`Injector::fire`]. The victims neither write nor send anything from this moment on.
+    fn fire_and_halt(&self, fired: Strike) {
+        let power = matches!(fired.fault, Fault::PowerLoss(_));
+        self.fire(fired).into_iter().for_each(|node| self.cluster.halt(node, power));
+    }
+
+    /// Injects the faults of the branches at this point. Returns the nodes that they halted.
+    fn pass_point(&self, node: NodeId, region: Option<RegionId>, what: fmt::Arguments<'_>) -> Vec<NodeId> {
+        let mut halted = Vec::new();
+        if !self.branches.needs_points() || self.shared().calm {
+            return halted;
+        }
+        for (number, fault) in self.branches.pass_point(node, what) {
+            let injection = Injection::of_branch(number, &fault, It { node: Some(node), region });
+            let (Fault::PowerLoss(death) | Fault::Crash(death)) = &fault else {
+                self.defer(Deferred::Inject(Box::new(injection)));
+                continue;
+            };
+            let killer = || Killer::Branch(injection.label.clone());
+            for victim in self.inject_death(&injection, death, killer).unwrap_or_default() {
+                self.cluster.halt(victim, injection.cuts_power());
+                halted.push(victim);
+            }
+        }
+        halted
+    }
+
+    /// Dooms the running nodes that `death` names and returns them. `None`: the injection was skipped.
+    fn inject_death(&self, injection: &Injection, death: &Death, killer: impl Fn() -> Killer) -> Option<Vec<NodeId>> {
+        let injector = self.begin(injection).ok()?;
+        let nodes = injector.running(&injection.name, &death.target, injection.it);
+        for node in &nodes {
+            injector.doom(*node, injection.cuts_power(), death.restart_after.map(|after| after.duration()), killer());
+        }
+        if nodes.is_empty() {
+            injector.record(|record| record.hit = false);
+        } else {
+            injector.end(injection, true);
+        }
+        Some(nodes)
+    }
+
+    fn doom(&self, node: NodeId, power: bool, restart_after: Option<Duration>, by: Killer) {
+        let (incarnation, injection) = (self.cluster.disk(node).incarnation(), self.current);
+        self.defer(Deferred::Kill(Doomed { node, incarnation, power, restart_after, by, injection }));
+    }
+
+    fn defer(&self, work: Deferred) {
+        // The run may be over already.
+        let _ = self.deferred.send(work);
+    }
+}

@@ -1,0 +1,76 @@
+//! Injects the faults of steps, rules and storms when they are due.
+
+use std::time::Duration;
+
+use engine::types::NodeId;
+use tokio::sync::mpsc;
+
+use super::{Injected, Injection, Injector};
+use crate::plan::PlannedFault;
+use crate::run::hub::{Strike, now};
+use crate::scenario::fault::Fault;
+use crate::scenario::target::{Regions, Target};
+
+impl Injector {
+    /// Injects the fault of the step on `line`. Returns the line for the story.
+    pub async fn inject_step(&self, line: u32, fault: &Fault) -> String {
+        match self.inject(&Injection::of_step(line, fault)).await {
+            Injected::Hit => fault.to_string(),
+            Injected::NoTarget => format!("{fault}: nobody to hit"),
+            Injected::Muted => format!("{fault}: muted"),
+        }
+    }
+
+    /// Injects the fault of each rule that fires, in a task of its own.
+    pub async fn serve_rules(self, mut fired: mpsc::UnboundedReceiver<Strike>) {
+        while let Some(fired) = fired.recv().await {
+            madsim::task::spawn(self.clone().inject_fired(fired));
+        }
+    }
+
+    async fn inject_fired(self, fired: Strike) {
+        if !fired.after.is_zero() {
+            madsim::time::sleep(fired.after).await;
+        }
+        let injection = Injection::of_rule(&fired);
+        if self.inject(&injection).await != Injected::Hit {
+            return;
+        }
+        if fired.fault.is_a_death() && !self.has_killed(&injection.label) {
+            self.hub.state().missed(&fired);
+        } else {
+            self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen);
+        }
+    }
+
+    /// Injects a storm's fault at its time, or at the first moment after it at which it can have an effect: its victim runs,
+    /// and has writes pending if the plan asks for that.
+    pub async fn inject_planned(self, planned: PlannedFault) {
+        madsim::time::sleep(planned.at.duration()).await;
+        // A transfer needs a leader, so it waits for the election.
+        let leader = match &planned.fault {
+            Fault::TransferLeader { region: Regions::One(region), .. } => Some(Target::Leader(region.clone())),
+            Fault::TransferLeader { .. } => Some(Target::RandomNode),
+            _ => None,
+        };
+        let mut pulse = self.hub.pulse();
+        let deadline = now() + Duration::from_secs(5);
+        while now() < deadline {
+            let fits = |node: NodeId| {
+                let runs = self.cluster.is_up(node) && !self.cluster.is_paused(node);
+                runs && (!planned.writes_pending || self.hub.state().has_writes_pending(node))
+            };
+            let targets: Vec<&Target> = planned.fault.targets().into_iter().chain(&leader).collect();
+            let mut victims = targets.iter().flat_map(|target| self.would_hit(&planned.name, target));
+            if targets.is_empty() || victims.any(fits) {
+                break;
+            }
+            let _ = madsim::time::timeout(Duration::from_millis(500), pulse.changed()).await;
+        }
+        // The successor may be cut off or behind for a moment, so a transfer is retried.
+        let (injection, deadline) = (Injection::of_storm(&planned), now() + Duration::from_secs(20));
+        while self.inject(&injection).await == Injected::NoTarget && leader.is_some() && now() < deadline {
+            madsim::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
