@@ -1,6 +1,10 @@
 //! Small helpers for the text that every layer prints: counts, times, names of regions, suggestions.
 
+mod shell;
+
 use std::collections::BTreeMap;
+
+pub use shell::{command, near, printable, printable_line, program, quoted, recalled, without_program};
 
 /// Region `t5/0` by the name of its table: `flights/0`.
 pub fn region_name(tables: &BTreeMap<u32, String>, region: &str) -> Option<String> {
