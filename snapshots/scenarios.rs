@@ -1,11 +1,9 @@
-//! Every scenario at its pinned seeds: one test each, a new TOML file is a new test. It runs in a process of its own and
-//! must pass, and what comes of it must be what was reviewed:
+//! Every scenario at its pinned seeds: one test each, so a new TOML file is a new test. It runs in a process of its own and
+//! must pass, and its snapshots must equal the reviewed files. `sim::report::snapshot` lists the kinds and their files.
 //!
-//! - `<scenario>.snap`: the result, the same for every seed;
-//! - `<scenario>@seed-N.snap`: the story of a pinned seed, where no random fault strikes.
-//!
-//! `cargo insta review` shows what changed. Three more tests show that the files record the product and not the scheduler:
-//! every story again under another schedule, one scenario with 20 seeds and three sets of options against its one result,
+//! `cargo sim review` or `cargo insta review` shows what changed.
+//! Three more tests show that the files record the product and not the scheduler:
+//! every story and fill again under another schedule, one scenario with 20 seeds and three sets of options against its snapshots,
 //! and one of which every answer to every client is the same under nineteen unusual sets of options (a test each).
 
 use std::path::Path;
@@ -13,8 +11,9 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use libtest_mimic::{Arguments, Failed, Trial};
+use sim::report::directory::read_repro;
+use sim::report::snapshot::{self, Kind, Snapshot};
 use sim::scenario::Scenario;
-use sim::sweep::judge::{result_file, story_file};
 use sim::sweep::project::Project;
 use tempfile::TempDir;
 
@@ -39,11 +38,10 @@ fn main() {
 fn tests(project: &Project, scenarios: Vec<Scenario>) -> Vec<Trial> {
     let mut tests = Vec::new();
     for scenario in scenarios {
-        // Without a pinned seed the result is still one for every seed.
-        let seeds = if scenario.seeds.is_empty() { vec![1] } else { scenario.seeds.clone() };
-        for seed in seeds {
+        for seed in seeds(project, &scenario) {
             let name = format!("{}@seed-{seed}", scenario.name);
-            if story_file(&project.snapshots(), &scenario, seed).is_some() {
+            let has_story = Kind::Story.file(&project.snapshots(), &scenario, seed).is_some();
+            if has_story || has_fill(project, &scenario, seed) {
                 let (project, scenario) = (project.clone(), scenario.clone());
                 let name = format!("{name}_scheduled_otherwise");
                 tests.push(Trial::test(name, move || stirred(&project, &scenario, seed)));
@@ -57,6 +55,22 @@ fn tests(project: &Project, scenarios: Vec<Scenario>) -> Vec<Trial> {
     let name = "the_result_is_one_for_every_seed_and_every_set_of_options";
     tests.push(Trial::test(name, move || one_result(&project, "leader_power_loss_during_load")));
     tests
+}
+
+/// The pinned seeds, or seed 1; and a seed for each other cell of a matrix that has a fill snapshot.
+fn seeds(project: &Project, scenario: &Scenario) -> Vec<u64> {
+    let mut seeds = if scenario.seeds.is_empty() { vec![1] } else { scenario.seeds.clone() };
+    for seed in 1..=scenario.cells.len() as u64 {
+        let is_covered = seeds.iter().any(|other| scenario.of_seed(*other).1 == scenario.of_seed(seed).1);
+        if !is_covered && has_fill(project, scenario, seed) {
+            seeds.push(seed);
+        }
+    }
+    seeds
+}
+
+fn has_fill(project: &Project, scenario: &Scenario, seed: u64) -> bool {
+    Kind::Fill.file(&project.snapshots(), scenario, seed).is_some_and(|file| file.is_file())
 }
 
 /// Runs `sim` in `directory`; what it said on the standard output, a JSON object a line.
@@ -82,7 +96,7 @@ fn run_directory(project: &Project) -> Result<TempDir, Failed> {
     Ok(tempfile::Builder::new().prefix("test-").tempdir_in(runs)?)
 }
 
-/// The plan of the seed under another schedule: it must pass, and its story must be the reviewed one.
+/// The plan of the seed under another schedule: it must pass, and `sim` compares all its snapshots.
 fn stirred(project: &Project, scenario: &Scenario, seed: u64) -> Result<(), Failed> {
     let out = run_directory(project)?;
     let (seed, directory) = (seed.to_string(), out.path().to_string_lossy());
@@ -117,7 +131,7 @@ fn one_result(project: &Project, name: &str) -> Result<(), Failed> {
     Ok(())
 }
 
-/// A project of its own with `scenario` as `name` and the reviewed result of that name.
+/// A project of its own with `scenario` as `name` and the reviewed result and fill of that name.
 fn copy(project: &Project, name: &str, scenario: &toml::Table) -> Result<tempfile::TempDir, Failed> {
     let elsewhere = tempfile::tempdir()?;
     let at = |path: &str| elsewhere.path().join(path);
@@ -125,9 +139,10 @@ fn copy(project: &Project, name: &str, scenario: &toml::Table) -> Result<tempfil
     std::fs::create_dir(at("snapshots"))?;
     std::os::unix::fs::symlink(project.root.join("scenarios/data"), at("scenarios/data"))?;
     std::fs::write(at(&format!("scenarios/{name}.toml")), format!("# As the original.\n{scenario}"))?;
-    let reviewed = project.snapshots().join(format!("{name}.snap"));
-    if reviewed.is_file() {
-        std::fs::copy(reviewed, at(&format!("snapshots/{name}.snap")))?;
+    let original = project.read(&project.select(&[name.to_string()])?).map_err(|problems| problems.to_string())?;
+    let files = [Kind::Result, Kind::Fill].map(|kind| kind.file(&project.snapshots(), &original[0], 1));
+    for reviewed in files.into_iter().flatten().filter(|file| file.is_file()) {
+        std::fs::copy(&reviewed, at("snapshots").join(reviewed.file_name().unwrap_or_default()))?;
     }
     Ok(elsewhere)
 }
@@ -239,7 +254,6 @@ fn first_difference(one: &serde_json::Value, other: &serde_json::Value) -> Optio
 
 fn test(project: &Project, scenario: &Scenario, seed: u64) -> Result<(), Failed> {
     let out = run_directory(project)?;
-    let command = format!("cargo sim replay {} --seed {seed}", scenario.name);
     let (at, directory) = (seed.to_string(), out.path().to_string_lossy());
     let lines = sim(&project.root, &["replay", &scenario.name, "--seed", &at, "--out", &directory])?;
     let line = &lines[0];
@@ -249,28 +263,24 @@ fn test(project: &Project, scenario: &Scenario, seed: u64) -> Result<(), Failed>
             Command::new(env!("CARGO_BIN_EXE_sim")).arg("show").arg(out.keep()).current_dir(&project.root).output()?;
         return Err(String::from_utf8_lossy(&screen.stdout).into_owned().into());
     }
-    let kept = out.path().join(format!("{}@{seed}", scenario.name));
-    let snapshots = project.snapshots();
-    if let Some(file) = result_file(&snapshots, scenario) {
-        assert_snapshot(&file, &kept.join("result.txt"), &format!("cargo sim run {}", scenario.name))?;
-    }
-    if let Some(file) = story_file(&snapshots, scenario, seed) {
-        assert_snapshot(&file, &kept.join("reviewed-story.txt"), &command)?;
-    }
-    Ok(())
+    let report = read_repro(&out.path().join(format!("{}@{seed}", scenario.name)))?.report;
+    // Each one is asserted, so that one review shows all that changed.
+    let asserted: Vec<_> =
+        snapshot::of_run(&project.snapshots(), scenario, seed, &report).iter().map(assert_snapshot).collect();
+    asserted.into_iter().collect()
 }
 
 /// One at a time: two seeds of a scenario have one result, and would both write the file of a new one.
 static WRITING: Mutex<()> = Mutex::new(());
 
-fn assert_snapshot(file: &Path, found: &Path, command: &str) -> Result<(), Failed> {
-    let name = file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_string();
-    let found = std::fs::read_to_string(found)?;
+fn assert_snapshot(snapshot: &Snapshot) -> Result<(), Failed> {
+    let name = snapshot.file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_string();
+    let found = &snapshot.text;
     let mut settings = insta::Settings::new();
     settings.set_snapshot_path(".");
     settings.set_prepend_module_to_snapshot(false);
     settings.set_omit_expression(true);
-    settings.set_description(command);
+    settings.set_description(format!("cargo sim {}", snapshot.arguments));
     let _one = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
     // insta says what differs, and how to review it, by a panic.
     let asserted = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
@@ -278,6 +288,6 @@ fn assert_snapshot(file: &Path, found: &Path, command: &str) -> Result<(), Faile
     }));
     asserted.map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
-        Failed::from(text.unwrap_or_else(|| "the snapshot is not the reviewed one".to_string()))
+        Failed::from(text.unwrap_or_else(|| "the snapshot differs from its reviewed file".to_string()))
     })
 }

@@ -4,21 +4,30 @@ use std::io::{self, IsTerminal};
 
 use clap::Args;
 
-use super::{Ended, Failure, project, say};
+use super::{Ended, Failure, project_for, say};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::report::text::counted;
 use crate::scenario::Scenario;
+use crate::text::printable_line;
 
 #[derive(Debug, Args)]
 pub(super) struct Check {
-    /// Names from `scenarios/`, or paths; none: all.
+    /// Scenarios by name, by pattern ('fill_*') or by path [default: all].
+    #[arg(value_name = "SCENARIO")]
+    scenarios: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct List {
+    /// Scenarios by name, by pattern ('fill_*') or by path [default: all].
+    #[arg(value_name = "SCENARIO")]
     scenarios: Vec<String>,
 }
 
 impl Check {
     pub(super) fn run(self) -> Ended {
-        let project = project()?;
+        let project = project_for(&self.scenarios)?;
         let files = project.select(&self.scenarios).map_err(Failure::usage)?;
         let scenarios = project.read(&files).map_err(Failure::usage)?;
         let cells = |scenario: &Scenario| (1..=scenario.cells.len().max(1) as u64).collect::<Vec<_>>();
@@ -27,7 +36,10 @@ impl Check {
             let plan = Plan::resolve(scenario, seed);
             let again = plan.to_toml().and_then(|text| Plan::read(&text, "plan.toml").map_err(|err| err.to_string()));
             if again.map_err(|err| Failure::harness(format!("{}: {err}", scenario.name)))? != plan {
-                return Err(Failure::harness(format!("{}: its plan is not what is read again", scenario.name)));
+                return Err(Failure::harness(format!(
+                    "{}: its plan changes when it is written and read back",
+                    scenario.name
+                )));
             }
         }
         let are = if scenarios.len() == 1 { "is" } else { "are" };
@@ -36,21 +48,31 @@ impl Check {
     }
 }
 
-pub(super) fn list() -> Ended {
-    let project = project()?;
-    let files = project.files().map_err(Failure::usage)?;
-    if !io::stdout().is_terminal() {
-        files.iter().filter_map(|file| file.file_stem()?.to_str()).for_each(say);
-        return Ok(Outcome::Pass);
+impl List {
+    pub(super) fn run(self) -> Ended {
+        let project = project_for(&self.scenarios)?;
+        let files = project.select(&self.scenarios).map_err(Failure::usage)?;
+        let names: Vec<String> =
+            files.iter().map(|file| printable_line(&file.file_stem().unwrap_or_default().to_string_lossy())).collect();
+        if !io::stdout().is_terminal() {
+            names.iter().for_each(say);
+            return Ok(Outcome::Pass);
+        }
+        let width = names.iter().map(|name| name.chars().count()).max().unwrap_or(0);
+        for (name, file) in names.iter().zip(&files) {
+            let scenario = project.read(std::slice::from_ref(file)).ok().and_then(|mut read| read.pop());
+            let title =
+                scenario.map_or_else(|| "(the file has mistakes, which `check` names)".to_string(), |one| title(&one));
+            say(format!("{name:width$}  {}", printable_line(&title)));
+        }
+        Ok(Outcome::Pass)
     }
-    let scenarios = project.read(&files).map_err(Failure::usage)?;
-    let width = scenarios.iter().map(|scenario| scenario.name.len()).max().unwrap_or(0);
-    for scenario in scenarios {
-        let seeds: Vec<String> = scenario.seeds.iter().map(u64::to_string).collect();
-        let seeds = if seeds.is_empty() { "no pinned seeds".into() } else { format!("seeds {}", seeds.join(", ")) };
-        say(format!("{:width$}  {} ({seeds})", scenario.name, scenario.title));
-    }
-    Ok(Outcome::Pass)
+}
+
+/// The scenario's title, and its pinned seeds if it has any.
+fn title(scenario: &Scenario) -> String {
+    let seeds: Vec<String> = scenario.seeds.iter().map(u64::to_string).collect();
+    if seeds.is_empty() { scenario.title.clone() } else { format!("{} (seeds {})", scenario.title, seeds.join(", ")) }
 }
 
 pub(super) fn schema() -> Ended {

@@ -6,24 +6,27 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{Failure, project, say, show};
+use super::{Failure, here, project, say, show};
+use crate::report::diff::{bounded, diff};
 use crate::report::directory::{EVENTS, Repro, only_seed, read_repro};
-use crate::report::text::{first_difference, result_text, story_text};
+use crate::report::snapshot::Kind;
+use crate::sweep::judge::EVIDENCE_LINES;
+use crate::text::command;
 
 /// Events shown before the first that differs.
 const BEFORE: usize = 5;
 
 #[derive(Debug, Args)]
 pub(super) struct Diff {
-    /// The directory of a kept seed.
+    /// The run directory of a seed, or the number of a run with one seed.
     a: String,
-    /// Another one.
+    /// The run to compare it with.
     b: String,
 }
 
 impl Diff {
     pub(super) fn run(self) -> Result<u8, Failure> {
-        let project = project()?;
+        let project = project().or_else(|_| here())?;
         let seed = |named: &str| {
             let path = show::directory(&project, Some(named)).and_then(|path| only_seed(&path));
             path.map_err(Failure::usage)
@@ -53,29 +56,27 @@ fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failu
         return Ok(false);
     }
     say(crate::sweep::batch::where_they_part(&was.report, &is.report));
-    say("the events of one of them were not recorded; `sim replay` records them");
+    say(format!("the events of one run were not recorded; `{}` records them", command(&["replay"])));
     Ok(true)
 }
 
 fn two_builds(was: &Repro, is: &Repro) -> bool {
-    say(format!("two builds ({} and {}): what they did is compared, not how", was.build, is.build));
+    say(format!("two builds ({} and {}): outcomes and snapshots are compared, not events", was.build, is.build));
     let decisions = |repro: &Repro| {
         repro.report.decisions.iter().map(|one| format!("{} = {}\n", one.name, one.value)).collect::<String>()
     };
-    let pairs = [
-        ("outcome", was.report.outcome.to_string(), is.report.outcome.to_string()),
-        ("result", result_text(&was.report.result), result_text(&is.report.result)),
-        ("story", story_text(&was.report.story), story_text(&is.report.story)),
-        ("decisions", decisions(was), decisions(is)),
-    ];
+    let has_fill = !was.report.fills.is_empty() || !is.report.fills.is_empty();
+    let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || has_fill);
+    let mut pairs = vec![("outcome".to_string(), was.report.outcome.to_string(), is.report.outcome.to_string())];
+    pairs.extend(kinds.map(|kind| (kind.to_string(), kind.text(&was.report), kind.text(&is.report))));
+    pairs.push(("decisions".to_string(), decisions(was), decisions(is)));
     let mut differ = false;
     for (what, was, is) in pairs {
-        match first_difference(&was, &is) {
-            None => say(format!("{what}: the same")),
-            Some(lines) => {
-                differ = true;
-                say(format!("{what}: differs at {}", lines.join("\n  ")));
-            }
+        let lines = bounded(diff(&was, &is, 0), EVIDENCE_LINES);
+        differ |= !lines.is_empty();
+        match lines.is_empty() {
+            true => say(format!("{what}: the same")),
+            false => say(format!("{what}: differs at {}", lines.join("\n  "))),
         }
     }
     differ

@@ -10,7 +10,7 @@ use std::time::Instant;
 use clap::Args;
 
 use super::diff::first_event;
-use super::{Ended, Failure, Format, Work, note, project, say, scenarios, stop_on_signals};
+use super::{Ended, Failure, Format, Work, note, project_for, say, scenarios, stop_on_signals};
 use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
@@ -23,12 +23,14 @@ use crate::sweep::batch::{Recording, Sweep, TRACE, argument, where_they_part};
 use crate::sweep::pool;
 use crate::sweep::process::aslr_can_be_switched;
 use crate::sweep::seeds::{self, Wanted};
+use crate::text::command;
 
 #[derive(Debug, Args)]
 pub(super) struct Doctor {
-    /// Names from `scenarios/`, or paths; none: all.
+    /// Scenarios by name, by pattern ('fill_*') or by path [default: all].
+    #[arg(value_name = "SCENARIO")]
     scenarios: Vec<String>,
-    /// N fresh seeds, a..b, or `git`: ten from the commit. Each runs one of the scenarios.
+    /// N fresh seeds, the range a..b, or `git` for ten derived from the commit. Each seed runs one of the scenarios.
     #[arg(long, value_name = "N | a..b | git", default_value = "10")]
     seeds: Wanted,
     #[command(flatten)]
@@ -64,7 +66,7 @@ const ALL_IS_TRACED: u64 = 8;
 
 impl Doctor {
     pub(super) fn run(self) -> Ended {
-        let project = project()?;
+        let project = project_for(&self.scenarios)?;
         let scenarios = scenarios(&project, &self.scenarios)?;
         let range = match &self.seeds {
             Wanted::Fresh(count) => seeds::fresh(*count),
@@ -75,13 +77,14 @@ impl Doctor {
             }
         };
         if range.end() - range.start() >= 1_000_000 {
-            return Err(Failure::usage("--seeds: a doctor takes at most a million"));
+            return Err(Failure::usage("--seeds: `doctor` takes at most a million seeds"));
         }
-        let again = |names: &str, from: u64, to: u64| {
+        let again = |names: &[String], from: u64, to: u64| {
             let (profile, self_tests) = (argument(self.work.profile), self.work.self_test.clone().unwrap_or_default());
-            format!("cargo sim doctor {names}--seeds {from}..{to}{profile}{}", self_tests.argument())
+            let words = [&["doctor".to_string()], names, &["--seeds".to_string(), format!("{from}..{to}")]].concat();
+            command(&words) + &profile + &self_tests.argument()
         };
-        let command = again(&names(&self.scenarios), *range.start(), *range.end());
+        let command = again(&self.scenarios, *range.start(), *range.end());
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
         let sweep = self.work.sweep(&project, &scenarios, &directory)?;
@@ -126,8 +129,6 @@ impl Doctor {
             for ((scenario, seed), both) in cases.iter().zip(usual.into_iter().zip(at_once)) {
                 let scenario = &scenarios[*scenario];
                 let report = diagnose(&sweep, scenario, *seed, both, elsewhere.path(), &stop)?;
-                let source = sweep.source(scenario);
-                let name = if project.has(scenario) { &scenario.name } else { &source };
                 let done = Done {
                     cell: scenario.of_seed(*seed).1.map(str::to_string),
                     scenario: scenario.name.clone(),
@@ -135,7 +136,7 @@ impl Doctor {
                     seed: *seed,
                     report,
                     directory: None,
-                    replay: again(&format!("{name} "), *seed, *seed),
+                    replay: again(&[project.argument(scenario)], *seed, *seed),
                 };
                 format.seed(&done)?;
                 summary.add(done);
@@ -208,7 +209,7 @@ fn diagnose(
             None => evidence.push("recorded once more, the two were the same".to_string()),
         }
     }
-    let what = format!("the run is another one {name}");
+    let what = format!("the seed ran differently {name}");
     let mut report = usual.turned(Outcome::Nondeterminism, format!("nondeterminism: {name}"), what);
     if let Some(failure) = &mut report.failure {
         failure.evidence = evidence;
@@ -222,6 +223,7 @@ fn is_the_same(one: &SeedReport, other: &SeedReport) -> bool {
         && other.events == one.events
         && other.result == one.result
         && other.story == one.story
+        && other.fills == one.fills
 }
 
 /// Runs the cases under a condition: their reports, in the order of the cases; fewer if `stop` is set meanwhile.
@@ -304,8 +306,4 @@ fn varied<'a>(sweep: &Sweep<'a>, condition: Condition, elsewhere: &Path) -> Swee
         build: sweep.build.clone(),
         commit: sweep.commit.clone(),
     }
-}
-
-fn names(named: &[String]) -> String {
-    named.iter().map(|name| format!("{name} ")).collect()
 }

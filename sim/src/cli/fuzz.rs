@@ -10,9 +10,13 @@ use crate::sweep::seeds::{END, Wanted};
 
 /// Scenarios without `--seeds` and `--for`.
 const SOME: u64 = 20;
+const SEEDS: &str =
+    "N fresh seeds, the range a..b (b included), or `git` for one derived from the commit [default: 20]";
 
 #[derive(Debug, Args)]
 #[command(mut_arg("scenarios", |arg| arg.hide(true)), mut_arg("pinned", |arg| arg.hide(true)))]
+#[command(mut_arg("update_snapshots", |arg| arg.hide(true)), mut_arg("deny", |arg| arg.hide(true)))]
+#[command(mut_arg("seeds", |arg| arg.help(SEEDS)))]
 pub(super) struct Fuzz {
     /// Print the scenario of this seed and run nothing.
     #[arg(long, value_name = "SEED", value_parser = clap::value_parser!(u64).range(..END))]
@@ -24,9 +28,9 @@ pub(super) struct Fuzz {
 impl Fuzz {
     pub(super) fn run(self) -> Ended {
         let Fuzz { print, mut run } = self;
-        if !run.scenarios.is_empty() || run.pinned {
+        if !run.scenarios.is_empty() || run.pinned || run.update_snapshots {
             return Err(Failure::usage(
-                "`sim fuzz` makes its scenarios itself; `sim run` takes names and pinned seeds",
+                "`fuzz` generates its scenarios, so it takes no names, pinned seeds or snapshots; `run` does",
             ));
         }
         if let Some(seed) = print {

@@ -6,28 +6,32 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{Detail, Ended, Failure, Format, note, report_file, write_junit};
+use super::{Detail, Ended, Failure, Format, Strictness, note, report_file, write_junit};
 use crate::outcome::Outcome;
 use crate::report::directory::{RUN, RunFile, read_run, read_sum};
 use crate::report::index;
+use crate::report::policy::Policy;
 use crate::report::summary::Summary;
 use crate::sweep::seeds::Shard;
+use crate::text::recalled;
 
 #[derive(Debug, Args)]
 pub(super) struct Merge {
-    /// Run directories, or directories that have some in them.
+    /// Run directories, or folders that contain them.
     #[arg(required = true, value_name = "RUN-DIR")]
     runs: Vec<PathBuf>,
-    /// Adds up runs of different commits too.
+    /// Accept runs of different commits.
     #[arg(long)]
     any_build: bool,
-    /// Writes a report for CI systems too, with a test case for each scenario.
+    /// Also write a JUnit report, with a test case for each scenario.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Writes a page for the browser too, as a single run has it. It links the timelines in the run directories.
+    /// Also write a summary page. It links the timelines in the run directories.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Output on the standard output.
+    #[command(flatten)]
+    strictness: Strictness,
+    /// Format of the standard output.
     #[arg(long, value_enum, default_value_t = Format::Human)]
     format: Format,
     /// List the counts of oracles, effects, marks and cells. The page of --html always has them.
@@ -40,7 +44,7 @@ pub(super) struct Merge {
 struct Part {
     path: PathBuf,
     run: RunFile,
-    /// Its command without `--shard`: the same for all parts of a sweep.
+    /// Its command without `--shard`, `--allow` and `--deny`, and with the present name of the program: the same for all parts of a sweep.
     whole: String,
     shard: Shard,
 }
@@ -63,6 +67,7 @@ impl Merge {
             wall_ms = wall_ms.max(sum.wall_ms);
             summary.merge(found_again(sum.summary, &part.path));
         }
+        summary.apply(self.strictness.policy());
         let of = |what: fn(&Part) -> &str| {
             let all: BTreeSet<&str> = parts.iter().map(what).collect();
             all.into_iter().collect::<Vec<_>>()
@@ -95,9 +100,12 @@ impl Merge {
 impl Part {
     fn read(path: PathBuf) -> Result<Part, String> {
         let file = path.join(RUN);
-        let run = read_run(&path).ok_or_else(|| format!("{} is no report of a run", file.display()))?;
-        let (whole, shard) = match run.command.split_once(" --shard ") {
-            None => (run.command.clone(), Shard { part: 1, of: 1 }),
+        let run = read_run(&path).ok_or_else(|| format!("{} is not the report of a run", file.display()))?;
+        let flags = Policy { allow_vacuous: true, deny_unreviewed: true }.arguments();
+        let without = |command: String, flag: &[&str]| command.replace(&format!(" {}", flag.join(" ")), "");
+        let command = flags.chunks(2).fold(recalled(&run.command), without);
+        let (whole, shard) = match command.split_once(" --shard ") {
+            None => (command.clone(), Shard { part: 1, of: 1 }),
             Some((before, after)) => {
                 let (shard, after) =
                     after.split_once(' ').map_or((after, String::new()), |(shard, after)| (shard, format!(" {after}")));
@@ -127,7 +135,10 @@ fn run_directories(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
             of_path.sort();
         }
         if of_path.is_empty() {
-            return Err(format!("{} is no run and has none in it: expected a directory with {RUN}", path.display()));
+            return Err(format!(
+                "{} is not a run directory and contains none: expected a directory with {RUN}",
+                path.display()
+            ));
         }
         let is_new = |path: &PathBuf| seen.insert(fs::canonicalize(path).unwrap_or_else(|_| path.clone()));
         found.extend(of_path.into_iter().filter(is_new));
@@ -145,8 +156,8 @@ fn same_code(parts: &[Part]) -> Result<(), String> {
     let Some(other) = parts.iter().find(|part| !same(part)) else { return Ok(()) };
     let told = |part: &Part| format!("  {}: build {}, commit {}", part.path.display(), part.run.build, part.run.commit);
     Err(format!(
-        "these ran different code, or nobody can tell (`+`: with changes that are not committed):\n{}\n{}\n\
-         add them up all the same with --any-build",
+        "these shards may have run different code (`+` marks uncommitted changes):\n{}\n{}\n\
+         to merge them anyway, add --any-build",
         told(first),
         told(other)
     ))
@@ -163,13 +174,17 @@ fn gaps(parts: &[Part]) -> Result<Vec<String>, String> {
             return Err(format!("{one} and {two} are the same seeds, which would count twice: {}", part.run.command));
         }
         if part.run.summary.is_none() {
-            gaps.push(format!("{} has no end: it goes on, or was killed ({})", part.path.display(), part.run.command));
+            gaps.push(format!(
+                "{} has no end: it is still running, or was killed ({})",
+                part.path.display(),
+                part.run.command
+            ));
         }
     }
     let names: Vec<&(&str, u64)> = sweeps.keys().collect();
     if let Some(two) = names.windows(2).find(|two| two[0].0 == two[1].0) {
         let ((whole, one), (_, other)) = (two[0], two[1]);
-        return Err(format!("{whole} is there in {one} parts and in {other}: its seeds would count twice"));
+        return Err(format!("{whole} was split in {one} parts and in {other}: its seeds would count twice"));
     }
     for ((whole, of), there) in &sweeps {
         let missing: Vec<String> =
@@ -181,11 +196,17 @@ fn gaps(parts: &[Part]) -> Result<Vec<String>, String> {
     Ok(gaps)
 }
 
-/// Files of failures are where the run directory is now.
+/// The summary with the present place of the run directory, and the present name of the program.
 fn found_again(mut summary: Summary, run: &Path) -> Summary {
-    for (done, _) in summary.failures.values_mut() {
+    for (done, _) in summary.failures.values_mut().chain(summary.allowed.values_mut()) {
+        done.replay = recalled(&done.replay);
         let name = done.directory.as_deref().and_then(Path::file_name);
         done.directory = name.map(|name| run.join(name)).filter(|path| path.is_dir());
+    }
+    for totals in summary.scenarios.values_mut() {
+        for example in totals.examples.values_mut().chain(&mut totals.vacuous_pinned) {
+            example.replay = recalled(&example.replay);
+        }
     }
     summary
 }
@@ -207,16 +228,16 @@ mod tests {
 
     #[test]
     fn parts_belong_together_by_their_command() {
-        let one = part("a", "cargo sim run x --seeds 1..9 --shard 2/3 --self-test panic@2", "c-1");
-        assert_eq!(one.whole, "cargo sim run x --seeds 1..9 --self-test panic@2");
+        let one = part("a", "/opt/sim run x --seeds 1..9 --shard 2/3 --allow vacuous --self-test panic@2", "c-1");
+        assert_eq!(one.whole, recalled("sim run x --seeds 1..9 --self-test panic@2"));
         assert_eq!(one.shard, Shard { part: 2, of: 3 });
         let others = |of: &[&str]| {
-            let parts: Vec<Part> = of.iter().map(|shard| part(shard, &format!("run{shard}"), "c-1")).collect();
+            let parts: Vec<Part> = of.iter().map(|shard| part(shard, &format!("sim run{shard}"), "c-1")).collect();
             gaps(&parts)
         };
         assert_eq!(others(&[" --shard 1/2", " --shard 2/2"]), Ok(vec![]));
         assert_eq!(others(&[""]), Ok(vec![]));
-        assert_eq!(others(&[" --shard 2/4"]), Ok(vec!["part 1/4, 3/4, 4/4 of run".to_string()]));
+        assert_eq!(others(&[" --shard 2/4"]), Ok(vec![format!("part 1/4, 3/4, 4/4 of {}", recalled("sim run"))]));
         let twice = others(&[" --shard 2/4", " --shard 2/4"]).unwrap_err();
         assert!(twice.contains("would count twice"), "{twice}");
         let twice = others(&["", " --shard 1/2", " --shard 2/2"]).unwrap_err();

@@ -4,11 +4,14 @@ mod check;
 mod diff;
 mod doctor;
 mod fuzz;
+mod help;
 mod merge;
 mod planted;
 mod replay;
+mod review;
 mod run;
 mod show;
+mod snapshots;
 
 use std::fmt::Display;
 use std::fs::File;
@@ -19,11 +22,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::outcome::Outcome;
 use crate::report::directory::{RunDirectory, RunFile, SumFile};
 use crate::report::index::{self, INDEX};
+use crate::report::policy::Policy;
 use crate::report::summary::{Done, Summary};
 use crate::report::text::github;
 use crate::report::{junit, markdown};
@@ -32,13 +36,18 @@ use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
 use crate::sweep::batch::{SelfTests, Sweep};
 use crate::sweep::process::Workers;
-use crate::sweep::project::Project;
+use crate::sweep::project::{Project, absolute, is_path};
+use crate::text::{command, printable};
 
 /// A usage error: a bad option, a bad scenario file.
 const USAGE: u8 = 2;
 
 #[derive(Debug, Parser)]
-#[command(name = "sim", version, about = "Runs whole clusters in one thread: a seed decides everything that happens.")]
+#[command(
+    name = "sim",
+    version,
+    about = "Simulates a database cluster under faults. The same seed gives the same run."
+)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -46,35 +55,37 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run scenarios; without arguments all of them, at their pinned seeds and a few fresh ones.
+    /// Run scenarios, and compare them with their snapshots.
     Run(run::Run),
-    /// Run generated scenarios: each seed is another one.
+    /// Show the diff of each pending snapshot, and accept or reject it.
+    Review(review::Review),
+    /// Run generated scenarios: each seed generates another one.
     Fuzz(fuzz::Fuzz),
-    /// Run one seed again with everything recorded.
+    /// Run one seed again, and record everything.
     Replay(replay::Replay),
-    /// Show on one screen what failed, when, and how to run it again.
+    /// Show what failed in an earlier run, and how to replay it.
     Show(show::Show),
-    /// Find the first event in which two runs differ (same build), or how their results differ (two builds). Exits with 1 if they do.
+    /// Compare two runs: their events if one build made both, else their snapshots.
     Diff(diff::Diff),
-    /// Run the same seeds under different conditions: none may change anything.
+    /// Check that runs are deterministic: run each seed twice, under different conditions.
     Doctor(doctor::Doctor),
-    /// Add up sweeps that ran as parts on several machines.
+    /// Add up the shards of a sweep that ran on several machines.
     Merge(merge::Merge),
-    /// List the scenarios.
-    List,
+    /// List the scenarios; on a terminal, with their titles.
+    List(check::List),
     /// Check scenario files without running them.
     Check(check::Check),
     /// Print the JSON schema of scenario files, for editors.
     Schema,
-    /// Break the code on purpose, one patch of sim/planted at a time, and see who finds it.
+    /// Apply each bug of sim/planted to a copy of the engine, and report what finds it.
     Planted(planted::Planted),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// Text, a progress bar on a terminal.
+    /// Text, with a progress bar on a terminal.
     Human,
-    /// One JSON object a line on the standard output and nothing else there.
+    /// One JSON object per line, and nothing else on the standard output.
     Json,
     /// Text, with annotations that GitHub shows at the scenario.
     Github,
@@ -83,13 +94,13 @@ enum Format {
 /// How workers are run.
 #[derive(Debug, Args)]
 struct Work {
-    /// Workers at a time [default: one per core].
+    /// Seeds that run at a time [default: one per core].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1024))]
     jobs: Option<u64>,
-    /// Directory for what is kept [default: target/sim/<number>].
+    /// Directory for the reports and the files of failing seeds [default: target/sim/<number>].
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Output on the standard output.
+    /// Format of the standard output.
     #[arg(long, value_enum, default_value_t = Format::Human)]
     format: Format,
     /// List every scenario, and the counts of oracles, effects, marks and cells. index.html always has them.
@@ -98,16 +109,48 @@ struct Work {
     /// Real time after which a worker is killed.
     #[arg(long, value_name = "TIME", default_value = "5m")]
     wall: Period,
-    /// Memory that a worker may have.
+    /// Memory limit of each worker.
     #[arg(long, value_name = "MB", default_value_t = 4096, value_parser = clap::value_parser!(u64).range(64..))]
     memory_mb: u64,
-    /// How far storms go. default: replicas can repair all damage; unbounded: damage anywhere, and only what is found to be
-    /// wrong counts, not what is refused, missing or late; lying: disks say that they have synced what they have not.
+    /// How much damage storms do. default: only what replicas can repair. unbounded: any damage; only wrong answers and
+    /// states fail, not refused or late ones. lying: disks also acknowledge syncs that they did not do.
     #[arg(long, value_name = "NAME", default_value = "default")]
     profile: Profile,
     /// Makes some seeds try the harness instead: TEST@SEED,..
     #[arg(long, hide = true)]
     self_test: Option<SelfTests>,
+}
+
+/// What fails a sweep.
+#[derive(Debug, Args)]
+struct Strictness {
+    /// Fail on something that is only a note by default.
+    #[arg(long, value_enum, value_name = "WHAT")]
+    deny: Vec<Denied>,
+    /// Only warn about something that fails by default.
+    #[arg(long, value_enum, value_name = "WHAT")]
+    allow: Vec<Allowed>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Denied {
+    /// A scenario lacks a reviewed snapshot: exit code 15.
+    Unreviewed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Allowed {
+    /// A seed is vacuous. A scenario still fails if it is vacuous at a pinned seed, or at all of five or more seeds.
+    Vacuous,
+}
+
+impl Strictness {
+    fn policy(&self) -> Policy {
+        Policy {
+            allow_vacuous: self.allow.contains(&Allowed::Vacuous),
+            deny_unreviewed: self.deny.contains(&Denied::Unreviewed),
+        }
+    }
 }
 
 /// How a command ends when it does not end well.
@@ -123,16 +166,22 @@ type Ended = Result<Outcome, Failure>;
 
 /// The command line of `sim`.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = match grammar().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
+        Ok(cli) => cli,
+        // clap repeats the argument that it refuses, and a shell may have taken that from a file's name.
+        Err(err) if err.use_stderr() && has_control_characters() => return exit(Err(Failure::usage(err))),
+        Err(err) => err.exit(),
+    };
     let ended = match cli.command {
         Command::Run(run) => run.run(),
+        Command::Review(review) => review.run(),
         Command::Fuzz(fuzz) => fuzz.run(),
         Command::Replay(replay) => replay.run(),
         Command::Show(show) => show.run(),
         Command::Diff(diff) => return exit(diff.run()),
         Command::Doctor(doctor) => doctor.run(),
         Command::Merge(merge) => merge.run(),
-        Command::List => check::list(),
+        Command::List(list) => list.run(),
         Command::Check(check) => check.run(),
         Command::Schema => check::schema(),
         Command::Planted(planted) => planted.run(),
@@ -142,7 +191,11 @@ pub fn main() -> ExitCode {
 
 /// The grammar of the command line, to check a command without running it.
 pub fn grammar() -> clap::Command {
-    Cli::command()
+    help::complete(Cli::command())
+}
+
+fn has_control_characters() -> bool {
+    std::env::args_os().any(|argument| printable(&argument.to_string_lossy()) != argument.to_string_lossy())
 }
 
 fn exit(ended: Result<u8, Failure>) -> ExitCode {
@@ -169,14 +222,14 @@ impl Failure {
     }
 }
 
-/// A line on the standard output. A reader that went away (`| head`) is no failure.
+/// A line on the standard output, without control characters. A reader that went away (`| head`) is no failure.
 fn say(line: impl Display) {
-    let _ = writeln!(io::stdout(), "{line}");
+    let _ = writeln!(io::stdout(), "{}", printable(&line.to_string()));
 }
 
-/// A line on the standard error.
+/// A line on the standard error, without control characters.
 fn note(line: impl Display) {
-    let _ = writeln!(io::stderr(), "{line}");
+    let _ = writeln!(io::stderr(), "{}", printable(&line.to_string()));
 }
 
 fn say_error(message: impl Display) {
@@ -209,7 +262,39 @@ fn write_junit(file: Option<File>, summary: &Summary, run: &RunFile) -> Result<(
 
 fn project() -> Result<Project, Failure> {
     let here = std::env::current_dir().map_err(Failure::harness)?;
-    Project::find(&here).map_err(Failure::usage)
+    let hint = |err| Failure::usage(format!("{err}; to create a project: {}", command(&["init", "DIR"])));
+    Project::find(&here).map_err(hint)
+}
+
+/// The working directory in the place of a project: a scenario file or a run directory needs none.
+fn here() -> Result<Project, Failure> {
+    Ok(Project { root: std::env::current_dir().map_err(Failure::harness)? })
+}
+
+/// The project for arguments that may be paths. The first of these that exists: the project that a run directory came
+/// from, that of the working directory, and the one around a path.
+fn project_for(named: &[String]) -> Result<Project, Failure> {
+    let is_file = |name: &&String| is_path(name) || Path::new(name).exists();
+    let paths: Vec<PathBuf> = named.iter().filter(is_file).map(|name| absolute(Path::new(name))).collect();
+    if let Some(project) = paths.iter().find_map(|path| Project::of_run(path)) {
+        return Ok(project);
+    }
+    project().or_else(|none| match paths.iter().find_map(|path| Project::find(path).ok()) {
+        Some(project) => Ok(project),
+        None if paths.is_empty() => Err(none),
+        None => here(),
+    })
+}
+
+/// The one scenario that `name` means.
+fn scenario(project: &Project, name: &str) -> Result<Scenario, Failure> {
+    let mut found = scenarios(project, &[name.to_string()])?;
+    match found.len() {
+        1 => Ok(found.remove(0)),
+        many => {
+            Err(Failure::usage(format!("\"{name}\" matches {many} scenarios, such as {}: name one", found[0].name)))
+        }
+    }
 }
 
 fn scenarios(project: &Project, named: &[String]) -> Result<Vec<Scenario>, Failure> {
@@ -261,7 +346,8 @@ impl Work {
     }
 
     fn directory(&self, project: &Project) -> Result<RunDirectory, Failure> {
-        RunDirectory::create(&project.root, self.out.as_deref()).map_err(Failure::harness)
+        let created = RunDirectory::create(&project.root, self.out.as_deref());
+        created.map_err(|err| Failure::harness(format!("{err}; name another place with --out")))
     }
 
     /// All seeds are over: the sum, then the failures, the one that names the exit code last.
@@ -336,8 +422,11 @@ impl Format {
                 add_step_summary(&markdown::page(summary, run, wall_ms));
             }
         }
+        for finding in summary.findings() {
+            say(if self == Format::Github { finding.github() } else { finding.line() });
+        }
         if summary.unlisted > 0 {
-            say(format!("{} failures of further signatures are not listed", summary.unlisted));
+            say(format!("{} failures with other signatures are not listed", summary.unlisted));
         }
         let mut failures: Vec<&(Done, u64)> = summary.failures.values().collect();
         let worst = summary.failures.keys().map(|(outcome, _)| *outcome);

@@ -31,27 +31,28 @@ use crate::scenario::position::one_of;
 use crate::sweep::process::{cpu_ms_of_children, run_within};
 use crate::sweep::project::Project;
 use crate::sweep::seeds::Shard;
+use crate::text;
 
 #[derive(Debug, Args)]
 pub(super) struct Planted {
-    /// Names of patches (file stems); none: all.
+    /// Patches, by file name without `.patch` [default: all].
     names: Vec<String>,
-    /// Seeds of each scenario, at most.
+    /// The most seeds to run of each scenario.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..1_000_000))]
     seeds: u64,
-    /// Time for each patch, beside building.
+    /// Time limit for each patch, not counting its build.
     #[arg(long = "for", value_name = "TIME", default_value = "3m")]
     time: Period,
-    /// Only a part of them, for several machines: 1/4.
+    /// Try one part of the patches, such as 1/4.
     #[arg(long, value_name = "k/n")]
     shard: Option<Shard>,
-    /// Only check that each patch still applies and says what it must.
+    /// Only check that each patch still applies and has a valid header.
     #[arg(long)]
     check: bool,
     /// Rewrite the patches that no longer apply, where their code has only moved. Builds nothing.
     #[arg(long, conflicts_with = "check")]
     refresh: bool,
-    /// Where the copy of the tree and its build are [default: in the directory for temporary files].
+    /// Directory for the copy of the tree and its build [default: in the directory for temporary files].
     #[arg(long, value_name = "DIR")]
     copy: Option<PathBuf>,
 }
@@ -230,7 +231,7 @@ impl Tree {
         let tree = Tree { path: copy.join("tree"), build: copy.join("target") };
         fs::create_dir_all(copy).map_err(|err| format!("{} cannot be made: {err}", copy.display()))?;
         if project.git(&["status", "--porcelain", "--untracked-files=no"])?.lines().any(|line| !line.is_empty()) {
-            note("what is not committed is not in the copy");
+            note("the copy does not have your uncommitted changes");
         }
         tree.remove(project);
         let path = tree.path.display().to_string();
@@ -241,7 +242,7 @@ impl Tree {
             fs::create_dir_all(&tree.build).map_err(|err| format!("{} cannot be made: {err}", tree.build.display()))?;
             let status = Command::new("cp").args(["-a", "--reflink=auto"]).arg(&built).arg(&tree.build).status();
             if !status.is_ok_and(|status| status.success()) {
-                note("the build could not be copied; everything is built anew");
+                note("the build could not be copied; everything is rebuilt");
                 let _ = fs::remove_dir_all(&tree.build);
             }
         }
@@ -265,10 +266,9 @@ impl Tree {
         let project = Project { root: self.path.clone() };
         project.git(&["checkout", "--quiet", "--", "."])?;
         let patch = bug.path.display().to_string();
-        project
-            .git(&["apply", "--whitespace=nowarn", &patch])
-            .map(drop)
-            .map_err(|err| format!("{} does not apply any more: {err}\ntry `cargo sim planted --refresh`", bug.name))
+        project.git(&["apply", "--whitespace=nowarn", &patch]).map(drop).map_err(|err| {
+            format!("{} does not apply any more: {err}\ntry `{}`", bug.name, text::command(&["planted", "--refresh"]))
+        })
     }
 
     fn cargo(&self, arguments: &[&str]) -> Command {
@@ -311,7 +311,7 @@ impl Tree {
             }
         }
         if run.wait().map_err(|err| err.to_string())?.code() == Some(2) {
-            return Err(format!("its scenarios cannot be run: try `cargo sim {}`", arguments.join(" ")));
+            return Err(format!("its scenarios cannot be run: try `{}`", text::command(&arguments)));
         }
         Ok(found)
     }

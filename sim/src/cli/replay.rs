@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{Ended, Failure, Format, Work, note, project, say, stop_on_signals};
+use super::{Ended, Failure, Format, Work, note, project_for, say, stop_on_signals};
 use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::plan::{self, Plan};
@@ -17,7 +17,7 @@ use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::sweep::batch::{Recording, argument, compared};
-use crate::sweep::judge::{judge, judge_alone};
+use crate::sweep::judge::{judge_alone, judge_own};
 use crate::sweep::log::node_file;
 use crate::sweep::project::Project;
 
@@ -76,7 +76,7 @@ struct Subject {
 
 impl Replay {
     pub(super) fn run(self) -> Ended {
-        let project = project()?;
+        let project = project_for(std::slice::from_ref(&self.what))?;
         let node = match &self.node {
             None => None,
             Some(Target::Node(node)) => Some(*node),
@@ -132,10 +132,8 @@ impl Replay {
         let mut report = match &subject.scenario {
             // A run that was cut short has no end to review.
             _ if report.stopped => report,
-            Some(scenario) if project.has(scenario) && subject.plan.profile != Profile::Unbounded => {
-                judge(report, scenario, subject.plan.seed, &project.snapshots())
-            }
-            _ => judge_alone(report, subject.plan.expect.outcome),
+            Some(scenario) => judge_own(report, scenario, subject.plan.seed, subject.plan.profile),
+            None => judge_alone(report, subject.plan.expect.outcome),
         };
         if let Some(before) = &subject.before {
             let differences = before.other_build(&sweep.build);
@@ -222,7 +220,7 @@ impl Replay {
         let is_generated = self.what == fuzz::NAME;
         let scenario = match is_generated {
             true => fuzz::scenario(seed, &project.root).map_err(Failure::harness)?,
-            false => super::scenarios(project, std::slice::from_ref(&self.what))?.remove(0),
+            false => super::scenario(project, &self.what)?,
         };
         Ok(Subject {
             plan: Plan::resolve_as(&scenario, seed, self.work.profile),

@@ -4,23 +4,24 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{Ended, Failure, project, say};
+use super::{Ended, Failure, here, project_for, say};
 use crate::outcome::Outcome;
-use crate::report::directory::{RunFile, read_repro, read_run, seed_directories};
+use crate::report::directory::{REPRO, Repro, RunFile, read_repro, read_run, seed_directories};
 use crate::report::index::INDEX;
 use crate::report::text::{FailureScreen, seconds};
 use crate::report::timeline::TIMELINE;
-use crate::sweep::project::Project;
+use crate::sweep::project::{Project, absolute};
+use crate::text::{command, near, recalled, without_program};
 
 #[derive(Debug, Args)]
 pub(super) struct Show {
-    /// A directory, or the number of a run in target/sim [default: the last run].
+    /// A run directory, or the number of a run in target/sim [default: the last run].
     run: Option<String>,
 }
 
 impl Show {
     pub(super) fn run(self) -> Ended {
-        let project = project()?;
+        let project = project_for(self.run.as_slice()).or_else(|_| here())?;
         let path = directory(&project, self.run.as_deref()).map_err(Failure::usage)?;
         let seeds = seed_directories(&path).map_err(Failure::usage)?;
         if let Some(run) = read_run(&path) {
@@ -30,7 +31,7 @@ impl Show {
             }
         }
         if seeds.is_empty() {
-            say("no seed was kept: none failed so far");
+            say("no seed has failed, so none has files");
             return Ok(Outcome::Pass);
         }
         let mut repros = Vec::new();
@@ -44,7 +45,7 @@ impl Show {
                 let (at, report) = (project.shown(directory), &repro.report);
                 say(format!("{} with seed {}: {} ({at})", repro.scenario, repro.seed, report.outcome));
             }
-            let shown = project.shown(directory);
+            let (shown, replay) = (project.shown(directory), replay(last, directory));
             if last.report.outcome == Outcome::Pass {
                 say(format!(
                     "{} with seed {}: pass after {} of virtual time, fingerprint {}",
@@ -57,7 +58,7 @@ impl Show {
                 if directory.join(TIMELINE).is_file() {
                     say(format!("  timeline    {shown}/{TIMELINE}"));
                 }
-                say(format!("  replay      {}", last.command));
+                say(format!("  replay      {replay}"));
             } else {
                 let screen = FailureScreen {
                     scenario: &last.scenario,
@@ -65,7 +66,7 @@ impl Show {
                     cell: last.cell.as_deref(),
                     report: &last.report,
                     directory: Some(&shown),
-                    replay: &last.command,
+                    replay: &replay,
                     alike: 1,
                 };
                 screen.lines().iter().for_each(say);
@@ -75,30 +76,49 @@ impl Show {
     }
 }
 
+/// The command that replays a kept seed from the working directory: the stored one if it works here.
+fn replay(repro: &Repro, directory: &Path) -> String {
+    let words = shlex::split(without_program(&repro.command)).unwrap_or_default();
+    let is_at_home = Project::of_run(directory).is_some_and(|project| project.is_current());
+    let is_found = |what: &String| *what == repro.scenario || Path::new(what).exists();
+    let is_generated = words.get(1).is_some_and(|what| what == crate::fuzz::NAME);
+    match is_generated || (is_at_home && words.get(1).is_some_and(is_found)) {
+        true => recalled(&repro.command),
+        false => command(&["replay", &near(&absolute(directory))]),
+    }
+}
+
 /// What the sweep was, and how it ended.
 fn tell_run(at: &str, run: &RunFile) {
     let ended = match &run.summary {
-        None => "it goes on, or was killed".to_string(),
+        None => "it is still running, or was killed".to_string(),
         Some(summary) => {
             let outcomes = summary["outcomes"].as_object().into_iter().flatten();
             let outcomes: Vec<String> = outcomes.map(|(outcome, count)| format!("{count} {outcome}")).collect();
             let counts = if outcomes.is_empty() { "nothing ran".to_string() } else { outcomes.join(", ") };
-            format!("{counts}{}", if run.interrupted { "; interrupted before its end" } else { "" })
+            format!("{counts}{}", if run.interrupted { "; interrupted" } else { "" })
         }
     };
-    say(format!("{at}: {ended}\n  command     {}\n  build       {}", run.command, run.build));
+    say(format!("{at}: {ended}\n  command     {}\n  build       {}", recalled(&run.command), run.build));
 }
 
 /// The directory that the user means.
 pub(super) fn directory(project: &Project, named: Option<&str>) -> Result<PathBuf, String> {
     let runs = project.root.join("target").join("sim");
     let Some(named) = named else {
-        let entries = std::fs::read_dir(&runs).map_err(|_| "nothing was run yet".to_string())?;
+        let none = || format!("there is no run in {} yet", near(&runs));
+        let entries = std::fs::read_dir(&runs).map_err(|_| none())?;
         let numbers = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u64>().ok());
-        let last = numbers.max().ok_or("nothing was run yet")?;
+        let last = numbers.max().ok_or_else(none)?;
         return Ok(runs.join(last.to_string()));
     };
-    [Path::new(named).to_path_buf(), runs.join(named), project.root.join(named)]
+    // A file of a kept seed, such as its plan or its timeline, stands for its directory.
+    let given = Path::new(named);
+    let folder = absolute(given)
+        .parent()
+        .filter(|folder| given.is_file() && folder.join(REPRO).is_file())
+        .map(Path::to_path_buf);
+    [folder.unwrap_or_else(|| given.to_path_buf()), runs.join(named), project.root.join(named)]
         .into_iter()
         .find(|path| path.is_dir())
         .ok_or_else(|| format!("there is no run {named}, neither as a directory nor in {}", runs.display()))

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::snapshot::Kind;
 use super::summary::Summary;
-use super::text::{columns, result_text, story_text};
+use super::text::{columns, story_text};
 use super::timeline;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
@@ -56,6 +57,9 @@ pub struct Repro {
     pub scenario: String,
     /// The scenario's file; data is looked for beside it.
     pub source: String,
+    /// The project's folder, which `source` is relative to. Empty in the files of older programs.
+    #[serde(default)]
+    pub project: String,
     /// The plan, beside this file.
     pub plan: String,
     /// The seed.
@@ -107,9 +111,11 @@ pub const LOG: &str = "log.txt";
 /// See [`REPRO`].
 pub const STORY: &str = "story.txt";
 /// See [`REPRO`]; what is reviewed of the result.
-pub const RESULT: &str = "result.txt";
+pub const RESULT: &str = Kind::Result.kept_as();
 /// See [`REPRO`]; what is reviewed of the story.
-pub const REVIEWED_STORY: &str = "reviewed-story.txt";
+pub const REVIEWED_STORY: &str = Kind::Story.kept_as();
+/// See [`REPRO`]; the fill snapshot, if the run has one.
+pub const FILL: &str = Kind::Fill.kept_as();
 /// What a directory has that is one of a run.
 pub const RUN: &str = "run.json";
 const SUM: &str = "summary.json";
@@ -117,7 +123,7 @@ const SUM: &str = "summary.json";
 impl RunDirectory {
     /// `out`, or the next free number below `target/sim` of the project.
     pub fn create(root: &Path, out: Option<&Path>) -> Result<RunDirectory, String> {
-        let failed = |path: &Path, err: std::io::Error| format!("{} cannot be made: {err}", path.display());
+        let failed = |path: &Path, err: std::io::Error| format!("{} cannot be created: {err}", path.display());
         if let Some(out) = out {
             fs::create_dir_all(out).map_err(|err| failed(out, err))?;
             return Ok(RunDirectory { path: out.to_path_buf() });
@@ -167,7 +173,7 @@ impl RunDirectory {
         if path.join(REPRO).is_file() {
             fs::remove_dir_all(&path).map_err(|err| format!("{} cannot be removed: {err}", path.display()))?;
         }
-        fs::create_dir_all(&path).map_err(|err| format!("{} cannot be made: {err}", path.display()))?;
+        fs::create_dir_all(&path).map_err(|err| format!("{} cannot be created: {err}", path.display()))?;
         Ok(path)
     }
 }
@@ -190,8 +196,9 @@ pub fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result<(), St
     let story = format!("{}\n{}\n", story_text(&repro.report.story), columns(around, usize::MAX).join("\n"));
     write(&directory.join(PLAN), &plan.to_toml()?)?;
     write(&directory.join(STORY), &story)?;
-    write(&directory.join(RESULT), &result_text(&repro.report.result))?;
-    write(&directory.join(REVIEWED_STORY), &story_text(&repro.report.story))?;
+    for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || !repro.report.fills.is_empty()) {
+        write(&directory.join(kind.kept_as()), &kind.text(&repro.report))?;
+    }
     timeline::draw(directory, repro)?;
     write_json(&directory.join(REPRO), repro)
 }

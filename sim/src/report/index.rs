@@ -78,6 +78,7 @@ fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -
         "rows": summary.rows,
         "peak_memory_kb": summary.peak_memory_kb,
         "failures": summary.failures.values().map(failure).collect::<Vec<_>>(),
+        "findings": summary.findings(),
         "unlisted": summary.unlisted,
         "scenarios": summary.scenarios.iter().map(scenario).collect::<Vec<_>>(),
         "exemptions": summary.exemptions.iter().map(exemption).collect::<Vec<_>>(),

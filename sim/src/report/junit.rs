@@ -15,7 +15,14 @@ const SCREENS: usize = 5;
 enum Said {
     Nothing,
     Skipped(&'static str),
-    Bad { is_error: bool, kind: &'static str, message: String, text: String },
+    /// It passed with a warning.
+    Warning(String),
+    Bad {
+        is_error: bool,
+        kind: &'static str,
+        message: String,
+        text: String,
+    },
 }
 
 /// The report. Its times are those of processors: seeds run side by side.
@@ -58,6 +65,9 @@ pub fn report(summary: &Summary, run: &RunFile) -> String {
             Said::Skipped(why) => {
                 let _ = writeln!(xml, "><skipped>{why}</skipped></testcase>");
             }
+            Said::Warning(text) => {
+                let _ = writeln!(xml, "><system-out>{}</system-out></testcase>", escaped(&text));
+            }
             Said::Bad { is_error, kind, message, text } => {
                 let tag = if is_error { "error" } else { "failure" };
                 let (message, text) = (escaped(&message), escaped(&text));
@@ -69,14 +79,21 @@ pub fn report(summary: &Summary, run: &RunFile) -> String {
 }
 
 fn said(name: &str, one: &OfScenario, summary: &Summary) -> Said {
-    if one.seeds() == 0 {
-        return Said::Skipped("no seed of it ran");
-    }
-    let worst = Outcome::worst(one.outcomes.keys().copied());
-    let Some(example) = one.examples.get(&worst) else { return Said::Nothing };
-    let of = counted(one.seeds(), "seed");
-    let message = format!("{} of {of} failed; with seed {}: {}", one.failed(), example.seed, example.signature);
-    let mut text = format!("{}\n", outcomes(&one.outcomes));
+    let findings = summary.policy.findings(name, one);
+    let notes: String = findings.iter().map(|finding| finding.line() + "\n").collect();
+    let worst = summary.policy.outcome(one);
+    let denied = findings.iter().find(|finding| finding.is_error && finding.outcome == worst);
+    let message = match (one.examples.get(&worst), denied) {
+        (Some(example), _) => {
+            let of = counted(one.seeds(), "seed");
+            format!("{} of {of} failed; with seed {}: {}", one.failed(), example.seed, example.signature)
+        }
+        (None, Some(denied)) => denied.message.clone(),
+        (None, None) if one.seeds() == 0 => return Said::Skipped("no seed of it ran"),
+        (None, None) if notes.is_empty() => return Said::Nothing,
+        (None, None) => return Said::Warning(notes),
+    };
+    let mut text = format!("{}\n{notes}", outcomes(&one.outcomes));
     for (outcome, example) in &one.examples {
         let _ = writeln!(text, "{outcome} with seed {}: {}\n  {}", example.seed, example.signature, example.replay);
     }

@@ -9,7 +9,9 @@ use crate::outcome::Outcome;
 
 /// Screens on the page.
 const SCREENS: usize = 10;
-/// And no further one beyond this: GitHub takes a mebibyte, and refuses what is longer as a whole.
+/// Errors and warnings of `--deny` and `--allow` on the page.
+const FINDINGS: usize = 50;
+/// No screen is added beyond this: GitHub takes a mebibyte, and refuses what is longer as a whole.
 const ROOM: usize = 512 << 10;
 
 /// The page of a sweep that took `wall_ms`.
@@ -20,15 +22,23 @@ pub fn page(summary: &Summary, run: &RunFile, wall_ms: u64) -> String {
     let worst = Outcome::worst(summary.failures.keys().map(|(outcome, _)| *outcome));
     failures.sort_by_key(|(done, count)| (done.report.outcome != worst, u64::MAX - count));
     if !failures.is_empty() {
-        page += "| outcome | seeds | signature | to run one of them again |\n|---|---|---|---|\n";
+        page += "| outcome | seeds | signature | to replay one |\n|---|---|---|---|\n";
         for (done, count) in &failures {
             let (outcome, signature) = (done.report.outcome, plain(&done.report.signature));
             let _ = writeln!(page, "| {outcome} | {count} | {signature} | {} |", code(&done.replay));
         }
         page.push('\n');
     }
+    let mut findings = summary.findings();
+    findings.sort_by_key(|finding| !finding.is_error);
+    for finding in findings.iter().take(FINDINGS) {
+        let _ = writeln!(page, "**{}:** {}\n", finding.level(), plain(&finding.message));
+    }
+    if findings.len() > FINDINGS {
+        let _ = writeln!(page, "The log has {} more errors and warnings.\n", findings.len() - FINDINGS);
+    }
     if summary.unlisted > 0 {
-        let _ = writeln!(page, "{} failures of further signatures are not listed.\n", summary.unlisted);
+        let _ = writeln!(page, "{} failures with other signatures are not listed.\n", summary.unlisted);
     }
     for (done, count) in failures.iter().take(SCREENS) {
         let title = format!("{} with seed {}", done.scenario, done.seed);

@@ -1,10 +1,13 @@
 //! What people and machines get to read.
 
+pub mod diff;
 pub mod directory;
 pub mod index;
 pub mod junit;
 pub mod markdown;
+pub mod policy;
 pub mod progress;
+pub mod snapshot;
 pub mod summary;
 pub mod text;
 pub mod timeline;

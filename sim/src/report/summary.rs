@@ -1,10 +1,11 @@
 //! What a sweep adds up to: counts, and of each kind of failure the first. Flat in memory however many seeds there are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::policy::{Finding, Policy};
 use super::text::FailureScreen;
 use crate::fuzz;
 use crate::outcome::Outcome;
@@ -68,10 +69,17 @@ pub struct Summary {
     pub unrun: u64,
     /// What belongs to the sum and is not in it: parts of a sweep that are missing.
     pub gaps: Vec<String>,
+    /// The entries of `failures` that the policy allows. [`Summary::apply`] moves them here.
+    #[serde(with = "pairs")]
+    pub allowed: BTreeMap<(Outcome, String), (Done, u64)>,
+    /// What fails the sweep. It is not stored: a merge has its own.
+    #[serde(skip)]
+    pub policy: Policy,
 }
 
 /// What the seeds of one scenario came to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct OfScenario {
     /// Its file, as people read it; empty until a seed ran.
     pub file: String,
@@ -81,6 +89,12 @@ pub struct OfScenario {
     pub cpu_ms: u64,
     /// Of each outcome but `pass` the lowest seed that had it.
     pub examples: BTreeMap<Outcome, Example>,
+    /// Its pinned seeds.
+    pub pinned: Vec<u64>,
+    /// The lowest pinned seed that was vacuous.
+    pub vacuous_pinned: Option<Example>,
+    /// The snapshot files that it needs and that do not exist.
+    pub unreviewed: BTreeSet<String>,
 }
 
 /// A seed that failed.
@@ -157,6 +171,8 @@ struct SummaryLine<'a> {
     cpu_ms: u64,
     build: &'a str,
     command: &'a str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    findings: Vec<Finding>,
 }
 
 impl Done {
@@ -206,7 +222,8 @@ impl Summary {
         let named = |(name, _): &(String, Scenario)| (name.clone(), BTreeMap::new());
         let cells = |scenario: &Scenario| (scenario.name.clone(), scenario.cells.iter().map(named).collect());
         let cells = scenarios.iter().filter(|scenario| !scenario.cells.is_empty()).map(cells).collect();
-        let scenarios = scenarios.iter().map(|scenario| (scenario.name.clone(), OfScenario::default())).collect();
+        let totals = |scenario: &Scenario| OfScenario { pinned: scenario.seeds.clone(), ..OfScenario::default() };
+        let scenarios = scenarios.iter().map(|scenario| (scenario.name.clone(), totals(scenario))).collect();
         Summary { cells, scenarios, ..Summary::default() }
     }
 
@@ -261,10 +278,29 @@ impl Summary {
         self.cpu_ms += other.cpu_ms;
         self.rows += other.rows;
         self.peak_memory_kb = self.peak_memory_kb.max(other.peak_memory_kb);
-        other.failures.into_values().for_each(|(done, count)| self.keep(done, count));
+        other
+            .failures
+            .into_values()
+            .chain(other.allowed.into_values())
+            .for_each(|(done, count)| self.keep(done, count));
         self.unlisted += other.unlisted;
         self.unrun += other.unrun;
         self.gaps.extend(other.gaps);
+    }
+
+    /// Sets the policy, after the last seed was added.
+    pub fn apply(&mut self, policy: Policy) {
+        self.policy = policy;
+        let is_allowed = |(_, (done, _)): &(_, (Done, u64))| {
+            let totals = self.scenarios.get(&done.scenario);
+            done.report.outcome == Outcome::Vacuous && totals.is_some_and(|totals| policy.allows_vacuous(totals))
+        };
+        (self.allowed, self.failures) = std::mem::take(&mut self.failures).into_iter().partition(is_allowed);
+    }
+
+    /// The warnings and errors of the policy.
+    pub fn findings(&self) -> Vec<Finding> {
+        self.scenarios.iter().flat_map(|(name, one)| self.policy.findings(name, one)).collect()
     }
 
     /// Counts `count` failures like `done`; of the first of a kind what a screen needs is kept.
@@ -287,7 +323,10 @@ impl Summary {
     /// The outcome that names the exit code.
     pub fn worst(&self) -> Outcome {
         let gap = (!self.gaps.is_empty()).then_some(Outcome::Harness);
-        Outcome::worst(self.outcomes.keys().copied().chain(gap))
+        let of_seeds =
+            self.outcomes.keys().copied().filter(|outcome| *outcome != Outcome::Vacuous || !self.policy.allow_vacuous);
+        let of_scenarios = self.scenarios.values().map(|one| self.policy.outcome(one));
+        Outcome::worst(of_seeds.chain(of_scenarios).chain(gap))
     }
 
     /// The line of `--format json`.
@@ -305,6 +344,7 @@ impl Summary {
             cpu_ms: self.cpu_ms,
             build,
             command,
+            findings: self.findings(),
         })
     }
 
@@ -377,7 +417,7 @@ impl Summary {
         let mut lines = Vec::new();
         for ((scenario, oracle), Exemption { reason, seeds, needed }) in &self.exemptions {
             lines.push(match needed {
-                0 => format!("exempted for nothing: {oracle} in {scenario} ({reason}); take it out of the scenario"),
+                0 => format!("unused exemption: {oracle} in {scenario} ({reason}); remove it from the scenario"),
                 _ => format!("exempted: {oracle} in {needed} of {seeds} seeds of {scenario} ({reason})"),
             });
         }
@@ -414,7 +454,7 @@ impl Summary {
 
 impl OfScenario {
     fn line(&self, name: &str) -> String {
-        format!("  {name}: {}", super::text::outcomes(&self.outcomes))
+        format!("  {}: {}", crate::text::printable_line(name), super::text::outcomes(&self.outcomes))
     }
 
     fn add(&mut self, done: &Done) {
@@ -424,6 +464,9 @@ impl OfScenario {
         self.cpu_ms += report.cpu_ms;
         if report.outcome != Outcome::Pass {
             let example = Example { seed: *seed, signature: report.signature.clone(), replay: replay.clone() };
+            if report.outcome == Outcome::Vacuous && self.pinned.contains(seed) {
+                self.note_pinned(Some(example.clone()));
+            }
             self.note(report.outcome, example);
         }
     }
@@ -435,6 +478,15 @@ impl OfScenario {
         add(&mut self.outcomes, &other.outcomes);
         self.cpu_ms += other.cpu_ms;
         other.examples.into_iter().for_each(|(outcome, example)| self.note(outcome, example));
+        if self.pinned.is_empty() {
+            self.pinned = other.pinned;
+        }
+        self.note_pinned(other.vacuous_pinned);
+        self.unreviewed.extend(other.unreviewed);
+    }
+
+    fn note_pinned(&mut self, vacuous: Option<Example>) {
+        self.vacuous_pinned = self.vacuous_pinned.take().into_iter().chain(vacuous).min_by_key(|example| example.seed);
     }
 
     fn note(&mut self, outcome: Outcome, example: Example) {
@@ -471,6 +523,7 @@ fn for_screen(report: SeedReport) -> SeedReport {
         history: BTreeMap::new(),
         result: Vec::new(),
         story: Vec::new(),
+        fills: Vec::new(),
         decisions: Vec::new(),
         ..report
     }
@@ -628,7 +681,7 @@ pub(super) mod tests {
             lines.contains(&"exempted: liveness in 1 of 3 seeds of x (the storm has no end)".to_string()),
             "{lines:?}"
         );
-        let idle = "exempted for nothing: raft in x (who knows); take it out of the scenario";
+        let idle = "unused exemption: raft in x (who knows); remove it from the scenario";
         assert!(lines.contains(&idle.to_string()), "{lines:?}");
     }
 

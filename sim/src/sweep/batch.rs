@@ -8,10 +8,10 @@ use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use super::judge::{judge, judge_alone};
+use super::judge::{judge_alone, judge_own};
 use super::pool;
 use super::process::{Keep, NO_WORKER, Workers};
-use super::project::Project;
+use super::project::{self, Project, file_of};
 use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
@@ -24,6 +24,7 @@ use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
 use crate::sweep::worker::{Job, Work};
+use crate::text::{command, quoted};
 
 /// Failures of one signature whose files are kept; further ones are only counted.
 pub const KEPT: u64 = 10;
@@ -71,6 +72,15 @@ pub struct Recording<'a> {
     pub disks: bool,
 }
 
+/// Whether a sweep compares its seeds with the reviewed snapshots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Snapshots {
+    /// A seed that differs fails.
+    Compare,
+    /// The caller is about to replace them.
+    Ignore,
+}
+
 /// `panic@3,hang@*`: seeds that do something else than their scenario.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SelfTests(Vec<(SelfTest, Option<u64>)>);
@@ -81,8 +91,20 @@ impl Sweep<'_> {
         &self,
         cases: impl Iterator<Item = (usize, u64)> + Send,
         stop: &AtomicBool,
+        done: impl FnMut(Done),
+    ) -> Result<(), String> {
+        self.run_with(Snapshots::Compare, cases, stop, done)
+    }
+
+    /// [`Sweep::run`], with or without the reviewed snapshots.
+    pub fn run_with(
+        &self,
+        snapshots: Snapshots,
+        cases: impl Iterator<Item = (usize, u64)> + Send,
+        stop: &AtomicBool,
         mut done: impl FnMut(Done),
     ) -> Result<(), String> {
+        let snapshots = if self.generated { Snapshots::Ignore } else { snapshots };
         let kept = Mutex::new(BTreeMap::new());
         let trouble = Mutex::new(None);
         // Where failures cannot be kept there is no use in finding more.
@@ -94,13 +116,15 @@ impl Sweep<'_> {
                 trouble.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(message);
             };
             let scenario = self.scenario(scenario, seed).map_err(fails).ok()?;
-            let mut report = self.judged(&scenario, seed, &Recording::default(), stop);
-            let kept = self.keep(&scenario, seed, &mut report, &kept, stop).map_err(fails);
+            let mut report = self.judged(&scenario, seed, snapshots, &Recording::default(), stop);
+            let kept = self.keep(&scenario, seed, snapshots, &mut report, &kept, stop).map_err(fails);
             Some(self.done(&scenario, seed, report, kept.unwrap_or_default()))
         };
         pool::each(self.jobs, cases, work, |result| result.into_iter().for_each(&mut done));
         match trouble.into_inner().unwrap_or_else(PoisonError::into_inner) {
-            Some(message) => Err(format!("{message}\na failure cannot be kept, so no further seed was started")),
+            Some(message) => {
+                Err(format!("{message}\nthe files of a failure cannot be written, so no further seed was started"))
+            }
             None => Ok(()),
         }
     }
@@ -141,10 +165,18 @@ impl Sweep<'_> {
         plan: &Plan,
         report: &SeedReport,
     ) -> Result<(), String> {
+        // Callers give the source as it is shown, which may be relative to the working directory.
+        let in_project = self.project.root.join(source);
+        let source = if in_project.exists() || !Path::new(source).exists() {
+            in_project
+        } else {
+            project::absolute(Path::new(source))
+        };
         let repro = Repro {
             v: 1,
             scenario: plan.scenario.clone(),
-            source: source.to_string(),
+            source: self.project.relative(&source),
+            project: self.project.root.display().to_string(),
             plan: PLAN.to_string(),
             seed: plan.seed,
             cell: plan.cell.clone(),
@@ -160,14 +192,13 @@ impl Sweep<'_> {
 
     /// The command that runs a seed again.
     pub fn replay(&self, scenario: &Scenario, seed: u64) -> String {
-        let source = self.source(scenario);
-        let name = if self.generated || self.project.has(scenario) { &scenario.name } else { &source };
-        format!("cargo sim replay {name} --seed {seed}{}{}", argument(self.profile), self.self_tests.argument())
+        let name = if self.generated { scenario.name.clone() } else { self.project.argument(scenario) };
+        command(&["replay", &name, "--seed", &seed.to_string()]) + &argument(self.profile) + &self.self_tests.argument()
     }
 
     /// The scenario's file, as people read it.
     pub fn source(&self, scenario: &Scenario) -> String {
-        self.project.shown(&scenario.directory.join(format!("{}.toml", scenario.name)))
+        self.project.shown(&file_of(scenario))
     }
 
     fn work(&self, plan: Plan, directory: &Path, recording: &Recording<'_>) -> Work {
@@ -186,12 +217,18 @@ impl Sweep<'_> {
         self.workers.run(&job, &Keep { events: events.as_deref(), log: log.as_deref() }, stop)
     }
 
-    fn judged(&self, scenario: &Scenario, seed: u64, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
+    fn judged(
+        &self,
+        scenario: &Scenario,
+        seed: u64,
+        snapshots: Snapshots,
+        recording: &Recording<'_>,
+        stop: &AtomicBool,
+    ) -> SeedReport {
         let report = self.report(scenario, seed, recording, stop);
-        // What was reviewed is of the project's own scenarios, and of ends to which all have come.
-        match self.project.has(scenario) && self.profile != Profile::Unbounded {
-            true => judge(report, scenario, seed, &self.project.snapshots()),
-            false => judge_alone(report, scenario.expect.outcome),
+        match snapshots {
+            Snapshots::Compare => judge_own(report, scenario, seed, self.profile),
+            Snapshots::Ignore => judge_alone(report, scenario.expect.outcome),
         }
     }
 
@@ -201,6 +238,7 @@ impl Sweep<'_> {
         &self,
         scenario: &Scenario,
         seed: u64,
+        snapshots: Snapshots,
         report: &mut SeedReport,
         kept: &Mutex<BTreeMap<String, u64>>,
         stop: &AtomicBool,
@@ -228,7 +266,7 @@ impl Sweep<'_> {
         if report.outcome != Outcome::Harness {
             let recording =
                 Recording { directory: Some(&directory), trace: Some(TRACE.to_string()), ..Recording::default() };
-            let again = self.judged(scenario, seed, &recording, stop);
+            let again = self.judged(scenario, seed, snapshots, &recording, stop);
             if again.signature == NO_WORKER {
                 let what = again.failure.map(|failure| failure.what).unwrap_or_default();
                 return Err(format!("{}: {what}", directory.display()));
@@ -250,8 +288,7 @@ impl Sweep<'_> {
             seed,
             cell: scenario.of_seed(seed).1.map(str::to_string),
             report,
-            directory: directory
-                .map(|path| path.strip_prefix(&self.project.root).map(Path::to_path_buf).unwrap_or(path)),
+            directory: directory.map(|path| PathBuf::from(self.project.shown(&path))),
             replay: self.replay(scenario, seed),
         }
     }
@@ -305,7 +342,7 @@ fn last_in_common(first: &SeedReport, second: &SeedReport) -> (u64, u64) {
 impl SelfTests {
     /// The argument that asks for them; empty if there are none.
     pub fn argument(&self) -> String {
-        if self.0.is_empty() { String::new() } else { format!(" --self-test {self}") }
+        if self.0.is_empty() { String::new() } else { format!(" --self-test {}", quoted(&self.to_string())) }
     }
 
     fn of(&self, seed: u64) -> Option<SelfTest> {

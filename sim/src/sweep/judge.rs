@@ -1,14 +1,31 @@
-//! The last word about a seed: what the scenario expected of it, and what the reviewed snapshots say.
+//! The final outcome of a seed: its report is checked against the scenario's `outcome` and the reviewed snapshots.
 
 use std::path::{Path, PathBuf};
 
+use super::project::Project;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::report::text::{first_difference, result_text, story_text};
+use crate::report::diff::{bounded, diff, is_same};
+use crate::report::snapshot::{self, Kind, Snapshot, Stored};
 use crate::scenario::Scenario;
+use crate::scenario::fault::Profile;
+use crate::text::near;
 
-/// Judges what the worker reported. A scenario that must fail passes if it failed as declared; a result or a story that
-/// is not the reviewed one is a failure. What nobody reviewed yet is not compared.
+/// The most lines of one snapshot's diff in a report.
+pub const EVIDENCE_LINES: usize = 200;
+
+/// [`judge`] with the snapshots of the scenario's own project.
+///
+/// Nothing is compared if it has no project, or under the unbounded profile, where a run need not reach its end.
+pub fn judge_own(report: SeedReport, scenario: &Scenario, seed: u64, profile: Profile) -> SeedReport {
+    match Project::of(scenario).filter(|_| profile != Profile::Unbounded) {
+        Some(project) => judge(report, scenario, seed, &project.snapshots()),
+        None => judge_alone(report, scenario.expect.outcome),
+    }
+}
+
+/// Checks a worker's report. A scenario that must fail passes if it failed as declared. A snapshot that differs from its
+/// file in the folder `snapshots` is a failure. A snapshot without a file is not compared.
 pub fn judge(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Path) -> SeedReport {
     let expected = scenario.expect.outcome;
     if expected != Outcome::Pass {
@@ -17,23 +34,31 @@ pub fn judge(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Pat
     if report.outcome != Outcome::Pass {
         return report;
     }
-    let result = (result_file(snapshots, scenario), result_text(&report.result), "result");
-    let story = (story_file(snapshots, scenario, seed), story_text(&report.story), "story");
-    for (file, found, what) in [result, story] {
-        let Some(reviewed) = file.as_deref().and_then(reviewed) else { continue };
-        if let Some(difference) = first_difference(&reviewed, &found) {
-            let signature = format!("snapshot: {what} of {}", scenario.name);
-            let mut report = report.turned(Outcome::Snapshot, signature, format!("the {what} is not the reviewed one"));
-            if let Some(failure) = &mut report.failure {
-                failure.evidence = difference;
-            }
-            return report;
-        }
-    }
+    let produced = snapshot::of_run(snapshots, scenario, seed, &report);
+    let (kinds, evidence): (Vec<String>, Vec<Vec<String>>) =
+        produced.iter().filter_map(|one| Some((one.kind.to_string(), difference(one)?))).unzip();
+    let what = match kinds.as_slice() {
+        [] => return report,
+        [kind] => format!("the {kind} differs from its reviewed snapshot"),
+        [others @ .., last] => format!("the {} and the {last} differ from their snapshots", others.join(", the ")),
+    };
+    let mut report = report.turned(Outcome::Snapshot, format!("snapshot: {} of {}", kinds[0], scenario.name), what);
+    report.failure.get_or_insert_default().evidence = evidence.concat();
     report
 }
 
-/// Judges a run that no reviewed snapshot is about, by how it was to end.
+/// How a snapshot differs from its reviewed file. A file that cannot be read differs.
+fn difference(snapshot: &Snapshot) -> Option<Vec<String>> {
+    let reviewed = match Stored::read(&snapshot.file) {
+        Ok(reviewed) => reviewed.filter(|reviewed| !is_same(&reviewed.text, &snapshot.text))?,
+        Err(err) => return Some(vec![err]),
+    };
+    let mut lines = vec![format!("{} (- reviewed, + this run)", near(&snapshot.file))];
+    lines.extend(bounded(diff(&reviewed.text, &snapshot.text, 0), EVIDENCE_LINES));
+    Some(lines)
+}
+
+/// Checks a report against the expected outcome, and against no snapshot.
 pub fn judge_alone(report: SeedReport, expected: Outcome) -> SeedReport {
     if expected == Outcome::Pass { report } else { canary(report, expected) }
 }
@@ -46,7 +71,7 @@ fn canary(report: SeedReport, expected: Outcome) -> SeedReport {
             SeedReport { outcome: Outcome::Pass, signature: String::new(), ..report }
         }
         Outcome::Pass => {
-            let what = format!("it was to fail with {expected} and passed: what should have seen the failure is blind");
+            let what = format!("the scenario must fail with {expected}, but it passed: no oracle saw the failure");
             report.turned(Outcome::Vacuous, "vacuous: the canary lives", what)
         }
         _ => report,
@@ -55,21 +80,12 @@ fn canary(report: SeedReport, expected: Outcome) -> SeedReport {
 
 /// The file of the reviewed result: one for all seeds.
 pub fn result_file(snapshots: &Path, scenario: &Scenario) -> Option<PathBuf> {
-    (!scenario.expect.result.is_empty()).then(|| snapshots.join(format!("{}.snap", scenario.name)))
+    Kind::Result.file(snapshots, scenario, 0)
 }
 
-/// The file of the reviewed story: of a pinned seed, where no random fault strikes.
+/// The file of the reviewed story: of a pinned seed, in a scenario without storms.
 pub fn story_file(snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
-    let has_story = scenario.storms.is_empty() && scenario.seeds.contains(&seed);
-    (has_story && scenario.expect.outcome == Outcome::Pass)
-        .then(|| snapshots.join(format!("{}@seed-{seed}.snap", scenario.name)))
-}
-
-/// What a snapshot file of insta holds, if there is one: behind the second line of dashes.
-fn reviewed(file: &Path) -> Option<String> {
-    let text = std::fs::read_to_string(file).ok()?;
-    let body = text.strip_prefix("---\n").and_then(|rest| rest.split_once("\n---\n")).map(|(_, body)| body.to_string());
-    body.or(Some(text))
+    Kind::Story.file(snapshots, scenario, seed)
 }
 
 #[cfg(test)]
@@ -117,6 +133,19 @@ mod tests {
         file("x.snap", "---\nsource: a\n---\nSELECT 1\n  1\n  -\n  2\n");
         let differs = judged(2);
         assert_eq!(differs.signature, "snapshot: result of x");
-        assert_eq!(differs.failure.unwrap().evidence, ["line 4", "- 2", "+ 1"]);
+        assert_eq!(differs.failure.unwrap().evidence[1..], ["line 4, under: SELECT 1", "-   2", "+   1"]);
+    }
+
+    #[test]
+    fn a_fill_that_differs_or_is_gone_fails() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("x.fill.snap"), "---\nsource: a\n---\nv\n  resumed at row 9\n").unwrap();
+        let signature = |fills: &[&str]| {
+            let report = SeedReport { fills: fills.iter().map(ToString::to_string).collect(), ..passed() };
+            judge(report, &scenario("pass"), 7, directory.path()).signature
+        };
+        assert_eq!(signature(&["v", "  resumed at row 9"]), "");
+        assert_eq!(signature(&["v", "  resumed at row 1"]), "snapshot: fill of x");
+        assert_eq!(signature(&[]), "snapshot: fill of x");
     }
 }

@@ -7,6 +7,7 @@ pub mod pool;
 pub mod process;
 pub mod project;
 pub mod seeds;
+pub mod update;
 pub mod worker;
 
 // Former path.

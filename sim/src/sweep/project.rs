@@ -1,11 +1,18 @@
-//! Where things are: the nearest directory upwards that has `scenarios/`, and what is in it.
+//! A project is a folder with `scenarios/` and `snapshots/`. This module finds it, and the scenarios that a user names.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{self, Component, Path, PathBuf};
 use std::process::Command;
 
+use crate::report::directory::{read_repro, seed_directories};
 use crate::scenario::position::{Problems, beside, one_of};
 use crate::scenario::{Scenario, read};
+use crate::text::near;
+
+/// The folder of scenarios.
+const SCENARIOS: &str = "scenarios";
+/// The scenarios in and below a subfolder of this name run with all others.
+pub const REGRESSIONS: &str = "regressions";
 
 /// A directory with `scenarios/`.
 #[derive(Clone, Debug)]
@@ -17,64 +24,141 @@ pub struct Project {
 impl Project {
     /// The nearest one at or above `from`.
     pub fn find(from: &Path) -> Result<Project, String> {
-        let root = from.ancestors().find(|directory| directory.join("scenarios").is_dir());
+        let root = from.ancestors().find(|directory| directory.join(SCENARIOS).is_dir());
         match root {
             Some(root) => Ok(Project { root: root.to_path_buf() }),
             None => Err(format!("there is no directory `scenarios` in {} or above it", from.display())),
         }
     }
 
-    /// The scenario files, sorted by name.
-    pub fn files(&self) -> Result<Vec<PathBuf>, String> {
-        let directory = self.root.join("scenarios");
-        let unread = |err: std::io::Error| format!("{} cannot be read: {err}", directory.display());
-        let mut files = Vec::new();
-        for entry in std::fs::read_dir(&directory).map_err(unread)? {
-            let path = entry.map_err(unread)?.path();
-            if path.extension().is_some_and(|extension| extension == "toml") {
-                files.push(path);
-            }
-        }
-        files.sort();
-        Ok(files)
+    /// The project whose snapshots the scenario is compared with: see [`Project::of_file`].
+    pub fn of(scenario: &Scenario) -> Option<Project> {
+        Project::of_file(&file_of(scenario))
     }
 
-    /// The files that the user names, by stem or path; all if none is named.
-    pub fn select(&self, named: &[String]) -> Result<Vec<PathBuf>, String> {
-        let files = self.files()?;
-        if named.is_empty() {
-            return Ok(files);
-        }
-        let mut selected = Vec::new();
-        for name in named {
-            let path = Path::new(name);
-            let file = if path.extension().is_some() || name.contains('/') {
-                if path.is_dir() {
-                    return Err(format!("{name} is a folder: name a file in it, or none to take all of `scenarios`"));
-                }
-                if !path.is_file() {
-                    return Err(format!("there is no file {name}{}", beside(path)));
-                }
-                path.to_path_buf()
-            } else {
-                let stems: Vec<&str> = files.iter().filter_map(|file| file.file_stem()?.to_str()).collect();
-                let at = stems.iter().position(|stem| stem == name);
-                let at = at.ok_or_else(|| one_of("a scenario", name, &stems))?;
-                files[at].clone()
+    /// The project that has this scenario file in `scenarios/` or below it.
+    ///
+    /// Snapshots are found by name. So a file in a subfolder has no project if it takes the name of a listed scenario.
+    pub fn of_file(file: &Path) -> Option<Project> {
+        let file = absolute(file);
+        let owner = |file: &Path| {
+            let project = Project::find(file.parent()?).ok()?;
+            let below = file.parent()?.strip_prefix(project.root.join(SCENARIOS)).ok()?;
+            let is_taken = || project.files().unwrap_or_default().iter().any(|one| one.file_stem() == file.file_stem());
+            (is_listed(below) || !is_taken()).then_some(project)
+        };
+        owner(&file).or_else(|| owner(&fs::canonicalize(&file).ok()?))
+    }
+
+    /// The project that a run directory, or a file of a kept seed, came from. It must still have the scenario.
+    pub fn of_run(path: &Path) -> Option<Project> {
+        let path = absolute(path);
+        let seed = if path.is_dir() { seed_directories(&path).ok()?.pop()? } else { path.parent()?.to_path_buf() };
+        let repro = read_repro(&seed).ok()?;
+        // The project around the directory is first: it may be a copy of the recorded one.
+        let recorded = (!repro.project.is_empty()).then(|| Project { root: PathBuf::from(&repro.project) });
+        let mut candidates = Project::find(&seed).ok().into_iter().chain(recorded);
+        candidates.find(|project| project.root.is_dir() && project.root.join(&repro.source).is_file())
+    }
+
+    /// The scenario files, sorted by name: those in `scenarios/`, and those in its subfolders named `regressions`.
+    pub fn files(&self) -> Result<Vec<PathBuf>, String> {
+        let top = self.root.join(SCENARIOS);
+        let mut files = Vec::new();
+        let mut folders = vec![PathBuf::new()];
+        while let Some(below) = folders.pop() {
+            let unread = |err: std::io::Error| format!("{} cannot be read: {err}", top.join(&below).display());
+            let entries = match fs::read_dir(top.join(&below)) {
+                Err(_) if !is_listed(&below) => continue,
+                entries => entries.map_err(unread)?,
             };
-            let same = |other: &PathBuf| fs::canonicalize(other).ok() == fs::canonicalize(&file).ok();
-            if selected.iter().any(same) {
-                continue;
+            for entry in entries {
+                let entry = entry.map_err(unread)?;
+                let (path, inner) = (entry.path(), below.join(entry.file_name()));
+                // Links are not followed, because they may form a loop. `scenarios/regressions` itself may be one.
+                if path.is_dir() && (!path.is_symlink() || inner == Path::new(REGRESSIONS)) {
+                    folders.push(inner);
+                } else if is_listed(&below) && is_toml(&path) {
+                    files.push(path);
+                }
             }
-            // Reports, run directories and snapshots go by the name.
-            if let Some(other) = selected.iter().find(|other| other.file_stem() == file.file_stem()) {
-                let (one, two) = (self.shown(other), self.shown(&file));
-                return Err(format!("{one} and {two} have the same name: run one of them, or rename it"));
+        }
+        files.sort_by(|one, other| (one.file_name(), one).cmp(&(other.file_name(), other)));
+        match files.windows(2).find(|two| two[0].file_name() == two[1].file_name()) {
+            Some(two) => Err(self.same_name(&two[0], &two[1])),
+            None => Ok(files),
+        }
+    }
+
+    /// The files that the user names, each by name, pattern or path; all if none is named.
+    pub fn select(&self, named: &[String]) -> Result<Vec<PathBuf>, String> {
+        if named.is_empty() {
+            return self.files();
+        }
+        let mut selected: Vec<PathBuf> = Vec::new();
+        for name in named {
+            for file in self.matching(name)? {
+                // Reports, run directories and snapshots go by the name.
+                match selected.iter().find(|other| other.file_stem() == file.file_stem()) {
+                    Some(other) if fs::canonicalize(other).ok() == fs::canonicalize(&file).ok() => {}
+                    Some(other) => return Err(self.same_name(other, &file)),
+                    None => selected.push(file),
+                }
             }
-            selected.push(file);
         }
         selected.sort_by_key(|file| file.file_stem().map(ToOwned::to_owned));
         Ok(selected)
+    }
+
+    /// The files that one argument names: at least one.
+    fn matching(&self, name: &str) -> Result<Vec<PathBuf>, String> {
+        let path = Path::new(name);
+        if is_path(name) && path.is_file() {
+            return Ok(vec![absolute(path)]);
+        }
+        let top = self.root.join(SCENARIOS);
+        let files = if top.is_dir() { self.files()? } else { Vec::new() };
+        // A listed file is `x`, `x.toml`, `regressions/x`, `regressions/x.toml` or `scenarios/regressions/x.toml`.
+        let listed = |matches: &dyn Fn(&Path) -> bool| -> Vec<PathBuf> {
+            let has_name = |file: &&PathBuf| {
+                let bases = [file.parent().unwrap_or(&top), &top, &self.root];
+                let mut names = bases.into_iter().filter_map(|base| file.strip_prefix(base).ok());
+                names.any(|name| matches(name) || matches(&name.with_extension("")))
+            };
+            files.iter().filter(has_name).cloned().collect()
+        };
+        let exact = listed(&|other| other == path);
+        if !exact.is_empty() {
+            return Ok(exact);
+        }
+        if name.contains(['*', '?', '[']) {
+            let wrong = |err: glob::PatternError| format!("\"{name}\" is not a valid pattern: {}", err.msg);
+            let pattern = glob::Pattern::new(name).map_err(wrong)?;
+            let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
+            let mut found = listed(&|other| pattern.matches_path_with(other, options));
+            if found.is_empty() && is_path(name) {
+                let on_disk = glob::glob(name).map_err(wrong)?.flatten();
+                found = on_disk.filter(|file| is_toml(file)).map(|file| absolute(&file)).collect();
+            }
+            return if found.is_empty() {
+                Err(format!("no scenario matches the pattern \"{name}\""))
+            } else {
+                Ok(found)
+            };
+        }
+        if !is_path(name) {
+            let stems: Vec<&str> = files.iter().filter_map(|file| file.file_stem()?.to_str()).collect();
+            return Err(one_of("a scenario", name, &stems));
+        }
+        Err(match path.is_dir() {
+            true => format!("{name} is a folder: name a file in it, or all with '{}'", path.join("*.toml").display()),
+            false => format!("there is no file {name}{}", beside(path)),
+        })
+    }
+
+    fn same_name(&self, one: &Path, other: &Path) -> String {
+        let (one, other) = (self.shown(one), self.shown(other));
+        format!("{one} and {other} have the same name: rename one, because snapshots and reports go by the name")
     }
 
     /// Reads scenario files; all problems of all of them.
@@ -90,15 +174,37 @@ impl Project {
         if problems.is_empty() { Ok(scenarios) } else { Err(Problems(problems)) }
     }
 
-    /// A path as people want to read it: relative to the project where it is in it.
+    /// A path for people: relative to the project if they work in it, else as seen from their working directory.
     pub fn shown(&self, path: &Path) -> String {
+        let works_inside = std::env::current_dir().is_ok_and(|here| here.starts_with(&self.root));
+        if works_inside { self.relative(path) } else { near(path) }
+    }
+
+    /// A path relative to the project, if it is in it.
+    pub fn relative(&self, path: &Path) -> String {
         path.strip_prefix(&self.root).unwrap_or(path).display().to_string()
     }
 
     /// Whether the scenario is one of the project's: a copy elsewhere is another one, whatever its name.
     pub fn has(&self, scenario: &Scenario) -> bool {
-        let folder = |path: &Path| std::fs::canonicalize(path).ok();
-        folder(&scenario.directory) == folder(&self.root.join("scenarios"))
+        Project::of(scenario).is_some_and(|own| self.is(&own))
+    }
+
+    /// Whether a command in the working directory finds this project.
+    pub fn is_current(&self) -> bool {
+        std::env::current_dir().is_ok_and(|here| Project::find(&here).is_ok_and(|found| self.is(&found)))
+    }
+
+    fn is(&self, other: &Project) -> bool {
+        fs::canonicalize(&self.root).ok() == fs::canonicalize(&other.root).ok()
+    }
+
+    /// What names the scenario in a command that is typed in the working directory: its name, or else its path.
+    pub fn argument(&self, scenario: &Scenario) -> String {
+        let (name, file) = (&scenario.name, file_of(scenario));
+        let below = file.parent().and_then(|folder| folder.strip_prefix(self.root.join(SCENARIOS)).ok());
+        let is_plain = !name.starts_with('-') && name != crate::fuzz::NAME;
+        if is_plain && below.is_some_and(is_listed) && self.is_current() { name.clone() } else { near(&file) }
     }
 
     /// Where the reviewed snapshots are.
@@ -135,4 +241,36 @@ impl Project {
         }
         String::from_utf8(output.stdout).map_err(|err| format!("git {}: {err}", arguments.join(" ")))
     }
+}
+
+/// The scenario's file, as an absolute path.
+pub fn file_of(scenario: &Scenario) -> PathBuf {
+    absolute(&scenario.directory.join(format!("{}.toml", scenario.name)))
+}
+
+/// Whether an argument is written as a path, and not as a name.
+pub fn is_path(argument: &str) -> bool {
+    argument.contains('/') || Path::new(argument).extension().is_some()
+}
+
+/// The path from the root and without `..`. Symbolic links stay, except before a `..`.
+pub fn absolute(path: &Path) -> PathBuf {
+    let whole = path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
+    let mut resolved = PathBuf::new();
+    for component in whole.components() {
+        resolved.push(component);
+        if component == Component::ParentDir {
+            resolved = fs::canonicalize(&resolved).unwrap_or(resolved);
+        }
+    }
+    resolved
+}
+
+/// Whether the scenarios of a folder, given relative to `scenarios/`, run without being named.
+fn is_listed(below: &Path) -> bool {
+    below.as_os_str().is_empty() || below.iter().any(|folder| folder == REGRESSIONS)
+}
+
+fn is_toml(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "toml")
 }

@@ -73,6 +73,8 @@ impl Project {
     pub(super) fn command(&self, arguments: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
         command.args(arguments.split_whitespace()).current_dir(self.root.path());
+        // As under `cargo sim`, whichever runner starts the tests.
+        command.env("CARGO", env!("CARGO")).env("CARGO_PKG_NAME", env!("CARGO_PKG_NAME"));
         command
     }
 
@@ -388,12 +390,12 @@ fn no_connection_is_forgotten_once_all_is_calm() {
 }
 
 #[test]
-fn a_reviewed_snapshot_decides_and_is_never_written() {
+fn a_reviewed_snapshot_decides_and_a_missing_one_is_named() {
     let project = Project::new();
     let run = |code| project.json("run one --seeds 3..3", code);
     run(0);
     assert!(!project.path("snapshots").exists());
-    let says_so = || project.sim("run one --seeds 3..3", 0).contains("nobody has reviewed the result of one yet");
+    let says_so = || project.sim("run one --seeds 3..3", 0).contains("snapshots/one.snap");
     assert!(says_so());
     project.write("snapshots/one.snap", "---\nsource: x\n---\nSELECT sum(v) AS v FROM t\n  v\n  --\n  60\n");
     run(0);

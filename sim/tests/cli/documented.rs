@@ -117,8 +117,9 @@ fn refusal(written: &Written, scenarios: &Path) -> Option<String> {
         Ok(matches) => {
             let (_, arguments) = matches.subcommand()?;
             let mut names = arguments.try_get_many::<String>("scenarios").ok()??;
+            let project = sim::sweep::project::Project { root: scenarios.parent()?.to_path_buf() };
             let is_missing = |name: &&String| {
-                *name != "1" && !name.contains(['/', '.']) && !scenarios.join(format!("{name}.toml")).is_file()
+                *name != "1" && !name.contains(['/', '.']) && project.select(std::slice::from_ref(*name)).is_err()
             };
             names.find(is_missing).map(|name| format!("there is no scenario {name}"))
         }

@@ -11,4 +11,6 @@ mod documented;
 mod language;
 mod machine;
 mod planted;
+mod project;
+mod review;
 mod workers;

@@ -1,0 +1,132 @@
+//! The end of each `--help`: examples and exit codes.
+
+use clap::Command;
+
+use crate::text::program;
+
+/// The exit codes of every command that runs seeds.
+const EXIT_CODES: &str = "\
+Exit codes (the worst seed counts, in the order 130, 13, 10, 12, 11, 15, 16, 14):
+    0  pass            every seed passed
+    2                  the command or a scenario file is wrong
+   10  safety          an oracle or a check found a wrong state or answer
+   11  liveness        the run did not finish within its virtual time
+   12  panic           the engine panicked or aborted
+   13  nondeterminism  the same seed ran differently the second time
+   14  vacuous         nothing failed, but a fault had no effect or an expected event did not happen
+   15  snapshot        a snapshot differs from its reviewed file, or --deny unreviewed found one missing
+   16  harness         a worker was killed, a file could not be written, or a shard is missing
+  130  interrupted     Ctrl-C stopped the command";
+
+const PLAIN_CODES: &str = "Exit codes: 0 success, 2 the command or its input is wrong, 16 a file could not be written.";
+
+/// A command's arguments, and what it does.
+type Example = (&'static str, &'static str);
+
+const FIRST_STEPS: &[Example] = &[
+    ("init my-tests", "create a project with one scenario"),
+    ("run", "in that folder: run every scenario"),
+    ("review", "accept or reject the snapshots that changed"),
+];
+
+/// By command: its examples, and its exit codes.
+const COMMANDS: &[(&str, &[Example], &str)] = &[
+    ("init", &[("init my-tests", "create a project"), ("init", "add the missing files to this folder")], PLAIN_CODES),
+    (
+        "run",
+        &[
+            ("run", "every scenario, at its pinned seeds and two fresh ones"),
+            ("run 'fill_*' --seeds 1..20", "the scenarios that match, at 20 seeds each"),
+            ("run --update-snapshots", "write the new and changed snapshots"),
+            ("run --deny unreviewed --allow vacuous", "for CI"),
+        ],
+        EXIT_CODES,
+    ),
+    (
+        "review",
+        &[
+            ("review", "ask about each pending snapshot"),
+            ("review 'fill_*' --accept", "accept those of some scenarios"),
+        ],
+        "Exit codes: 0 no snapshot is pending any more, 15 some still are, 2 the command is wrong, 16 a file could not be \
+         read or written.",
+    ),
+    (
+        "fuzz",
+        &[("fuzz --for 10m", "run generated scenarios for ten minutes"), ("fuzz --print 7", "print the one of seed 7")],
+        EXIT_CODES,
+    ),
+    (
+        "replay",
+        &[
+            ("replay SCENARIO --seed 7 --trace engine=debug", "one seed, with the nodes' logs"),
+            ("replay target/sim/3/SCENARIO@7", "the plan that a run directory holds"),
+        ],
+        EXIT_CODES,
+    ),
+    ("show", &[("show", "the last run"), ("show target/sim/3/SCENARIO@7", "one seed of an earlier run")], PLAIN_CODES),
+    (
+        "diff",
+        &[("diff target/sim/3/SCENARIO@7 target/sim/4/SCENARIO@7", "compare two runs of a seed")],
+        "Exit codes: 0 the runs are the same, 1 they differ, 2 the command is wrong, 16 a file could not be read.",
+    ),
+    ("doctor", &[("doctor --seeds 20", "check that 20 fresh seeds are deterministic")], EXIT_CODES),
+    ("merge", &[("merge part-1 part-2 --junit report.xml", "one summary and one report of two shards")], EXIT_CODES),
+    ("list", &[("list", "every scenario"), ("list 'fill_*'", "those that match")], PLAIN_CODES),
+    ("check", &[("check", "every scenario"), ("check scenarios/new.toml", "one file")], PLAIN_CODES),
+    ("schema", &[("schema > scenario.schema.json", "update the schema that editors use")], PLAIN_CODES),
+    (
+        "planted",
+        &[("planted", "try every patch"), ("planted --check", "only check that each patch applies")],
+        "Exit codes: 0 every bug was found, 10 one was missed, 2 the command is wrong, 16 a patch does not apply or build.",
+    ),
+];
+
+/// The grammar with the examples and exit codes of each command. A command that is not listed here has its own.
+pub(super) fn complete(grammar: Command) -> Command {
+    let complete = |command: Command| {
+        let text = match COMMANDS.iter().find(|(name, ..)| *name == command.get_name()) {
+            Some((_, examples, codes)) => text(examples, codes),
+            None => {
+                let own = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+                let own = own.replace("\n  sim ", &format!("\n  {} ", program()));
+                if own.contains("Exit code") { own } else { format!("{own}\n\n{EXIT_CODES}") }
+            }
+        };
+        command.after_help(text)
+    };
+    grammar.bin_name(program()).after_help(text(FIRST_STEPS, EXIT_CODES)).mut_subcommands(complete)
+}
+
+fn text(examples: &[Example], codes: &str) -> String {
+    let width = examples.iter().map(|(arguments, _)| arguments.len()).max().unwrap_or(0);
+    let line = |(arguments, what): &Example| format!("  {} {arguments:width$}  # {what}\n", program());
+    format!("Examples:\n{}\n{codes}", examples.iter().map(line).collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::grammar;
+    use crate::outcome::Outcome;
+
+    #[test]
+    fn each_command_has_an_example_that_is_accepted() {
+        for command in grammar().get_subcommands() {
+            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let examples: Vec<&str> = help.lines().filter_map(|line| line.trim().strip_prefix(program())).collect();
+            assert!(!examples.is_empty() && help.contains("Exit code"), "{}: {help}", command.get_name());
+            for example in examples {
+                let words = shlex::split(&format!("sim {}", example.split(" > ").next().unwrap())).unwrap();
+                grammar().try_get_matches_from(words).unwrap_or_else(|err| panic!("{example}: {err}"));
+            }
+        }
+    }
+
+    #[test]
+    fn each_outcome_is_listed_with_its_code() {
+        for (_, name, code) in Outcome::ALL {
+            assert!(EXIT_CODES.contains(&format!(" {code}  {name} ")), "{name}");
+        }
+    }
+}

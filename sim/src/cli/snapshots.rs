@@ -1,0 +1,152 @@
+//! What `sim run` does with the snapshots that its seeds produced, and what it prints about them.
+
+use std::collections::BTreeMap;
+
+use crate::report::policy::{Policy, unreviewed};
+use crate::report::summary::{Done, OfScenario, Summary};
+use crate::scenario::Scenario;
+use crate::sweep::project::{Project, file_of};
+use crate::sweep::update::{Destination, Produced};
+use crate::text::{command, counted, near};
+
+/// The snapshots of a sweep.
+#[derive(Debug)]
+pub(super) struct Collector<'a> {
+    /// The project of the working directory.
+    project: &'a Project,
+    destination: Destination,
+    scenarios: BTreeMap<&'a str, Produced<'a>>,
+}
+
+/// What was done at the end of a sweep.
+#[derive(Debug, Default)]
+pub(super) struct Written {
+    /// Lines for the summary.
+    pub(super) lines: Vec<String>,
+    /// What the user can do next.
+    pub(super) next: Vec<String>,
+    /// Why `--update-snapshots` could not write a file.
+    pub(super) errors: Vec<String>,
+}
+
+impl<'a> Collector<'a> {
+    pub(super) fn new(project: &'a Project, scenarios: &'a [Scenario], destination: Destination) -> Collector<'a> {
+        let scenarios = scenarios.iter().map(|one| (one.name.as_str(), Produced::new(one))).collect();
+        Collector { project, destination, scenarios }
+    }
+
+    /// Refuses to update a scenario that has no folder for its snapshots.
+    pub(super) fn check(&self) -> Result<(), String> {
+        match self.scenarios.values().find(|one| one.project.is_none()) {
+            Some(one) if self.destination == Destination::Reviewed => {
+                Err(format!("--update-snapshots: {}", outside(one)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds a seed. In an update, a seed fails if it disagrees with an earlier one.
+    pub(super) fn add(&mut self, done: Done) -> Done {
+        let produced = self.scenarios.get_mut(done.scenario.as_str());
+        match produced.and_then(|produced| produced.add(done.seed, &done.report)) {
+            Some(disagreement) if self.destination == Destination::Reviewed => {
+                Done { report: disagreement.fail(&done.scenario, done.report), ..done }
+            }
+            _ => done,
+        }
+    }
+
+    /// Writes the new and changed snapshots if `may_write`, and records in `summary` which files are missing.
+    pub(super) fn finish(&self, summary: &mut Summary, policy: Policy, may_write: bool) -> Written {
+        let mut written = Written::default();
+        let (mut pending, mut to_review, mut to_update) = (0, Vec::new(), Vec::new());
+        for (name, produced) in &self.scenarios {
+            let totals = summary.scenarios.entry((*name).to_string()).or_default();
+            let count = match may_write.then(|| self.write(produced, totals, policy, &mut written.lines)) {
+                None => 0,
+                Some(Ok(count)) => count,
+                Some(Err(err)) => {
+                    match self.destination {
+                        Destination::Reviewed => written.errors.push(err),
+                        Destination::Pending => written.lines.push(format!("warning: {err}")),
+                    }
+                    0
+                }
+            };
+            totals.file = self.project.shown(&file_of(produced.scenario));
+            totals.unreviewed = produced.missing().iter().map(|file| self.project.shown(file)).collect();
+            let is_missing = !totals.unreviewed.is_empty();
+            if is_missing && produced.project.is_none() {
+                written.lines.push(outside(produced));
+            } else if is_missing && !policy.deny_unreviewed {
+                written.lines.push(unreviewed(name, &totals.unreviewed));
+            }
+            if self.destination == Destination::Pending && count > 0 {
+                pending += count;
+                to_review.push(produced.scenario);
+            } else if is_missing && produced.project.is_some() && produced.obstacle(totals, policy).is_none() {
+                to_update.push(self.project.argument(produced.scenario));
+            }
+        }
+        if !to_update.is_empty() {
+            let words = [vec!["run".to_string()], to_update, vec!["--update-snapshots".to_string()]].concat();
+            written.next.push(format!("to write the missing snapshots: {}", command(&words)));
+        }
+        if pending > 0 {
+            let mut words = vec!["review".to_string()];
+            if !self.project.is_current() || !to_review.iter().all(|one| self.project.has(one)) {
+                words.extend(to_review.iter().map(|one| self.project.argument(one)));
+            }
+            written.next.push(format!(
+                "to accept or reject {}: {}",
+                counted(pending, "pending snapshot"),
+                command(&words)
+            ));
+        }
+        written
+    }
+
+    /// Writes the changes of one scenario. Returns how many files it wrote.
+    fn write(
+        &self,
+        produced: &Produced<'_>,
+        totals: &OfScenario,
+        policy: Policy,
+        lines: &mut Vec<String>,
+    ) -> Result<u64, String> {
+        let Some(own) = &produced.project else { return Ok(0) };
+        let is_update = self.destination == Destination::Reviewed;
+        produced.remove_pending()?;
+        let changes = produced.changes()?;
+        // A pending file changes nothing until it is accepted, so a seed that was vacuous by chance does not prevent it.
+        let policy = Policy { allow_vacuous: policy.allow_vacuous || !is_update, ..policy };
+        if let Some(obstacle) = produced.obstacle(totals, policy) {
+            if is_update || !changes.is_empty() || produced.seeds_disagree() {
+                lines.push(format!("no snapshot of {} was written: {obstacle}", produced.scenario.name));
+            }
+            return Ok(0);
+        }
+        // A plain run adds no folder to a project.
+        if !is_update && !policy.deny_unreviewed && !own.snapshots().is_dir() {
+            return Ok(0);
+        }
+        for change in &changes {
+            produced.write(change, self.destination)?;
+            if is_update {
+                let file = &change.snapshot.file;
+                let verb = match (&change.reviewed, file.exists()) {
+                    (None, _) => "created",
+                    (Some(_), true) => "updated",
+                    (Some(_), false) => "removed",
+                };
+                lines.push(format!("{verb} {}", self.project.shown(file)));
+            }
+        }
+        Ok(changes.len() as u64)
+    }
+}
+
+fn outside(produced: &Produced<'_>) -> String {
+    let file = near(&file_of(produced.scenario));
+    format!("{file} has no snapshots, because it is not a scenario of a project: move it into a folder `scenarios`")
+}

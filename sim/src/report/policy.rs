@@ -1,0 +1,169 @@
+//! `--allow vacuous` and `--deny unreviewed`: the warnings and errors that they make of a sweep's summary.
+//!
+//! A policy changes no seed's outcome. It applies to the totals of a scenario, so a merge of shards can apply it again.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::summary::OfScenario;
+use crate::outcome::Outcome;
+use crate::text::counted;
+
+/// A scenario that is vacuous at every seed fails from this many seeds on.
+pub const ALL_VACUOUS_MIN: u64 = 5;
+
+/// What fails a sweep, where that differs from the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// A vacuous seed that is not pinned is only a warning.
+    pub allow_vacuous: bool,
+    /// A missing snapshot is a failure.
+    pub deny_unreviewed: bool,
+}
+
+/// A warning or an error about one scenario.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// The scenario's name.
+    pub scenario: String,
+    /// The scenario's file.
+    pub file: String,
+    /// Whether it fails the sweep.
+    pub is_error: bool,
+    /// The outcome whose exit code an error gives.
+    pub outcome: Outcome,
+    /// One sentence, which names the scenario.
+    pub message: String,
+}
+
+impl Policy {
+    /// The findings about the scenario `name`.
+    pub fn findings(self, name: &str, one: &OfScenario) -> Vec<Finding> {
+        let finding = |is_error, outcome, message| Finding {
+            scenario: name.to_string(),
+            file: one.file.clone(),
+            is_error,
+            outcome,
+            message,
+        };
+        let mut findings = Vec::new();
+        if self.deny_unreviewed && !one.unreviewed.is_empty() {
+            findings.push(finding(true, Outcome::Snapshot, unreviewed(name, &one.unreviewed)));
+        }
+        if let Some(example) = one.examples.get(&Outcome::Vacuous).filter(|_| self.allow_vacuous) {
+            let (seeds, example) = match &one.vacuous_pinned {
+                Some(pinned) => (format!("its pinned seed {}", pinned.seed), pinned),
+                None if one.is_too_vacuous() => (format!("all {} seeds", one.seeds()), example),
+                None => (format!("{} of {}", one.vacuous(), counted(one.seeds(), "seed")), example),
+            };
+            let message = format!("{name} is vacuous at {seeds}; to see why: {}", example.replay);
+            findings.push(finding(one.is_too_vacuous(), Outcome::Vacuous, message));
+        }
+        findings
+    }
+
+    /// The scenario's outcome: the worst that counts.
+    pub fn outcome(self, one: &OfScenario) -> Outcome {
+        let counts = |outcome: &Outcome| *outcome != Outcome::Vacuous || !self.allows_vacuous(one);
+        let missing = (self.deny_unreviewed && !one.unreviewed.is_empty()).then_some(Outcome::Snapshot);
+        Outcome::worst(one.outcomes.keys().copied().filter(counts).chain(missing))
+    }
+
+    /// Whether the scenario's vacuous seeds are only a warning.
+    pub fn allows_vacuous(self, one: &OfScenario) -> bool {
+        self.allow_vacuous && !one.is_too_vacuous()
+    }
+
+    /// The flags that ask for this policy.
+    pub fn arguments(self) -> Vec<&'static str> {
+        let flags = [(self.deny_unreviewed, ["--deny", "unreviewed"]), (self.allow_vacuous, ["--allow", "vacuous"])];
+        flags.into_iter().filter(|(is_set, _)| *is_set).flat_map(|(_, words)| words).collect()
+    }
+}
+
+/// The sentence that names the missing snapshot files of a scenario.
+pub fn unreviewed(scenario: &str, files: &BTreeSet<String>) -> String {
+    let names: Vec<&str> = files.iter().map(String::as_str).collect();
+    format!("{scenario} lacks {}: {}", counted(files.len() as u64, "reviewed snapshot"), names.join(", "))
+}
+
+impl OfScenario {
+    fn vacuous(&self) -> u64 {
+        self.outcomes.get(&Outcome::Vacuous).copied().unwrap_or(0)
+    }
+
+    /// Whether chance does not explain its vacuous seeds.
+    fn is_too_vacuous(&self) -> bool {
+        self.vacuous_pinned.is_some() || (self.seeds() >= ALL_VACUOUS_MIN && self.vacuous() == self.seeds())
+    }
+}
+
+impl Finding {
+    /// `error` or `warning`
+    pub fn level(&self) -> &'static str {
+        if self.is_error { "error" } else { "warning" }
+    }
+
+    /// Its line on the screen.
+    pub fn line(&self) -> String {
+        format!("{}: {}", self.level(), self.message)
+    }
+
+    /// Its annotation in GitHub's log.
+    pub fn github(&self) -> String {
+        let data = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
+        let property = |text: &str| data(text).replace(':', "%3A").replace(',', "%2C");
+        let title = property(&format!("{} in {}", self.outcome, self.scenario));
+        format!("::{} file={},title={title}::{}", self.level(), property(&self.file), data(&self.message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::summary::Summary;
+    use crate::report::summary::tests::done;
+
+    const ALLOW: Policy = Policy { allow_vacuous: true, deny_unreviewed: false };
+
+    /// A sweep over `seeds`, of which 1 is pinned.
+    fn sweep(seeds: std::ops::RangeInclusive<u64>, vacuous: &[u64]) -> Summary {
+        let mut summary = Summary::default();
+        summary.scenarios.insert("x".into(), OfScenario { pinned: vec![1], ..OfScenario::default() });
+        for seed in seeds {
+            summary.add(done(
+                seed,
+                if vacuous.contains(&seed) { Outcome::Vacuous } else { Outcome::Pass },
+                "vacuous: x",
+            ));
+        }
+        summary.apply(ALLOW);
+        summary
+    }
+
+    #[test]
+    fn vacuous_seeds_fail_only_if_one_is_pinned_or_all_of_five_are() {
+        for (seeds, vacuous, outcome, line) in [
+            (1..=5, &[2, 3, 4, 5][..], Outcome::Pass, "warning: x is vacuous at 4 of 5 seeds"),
+            (2..=5, &[2, 3, 4, 5], Outcome::Pass, "warning: x is vacuous at 4 of 4 seeds"),
+            (2..=6, &[2, 3, 4, 5, 6], Outcome::Vacuous, "error: x is vacuous at all 5 seeds"),
+            (0..=5, &[0, 1], Outcome::Vacuous, "error: x is vacuous at its pinned seed 1"),
+        ] {
+            let summary = sweep(seeds, vacuous);
+            assert_eq!((summary.worst(), summary.failures.is_empty()), (outcome, outcome == Outcome::Pass), "{line}");
+            assert!(summary.findings()[0].line().starts_with(line), "{:?}", summary.findings());
+        }
+    }
+
+    #[test]
+    fn a_merge_applies_its_own_policy_to_the_totals() {
+        let mut merged = Summary::default();
+        for part in [sweep(2..=4, &[2, 3, 4]), sweep(5..=6, &[5, 6])] {
+            assert_eq!(part.worst(), Outcome::Pass);
+            merged.merge(serde_json::from_str(&serde_json::to_string(&part).unwrap()).unwrap());
+        }
+        merged.apply(ALLOW);
+        assert_eq!((merged.worst(), merged.failures.len()), (Outcome::Vacuous, 1));
+    }
+}

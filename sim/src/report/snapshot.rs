@@ -1,0 +1,288 @@
+//! The three kinds of snapshot: which ones a run has, their text, and their files.
+//!
+//! | kind | file in `snapshots/` | holds for |
+//! |---|---|---|
+//! | fill | `SCENARIO.fill.snap`; with a matrix, `SCENARIO@CELL.fill.snap` | every seed (of the cell) |
+//! | result | `SCENARIO.snap` | every seed |
+//! | story | `SCENARIO@seed-N.snap` | one pinned seed of a scenario without storms |
+//!
+//! The files have insta's format. A pending file has `.new` after its name, and waits for `sim review` or
+//! `cargo insta review`.
+
+use std::fmt;
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use super::text::{result_text, story_text};
+use crate::hash::Hash128;
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
+use crate::scenario::Scenario;
+use crate::text::{near, printable_line, quoted};
+
+/// The end of a pending file's name.
+pub const PENDING: &str = ".snap.new";
+
+/// The most characters of a cell's name in a file name.
+const CELL_NAME_MAX: usize = 60;
+
+/// What a snapshot records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Where faults interrupted each fill, and where it resumed.
+    Fill,
+    /// The rows of the `result` queries.
+    Result,
+    /// The outcome of each step and fault, without times and ids.
+    Story,
+}
+
+/// One snapshot, as a run produced it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Snapshot {
+    /// What it records.
+    pub kind: Kind,
+    /// The reviewed file. It may not exist yet.
+    pub file: PathBuf,
+    /// The run's text.
+    pub text: String,
+    /// The arguments of the command that produces it, quoted.
+    pub arguments: String,
+}
+
+/// The content of a snapshot file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stored {
+    /// The lines of YAML between the two lines of dashes.
+    pub header: Vec<String>,
+    /// The snapshot.
+    pub text: String,
+}
+
+impl Kind {
+    /// All kinds. The fill is first, because a wrong fill explains a wrong result.
+    pub const ALL: [Kind; 3] = [Kind::Fill, Kind::Result, Kind::Story];
+
+    /// A run's text of this kind.
+    pub fn text(self, report: &SeedReport) -> String {
+        match self {
+            Kind::Fill => story_text(&report.fills),
+            Kind::Result => result_text(&report.result),
+            Kind::Story => story_text(&report.story),
+        }
+    }
+
+    /// The name of the file with that text in a run directory.
+    pub const fn kept_as(self) -> &'static str {
+        match self {
+            Kind::Fill => "fill.txt",
+            Kind::Result => "result.txt",
+            Kind::Story => "reviewed-story.txt",
+        }
+    }
+
+    /// The reviewed file in the folder `snapshots`. None if the seed cannot have a snapshot of this kind.
+    ///
+    /// Only a run shows whether it has a fill snapshot: see [`of_run`].
+    pub fn file(self, snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
+        let must_pass = scenario.expect.outcome == Outcome::Pass;
+        let suffix = match self {
+            Kind::Fill => must_pass.then(|| format!("{}.fill", cell_suffix(scenario, seed))),
+            Kind::Result => (!scenario.expect.result.is_empty()).then(String::new),
+            Kind::Story => {
+                let is_pinned = scenario.seeds.contains(&seed);
+                (must_pass && is_pinned && scenario.storms.is_empty()).then(|| format!("@seed-{seed}"))
+            }
+        };
+        Some(snapshots.join(format!("{}{}.snap", scenario.name, suffix?)))
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Kind::Fill => "fill",
+            Kind::Result => "result",
+            Kind::Story => "story",
+        })
+    }
+}
+
+/// The snapshots of a run. A scenario that must fail has none.
+///
+/// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs.
+pub fn of_run(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedReport) -> Vec<Snapshot> {
+    if scenario.expect.outcome != Outcome::Pass {
+        return Vec::new();
+    }
+    let name = quoted(&scenario.name);
+    let of_kind = |kind: Kind| {
+        let file = kind.file(snapshots, scenario, seed)?;
+        let arguments = match kind {
+            Kind::Fill if report.fills.is_empty() && !file.exists() => return None,
+            Kind::Fill | Kind::Result => format!("run {name}"),
+            Kind::Story => format!("replay {name} --seed {seed}"),
+        };
+        Some(Snapshot { kind, file, text: kind.text(report), arguments })
+    };
+    Kind::ALL.into_iter().filter_map(of_kind).collect()
+}
+
+/// The files that a scenario needs whichever seeds run: its result, and the story of each pinned seed.
+pub fn required(snapshots: &Path, scenario: &Scenario) -> Vec<PathBuf> {
+    let result = Kind::Result.file(snapshots, scenario, 0).filter(|_| scenario.expect.outcome == Outcome::Pass);
+    let stories = scenario.seeds.iter().filter_map(|seed| Kind::Story.file(snapshots, scenario, *seed));
+    result.into_iter().chain(stories).collect()
+}
+
+/// The pending file of a reviewed file.
+pub fn pending(file: &Path) -> PathBuf {
+    file.with_extension("snap.new")
+}
+
+/// Whether the pending file of this name belongs to the scenario.
+pub fn is_pending_of(file_name: &str, scenario: &str) -> bool {
+    let suffix = file_name.strip_suffix(PENDING).and_then(|stem| stem.strip_prefix(scenario));
+    suffix.is_some_and(|suffix| suffix.is_empty() || suffix == ".fill" || suffix.starts_with('@'))
+}
+
+/// `@CELL` for a scenario with a matrix. A hash tells apart the cells whose names are long or differ only in signs.
+fn cell_suffix(scenario: &Scenario, seed: u64) -> String {
+    let Some(cell) = scenario.of_seed(seed).1 else { return String::new() };
+    let slug = |name: &str| {
+        let words = name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
+        words.collect::<Vec<_>>().join("-").to_lowercase().chars().take(CELL_NAME_MAX).collect::<String>()
+    };
+    let own = slug(cell);
+    match scenario.cells.iter().any(|(other, _)| other != cell && slug(other) == own) {
+        true => format!("@{own}-{:08x}", Hash128::of(cell.as_bytes()) as u32),
+        false => format!("@{own}"),
+    }
+}
+
+impl Snapshot {
+    /// The content of its file. It keeps the header of the `reviewed` one; a new file names `source`, the scenario.
+    pub fn stored(&self, reviewed: Option<Stored>, source: &str) -> Stored {
+        let header = reviewed.map(|reviewed| reviewed.header).filter(|header| !header.is_empty());
+        let new = || vec![yaml("source", source), yaml("description", &format!("sim {}", self.arguments))];
+        Stored { header: header.unwrap_or_else(new), text: self.text.clone() }
+    }
+}
+
+fn yaml(key: &str, value: &str) -> String {
+    match value.chars().all(|c| c.is_ascii_alphanumeric() || " _-./".contains(c)) {
+        true => format!("{key}: {value}"),
+        // A JSON string is a YAML string.
+        false => format!("{key}: {}", printable_line(&serde_json::Value::from(value).to_string())),
+    }
+}
+
+impl Stored {
+    /// Reads a file; none if it does not exist. It may have a byte order mark and CRLF line ends.
+    pub fn read(file: &Path) -> Result<Option<Stored>, String> {
+        match fs::read(file) {
+            Ok(bytes) => Ok(Some(Stored::parse(&encoding_rs::UTF_8.decode(&bytes).0))),
+            Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(err) => Err(format!("{} cannot be read: {err}", near(file))),
+        }
+    }
+
+    fn parse(content: &str) -> Stored {
+        let lines: Vec<&str> = content.lines().collect();
+        let is_dashes = |line: &&str| line.trim_end() == "---";
+        let end = lines.iter().skip(1).position(is_dashes).filter(|_| lines.first().is_some_and(is_dashes));
+        let (header, text) = end.map_or((&lines[..0], &lines[..]), |end| (&lines[1..=end], &lines[end + 2..]));
+        // insta writes this key only to pending files.
+        let header = header.iter().filter(|line| !line.starts_with("assertion_line:"));
+        Stored { header: header.map(|line| (*line).to_string()).collect(), text: text.join("\n") }
+    }
+
+    /// Writes the file in one step, so that no reader sees half of it.
+    pub fn write(&self, file: &Path) -> Result<(), String> {
+        let content = format!("---\n{}---\n{}\n", story_text(&self.header), self.text.trim_end());
+        let folder = file.parent().unwrap_or(Path::new("."));
+        let write = || -> io::Result<()> {
+            fs::create_dir_all(folder)?;
+            let mut new =
+                tempfile::Builder::new().permissions(fs::Permissions::from_mode(0o666)).tempfile_in(folder)?;
+            new.write_all(content.as_bytes())?;
+            new.persist(file)?;
+            Ok(())
+        };
+        write().map_err(|err| format!("{} cannot be written: {err}", near(file)))
+    }
+
+    /// Makes this the reviewed `file`, and removes the pending one. An empty fill snapshot removes both.
+    pub fn accept(&self, file: &Path) -> Result<(), String> {
+        match self.text.trim().is_empty() && file.to_string_lossy().ends_with(".fill.snap") {
+            true => remove(file)?,
+            false => self.write(file)?,
+        }
+        remove(&pending(file))
+    }
+}
+
+/// Removes a file, if it exists.
+pub fn remove(file: &Path) -> Result<(), String> {
+    match fs::remove_file(file) {
+        Err(err) if file.symlink_metadata().is_ok() => Err(format!("{} cannot be removed: {err}", near(file))),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn scenario(rest: &str) -> Scenario {
+        let text = format!("# Goal.\ntitle = \"x\"\nseeds = [1]\n{rest}\n[expect]\nresult = [\"SELECT 1\"]\n");
+        crate::scenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"))
+    }
+
+    fn files(scenario: &Scenario, seed: u64, fills: &[&str]) -> Vec<String> {
+        let fills = fills.iter().map(ToString::to_string).collect();
+        let report = SeedReport { fills, ..SeedReport::new(Outcome::Pass) };
+        of_run(Path::new(""), scenario, seed, &report).iter().map(|one| one.file.display().to_string()).collect()
+    }
+
+    #[test]
+    fn a_run_has_a_fill_snapshot_only_if_it_reports_a_fill() {
+        assert_eq!(files(&scenario(""), 1, &[]), ["x.snap", "x@seed-1.snap"]);
+        assert_eq!(files(&scenario(""), 2, &["v <- t/0"]), ["x.fill.snap", "x.snap"]);
+    }
+
+    #[test]
+    fn each_cell_has_its_own_fill_snapshot() {
+        let matrix = "[matrix]\nwait = [\"1.5s\", \"2s\"]\n[[step]]\nsleep = \"$wait\"";
+        let mut scenario = scenario(matrix);
+        let fill = |scenario: &Scenario, seed| files(scenario, seed, &["v"]).remove(0);
+        assert_eq!(
+            [2, 3, 4].map(|seed| fill(&scenario, seed)),
+            ["x@1-5s.fill.snap", "x@2s.fill.snap", "x@1-5s.fill.snap"]
+        );
+        scenario.cells[1].0 = "1/5S".to_string();
+        assert_ne!(fill(&scenario, 2), fill(&scenario, 3));
+        assert!(is_pending_of("x@2s.fill.snap.new", "x") && !is_pending_of("x_y.snap.new", "x"));
+    }
+
+    #[test]
+    fn a_file_is_read_however_an_editor_saved_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("x.snap");
+        let stored = Stored { header: vec!["source: x".into()], text: "größe\n---\n  1".into() };
+        stored.write(&file).unwrap();
+        let plain = fs::read_to_string(&file).unwrap();
+        let windows = format!("\u{feff}{}", plain.replace('\n', "\r\n"));
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let of_insta = plain.replace("source: x\n", "source: x\nassertion_line: 7\n");
+        for bytes in [plain.into_bytes(), windows.into_bytes(), utf16, of_insta.into_bytes()] {
+            fs::write(&file, bytes).unwrap();
+            assert_eq!(Stored::read(&file).unwrap().as_ref(), Some(&stored));
+        }
+        assert_eq!(Stored::parse("---\n---\na").text, "a");
+        assert_eq!(Stored::read(&folder.path().join("missing.snap")), Ok(None));
+        assert!(Stored::read(folder.path()).is_err());
+    }
+}
