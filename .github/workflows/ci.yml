@@ -82,7 +82,8 @@ jobs:
           SEEDS: ${{ inputs.seeds || '1000' }}
         run: |
           from=$((GITHUB_RUN_NUMBER * 100000))
-          cargo sim run --seeds "$from..$((from + SEEDS - 1))" --shard ${{ matrix.shard }}/4 --for 2h --format github --out part || [ $? -eq 14 ]
+          cargo sim run --seeds "$from..$((from + SEEDS - 1))" --shard ${{ matrix.shard }}/4 --for 2h \
+            --deny unreviewed --allow vacuous --format github --out part
       - uses: actions/upload-artifact@v7
         if: always()
         with:
@@ -104,8 +105,7 @@ jobs:
         with:
           pattern: part-*
           path: parts
-      # 14: nothing went wrong, and with some seed a fault met nothing that it could break. That is said.
-      - run: cargo sim merge parts --format github --junit report.xml --html parts/index.html || [ $? -eq 14 ]
+      - run: cargo sim merge parts --deny unreviewed --allow vacuous --format github --junit report.xml --html parts/index.html
       - uses: actions/upload-artifact@v7
         if: always()
         with:
@@ -126,7 +126,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: sweep
-      - run: cargo sim fuzz --profile unbounded --for 1h --format github --out part
+      - run: cargo sim fuzz --profile unbounded --for 1h --allow vacuous --format github --out part
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
