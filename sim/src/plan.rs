@@ -142,7 +142,8 @@ impl Plan {
             load_percent: workload.load_percent,
             clients: (1..=workload.clients)
                 .map(|client| {
-                    data.range(format_args!("{}/{}/client {client}", scenario.name, workload.name), 0..1 << 53)
+                    let name = workload.data.as_ref().unwrap_or(&scenario.name);
+                    data.range(format_args!("{name}/{}/client {client}", workload.name), 0..1 << 53)
                 })
                 .collect(),
             kind: workload.kind.clone(),

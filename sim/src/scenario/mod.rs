@@ -17,6 +17,7 @@ pub mod schema;
 pub mod sending;
 pub mod sql_type;
 pub mod target;
+pub mod write;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -330,6 +331,9 @@ pub struct Workload {
     pub ops: u64,
     /// How fast they come, in percent of what the cluster is measured to take; none: as fast as they are answered.
     pub load_percent: Option<u64>,
+    /// The name that its statements are drawn by. None: the scenario's name, so renaming the file changes them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<String>,
 }
 
 /// What the clients of a workload do. Each client owns its keys, so that the end does not depend on the seed.

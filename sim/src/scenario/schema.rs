@@ -226,6 +226,7 @@ fn workload() -> Value {
         "ops": count(1, "Statements of all clients together."),
         "load_percent": { "type": "integer", "minimum": 1, "maximum": 100, "description":
             "The first quarter of `ops` measures what the cluster takes; the others come at this share of it (absent: at once)." },
+        "data": text("The name that its statements are drawn by (the file's name if absent)."),
         "mix": object(json!({
             "insert": count(0, "Share."), "update": count(0, "Share."),
             "delete": count(0, "Share."), "read": count(0, "Share."),

@@ -86,7 +86,7 @@ impl Decoder<'_> {
             }
             _ => WorkloadKind::Increment { table: table?, column: raw.column?.into_inner(), rows },
         };
-        Some(Workload { name, kind, clients, ops: ops?, load_percent })
+        Some(Workload { name, kind, clients, ops: ops?, load_percent, data: raw.data.map(Spanned::into_inner) })
     }
 
     fn mix(&mut self, raw: Spanned<raw::Mix>) -> Option<Mix> {

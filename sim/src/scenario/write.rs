@@ -1,0 +1,327 @@
+//! Writes a scenario as a file that [`parse`](super::parse) reads back.
+//!
+//! Keys come from serde, not from a list here: a new field of a step, a rule or `[expect]` is written without a change
+//! to this file, provided that serde names it as the language does. The tests read back every scenario of the project.
+
+use serde::Serialize;
+use toml::{Table, Value};
+
+use super::condition::Test;
+use super::decode::MODIFIERS;
+use super::fault::Fault;
+use super::{Action, Cluster, DrawnRule, Expect, Scenario, Storm, Trigger, Workload, default_options};
+
+/// The budget of a scenario that names none.
+const USUAL_BUDGET: &str = "10m";
+
+/// Keys that are left out where they have this value: the verb or section (`*`: any), the key, and the value.
+const DEFAULTS: &[(&str, &str, &str)] = &[
+    ("*", "unknown", "\"fail\""),
+    ("*", "direction", "\"both\""),
+    ("*", "nth", "1"),
+    ("load", "batch", "500"),
+    ("wait", "within", "\"1m\""),
+    ("link", "loss_percent", "0"),
+    ("cut", "times", "1"),
+    ("disk", "files", "\"any\""),
+    ("clock", "drift_ppm", "0"),
+    ("on", "times", "1"),
+    ("on", "at_once", "false"),
+    ("workload", "clients", "1"),
+    ("expect", "may_idle", "false"),
+    ("expect", "outcome", "\"pass\""),
+];
+
+/// Tables whose keys the language has one level higher.
+const FLAT: &[&str] = &["until", "dialect"];
+
+/// Keys that come first in a table, in this order. The others follow by the alphabet.
+const FIRST: &[&str] = &["name", "oracle", "kind", "table", "node", "file", "files", "op", "effect", "side", "step"];
+
+/// Keys with their values as text, in the order in which they are written.
+type Entries = Vec<(String, String)>;
+
+/// The text of `scenario`. Of a matrix it is the first cell.
+pub fn text(scenario: &Scenario) -> Result<String, String> {
+    let mut head = vec![entry("title", &scenario.title)?];
+    if !scenario.seeds.is_empty() {
+        head.push(entry("seeds", &scenario.seeds)?);
+    }
+    if scenario.budget.to_string() != USUAL_BUDGET {
+        head.push(entry("budget", &scenario.budget)?);
+    }
+    let goal: Vec<String> = scenario.goal.lines().map(|line| format!("# {line}").trim_end().to_string()).collect();
+    let mut sections = vec![section(&goal.join("\n"), head), section("[cluster]", cluster(&scenario.cluster)?)];
+    for step in &scenario.steps {
+        sections.push(section("[[step]]", action(&step.action)?));
+    }
+    for (at, one) in scenario.workloads.iter().enumerate() {
+        sections.push(section("[[workload]]", unnamed(workload(one)?, "workload", at)));
+    }
+    for (at, one) in scenario.rules.iter().enumerate() {
+        sections.push(section("[[on]]", unnamed(rule(one)?, "rule", at)));
+    }
+    for (at, one) in scenario.storms.iter().enumerate() {
+        sections.push(section("[[storm]]", unnamed(storm(one)?, "storm", at)));
+    }
+    sections.push(section("[expect]", expect(&scenario.expect)?));
+    Ok(sections.join("\n"))
+}
+
+fn cluster(cluster: &Cluster) -> Result<Entries, String> {
+    let (mut keys, usual) = (table(cluster)?, table(&default_options())?);
+    if let Some(Value::Table(options)) = keys.get_mut("options") {
+        options.retain(|name, value| usual.get(name) != Some(&*value));
+    }
+    Ok(entries("cluster", keys))
+}
+
+fn action(action: &Action) -> Result<Entries, String> {
+    match action {
+        Action::Fault(one) => fault(one),
+        Action::Repeat { times, steps } => {
+            let steps = steps.iter().map(|step| Ok(format!("    {},\n", inline(&self::action(&step.action)?))));
+            let steps = steps.collect::<Result<String, String>>()?;
+            Ok(vec![entry("repeat", times)?, ("steps".to_string(), format!("[\n{steps}]"))])
+        }
+        _ => variant(action).map(|(verb, body)| step(&verb, body)),
+    }
+}
+
+fn fault(fault: &Fault) -> Result<Entries, String> {
+    match fault {
+        Fault::Heal => Ok(vec![entry("heal", &true)?]),
+        Fault::Option(options) => Ok(vec![entry("option", options)?]),
+        _ => variant(fault).map(|(verb, body)| step(&verb, body)),
+    }
+}
+
+/// The verb, then the keys that go beside it. All other keys of `body` are the verb's value.
+fn step(verb: &str, body: Value) -> Entries {
+    let Value::Table(mut keys) = body else { return vec![(verb.to_string(), shown(&body))] };
+    let mut beside = Table::new();
+    for (word, _) in MODIFIERS.iter().filter(|(_, verbs)| verbs.contains(&verb)) {
+        beside.extend(keys.remove(*word).map(|value| (word.to_string(), value)));
+    }
+    let value = match verb {
+        "partition" => shown(&Value::Array(["from", "to"].iter().filter_map(|side| keys.remove(*side)).collect())),
+        _ => match [verb, "target", "region"].iter().find_map(|key| keys.remove(*key)) {
+            Some(subject) => shown(&subject),
+            None => {
+                for flat in FLAT {
+                    if let Some(Value::Table(inner)) = keys.remove(*flat) {
+                        keys.extend(inner);
+                    }
+                }
+                inline(&entries(verb, std::mem::take(&mut keys)))
+            }
+        },
+    };
+    beside.extend(keys);
+    [vec![(verb.to_string(), value)], entries(verb, beside)].concat()
+}
+
+fn rule(DrawnRule { rule, nth_most }: &DrawnRule) -> Result<Entries, String> {
+    let mut keys = table(rule)?;
+    keys.retain(|key, _| !["name", "line", "on", "do"].contains(&key));
+    // A death at a place in a fill is at once by itself.
+    if matches!(rule.on, Trigger::Fill(_)) {
+        keys.remove("at_once");
+    }
+    if *nth_most > rule.nth {
+        keys.insert("nth".to_string(), value(&[rule.nth, *nth_most])?);
+    }
+    let done = vec![("do".to_string(), inline(&fault(&rule.fault)?))];
+    Ok([vec![entry("name", &rule.name)?], trigger(&rule.on)?, entries("on", keys), done].concat())
+}
+
+fn trigger(trigger: &Trigger) -> Result<Entries, String> {
+    let (mut keys, node) = match trigger {
+        Trigger::Event(condition) => {
+            let mut keys = vec![entry("event", &condition.event)?];
+            for (field, test) in &condition.fields {
+                keys.push(match test {
+                    Test::Region(regions) => entry(field, regions)?,
+                    Test::Text(text) => entry(field, text)?,
+                    Test::Number(..) => entry(field, &test.to_string())?,
+                });
+            }
+            (keys, condition.node)
+        }
+        Trigger::Durable(durable) => {
+            let step = [entry("file", &durable.file)?, entry("step", &durable.step)?, entry("when", &durable.when)?];
+            let mut keys = vec![("durable".to_string(), inline(&step))];
+            keys.extend(durable.regions.as_ref().map(|regions| entry("region", regions)).transpose()?);
+            (keys, durable.node)
+        }
+        Trigger::Sending(sending) => {
+            let frame = [entry("kind", &sending.kind)?, entry("side", &sending.side)?, entry("when", &sending.when)?];
+            (vec![("sending".to_string(), inline(&frame))], sending.node)
+        }
+        Trigger::Fill(place) => {
+            let mut keys = vec![entry("fill", &place.fill)?, entry("progress", &place.progress.to_string())?];
+            keys.extend(place.region.as_ref().map(|region| entry("region", region)).transpose()?);
+            (keys, None)
+        }
+    };
+    keys.extend(node.map(|node| entry("node", &format!("n{node}"))).transpose()?);
+    Ok(keys)
+}
+
+fn workload(workload: &Workload) -> Result<Entries, String> {
+    let mut keys = table(workload)?;
+    let (kind, body) = variant(&workload.kind)?;
+    keys.insert("kind".to_string(), Value::String(kind));
+    if let Value::Table(body) = body {
+        keys.extend(body);
+    }
+    if let Some(Value::Table(mix)) = keys.get_mut("mix") {
+        mix.retain(|_, share| share.as_integer() != Some(0));
+    }
+    Ok(entries("workload", keys))
+}
+
+fn storm(Storm { name, kinds, from, until, every, targets }: &Storm) -> Result<Entries, String> {
+    let mut keys = vec![entry("name", name)?, entry("kinds", kinds)?, entry("from", from)?, entry("until", until)?];
+    keys.push(entry("every", every)?);
+    if !targets.is_empty() {
+        keys.push(entry("targets", targets)?);
+    }
+    Ok(keys)
+}
+
+fn expect(expect: &Expect) -> Result<Entries, String> {
+    let mut keys = table(expect)?;
+    keys.insert("holds".to_string(), value(&expect.holds.iter().map(|held| &held.sql).collect::<Vec<_>>())?);
+    Ok(entries("expect", keys))
+}
+
+/// Without the name that the section at this position has by default.
+fn unnamed(mut keys: Entries, what: &str, at: usize) -> Entries {
+    keys.retain(|(key, value)| key != "name" || *value != format!("\"{what} {}\"", at + 1));
+    keys
+}
+
+/// The keys of a verb or a section in their order, without those that are empty or have their default.
+fn entries(of: &str, keys: Table) -> Entries {
+    let is_default = |key: &str, value: &str| {
+        // `returns = []` expects no row, which is not the same as expecting nothing.
+        let is_empty = matches!(value, "[]" | "{}") && of != "sql";
+        is_empty || DEFAULTS.iter().any(|known| ["*", of].contains(&known.0) && (known.1, known.2) == (key, value))
+    };
+    ordered(&keys).into_iter().filter(|(key, value)| !is_default(key, value)).collect()
+}
+
+fn ordered(keys: &Table) -> Entries {
+    let mut entries: Entries = keys.iter().map(|(key, value)| (key.clone(), shown(value))).collect();
+    entries.sort_by_key(|(key, _)| FIRST.iter().position(|first| first == key).unwrap_or(FIRST.len()));
+    entries
+}
+
+fn section(head: &str, keys: Entries) -> String {
+    keys.iter().fold(format!("{head}\n"), |text, (key, value)| text + &assignment(key, value) + "\n")
+}
+
+fn inline(keys: &[(String, String)]) -> String {
+    let keys: Vec<String> = keys.iter().map(|(key, value)| assignment(key, value)).collect();
+    if keys.is_empty() { "{}".to_string() } else { format!("{{ {} }}", keys.join(", ")) }
+}
+
+fn assignment(key: &str, value: &str) -> String {
+    let is_bare = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    if is_bare { format!("{key} = {value}") } else { format!("{} = {value}", Value::from(key)) }
+}
+
+fn shown(value: &Value) -> String {
+    match value {
+        Value::Table(keys) => inline(&ordered(keys)),
+        Value::Array(items) => format!("[{}]", items.iter().map(shown).collect::<Vec<_>>().join(", ")),
+        other => other.to_string(),
+    }
+}
+
+fn entry(key: &str, of: &impl Serialize) -> Result<(String, String), String> {
+    Ok((key.to_string(), shown(&value(of)?)))
+}
+
+fn value(of: &impl Serialize) -> Result<Value, String> {
+    Value::try_from(of).map_err(|err| format!("the scenario cannot be written: {err}"))
+}
+
+fn table(of: &impl Serialize) -> Result<Table, String> {
+    Table::try_from(of).map_err(|err| format!("the scenario cannot be written: {err}"))
+}
+
+/// The name of an enum's variant, and what it holds.
+fn variant(of: &impl Serialize) -> Result<(String, Value), String> {
+    let variant = match value(of)? {
+        Value::String(name) => Some((name, Value::Table(Table::new()))),
+        Value::Table(one) => one.into_iter().next(),
+        _ => None,
+    };
+    variant.ok_or_else(|| "the scenario cannot be written: a step has no verb".to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::scenario::{Step, parse, read};
+
+    /// The scenario without what depends on the layout of its file.
+    fn without_lines(scenario: &Scenario) -> Scenario {
+        fn clear(steps: &mut [Step]) {
+            for step in steps {
+                step.line = 0;
+                if let Action::Repeat { steps, .. } = &mut step.action {
+                    clear(steps);
+                }
+            }
+        }
+        let mut scenario = Scenario { cells: Vec::new(), ..scenario.clone() };
+        clear(&mut scenario.steps);
+        scenario.rules.iter_mut().for_each(|drawn| drawn.rule.line = 0);
+        scenario.expect.holds.iter_mut().for_each(|held| held.line = 0);
+        scenario
+    }
+
+    fn assert_read_back(scenario: &Scenario) {
+        let written = text(scenario).unwrap();
+        let again = parse(&written, &scenario.name, &scenario.name, &scenario.directory);
+        let again = again.unwrap_or_else(|problems| panic!("{problems}\n{written}"));
+        assert_eq!(without_lines(&again), without_lines(scenario), "{written}");
+    }
+
+    #[test]
+    fn every_scenario_of_the_project_is_read_back() {
+        let pattern = format!("{}/../scenarios/**/*.toml", glob::Pattern::escape(env!("CARGO_MANIFEST_DIR")));
+        let files: Vec<_> = glob::glob(&pattern).unwrap().map(Result::unwrap).collect();
+        assert!(files.len() > 100);
+        for file in files {
+            let scenario = read(&file, &file.display().to_string()).unwrap_or_else(|problems| panic!("{problems}"));
+            assert_read_back(&scenario);
+            scenario.cells.iter().for_each(|(_, cell)| assert_read_back(cell));
+        }
+    }
+
+    #[test]
+    fn generated_scenarios_and_every_fault_of_their_storms_are_read_back() {
+        for seed in 0..60 {
+            let mut scenario = crate::fuzz::scenario(seed, Path::new(".")).unwrap();
+            let faults = crate::plan::Plan::resolve(&scenario, seed).faults.into_iter();
+            scenario.steps.extend(faults.map(|planned| Step { line: 0, action: Action::Fault(planned.fault) }));
+            assert_read_back(&scenario);
+        }
+    }
+
+    #[test]
+    fn a_scenario_is_written_as_people_write_it() {
+        let written = "# A goal.\ntitle = \"x\"\nseeds = [3]\n\n[cluster]\nnodes = 3\noptions = { memtable_rows = 5 }\n\n\
+            [[step]]\nsql = \"CREATE TABLE t (k INT PRIMARY KEY)\"\nunknown = \"retry\"\n\n\
+            [[step]]\npartition = [[\"n1\"], [\"n2\"]]\nfor = \"2s\"\n\n\
+            [[on]]\nevent = \"FlushStarted\"\nregion = \"t/0\"\nnth = 2\ndo = { crash = \"it\", restart_after = \"1s\" }\n\n\
+            [expect]\nhappened = [\"a process crashed\"]\n";
+        assert_eq!(text(&parse(written, "x", "x", Path::new(".")).unwrap()).unwrap(), written);
+    }
+}
