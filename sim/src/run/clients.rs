@@ -109,6 +109,9 @@ impl Clients {
 
     fn answered_with<T>(&self, asked: Asked<'_>, answer: &str, result: &Result<T>) {
         let Asked { number, client, word } = asked;
+        if result.is_err() {
+            super::script::refused(client);
+        }
         let told = result.as_ref().err().map_or("ok".to_string(), |err| format!("error {}: {err}", err.code()));
         let text = format_args!("{number} client={word} {told}");
         self.hub.trace().event(now(), CLIENTS.0, "statement.ends", answer.as_bytes(), text);
@@ -125,6 +128,7 @@ impl Clients {
     /// read a file for a fault.
     pub async fn execute(&self, client: &str, sql: &str, within: Duration) -> Result<Output> {
         let asked = self.asks(client, sql);
+        super::script::sent(client, sql);
         let before = self.hub.state().rows();
         let mut output = self.session(client).execute_within(sql, within).await;
         let until = now() + within;
@@ -278,6 +282,7 @@ impl Clients {
     ) -> Result<u64> {
         let session = self.session(client);
         let asked = self.asks(client, &format!("insert {} rows into {}", batch.num_rows(), table.name));
+        super::script::sent_rows(client, &table.name, &batch);
         let inserted = match file {
             Some(file) => session.ingest_within(&table.name, file, batch.clone(), within).await,
             None => session.insert_within(&table.name, batch.clone(), within).await,

@@ -15,6 +15,7 @@ pub mod log;
 pub mod marks;
 pub mod message;
 pub mod probes;
+pub mod script;
 mod self_test;
 mod simulate;
 mod steps;

@@ -99,6 +99,7 @@ impl Steps {
         let at_line = |failed| at_line(step.line, failed);
         let what = format!("the step of line {}", step.line);
         self.hub.state().under_way.insert(what.clone());
+        super::script::begun(step.line);
         match &step.action {
             Action::Sql(statement) => self.sql(step.line, statement).await.map_err(at_line)?,
             Action::Load(load) => self.load(step.line, load).await.map_err(at_line)?,
@@ -124,6 +125,7 @@ impl Steps {
             }
         }
         self.hub.state().under_way.remove(&what);
+        super::script::done(step.line);
         self.hub.note("step", &format!("step of line {} done", step.line));
         Ok(())
     }
