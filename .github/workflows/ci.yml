@@ -83,7 +83,7 @@ jobs:
         run: |
           from=$((GITHUB_RUN_NUMBER * 100000))
           cargo sim run --seeds "$from..$((from + SEEDS - 1))" --shard ${{ matrix.shard }}/4 --for 2h \
-            --deny unreviewed --allow vacuous --format github --out part
+            --deny unreviewed --allow vacuous --shrink --format github --out part
       - uses: actions/upload-artifact@v7
         if: always()
         with:
@@ -114,6 +114,7 @@ jobs:
             report.xml
             parts/index.html
             parts/**/timeline.html
+            parts/**/shrunk.toml
           if-no-files-found: ignore
 
   # Damage that is more than replicas can repair: much is refused then, and nothing may be wrong.
@@ -126,7 +127,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: sweep
-      - run: cargo sim fuzz --profile unbounded --for 1h --allow vacuous --format github --out part
+      - run: cargo sim fuzz --profile unbounded --for 1h --allow vacuous --shrink --format github --out part
       - uses: actions/upload-artifact@v7
         if: failure()
         with:

@@ -36,6 +36,7 @@ pub mod net;
 pub mod oracle;
 pub mod outcome;
 pub mod plan;
+pub mod reduce;
 pub mod report;
 pub mod run;
 pub mod scenario;

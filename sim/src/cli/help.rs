@@ -66,6 +66,15 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
     ),
     ("show", &[("show", "the last run"), ("show target/sim/3/SCENARIO@7", "one seed of an earlier run")], PLAIN_CODES),
     (
+        "shrink",
+        &[
+            ("shrink target/sim/3/SCENARIO@7", "write shrunk.toml into that run directory"),
+            ("shrink target/sim/3/fuzz@41 --out scenarios/regressions/lost_write.toml", "write a regression test"),
+        ],
+        "Exit codes: 0 the file is written, 2 the command is wrong or the run has no failure that this build repeats, 16 a \
+         worker or a file failed, 130 Ctrl-C (the best result so far is written).",
+    ),
+    (
         "diff",
         &[("diff target/sim/3/SCENARIO@7 target/sim/4/SCENARIO@7", "compare two runs of a seed")],
         "Exit codes: 0 the runs are the same, 1 they differ, 2 the command is wrong, 16 a file could not be read.",

@@ -7,10 +7,12 @@ mod fuzz;
 mod help;
 mod merge;
 mod planted;
+mod reduce;
 mod replay;
 mod review;
 mod run;
 mod show;
+mod shrink;
 mod snapshots;
 
 use std::fmt::Display;
@@ -65,6 +67,8 @@ enum Command {
     Replay(replay::Replay),
     /// Show what failed in an earlier run, and how to replay it.
     Show(show::Show),
+    /// Reduce a failed seed to a small scenario with the same failure.
+    Shrink(shrink::Shrink),
     /// Compare two runs: their events if one build made both, else their snapshots.
     Diff(diff::Diff),
     /// Check that runs are deterministic: run each seed twice, under different conditions.
@@ -178,6 +182,7 @@ pub fn main() -> ExitCode {
         Command::Fuzz(fuzz) => fuzz.run(),
         Command::Replay(replay) => replay.run(),
         Command::Show(show) => show.run(),
+        Command::Shrink(shrink) => shrink.run(),
         Command::Diff(diff) => return exit(diff.run()),
         Command::Doctor(doctor) => doctor.run(),
         Command::Merge(merge) => merge.run(),

@@ -55,6 +55,8 @@ pub(super) struct Run {
     #[command(flatten)]
     strictness: Strictness,
     #[command(flatten)]
+    shrink: super::shrink::AfterSweep,
+    #[command(flatten)]
     work: Work,
     /// Each seed is a scenario of its own.
     #[arg(skip)]
@@ -161,6 +163,7 @@ impl Run {
         let written = write_junit(junit, &summary, &run);
         self.work.end(&summary, &run, &directory, started.elapsed())?;
         written?;
+        self.shrink.run(&sweep, &summary, format, &stop);
         if stop.load(Ordering::Relaxed) {
             note("interrupted");
             return Ok(Outcome::Interrupted);

@@ -13,4 +13,5 @@ mod machine;
 mod planted;
 mod project;
 mod review;
+mod shrink;
 mod workers;

@@ -1,0 +1,96 @@
+//! A failed seed, read from its run directory.
+
+use std::path::{Path, PathBuf};
+
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
+use crate::plan::{self, Plan};
+use crate::report::directory::{PLAN, Repro, only_seed, read_repro};
+use crate::run::Setup;
+use crate::scenario::period::Period;
+use crate::sweep::project::Project;
+
+/// A seed that ended as `safety`, `liveness` or `panic`, and what is needed to run it again.
+#[derive(Clone, Debug)]
+pub struct Kept {
+    /// Its run directory.
+    pub directory: PathBuf,
+    /// How it ended.
+    pub repro: Repro,
+    /// What it ran.
+    pub plan: Plan,
+    /// The absolute path of the folder that the plan's data files are relative to.
+    pub data: PathBuf,
+}
+
+impl Kept {
+    /// Reads the seed at `path`: its run directory, its plan in there, or a sweep's directory with one kept seed.
+    pub fn open(project: &Project, path: &Path) -> Result<Kept, String> {
+        let folder = match path.parent() {
+            _ if path.is_dir() => path,
+            Some(parent) if path.is_file() && path.file_name().is_some_and(|name| name == PLAN) => parent,
+            _ => {
+                let path = path.display();
+                return Err(format!("{path} is not a run directory: a failure's screen names one in the line `files`"));
+            }
+        };
+        let directory = only_seed(if folder.as_os_str().is_empty() { Path::new(".") } else { folder })?;
+        let repro = read_repro(&directory)?;
+        if let Some(reason) = unsuitable(repro.report.outcome) {
+            return Err(format!("{} with seed {} {reason}", repro.scenario, repro.seed));
+        }
+        let plan = plan::read(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
+        let source = project.root.join(&repro.source);
+        let data = source.parent().unwrap_or(&project.root);
+        let data = std::path::absolute(data).map_err(|err| format!("{}: {err}", data.display()))?;
+        let stores = plan.cluster.store.iter().map(|store| store.file.as_str());
+        let mut files = stores.chain(plan.loads().into_iter().map(|(_, file)| file)).map(|file| data.join(file));
+        if let Some(missing) = files.find(|file| !file.is_file()) {
+            return Err(format!("there is no file {}, which {} reads", missing.display(), repro.source));
+        }
+        drop(files);
+        Ok(Kept { directory, repro, plan, data })
+    }
+
+    /// The signature of the failure.
+    pub fn signature(&self) -> &str {
+        &self.repro.report.signature
+    }
+
+    /// A run of `plan` with this seed's data files.
+    pub fn setup(&self, plan: Plan, until: Option<Period>) -> Setup {
+        Setup { plan, directory: self.data.clone(), until, disks: None }
+    }
+
+    /// Checks that the plan, run `again` by this build, failed as it did before.
+    pub fn confirm(&self, again: &SeedReport) -> Result<(), String> {
+        if again.signature == self.signature() {
+            return Ok(());
+        }
+        let Repro { scenario, seed, build, .. } = &self.repro;
+        let now = match again.outcome {
+            Outcome::Pass => "no longer fails on this build".to_string(),
+            Outcome::Vacuous => "no longer fails on this build (it is vacuous)".to_string(),
+            _ => format!("fails differently on this build, with \"{}\"", again.signature),
+        };
+        Err(format!("{scenario} with seed {seed} {now}. Build {build} recorded \"{}\"", self.signature()))
+    }
+}
+
+/// Why a run with this outcome has no failure to work on.
+fn unsuitable(outcome: Outcome) -> Option<&'static str> {
+    match outcome {
+        Outcome::Safety | Outcome::Liveness | Outcome::Panic => None,
+        Outcome::Pass => Some("passed: name the run directory of a failure"),
+        Outcome::Vacuous => Some("is vacuous: nothing failed, but something that the scenario expects did not happen"),
+        Outcome::Snapshot => Some(
+            "differs only from a reviewed snapshot, and a changed scenario has no snapshot to compare with. \
+             To make the difference a failure, state the expected rows as a `holds` query",
+        ),
+        Outcome::Nondeterminism => {
+            Some("ran differently the second time, so it cannot be repeated. Use `sim doctor` and `sim diff`")
+        }
+        Outcome::Harness => Some("could not be run to its end (outcome `harness`). `sim show` prints the cause"),
+        Outcome::Interrupted => Some("was interrupted before it failed"),
+    }
+}

@@ -1,0 +1,77 @@
+//! The scenario that the search starts from: what the seed ran, with only the expectation that failed.
+
+use super::goal::{Goal, without_claims};
+use super::parts::{each_step, free_line, statement};
+use super::passes::expand_storms;
+use super::search::Seen;
+use crate::plan::Plan;
+use crate::reduce::kept::Kept;
+use crate::scenario::{Action, DrawnRule, Scenario, Statement, Step, Unknown, Workload, parse};
+
+/// What `[expect]` claims where only the oracles are to check: it must claim something.
+pub const ALWAYS: &str = "NodeStarted";
+
+/// The scenario, and whether it runs exactly as the seed's plan did.
+pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -> Result<(Scenario, bool), String> {
+    let plan = &kept.plan;
+    let text = format!("# A draft.\ntitle = \"a draft\"\n[expect]\nmay_idle = true\nhappened = [\"{ALWAYS}\"]\n");
+    let mut draft =
+        parse(&text, &plan.scenario, &plan.scenario, &kept.data).map_err(|problems| problems.to_string())?;
+    let source = source.filter(|source| Plan::resolve_as(source, plan.seed, plan.profile) == *plan);
+    let cell = source.map(|source| source.of_seed(plan.seed).0);
+    (draft.budget, draft.cluster, draft.steps) = (plan.budget, plan.cluster.clone(), plan.steps.clone());
+    draft.rules = plan.rules.iter().map(|rule| DrawnRule { rule: rule.clone(), nth_most: rule.nth }).collect();
+    for (at, planned) in plan.workloads.iter().enumerate() {
+        // The new file has another name, and its clients must write the same rows.
+        let data = cell.and_then(|cell| cell.workloads[at].data.clone()).or_else(|| Some(plan.scenario.clone()));
+        let (name, kind, clients) = (planned.name.clone(), planned.kind.clone(), planned.clients.len() as u32);
+        draft.workloads.push(Workload {
+            name,
+            kind,
+            clients,
+            ops: planned.ops,
+            load_percent: planned.load_percent,
+            data,
+        });
+    }
+    draft.expect.exempt = plan.expect.exempt.clone();
+    draft.expect.holds = plan.expect.holds.iter().filter(|held| Some(held.line) == goal.line).cloned().collect();
+    // Without such a claim a view that fails is a finding.
+    let failures = plan.expect.happened.iter().filter(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));
+    draft.expect.happened.extend(failures.cloned());
+    match cell {
+        Some(cell) => draft.storms = cell.storms.clone(),
+        None => expand_storms(&mut draft, plan, seen),
+    }
+    drop_claims(&mut draft, goal);
+    let is_exact = cell.is_some() && !keep_last_query(&mut draft, plan, goal, seen);
+    Ok((draft, is_exact))
+}
+
+/// Makes the steps that did not fail expect nothing of their answers. They send the same statements as before.
+fn drop_claims(draft: &mut Scenario, goal: &Goal) {
+    each_step(&mut draft.steps, &mut |step| match &mut step.action {
+        _ if Some(step.line) == goal.line => {}
+        Action::Check(sql) => {
+            let client = Some("check".to_string());
+            step.action = Action::Sql(Statement { client, unknown: Unknown::Fail, ..statement(sql) });
+        }
+        Action::Sql(one) => match one.error.as_deref() {
+            None => *one = without_claims(one),
+            // Whether it is answered in time depends on the faults.
+            Some("unknown" | "deadline") => *one = Statement { unknown: Unknown::Ignore, ..without_claims(one) },
+            _ => {}
+        },
+        _ => {}
+    });
+}
+
+/// If an oracle or a panic ended the run during a query of `[expect]`, that query becomes the last step.
+fn keep_last_query(draft: &mut Scenario, plan: &Plan, goal: &Goal, seen: &Seen) -> bool {
+    let mut queries = plan.expect.result.iter().chain(plan.expect.holds.iter().map(|held| &held.sql));
+    let last = seen.script.sent.last().filter(|sent| ["check", "result"].contains(&sent.client.as_str()));
+    let last = last.and_then(|sent| sent.sql.as_ref()).filter(|_| goal.line.is_none());
+    let Some(sql) = last.filter(|sql| queries.any(|query| query == *sql)) else { return false };
+    draft.steps.push(Step { line: free_line(draft), action: Action::Sql(statement(sql)) });
+    true
+}

@@ -1,0 +1,268 @@
+//! Turns the best scenario into a regression test: a file that fails now, and passes once the bug is fixed.
+
+use std::io::Write;
+use std::path::{Component, Path, PathBuf};
+
+use super::draft::ALWAYS;
+use super::goal::Goal;
+use super::parts::{Size, all_steps, each_step, fault_of, faults, is_damage, retain_steps};
+use super::passes::without_faults;
+use super::search::Found;
+use super::{Error, Lab};
+use crate::oracle::{LIVENESS, NAMES};
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
+use crate::plan::Plan;
+use crate::reduce::trials::Halt;
+use crate::run::Setup;
+use crate::scenario::fault::{Death, Fault, Profile};
+use crate::scenario::target::Target;
+use crate::scenario::{self, Action, Exempt, Scenario};
+use crate::text::printable_line;
+
+/// The result is run with the seeds from 1 to this.
+pub const SCHEDULES: u64 = 20;
+
+/// A scenario file that was written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shrunk {
+    /// The size of the seed's plan.
+    pub before: Size,
+    /// The size of the file.
+    pub after: Size,
+    /// The seed that the file pins.
+    pub seed: u64,
+    /// The profile that the file must be run with.
+    pub profile: Profile,
+    /// How it ended under other schedules.
+    pub tally: Tally,
+    /// Why the search or the last runs stopped early.
+    pub halt: Option<Halt>,
+    /// What the user should know about the file.
+    pub notes: Vec<String>,
+}
+
+/// How the runs with the seeds from 1 on ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// The runs that were made. Fewer than 20 if the time was over.
+    pub runs: u64,
+    /// Those that had the failure.
+    pub failed: u64,
+    /// Those that had another failure.
+    pub failed_differently: u64,
+}
+
+/// Writes `best` to `file`, which must not exist, and runs that file.
+pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, file: &Path) -> Result<Shrunk, Error> {
+    let Found { mut scenario, mut seed, .. } = best;
+    let mut goal = Goal { profile: needed_profile(&scenario, lab.goal.profile), ..lab.goal.clone() };
+    let mut notes = kept_for_the_expectation(&goal, &scenario);
+    scenario.expect.may_idle = without_faults(&scenario) != scenario || !scenario.rules.is_empty();
+    claim_deaths(&mut scenario);
+    lab.trials.status("checking that the scenario can pass");
+    let doubt = probe(lab, &mut scenario, seed).map_err(|stopped| halt.get_or_insert(stopped).clone());
+
+    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    move_to(&mut scenario, folder).map_err(Halt::Broken)?;
+    scenario.name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+    scenario.title = title(lab);
+    let text = |scenario: &Scenario, seed, tally| {
+        let goal = header(lab, tally, goal.profile);
+        scenario::write::text(&Scenario { goal, seeds: vec![seed], ..scenario.clone() }).map_err(Halt::Broken)
+    };
+    let shown = file.display().to_string();
+    let unread = |problems: scenario::position::Problems| Halt::Broken(problems.to_string());
+    let parsed =
+        scenario::parse(&text(&scenario, seed, Tally::default())?, &shown, &scenario.name, &scenario.directory);
+    let parsed = parsed.map_err(unread)?;
+    let line = goal.line.and_then(|line| Some(lines(&parsed)[lines(&scenario).iter().position(|own| *own == line)?]));
+    let profile = goal.profile;
+    let run = |scenario: &Scenario, seed| {
+        let setup = lab.kept.setup(Plan::resolve_as(scenario, seed, profile), None);
+        Setup { directory: parsed.directory.clone(), ..setup }
+    };
+
+    lab.trials.status(format!("running the result under {SCHEDULES} schedules"));
+    let reports = lab.trials.some((1..=SCHEDULES).map(|seed| run(&parsed, seed)).collect());
+    let in_file = Goal { line, ..goal.clone() };
+    let mut tally = Tally::default();
+    for (report, other) in reports.into_iter().zip(1..) {
+        let Ok(report) = report.map_err(|stopped| halt.get_or_insert(stopped).clone()) else { break };
+        tally.runs += 1;
+        if in_file.is_met(&report) {
+            seed = if tally.failed == 0 { other } else { seed };
+            tally.failed += 1;
+        } else if !matches!(report.outcome, Outcome::Pass | Outcome::Vacuous) {
+            tally.failed_differently += 1;
+        }
+    }
+    create(file, &text(&scenario, seed, tally)?)?;
+    goal = in_file;
+
+    lab.trials.allow(None);
+    let written = scenario::read(file, &shown).map_err(unread)?;
+    match lab.trials.one(run(&written, seed)) {
+        Ok(report) if goal.is_met(&report) => {}
+        Ok(report) => {
+            let ended = if report.signature.is_empty() { "pass" } else { &report.signature };
+            return Err(Halt::Broken(format!("{shown} was written, but its run ends with \"{ended}\"")).into());
+        }
+        Err(stopped) => halt = Some(stopped),
+    }
+    if tally.failed + tally.failed_differently == tally.runs {
+        notes.extend(doubt.ok().flatten());
+    }
+    let (before, after) = (Size::of_plan(&lab.kept.plan), Size::of(&written, seed, profile));
+    Ok(Shrunk { before, after, seed, profile, tally, halt, notes })
+}
+
+/// A profile matters only to storms, and `unbounded` also to what the cluster need not survive.
+fn needed_profile(scenario: &Scenario, profile: Profile) -> Profile {
+    let has_damage = faults(scenario).into_iter().any(is_damage);
+    let matters = !scenario.storms.is_empty() || profile == Profile::Unbounded && has_damage;
+    if matters { profile } else { Profile::Default }
+}
+
+fn kept_for_the_expectation(goal: &Goal, scenario: &Scenario) -> Vec<String> {
+    let grounds = goal.grounds(scenario);
+    let relations = Vec::from_iter(grounds.relations).join(", ");
+    let kept = match (grounds.needs_faults, grounds.is_monotone) {
+        (true, _) => "the faults and writes before the failure were kept".to_string(),
+        (false, false) if !relations.is_empty() => format!("the statements that change {relations} were kept"),
+        _ => return Vec::new(),
+    };
+    vec![format!("{kept}: without them a correct engine might not meet the expectation that failed")]
+}
+
+/// Claims the deaths that are certain, so that the test turns vacuous if they stop happening.
+fn claim_deaths(scenario: &mut Scenario) {
+    let is_certain = |death: &Death| matches!(death.target, Target::Node(_) | Target::EveryNode | Target::RandomNode);
+    let first = all_steps(&scenario.steps).into_iter().find_map(fault_of);
+    let claim = match first.filter(|_| scenario.rules.is_empty() && scenario.storms.is_empty()) {
+        Some(Fault::PowerLoss(death)) if is_certain(death) => "a node lost power",
+        Some(Fault::Crash(death)) if is_certain(death) => "a process crashed",
+        _ => "",
+    };
+    let expect = &mut scenario.expect;
+    expect.happened.extend(claim.parse().ok());
+    if expect.happened.len() + expect.holds.len() > 1 {
+        expect.happened.retain(|claim| claim.text != ALWAYS);
+    }
+}
+
+/// Runs the scenario past its failure, and exempts the oracles that would then have nothing to check.
+///
+/// Returns a doubt if that run does not reach its end: then nothing shows that a fixed engine passes.
+fn probe(lab: &Lab<'_>, scenario: &mut Scenario, seed: u64) -> Result<Option<String>, Halt> {
+    let exempt = |oracle: &str, reason: &str| Exempt { oracle: oracle.to_string(), reason: reason.to_string() };
+    let run = |scenario: &Scenario, oracles: Vec<&str>| {
+        let mut plan = lab.plan(scenario, seed);
+        plan.expect.exempt.extend(oracles.into_iter().map(|oracle| exempt(oracle, "")));
+        lab.trials.one(lab.kept.setup(plan, None))
+    };
+    let oracles = || NAMES.iter().copied().filter(|oracle| *oracle != LIVENESS);
+    let has_ended = |report: &SeedReport| matches!(report.outcome, Outcome::Pass | Outcome::Vacuous);
+    let mut probed = scenario.clone();
+    probed.expect.holds.clear();
+    retain_steps(&mut probed.steps, &|step| Some(step.line) != lab.goal.line);
+    let (mut report, mut doubt) = (run(&probed, oracles().collect())?, None);
+    if !has_ended(&report) {
+        doubt = (!lab.goal.is_expectation() && !lab.goal.is_met(&report)).then(|| {
+            format!(
+                "no run of this scenario passed. With the oracles off it ends with \"{}\", which the same bug may \
+                 cause. Check that the scenario passes once the bug is fixed",
+                report.signature
+            )
+        });
+        probed = without_faults(&probed);
+        report = run(&probed, oracles().collect())?;
+    }
+    // The run says which of the oracles without a finding were due and checked nothing.
+    let idle = match has_ended(&report) {
+        true => {
+            let found = oracles().filter(|oracle| report.exempted.get(*oracle).is_some_and(|one| one.findings > 0));
+            let report = run(&probed, found.collect())?;
+            report.failure.filter(|_| report.outcome == Outcome::Vacuous).unwrap_or_default().what
+        }
+        false => String::new(),
+    };
+    let failed = lab.kept.repro.report.failure.as_ref().map_or("", |failure| failure.oracle.as_str());
+    let idle = oracles().filter(|oracle| *oracle != failed && idle.contains(&format!("the oracle {oracle} ")));
+    scenario.expect.exempt.extend(idle.map(|oracle| exempt(oracle, "this scenario gives it nothing to check")));
+    Ok(doubt)
+}
+
+/// The lines of all steps and `holds` queries, in order.
+fn lines(scenario: &Scenario) -> Vec<u32> {
+    // Steps inside of a `repeat` may share its line, and the `repeat` itself never fails.
+    let steps = all_steps(&scenario.steps).into_iter().filter(|step| !matches!(step.action, Action::Repeat { .. }));
+    steps.map(|step| step.line).chain(scenario.expect.holds.iter().map(|held| held.line)).collect()
+}
+
+/// What failed, without the line and the name of the original scenario.
+fn title(lab: &Lab<'_>) -> String {
+    let report = &lab.kept.repro.report;
+    let what = report.failure.as_ref().and_then(|failure| failure.what.split_once(": ")?.1.lines().next());
+    printable_line(&match what.filter(|_| lab.goal.line.is_some()) {
+        Some(what) => format!("{}: {what}", report.outcome),
+        None => report.signature.clone(),
+    })
+    .to_string()
+}
+
+/// The first comment. It has the same number of lines for every tally, so that no step moves.
+fn header(lab: &Lab<'_>, tally: Tally, profile: Profile) -> String {
+    let repro = &lab.kept.repro;
+    let schedules = match tally {
+        Tally { runs: 0, .. } => "Other schedules were not tried.".to_string(),
+        Tally { runs, failed, .. } => {
+            format!("With the bug it fails under {failed} of {runs} schedules (--seeds 1..{runs}).")
+        }
+    };
+    let profile =
+        if profile == Profile::Default { String::new() } else { format!(" Run it with --profile {profile}.") };
+    format!(
+        "A regression test that `sim shrink` made of {} with seed {}.\nGoal: the failure in the title does not happen \
+         again.\n{schedules}{profile}",
+        printable_line(&repro.scenario),
+        repro.seed
+    )
+}
+
+/// Makes the paths of the data files relative to `folder`.
+fn move_to(scenario: &mut Scenario, folder: &Path) -> Result<(), String> {
+    let real = |path: &Path| path.canonicalize().map_err(|err| format!("{}: {err}", path.display()));
+    let (old, new) = (scenario.directory.clone(), real(folder)?);
+    let mut moved = Ok(());
+    let mut change = |file: &mut String| {
+        // Only the folder is resolved: the file may be a link into a store of large files.
+        let path = old.join(&*file);
+        match real(path.parent().unwrap_or(&old)) {
+            Ok(parent) => {
+                *file = relative(&new, &parent).join(path.file_name().unwrap_or_default()).display().to_string()
+            }
+            Err(err) => moved = Err(err),
+        }
+    };
+    each_step(&mut scenario.steps, &mut |step| {
+        if let Action::Load(load) = &mut step.action {
+            change(&mut load.file);
+        }
+    });
+    scenario.cluster.store.iter_mut().for_each(|store| change(&mut store.file));
+    scenario.directory = new;
+    moved
+}
+
+/// The way from one absolute path to another.
+pub(super) fn relative(from: &Path, to: &Path) -> PathBuf {
+    let common = from.components().zip(to.components()).take_while(|(one, other)| one == other).count();
+    from.components().skip(common).map(|_| Component::ParentDir).chain(to.components().skip(common)).collect()
+}
+
+fn create(file: &Path, text: &str) -> Result<(), Halt> {
+    let written = std::fs::File::create_new(file).and_then(|mut new| new.write_all(text.as_bytes()));
+    // The result took minutes to find: it is printed rather than lost.
+    written.map_err(|err| Halt::Broken(format!("{text}\nerror: {} cannot be written: {err}", file.display())))
+}

@@ -1,0 +1,237 @@
+//! The failure that a smaller scenario must have, and the changes that would fake it.
+//!
+//! An oracle's finding or a panic is a bug in any scenario. A failed expectation is not: a query that expects ten rows
+//! also fails if the shrinker removes an INSERT. [`Goal::allows`] refuses the changes that could fail a correct engine.
+
+use std::collections::BTreeSet;
+
+use super::parts::{all_steps, ended_by, ends, fault_of, faults, is_damage, made_by, statement, words, workload_words};
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
+use crate::scenario::fault::{Fault, Profile};
+use crate::scenario::{Action, Scenario, Statement, Step, Until, WorkloadKind};
+use crate::text::without_numbers;
+
+/// A query without these words returns no new row when rows are removed from its table.
+const NOT_MONOTONE: &[&str] = &[
+    "having", "except", "exists", "join", "limit", "offset", "over", "count", "sum", "avg", "min", "max", "any", "all",
+];
+
+/// The signature of a workload of kind `check` whose query returned a row.
+const CHECK_FAILED: &str = "a query returned rows that must return none";
+
+/// A failure, and what the scenario must keep for it to mean the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Goal {
+    /// How the run ends.
+    pub outcome: Outcome,
+    /// The signature. That of a failed step has the step's line and the scenario's name, and so changes with the file.
+    pub signature: String,
+    /// The step or `holds` query that failed. None if an oracle, a panic or the budget ended the run.
+    pub line: Option<u32>,
+    /// How that step failed: the code of its error, or the first words of the message.
+    pub cause: String,
+    /// How far storms go.
+    pub profile: Profile,
+    /// The scenario passes without its faults, and so must each candidate. That shows that its expectation still holds.
+    pub has_control: bool,
+}
+
+/// What a failed expectation depends on.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Grounds {
+    /// The tables and views whose rows decide it.
+    pub relations: BTreeSet<String>,
+    /// With fewer inserted rows a correct engine still meets it.
+    pub is_monotone: bool,
+    /// It expects an effect of the faults.
+    pub needs_faults: bool,
+}
+
+impl Goal {
+    /// The failure of `report`.
+    pub fn of(report: &SeedReport, profile: Profile) -> Goal {
+        let what = report.failure.as_ref().map_or("", |failure| failure.what.as_str());
+        let at_line = what.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
+        let at_line = at_line.filter(|_| report.signature.starts_with(&format!("{}: line ", report.outcome)));
+        let line = at_line.and_then(|(line, _)| line.parse().ok());
+        let cause = at_line.map_or_else(String::new, |(_, message)| cause(message));
+        Goal { outcome: report.outcome, signature: report.signature.clone(), line, cause, profile, has_control: false }
+    }
+
+    /// Whether the run failed in this way.
+    pub fn is_met(&self, report: &SeedReport) -> bool {
+        let found = Goal::of(report, self.profile);
+        match self.line {
+            Some(_) => (found.outcome, found.line, &found.cause) == (self.outcome, self.line, &self.cause),
+            None => found.signature == self.signature,
+        }
+    }
+
+    /// Whether a mistake in the scenario could cause it too.
+    pub fn is_expectation(&self) -> bool {
+        self.line.is_some() || self.outcome == Outcome::Liveness || self.signature.contains(CHECK_FAILED)
+    }
+
+    /// Whether `after`, an edit of `before`, passes on a correct engine if `before` does.
+    pub fn allows(&self, before: &Scenario, after: &Scenario) -> bool {
+        let steps = all_steps(&after.steps);
+        let stays = |step: &&Step| steps.iter().any(|kept| kept.line == step.line && is_same(step, kept));
+        let grounds = self.grounds(before);
+        let pinned = self.pinned(before, after, &grounds);
+        let rules =
+            || before.rules.iter().filter(|drawn| grounds.needs_faults || grounds.is_written_by(&drawn.rule.fault));
+        let feeds = |words: BTreeSet<String>| !grounds.is_monotone && !words.is_disjoint(&grounds.relations);
+        let mut workloads = before.workloads.iter().filter(|workload| feeds(workload_words(workload)));
+        let lines = steps.iter().map(|step| step.line).chain(after.rules.iter().map(|drawn| drawn.rule.line));
+        let lost_ends = &ends(before) - &lines.collect();
+        pinned.iter().all(stays)
+            && after.expect.holds == before.expect.holds
+            && rules().all(|drawn| after.rules.contains(drawn))
+            && workloads.all(|workload| after.workloads.contains(workload))
+            && (!grounds.needs_faults || (&before.storms, &before.cluster) == (&after.storms, &after.cluster))
+            && (lost_ends.is_empty() || !needs_any(before, after, &lost_ends))
+    }
+
+    /// Whether the cluster may lose nodes and replicas: no fault relies on the other replicas.
+    pub fn may_thin(scenario: &Scenario) -> bool {
+        let relies = |fault: &&Fault| is_damage(fault) || ended_by(fault).is_some();
+        scenario.storms.is_empty() && scenario.cluster.store.is_none() && !faults(scenario).iter().any(relies)
+    }
+
+    /// What the expectation depends on. Nothing if there is none, or if the control run checks it.
+    pub fn grounds(&self, scenario: &Scenario) -> Grounds {
+        if self.has_control || !self.is_expectation() {
+            return Grounds::default();
+        }
+        let steps = all_steps(&scenario.steps);
+        let step = steps.iter().find(|step| Some(step.line) == self.line).map(|step| &step.action);
+        let held = scenario.expect.holds.iter().find(|held| Some(held.line) == self.line).map(|held| &held.sql);
+        let of_workloads = scenario.workloads.iter().filter_map(|workload| match &workload.kind {
+            WorkloadKind::Check { query, .. } if self.signature.contains(CHECK_FAILED) => Some(query),
+            // It waits for rows.
+            WorkloadKind::Increment { table, .. } if self.outcome == Outcome::Liveness => Some(table),
+            _ => None,
+        });
+        let mut grounds = match (step, held) {
+            (Some(Action::Check(query)), _) | (None, Some(query)) => Grounds::of_query(query),
+            (Some(Action::Sql(one)), _) if *one != without_claims(one) => {
+                let Grounds { relations, needs_faults, .. } = Grounds::of_query(&one.sql);
+                Grounds { relations, is_monotone: false, needs_faults: needs_faults || one.error.is_some() }
+            }
+            (Some(Action::Wait(wait)), _)
+                if matches!(wait.until, Until::Event(_) | Until::Fired(_) | Until::Down(_)) =>
+            {
+                let relations = steps.iter().copied().filter_map(made_by).collect();
+                Grounds { relations, is_monotone: false, needs_faults: true }
+            }
+            (Some(_), _) => Grounds::default(),
+            (None, None) => Grounds { relations: words(&of_workloads.collect::<Vec<_>>()), ..Grounds::default() },
+        };
+        let made: Vec<(String, &Step)> = steps.iter().filter_map(|step| Some((made_by(step)?, *step))).collect();
+        let names: BTreeSet<String> = made.iter().map(|(name, _)| name.clone()).collect();
+        grounds.relations = &grounds.relations & &names;
+        // A view comes after what it reads.
+        for (name, step) in made.iter().rev() {
+            if grounds.relations.contains(name) {
+                let read = &words(&step.action) & &names;
+                grounds.is_monotone &= read.len() == 1;
+                grounds.relations.extend(read);
+            }
+        }
+        grounds
+    }
+
+    /// The steps of `before` that must stay as they are.
+    fn pinned<'a>(&self, before: &'a Scenario, after: &Scenario, grounds: &Grounds) -> Vec<&'a Step> {
+        let steps = all_steps(&before.steps);
+        // What lies between two damages may be the time that the replicas need to repair the first.
+        let damages = all_steps(&after.steps).into_iter().filter(|step| fault_of(step).is_some_and(is_damage));
+        let damages: Vec<usize> =
+            damages.filter_map(|kept| steps.iter().position(|step| step.line == kept.line)).collect();
+        let repairs = |at: usize| damages.first().is_some_and(|first| *first < at) && damages.last() > Some(&at);
+        let failed = steps.iter().position(|step| Some(step.line) == self.line).unwrap_or(steps.len());
+        let is_pinned = |at: usize, step: &Step| match &step.action {
+            _ if at >= failed => at == failed,
+            Action::Wait(_) | Action::Sleep(_) => repairs(at) || grounds.needs_faults || grounds.may_lag(),
+            Action::Fault(_) => grounds.needs_faults,
+            Action::Load(load) => !grounds.is_monotone && grounds.relations.contains(&load.table),
+            Action::Sql(one) => {
+                grounds.is_changed_by(&one.sql) || repairs(at) && one.sql.to_lowercase().starts_with("wait")
+            }
+            Action::Repeat { steps, .. } => !words(steps).is_disjoint(&grounds.relations) && !grounds.is_monotone,
+            Action::Join(_) => !grounds.relations.is_empty() && !grounds.is_monotone,
+            Action::Check(_) => false,
+        };
+        steps.iter().enumerate().filter(|(at, step)| is_pinned(*at, step)).map(|(_, step)| *step).collect()
+    }
+}
+
+impl Grounds {
+    fn of_query(query: &str) -> Grounds {
+        let words = words(&query);
+        // The engine compares two things of its own: they must agree whatever the rows are.
+        if words.contains("admin") {
+            return Grounds::default();
+        }
+        let has_subquery = query.to_lowercase().matches("select").count() > 1;
+        let is_monotone = !has_subquery && !NOT_MONOTONE.iter().any(|word| words.contains(*word));
+        Grounds { needs_faults: words.contains("sys"), relations: words, is_monotone }
+    }
+
+    /// Whether it reads a view, which needs time to follow its table.
+    fn may_lag(&self) -> bool {
+        self.relations.len() > 1
+    }
+
+    fn is_changed_by(&self, sql: &str) -> bool {
+        let first = sql.split_whitespace().next().unwrap_or_default().to_lowercase();
+        let is_harmless = match first.as_str() {
+            "select" | "show" | "explain" => true,
+            "admin" => !self.needs_faults,
+            "insert" | "create" => self.is_monotone,
+            _ => false,
+        };
+        !is_harmless && !words(&sql).is_disjoint(&self.relations)
+    }
+
+    fn is_written_by(&self, fault: &Fault) -> bool {
+        matches!(fault, Fault::Sql(sql) if self.is_changed_by(sql))
+    }
+}
+
+/// The statement without what it expects of its answer.
+pub fn without_claims(one: &Statement) -> Statement {
+    let Statement { client, node, within, unknown, start, .. } = one.clone();
+    Statement { client, node, within, unknown, start, ..statement(&one.sql) }
+}
+
+/// Whether a fault of `after` still needs one of the `lost` ends of `before`.
+fn needs_any(before: &Scenario, after: &Scenario, lost: &BTreeSet<u32>) -> bool {
+    let kept = all_steps(&after.steps).into_iter().map(|step| step.line);
+    let kept: BTreeSet<u32> = kept.chain(after.rules.iter().map(|drawn| drawn.rule.line)).chain(lost.clone()).collect();
+    let mut restored = before.clone();
+    super::parts::retain_steps(&mut restored.steps, &|step| kept.contains(&step.line));
+    restored.rules.retain(|drawn| kept.contains(&drawn.rule.line));
+    !ends(&restored).is_disjoint(lost)
+}
+
+/// Whether two steps do the same. How a client treats a lost answer does not matter here.
+fn is_same(one: &Step, other: &Step) -> bool {
+    match (&one.action, &other.action) {
+        (Action::Sql(one), Action::Sql(other)) => {
+            *one == Statement { unknown: one.unknown, within: one.within, client: one.client.clone(), ..other.clone() }
+        }
+        (Action::Load(one), Action::Load(other)) => (one.rows, &one.file) == (other.rows, &other.file),
+        (one, other) => one == other,
+    }
+}
+
+/// The code of the error in `message`, or else its first words without numbers.
+fn cause(message: &str) -> String {
+    let first = message.lines().next().unwrap_or_default();
+    match engine::Error::CODES.iter().filter_map(|code| Some((first.find(&format!("[{code}]"))?, code))).min() {
+        Some((_, code)) => format!("[{code}]"),
+        None => without_numbers(first.split(':').next().unwrap_or_default()).replace("# rows", "# row"),
+    }
+}

@@ -1,0 +1,314 @@
+//! The parts of a scenario as the shrinker sees them: how many there are, and what each needs of the others.
+//!
+//! A step is known by its line. Lines are those of the original file, or new numbers for new steps, and never change.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use engine::sql::{AdminVerb, Statement as Parsed};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::sql::Sql;
+use crate::plan::Plan;
+use crate::scenario::fault::{DiskEffect, DiskOp, Fault, Profile};
+use crate::scenario::{Action, Scenario, Statement, Step, Until, Wait, Workload, WorkloadKind};
+use crate::text::counted;
+
+/// How large a scenario is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Size {
+    /// Fault steps, rules (once for each of their `times`) and the faults of storms. The end of a fault is not counted.
+    pub faults: u64,
+    /// Statements, checks, batches of loads and operations of workloads.
+    pub statements: u64,
+}
+
+impl Size {
+    /// The size of a plan. A load of a whole file counts as one statement.
+    pub fn of_plan(plan: &Plan) -> Size {
+        let mut size = Size::of_steps(&plan.steps);
+        for rule in &plan.rules {
+            size.add(&rule.fault, rule.times);
+        }
+        let open = open_faults(&plan.steps, plan.rules.iter().map(|rule| &rule.fault));
+        let ends = needed_ends(&plan.steps, &open);
+        let is_restart = |step: &&Step| matches!(step.action, Action::Fault(Fault::Restart(_)));
+        size.faults -= plan.steps.iter().filter(is_restart).filter(|step| ends.contains(&step.line)).count() as u64;
+        size.faults += plan.faults.len() as u64;
+        size.statements += plan.workloads.iter().map(|workload| workload.ops).sum::<u64>();
+        size.statements += (plan.expect.holds.len() + plan.expect.result.len()) as u64;
+        size
+    }
+
+    /// The size of a scenario at a seed.
+    pub fn of(scenario: &Scenario, seed: u64, profile: Profile) -> Size {
+        Size::of_plan(&Plan::resolve_as(scenario, seed, profile))
+    }
+
+    fn of_steps(steps: &[Step]) -> Size {
+        let mut size = Size::default();
+        for step in steps {
+            match &step.action {
+                Action::Sql(_) | Action::Check(_) => size.statements += 1,
+                Action::Load(load) => size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1))),
+                Action::Fault(fault) => size.add(fault, 1),
+                Action::Repeat { times, steps } => {
+                    let once = Size::of_steps(steps);
+                    size.faults += once.faults * u64::from(*times);
+                    size.statements += once.statements * u64::from(*times);
+                }
+                Action::Join(_) | Action::Wait(_) | Action::Sleep(_) => {}
+            }
+        }
+        size
+    }
+
+    fn add(&mut self, fault: &Fault, times: u64) {
+        match fault {
+            Fault::Sql(_) => self.statements += times,
+            Fault::Option(_) | Fault::Heal | Fault::Resume(_) => {}
+            _ => self.faults += times,
+        }
+    }
+}
+
+impl fmt::Display for Size {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} and {}", counted(self.faults, "fault"), counted(self.statements, "statement"))
+    }
+}
+
+/// Every step, also those inside of `repeat`.
+pub fn all_steps(steps: &[Step]) -> Vec<&Step> {
+    let mut all = Vec::new();
+    for step in steps {
+        all.push(step);
+        if let Action::Repeat { steps, .. } = &step.action {
+            all.extend(all_steps(steps));
+        }
+    }
+    all
+}
+
+/// Changes every step, also those inside of `repeat`.
+pub fn each_step(steps: &mut [Step], change: &mut impl FnMut(&mut Step)) {
+    for step in steps {
+        change(step);
+        if let Action::Repeat { steps, .. } = &mut step.action {
+            each_step(steps, change);
+        }
+    }
+}
+
+/// Keeps the steps that `stays` names, also inside of `repeat`.
+pub fn retain_steps(steps: &mut Vec<Step>, stays: &impl Fn(&Step) -> bool) {
+    steps.retain_mut(|step| {
+        if let Action::Repeat { steps, .. } = &mut step.action {
+            retain_steps(steps, stays);
+        }
+        !matches!(&step.action, Action::Repeat { steps, .. } if steps.is_empty()) && stays(step)
+    });
+}
+
+/// The first line that no step, rule or `holds` query has. All lines after it are free too.
+pub fn free_line(scenario: &Scenario) -> u32 {
+    let steps = all_steps(&scenario.steps).into_iter().map(|step| step.line);
+    let rules = scenario.rules.iter().map(|drawn| drawn.rule.line);
+    steps.chain(rules).chain(scenario.expect.holds.iter().map(|held| held.line)).max().unwrap_or(0) + 1
+}
+
+/// A statement that is resent until it is answered, and expects nothing of the answer.
+pub fn statement(sql: &str) -> Statement {
+    let keys = serde_json::json!({ "sql": sql, "unknown": "retry" });
+    serde_json::from_value(keys).expect("all other keys of a statement are optional")
+}
+
+/// The faults of all steps and rules.
+pub fn faults(scenario: &Scenario) -> Vec<&Fault> {
+    let steps = all_steps(&scenario.steps).into_iter().filter_map(fault_of);
+    steps.chain(scenario.rules.iter().map(|drawn| &drawn.rule.fault)).collect()
+}
+
+/// The fault of a step, if it is one.
+pub fn fault_of(step: &Step) -> Option<&Fault> {
+    match &step.action {
+        Action::Fault(fault) => Some(fault),
+        _ => None,
+    }
+}
+
+/// Whether the fault destroys what was stored. The cluster survives it only with its other replicas.
+pub fn is_damage(fault: &Fault) -> bool {
+    use DiskEffect::{BadSector, Eio, Lie, Misdirect, Rot};
+    match fault {
+        Fault::Wipe(_) | Fault::WipeLog(_) | Fault::WipeReplica(_) => true,
+        Fault::Disk(disk) if disk.effect == Eio => matches!(disk.op, DiskOp::Read | DiskOp::Any),
+        Fault::Disk(disk) => [BadSector, Lie, Misdirect, Rot].contains(&disk.effect),
+        _ => false,
+    }
+}
+
+/// The verb that ends the fault, if the fault does not end by itself.
+pub fn ended_by(fault: &Fault) -> Option<&'static str> {
+    let (lasts, end) = match fault {
+        Fault::PowerLoss(death) | Fault::Crash(death) => (death.restart_after, "restart"),
+        Fault::Wipe(death) | Fault::WipeLog(death) | Fault::WipeReplica(death) => (death.restart_after, "restart"),
+        Fault::Pause(stay) => (stay.lasts, "resume"),
+        Fault::Starve(stay) => (stay.lasts, "heal"),
+        Fault::Isolate(cutoff) => (cutoff.lasts, "heal"),
+        Fault::Link(link) => (link.lasts, "heal"),
+        Fault::Partition { lasts, .. } | Fault::Clog { lasts, .. } => (*lasts, "heal"),
+        _ => return None,
+    };
+    lasts.is_none().then_some(end)
+}
+
+/// The faults that need an end, each with its position among all steps. That of a rule is 0.
+fn open_faults<'a>(steps: &'a [Step], rules: impl Iterator<Item = &'a Fault>) -> Vec<(usize, &'a Fault)> {
+    let steps = all_steps(steps).into_iter().enumerate().filter_map(|(at, step)| Some((at + 1, fault_of(step)?)));
+    steps.chain(rules.map(|fault| (0, fault))).filter(|(_, fault)| ended_by(fault).is_some()).collect()
+}
+
+/// The lines of the steps that end one of the `open` faults.
+fn needed_ends(steps: &[Step], open: &[(usize, &Fault)]) -> BTreeSet<u32> {
+    let steps = all_steps(steps);
+    let mut needed = BTreeSet::new();
+    for (at, fault) in open {
+        let later = steps[*at..].iter().filter_map(|step| Some((step.line, fault_of(step)?)));
+        let ends: Vec<(u32, &Fault)> = later.filter(|(_, end)| Some(end.verb()) == ended_by(fault)).collect();
+        let fits = |end: &Fault| *end == Fault::Heal || end.targets() == fault.targets();
+        match ends.iter().find(|(_, end)| fits(end)).filter(|_| *at > 0) {
+            Some((line, _)) => drop(needed.insert(*line)),
+            // Which of them reaches the node is decided by the run.
+            None => needed.extend(ends.iter().map(|(line, _)| *line)),
+        }
+    }
+    needed
+}
+
+/// The lines of the steps and rules that end a fault of the scenario.
+pub fn ends(scenario: &Scenario) -> BTreeSet<u32> {
+    let open = open_faults(&scenario.steps, scenario.rules.iter().map(|drawn| &drawn.rule.fault));
+    let mut ends = needed_ends(&scenario.steps, &open);
+    let rules = scenario.rules.iter().map(|drawn| &drawn.rule);
+    let rules = rules.filter(|rule| open.iter().any(|(_, fault)| ended_by(fault) == Some(rule.fault.verb())));
+    ends.extend(rules.map(|rule| rule.line));
+    ends
+}
+
+/// The name of the table, view, index, pin or column that a step creates.
+pub fn made_by(step: &Step) -> Option<String> {
+    let Action::Sql(Statement { sql, error: None, .. }) = &step.action else { return None };
+    let first = sql.split_whitespace().next()?.to_lowercase();
+    if !["create", "admin", "alter"].contains(&first.as_str()) {
+        return None;
+    }
+    let name = match engine::sql::parse(sql).ok()? {
+        Parsed::CreateTable(table) => table.name,
+        Parsed::CreateView(view) => view.name,
+        Parsed::CreateIndex { name, .. } | Parsed::Admin { verb: AdminVerb::Pin { name }, .. } => name,
+        Parsed::AlterTable(_) => {
+            let sql = Sql::parse(sql)?;
+            let after = sql.find("to").or_else(|| sql.find("add"))? + 1;
+            (after..).map_while(|at| sql.word(at)).find(|word| !["column", "if", "not", "exists"].contains(&&**word))?
+        }
+        _ => return None,
+    };
+    Some(name.to_lowercase())
+}
+
+/// The words in all texts of a part, in lower case. The names that it needs are among them.
+pub fn words(part: &impl Serialize) -> BTreeSet<String> {
+    let mut words = BTreeSet::new();
+    each_text(&mut serde_json::to_value(part).unwrap_or_default(), &mut |text| {
+        let all = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+        words.extend(all.filter(|word| !word.is_empty()).map(str::to_lowercase));
+    });
+    words
+}
+
+/// The tables and views that a workload needs are among these words.
+pub fn workload_words(workload: &Workload) -> BTreeSet<String> {
+    match &workload.kind {
+        WorkloadKind::Nexmark => ["person", "auction", "bid"].map(String::from).into(),
+        kind => words(kind),
+    }
+}
+
+/// Renames nodes (`n2`) or regions (`flights/1`) in all faults, waits and rules.
+pub fn rename(scenario: &mut Scenario, new: &impl Fn(&str) -> Option<String>) {
+    each_step(&mut scenario.steps, &mut |step| match &mut step.action {
+        Action::Fault(fault) => reword(fault, new),
+        Action::Wait(wait) => reword(wait, new),
+        Action::Sql(statement) => reword(&mut statement.node, new),
+        _ => {}
+    });
+    for drawn in &mut scenario.rules {
+        reword(&mut drawn.rule.on, new);
+        reword(&mut drawn.rule.fault, new);
+    }
+    scenario.storms.iter_mut().for_each(|storm| reword(&mut storm.targets, new));
+}
+
+fn reword<T: Serialize + DeserializeOwned>(part: &mut T, new: &impl Fn(&str) -> Option<String>) {
+    let mut value = serde_json::to_value(&*part).unwrap_or_default();
+    each_text(&mut value, &mut |text| {
+        *text = text.split(' ').map(|word| new(word).unwrap_or_else(|| word.to_string())).collect::<Vec<_>>().join(" ");
+    });
+    if let Ok(reworded) = serde_json::from_value(value) {
+        *part = reworded;
+    }
+}
+
+fn each_text(value: &mut Value, change: &mut impl FnMut(&mut String)) {
+    match value {
+        Value::String(text) => change(text),
+        Value::Array(items) => items.iter_mut().for_each(|item| each_text(item, change)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| each_text(field, change)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+/// Removes from `after`, an edit of `before`, what cannot stay without the parts that the edit removed.
+pub fn remove_orphans(before: &Scenario, after: &mut Scenario) {
+    let made = |scenario: &Scenario| -> BTreeSet<String> {
+        all_steps(&scenario.steps).into_iter().filter_map(made_by).collect()
+    };
+    let (made_before, mut gone) = (made(before), BTreeSet::new());
+    // A view that goes with its table takes its own readers along.
+    loop {
+        let missing = &made_before - &made(after);
+        if missing == gone {
+            break;
+        }
+        gone = missing;
+        let is_repeat = |step: &Step| matches!(step.action, Action::Repeat { .. });
+        retain_steps(&mut after.steps, &|step| is_repeat(step) || words(&step.action).is_disjoint(&gone));
+        after.rules.retain(|drawn| words(&(&drawn.rule.on, &drawn.rule.each, &drawn.rule.fault)).is_disjoint(&gone));
+        after.workloads.retain(|workload| workload_words(workload).is_disjoint(&gone));
+        after.storms.retain(|storm| words(&storm.targets).is_disjoint(&gone));
+        after.expect.holds.retain(|held| words(&held.sql).is_disjoint(&gone));
+    }
+
+    let idle_ends = &ends(before) - &ends(after);
+    after.rules.retain(|drawn| !idle_ends.contains(&drawn.rule.line));
+    let started: BTreeSet<String> = all_steps(&after.steps).into_iter().filter_map(started_by).cloned().collect();
+    let rules: BTreeSet<&String> = after.rules.iter().map(|drawn| &drawn.rule.name).collect();
+    retain_steps(&mut after.steps, &|step| match &step.action {
+        Action::Join(name) => started.contains(name),
+        Action::Wait(Wait { until: Until::Fired(rule), .. }) => rules.contains(rule),
+        Action::Fault(_) => !idle_ends.contains(&step.line),
+        _ => true,
+    });
+}
+
+/// The name under which a step goes on beside the later ones.
+fn started_by(step: &Step) -> Option<&String> {
+    match &step.action {
+        Action::Sql(statement) => statement.start.as_ref(),
+        Action::Load(load) => load.start.as_ref(),
+        _ => None,
+    }
+}
