@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use self::branch::{At, Branch, Mute};
 use crate::draw::Draws;
 use crate::oracle::{LIVENESS, NEED_HISTORY};
+use crate::scenario::PLAN_BYTES_MAX;
 use crate::scenario::condition::Condition;
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::period::Period;
@@ -198,6 +199,7 @@ impl Plan {
 
     /// Reads what [`Plan::to_toml`] printed, maybe edited since.
     pub fn read(text: &str, shown: &str) -> Result<Plan, Problems> {
+        crate::scenario::within_limit(text.len(), shown, "plan", PLAN_BYTES_MAX)?;
         let plan: Plan = toml::from_str(text).map_err(|err| toml_problems(shown, text, &[], &err))?;
         plan.check().map_err(|message| Problems(vec![Problem::of_file(shown, message)]))?;
         Ok(plan)
@@ -324,8 +326,7 @@ fn check_share(name: &str, fault: &Fault) -> Result<(), String> {
 /// Reads the plan at `path`.
 pub fn read(path: &Path) -> Result<Plan, Problems> {
     let shown = path.display().to_string();
-    let text = std::fs::read_to_string(path)
-        .map_err(|err| Problems(vec![Problem::of_file(&shown, format!("cannot be read: {err}"))]))?;
+    let text = crate::scenario::read_text(path, &shown, "plan", PLAN_BYTES_MAX)?;
     Plan::read(&text, &shown)
 }
 

@@ -60,7 +60,7 @@ impl List {
         }
         let width = names.iter().map(|name| name.chars().count()).max().unwrap_or(0);
         for (name, file) in names.iter().zip(&files) {
-            let scenario = project.read(std::slice::from_ref(file)).ok().and_then(|mut read| read.pop());
+            let scenario = crate::scenario::read_quickly(file, name).ok();
             let title =
                 scenario.map_or_else(|| "(the file has mistakes, which `check` names)".to_string(), |one| title(&one));
             say(format!("{name:width$}  {}", printable_line(&title)));

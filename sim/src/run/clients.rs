@@ -1,18 +1,16 @@
 //! The clients of a run: sessions by name, statements and loads, and what the client oracle is told of their answers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{Field, Schema};
 use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamReader;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
-use engine::frontend::{Output, Session, parquet_reader};
+use engine::frontend::{Output, Session};
 use engine::meta::catalog::{TableDef, columns};
 use engine::meta::request::{MetaAnswer, MetaRequest};
 use engine::meta::view::ViewState;
@@ -25,10 +23,9 @@ use engine::{Error, Result};
 use super::hub::{Hub, now};
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::{Job, SILENT, Violation, judge_checksums};
+use crate::plan::Plan;
 use crate::run::cluster::{CLIENTS, Cluster};
-use crate::scenario::Load;
-use crate::scenario::position::nearest;
-use crate::scenario::sql_type::SqlType;
+use crate::scenario::{Load, data};
 
 /// So many characters of a statement are recorded.
 const TOLD: usize = 200;
@@ -39,6 +36,7 @@ pub struct Clients {
     cluster: Cluster,
     hub: Hub,
     directory: PathBuf,
+    written_scenario: Option<String>,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -62,8 +60,9 @@ struct Asked<'a> {
 
 impl Clients {
     /// Clients of `cluster`, whose data files are in `directory`.
-    pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf) -> Clients {
-        Clients { cluster, hub, directory, shared: Arc::default() }
+    pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &Plan) -> Clients {
+        let written_scenario = (plan.scenario != crate::fuzz::NAME).then(|| format!("{}.toml", plan.scenario));
+        Clients { cluster, hub, directory, written_scenario, shared: Arc::default() }
     }
 
     /// The session of the client of that name.
@@ -226,27 +225,16 @@ impl Clients {
 
     /// The rows of a load, as rows of the table, in batches.
     pub fn rows(&self, table: &TableDef, load: &Load) -> Result<Vec<RecordBatch>, String> {
-        let path = self.directory.join(&load.file);
-        let named = |err: &dyn Display| format!("{}: {err}", path.display());
-        let all = read(&path, load.rows, load.batch).map_err(|err| named(&err))?;
-        if let Some(schema) = all.first().map(|batch| batch.schema()) {
-            let columns: Vec<&str> = table.schema.columns().iter().map(|column| column.name.as_str()).collect();
-            let file: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
-            if let Some((name, near)) = misspelt(&columns, &file) {
-                let message = format!("it has no column {name:?} of table {}; did you mean {near:?}?", table.name);
-                return Err(named(&message));
-            }
-        }
-        let rows = |batch: &RecordBatch| {
-            let batch = with_casts(batch, &load.casts).map_err(|err| named(&err))?;
-            as_rows(table, &batch).map_err(|err| named(&err))
-        };
-        all.iter().map(rows).collect()
+        data::read(&self.directory, load, table)
     }
 
-    /// Runs `sql` in the session that `client` has at `node`. How many rows were affected or returned; none for a
-    /// statement that has no rows.
-    pub async fn execute_at(&self, client: &str, node: NodeId, sql: &str, within: Duration) -> Result<Option<u64>> {
+    /// The file name of the scenario; none if the scenario is generated.
+    pub(super) fn written_scenario(&self) -> Option<&str> {
+        self.written_scenario.as_deref()
+    }
+
+    /// Runs `sql` in the session that `client` has at `node`.
+    pub async fn execute_at(&self, client: &str, node: NodeId, sql: &str, within: Duration) -> Result<Output> {
         let place = (client.to_string(), node);
         let session = self.shared().at_nodes.get(&place).copied().unwrap_or_default();
         let request = Request::Sql { session, sql: sql.to_string() };
@@ -265,9 +253,9 @@ impl Clients {
         match answer.rows {
             Some(rows) => {
                 self.selected(sql);
-                count_rows(&rows).map(Some)
+                decoded(&rows)
             }
-            None => Ok(answer.affected),
+            None => Ok(answer.affected.map_or(Output::Done, Output::Affected)),
         }
     }
 
@@ -502,13 +490,6 @@ pub fn keyed(table: &TableDef, rows: &RecordBatch) -> Vec<(Key, Row)> {
     keys.into_iter().enumerate().map(|(number, key)| (key, row_at(&table.schema, rows, number))).collect()
 }
 
-/// One of a table's `columns` that the `file` lacks, and the one there that was probably meant. Its cells would all be NULL.
-fn misspelt<'a>(columns: &[&'a str], file: &[&'a str]) -> Option<(&'a str, &'a str)> {
-    let free: Vec<&str> = file.iter().copied().filter(|name| !columns.contains(name)).collect();
-    let mut lacking = columns.iter().filter(|name| !file.contains(name));
-    lacking.find_map(|name| Some((*name, nearest(name, &free)?)))
-}
-
 /// The columns of the table, in its order and types; what the batch lacks is NULL. A cell that its column cannot hold is
 /// an error, and no NULL.
 pub fn as_rows(table: &TableDef, batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
@@ -522,18 +503,6 @@ pub fn as_rows(table: &TableDef, batch: &RecordBatch) -> Result<RecordBatch, Arr
 
 const STRICT: CastOptions<'static> =
     CastOptions { safe: false, format_options: arrow::util::display::FormatOptions::new() };
-
-/// The batch with some columns cast to other types.
-fn with_casts(batch: &RecordBatch, casts: &BTreeMap<String, SqlType>) -> Result<RecordBatch, ArrowError> {
-    let mut fields = batch.schema().fields().to_vec();
-    let mut columns = batch.columns().to_vec();
-    for (name, to) in casts {
-        let at = batch.schema().index_of(name)?;
-        columns[at] = cast_with_options(&columns[at], &to.0.to_arrow(), &STRICT)?;
-        fields[at] = Arc::new(Field::new(name, to.0.to_arrow(), true));
-    }
-    RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
-}
 
 /// The cells of rows as text, sorted by row.
 pub fn as_text(batches: &[RecordBatch]) -> Result<Vec<Vec<String>>, ArrowError> {
@@ -549,32 +518,12 @@ pub fn as_text(batches: &[RecordBatch]) -> Result<Vec<Vec<String>>, ArrowError> 
 }
 
 /// The rows of an Arrow IPC stream.
-fn count_rows(stream: &[u8]) -> Result<u64> {
+fn decoded(stream: &[u8]) -> Result<Output> {
     let unread = |err: ArrowError| Error::Unknown { message: format!("the rows of the answer cannot be read: {err}") };
     let batches = StreamReader::try_new(stream, None).map_err(unread)?;
-    batches.map(|batch| batch.map(|batch| batch.num_rows() as u64).map_err(unread)).sum()
+    Ok(Output::Rows { schema: batches.schema(), batches: batches.collect::<Result<_, _>>().map_err(unread)? })
 }
 
-fn read(path: &Path, rows: Option<u64>, batch: u64) -> Result<Vec<RecordBatch>, String> {
-    let file = std::fs::read(path).map_err(|err| err.to_string())?;
-    let mut builder = parquet_reader(file.into()).map_err(|err| err.to_string())?;
-    builder = builder.with_batch_size(usize::try_from(batch).unwrap_or(usize::MAX));
-    if let Some(rows) = rows {
-        builder = builder.with_limit(usize::try_from(rows).unwrap_or(usize::MAX));
-    }
-    let reader = builder.build().map_err(|err| err.to_string())?;
-    reader.collect::<Result<_, _>>().map_err(|err| err.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::misspelt;
-
-    #[test]
-    fn a_column_that_looks_like_one_of_the_file_is_misspelt() {
-        let file = ["origin", "dep_delay", "arr_delay"];
-        assert_eq!(misspelt(&["origin", "dep_dely"], &file), Some(("dep_dely", "dep_delay")));
-        assert_eq!(misspelt(&["origin", "checked"], &file), None);
-        assert_eq!(misspelt(&["dep_dely", "dep_delay", "arr_delay"], &file), None);
-    }
+fn count_rows(stream: &[u8]) -> Result<u64> {
+    decoded(stream).map(|rows| super::answers::count(&rows).unwrap_or_default())
 }

@@ -3,6 +3,7 @@
 //! It is called once per process, on a thread that did nothing before. It reads no environment, no clock, and no file
 //! but the plan's data.
 
+mod answers;
 mod branch;
 mod clients;
 pub mod cluster;
@@ -15,6 +16,7 @@ pub mod log;
 pub mod marks;
 pub mod message;
 pub mod probes;
+mod refusal;
 pub mod script;
 mod self_test;
 mod simulate;

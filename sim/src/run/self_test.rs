@@ -121,6 +121,8 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
             sql: sql.to_string(),
             error: None,
             rows: None,
+            returns: None,
+            one_of: Vec::new(),
             client: None,
             node: None,
             within: None,
@@ -141,6 +143,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         text: "a node lost power".to_string(),
         claim: Claim::Effect(Effect::PowerLosses),
         at_least: 1,
+        at_most: None,
         each: false,
     };
     let happened = if test == SelfTest::Vacuous { vec![power_loss] } else { Vec::new() };

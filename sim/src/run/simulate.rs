@@ -16,8 +16,9 @@ use super::clients::{Clients, as_text, quoted};
 use super::hub::{Hub, State, Strike, now};
 use super::inject::{History, Injector, Listener, rule_label};
 use super::live::Live;
+use super::refusal::Before;
 use super::self_test::{Trial, misbehave};
-use super::steps::{Beside, Failed, Steps, check, failed as failed_with};
+use super::steps::{Beside, Failed, Steps, check};
 use super::{fills, probes, workload};
 use crate::draw::Draws;
 use crate::oracle::{LIVENESS, ViewOracle, Violation};
@@ -186,7 +187,7 @@ impl Run {
             cluster.bootstrap().await.map_err(broken)?;
         }
         hub.state().under_way.remove(&start);
-        let clients = Clients::new(cluster.clone(), hub.clone(), directory.to_path_buf());
+        let clients = Clients::new(cluster.clone(), hub.clone(), directory.to_path_buf(), plan);
         let injector = Injector::new(cluster.clone(), clients.clone(), &listener, self.records.branches.clone());
         self.records.first_step.get_or_init(now);
         self.parts = Some(Parts {
@@ -408,6 +409,15 @@ impl Run {
         if state.is_beyond_repair() {
             return report;
         }
+        let exceeded =
+            self.parts.as_ref().map(|parts| state.tally.exceeded(&parts.injector.effects())).unwrap_or_default();
+        if !exceeded.is_empty() {
+            return report.turned(
+                Outcome::Safety,
+                format!("safety: `happened` of {}", plan.scenario),
+                exceeded.join("\n"),
+            );
+        }
         let mut vacuous = self.idle(plan, &state);
         vacuous.extend(fills.too_late.into_iter().filter(|_| !plan.expect.may_idle));
         vacuous.extend(self.records.branches.unreached(report.events));
@@ -506,8 +516,9 @@ async fn look(cluster: Cluster, hub: Hub, draws: Draws, moment: u64) {
 
 async fn rows_of(clients: &Clients, query: &str) -> Result<ResultRows, Failed> {
     let wrong = |what: String| Failed { outcome: Outcome::Safety, what: format!("{query}: {what}") };
+    let before = Before::now(clients);
     let output = clients.execute("result", query, Duration::from_secs(60)).await;
-    let output = output.map_err(|err| failed_with(&err, format!("{query}: {err}")))?;
+    let output = output.map_err(|err| before.failure(clients, query, &err, format!("{query}: {err}")))?;
     let engine::frontend::Output::Rows { schema, batches } = output else { return Err(wrong("is no query".into())) };
     let columns = schema.fields().iter().map(|field| field.name().clone()).collect();
     let rows = as_text(&batches).map_err(|err| wrong(err.to_string()))?;

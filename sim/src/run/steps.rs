@@ -11,10 +11,12 @@ use engine::{Error, Result};
 use madsim::task::JoinHandle;
 use tokio::sync::mpsc;
 
+use super::answers;
 use super::clients::Clients;
 use super::hub::{Hub, It, now};
 use super::inject::Injector;
 use super::probes;
+use super::refusal::Before;
 use crate::outcome::Outcome;
 use crate::run::cluster::Cluster;
 use crate::scenario::target::Target;
@@ -87,7 +89,7 @@ impl Steps {
             self.step(step).await?;
         }
         for (name, started) in std::mem::take(&mut self.started) {
-            let what = format!("what was started as {name:?}");
+            let what = format!("the statement that was started as {name:?}");
             self.hub.state().under_way.insert(what.clone());
             self.join(&name, started).await?;
             self.hub.state().under_way.remove(&what);
@@ -105,7 +107,7 @@ impl Steps {
             Action::Load(load) => self.load(step.line, load).await.map_err(at_line)?,
             Action::Join(name) => {
                 let Some(started) = self.started.remove(name) else {
-                    return Err(at_line(wrong(format!("nothing was started as {name:?}"))));
+                    return Err(at_line(wrong(format!("no statement was started as {name:?}"))));
                 };
                 self.join(name, started).await?;
             }
@@ -138,7 +140,7 @@ impl Steps {
         let (clients, hub) = (self.clients.clone(), self.hub.clone());
         let node = statement.node.as_ref().and_then(|target| self.nodes("sql", target).first().copied());
         if statement.node.is_some() && node.is_none() {
-            return Err(wrong("there is no such node now".to_string()));
+            return Err(wrong("`node` matches no node at this time".to_string()));
         }
         self.run_or_start(line, statement.start.as_ref(), run_statement(clients, hub, line, statement.clone(), node))
             .await
@@ -194,7 +196,7 @@ impl Steps {
             let mut pulse = self.hub.pulse();
             let _ = madsim::time::timeout(Duration::from_millis(200), pulse.changed()).await;
         }
-        Err(Failed { outcome: Outcome::Liveness, what: format!("waited {} in vain: {last}", wait.within) })
+        Err(Failed { outcome: Outcome::Liveness, what: format!("the wait timed out after {}: {last}", wait.within) })
     }
 
     /// Whether it is so; else why not. `nodes`: whom it is about, `counter` and `used`: the events that it is about.
@@ -237,7 +239,7 @@ impl Steps {
                     |node: &NodeId| self.cluster.is_up(*node) == is_up || !is_up && self.injector.has_spared(*node);
                 let is_so = !nodes.is_empty() && nodes.iter().all(fits);
                 let why = match (nodes.is_empty(), is_up) {
-                    (true, _) => "nobody now",
+                    (true, _) => "no node at this time",
                     (false, true) => "down",
                     (false, false) => "up",
                 };
@@ -248,7 +250,7 @@ impl Steps {
                 (seen > used).then_some(()).ok_or_else(|| format!("no {condition}"))
             }
             Until::Fired(rule) => {
-                (self.hub.state().struck(rule) > 0).then_some(()).ok_or_else(|| format!("rule {rule} has not struck"))
+                (self.hub.state().struck(rule) > 0).then_some(()).ok_or_else(|| format!("rule {rule} has not fired"))
             }
         }
     }
@@ -271,41 +273,41 @@ async fn run_statement(
         (None, Unknown::Fail | Unknown::Ignore) => WITHIN,
     };
     let client = statement.client.as_deref().unwrap_or("steps");
+    let before = Before::now(&clients);
     let answer = match node {
-        None => clients.execute(client, &statement.sql, within).await.map(|output| match output {
-            Output::Rows { batches, .. } => Some(batches.iter().map(|batch| batch.num_rows() as u64).sum()),
-            Output::Affected(rows) => Some(rows),
-            Output::Done => None,
-        }),
+        None => clients.execute(client, &statement.sql, within).await,
         Some(node) => clients.execute_at(client, node, &statement.sql, within).await,
     };
-    let told = match &answer {
+    let told = match answer.as_ref().map(answers::count) {
         Ok(rows) => format!("{}: {}", head(&statement.sql), rows.map_or("done".into(), |rows| counted(rows, "row"))),
         Err(err) => format!("{}: {}", head(&statement.sql), err.code()),
     };
     hub.note("answer", &told);
+    let accepted = statement.answers();
+    let mismatches: Option<Vec<String>> =
+        accepted.iter().map(|one| answers::mismatch(one, &statement.sql, &answer)).collect();
+    // A story must not depend on the schedule, and the schedule may choose among several answers.
+    let is_one_of = accepted.len() > 1 && mismatches.is_none();
+    let told =
+        if is_one_of { format!("{}: one of {} accepted answers", head(&statement.sql), accepted.len()) } else { told };
     hub.state().story.step(line, told);
-    match (answer, &statement.error) {
-        (Ok(rows), None) => {
-            if let (Some(wanted), found) = (statement.rows, rows)
-                && found != Some(wanted)
-            {
-                let found = found.map_or("an answer without rows".to_string(), |found| counted(found, "row"));
-                return Err(wrong(format!("{} expected, found {found}", counted(wanted, "row"))));
-            }
+    let is_ignored = statement.unknown == Unknown::Ignore && accepted.iter().any(|one| one.error.is_none());
+    let describe = |mismatches: Vec<String>| match mismatches.as_slice() {
+        [only] => only.clone(),
+        all => {
+            let each = (1..).zip(all).map(|(number, mismatch)| format!("\nanswer {number}: {mismatch}"));
+            format!("the answer is none of the {} that the step accepts{}", all.len(), each.collect::<String>())
         }
-        (Err(err), Some(code)) if err.code() == code => return Ok(()),
-        (Err(Error::Unknown { .. } | Error::Deadline { .. }), None) if statement.unknown == Unknown::Ignore => {
-            return Ok(());
-        }
+    };
+    match (answer, mismatches) {
+        (Ok(_), None) => {}
+        (Err(_), None) => return Ok(()),
+        (Err(Error::Unknown { .. } | Error::Deadline { .. }), _) if is_ignored => return Ok(()),
         // A disk refuses it: asked for again, it may be done.
-        (Err(Error::Io { .. }), None) if statement.unknown == Unknown::Ignore && !hub.state().is_calm() => {
-            return Ok(());
-        }
-        (Ok(_), Some(code)) => return Err(wrong(format!("the error {code} was expected, and it succeeded"))),
-        (Err(err), wanted) => {
-            let wanted = wanted.as_ref().map_or(String::new(), |code| format!(" (expected {code})"));
-            return Err(failed(&err, format!("{err}{wanted}")));
+        (Err(Error::Io { .. }), _) if is_ignored && !hub.state().is_calm() => return Ok(()),
+        (Ok(_), Some(mismatches)) => return Err(wrong(describe(mismatches))),
+        (Err(err), Some(mismatches)) => {
+            return Err(before.failure(&clients, &statement.sql, &err, describe(mismatches)));
         }
     }
     let changes_catalog = ["create", "drop", "alter", "refill"]
@@ -347,6 +349,7 @@ async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(
 
 /// A query that must return nothing.
 pub async fn check(clients: &Clients, sql: &str) -> Result<(), Failed> {
+    let before = Before::now(clients);
     match clients.execute("check", sql, WITHIN).await {
         Ok(Output::Rows { batches, .. }) => {
             let count: usize = batches.iter().map(|batch| batch.num_rows()).sum();
@@ -360,8 +363,8 @@ pub async fn check(clients: &Clients, sql: &str) -> Result<(), Failed> {
             let count = counted(count as u64, "row");
             Err(wrong(format!("a query that must return no row returns {count}\n{}\n{rows}", one_line(sql))))
         }
-        Ok(_) => Err(wrong(format!("{sql}: is no query"))),
-        Err(err) => Err(failed(&err, format!("{sql}: {err}"))),
+        Ok(_) => Err(wrong(format!("{sql}: the statement is not a query"))),
+        Err(err) => Err(before.failure(clients, sql, &err, format!("{sql}: {err}"))),
     }
 }
 
@@ -383,8 +386,11 @@ fn wrong(what: String) -> Failed {
 pub(super) fn failed(err: &Error, what: String) -> Failed {
     let refused = matches!(err, Error::Deadline { .. } | Error::Partial { .. } | Error::Damaged { .. });
     let late = err.is_retryable() || refused;
-    // A typo of the scenario looks like that, and no oracle found it.
-    let is_typo = matches!(err, Error::Invalid { .. });
-    let what = if is_typo { format!("{what}\n(the engine takes the statement for wrong: is it?)") } else { what };
+    let what = match err {
+        Error::Invalid { .. } => {
+            format!("{what}\nThe engine refuses the statement as invalid. If it is valid, this is a bug in the engine.")
+        }
+        _ => what,
+    };
     Failed { outcome: if late { Outcome::Liveness } else { Outcome::Safety }, what }
 }

@@ -76,7 +76,7 @@ impl Condition {
             "u64" | "u32" | "Sequence" | "Incarnation" | "NodeId" => number(text)?,
             "ReplicaId" => {
                 return Err(format!(
-                    "expected a field that is known before the run; the id in `{field}` is not: name a region"
+                    "expected a field that is known before the run; the id in `{field}` is not, so name a region instead"
                 ));
             }
             _ => return Err(format!("expected a field with a single value; `{field}` is a {kind}")),

@@ -1,9 +1,11 @@
 //! The second pass: from what serde read to a [`Scenario`], with every problem at its place. Here is what all parts use, and the
 //! cluster; each part of a scenario has a file.
 
+mod answers;
 mod clients;
 mod expect;
 mod faults;
+mod load;
 mod names;
 mod progress;
 mod rules;
@@ -17,6 +19,7 @@ use std::str::FromStr;
 use engine::options::Options;
 use toml::Spanned;
 
+use super::dry_run::{DryRun, Task};
 use super::matrix::Edit;
 use super::period::Period;
 use super::position::{Problems, Source, one_of};
@@ -42,6 +45,7 @@ pub(super) fn scenario(
     shown: &str,
     name: &str,
     directory: &Path,
+    dry_run: Option<&mut DryRun>,
 ) -> Result<Scenario, Problems> {
     let mut decoder = Decoder {
         source: Source::new(shown, text, edits),
@@ -55,8 +59,17 @@ pub(super) fn scenario(
         has_wrong_sql: false,
         has_store: false,
         in_rule: false,
+        tasks: Vec::new(),
     };
     let scenario = decoder.scenario(raw, text, name);
+    // A step that could not be decoded may create a table, and a store has tables that no step creates.
+    if let Some(dry_run) = dry_run.filter(|_| decoder.source.is_right() && !decoder.has_store) {
+        let (spans, tasks): (Vec<_>, Vec<_>) = decoder.tasks.into_iter().unzip();
+        let mut reported = BTreeSet::new();
+        for (at, message) in dry_run.check(tasks).into_iter().filter(|(at, _)| reported.insert(spans[*at].start)) {
+            decoder.source.wrong(spans[at].clone(), message);
+        }
+    }
     decoder.source.finish()?;
     // Without a problem there is a value: whatever is missing was put down as a problem.
     scenario.ok_or_else(|| Problems(Vec::new()))
@@ -80,15 +93,18 @@ struct Decoder<'a> {
     has_store: bool,
     /// Whether the words `it` and `leader of it` mean something.
     in_rule: bool,
+    /// What a dry run replays, with the places.
+    tasks: Vec<(Range<usize>, Task)>,
 }
 
 impl Decoder<'_> {
     fn scenario(&mut self, raw: raw::Scenario, text: &str, name: &str) -> Option<Scenario> {
         let goal = first_comment(text);
         if goal.is_empty() {
-            self.source.wrong(0..0, "expected a comment that says goal and method before anything else");
+            self.source
+                .wrong(0..0, "expected a comment at the top of the file that states the scenario's goal and method");
         }
-        let title = self.required(&raw.title, 0..0, "`title`: one line that says what is shown");
+        let title = self.required(&raw.title, 0..0, "`title`: one line that says what the scenario shows");
         let seeds = self.seeds(raw.seeds);
         let budget = self.parsed(&raw.budget).unwrap_or(Period::ms(600_000));
         let cluster = self.cluster(raw.cluster);
@@ -99,7 +115,8 @@ impl Decoder<'_> {
         }
         let steps = self.steps(raw.step);
         for (name, span) in std::mem::take(&mut self.started) {
-            self.source.wrong(span, format!("expected a later step `join = \"{name}\"`: nobody asks what came of it"));
+            self.source
+                .wrong(span, format!("expected a later step `join = \"{name}\"`, which checks the statement's answer"));
         }
         let mut workloads = Vec::new();
         for (at, workload) in raw.workload.into_iter().enumerate() {
@@ -133,7 +150,9 @@ impl Decoder<'_> {
         for seed in raw {
             match u64::try_from(*seed.get_ref()) {
                 Ok(value) if value < SEED_END && !seeds.contains(&value) => seeds.push(value),
-                Ok(value) if value < SEED_END => self.source.wrong(seed.span(), format!("seed {value} is there twice")),
+                Ok(value) if value < SEED_END => {
+                    self.source.wrong(seed.span(), format!("seed {value} is listed twice"))
+                }
                 _ => self.source.wrong(seed.span(), "expected a seed from 0 to 2^53 - 1"),
             }
         }
@@ -202,13 +221,19 @@ impl Decoder<'_> {
         self.source.take(last, valid).map(|()| options)
     }
 
-    /// That it is one statement that the engine understands; `refused`: unless that is the error that it is to have.
-    fn parse_sql(&mut self, sql: &Spanned<String>, refused: Option<&str>) {
+    /// Checks a query that must succeed.
+    fn query(&mut self, sql: &Spanned<String>) {
+        self.parse_sql(sql, &[]);
+        self.tasks.push((sql.span(), Task::Query(sql.get_ref().clone())));
+    }
+
+    /// Checks that the engine can parse the statement, unless the error is one of the `accepted` codes.
+    fn parse_sql(&mut self, sql: &Spanned<String>, accepted: &[&str]) {
         let err = match engine::sql::parse(sql.get_ref()) {
             Ok(statement) => return self.makes(&statement),
             Err(err) => err,
         };
-        if sql.get_ref().trim().is_empty() || refused == Some(err.code()) {
+        if sql.get_ref().trim().is_empty() || accepted.contains(&err.code()) {
             return;
         }
         let message = err.to_string();
@@ -216,7 +241,7 @@ impl Decoder<'_> {
             Some((line, column, rest)) => (self.source.within(sql.span(), sql.get_ref(), line, column), rest),
             None => (sql.span(), message),
         };
-        self.source.wrong(at, format!("expected SQL that can be parsed: {message}"));
+        self.source.wrong(at, format!("the engine cannot parse this statement: {message}"));
         self.has_wrong_sql = true;
     }
 
@@ -268,7 +293,7 @@ impl Decoder<'_> {
         {
             self.source.wrong(span.clone(), format!("expected a node up to n{}, found \"{target}\"", self.nodes));
         } else if target.needs_event() && !self.in_rule {
-            self.source.wrong(span.clone(), "\"it\" means something only in a rule");
+            self.source.wrong(span.clone(), "\"it\" can be used only in a rule");
         }
         self.speaks_of_target(span, &target);
         Some(target)
@@ -313,7 +338,9 @@ fn place_in(message: &str) -> Option<(usize, usize, String)> {
 
 /// The comment that the file begins with, without its signs.
 fn first_comment(text: &str) -> String {
-    let lines = text.lines().skip_while(|line| line.trim().is_empty()).take_while(|line| line.starts_with('#'));
+    // `#:schema PATH` is a directive for editors.
+    let lines = text.lines().map(str::trim_start).filter(|line| !line.starts_with("#:schema"));
+    let lines = lines.skip_while(|line| line.is_empty()).take_while(|line| line.starts_with('#'));
     let lines: Vec<&str> = lines.map(|line| line.trim_start_matches('#').trim()).collect();
     lines.join("\n").trim().to_string()
 }

@@ -65,7 +65,7 @@ words! {
         Remove = "remove",
     }
     /// On which side of the step.
-    When("a side of a step") {
+    When("a moment relative to the step") {
         /// Nothing of it has happened.
         Before = "before",
         /// It has happened and nobody has heard of it.
@@ -208,10 +208,10 @@ impl Durable {
         let Durable { file, step, .. } = self;
         if !file.steps().contains(step) {
             let steps: Vec<String> = file.steps().iter().map(ToString::to_string).collect();
-            return Err(format!("expected a step that there is of a {file} ({}), found \"{step}\"", steps.join(", ")));
+            return Err(format!("expected a step that applies to a {file} ({}), found \"{step}\"", steps.join(", ")));
         }
         if self.regions.is_some() && !file.is_of_a_replica() {
-            return Err(format!("expected no region: a {file} is not of one region"));
+            return Err(format!("expected no region: a {file} does not belong to a region"));
         }
         Ok(())
     }
@@ -310,7 +310,7 @@ mod tests {
             ("before sync of sst", "did you mean \"fsync\"?"),
             ("before fsync of manifest detla", "did you mean \"manifest delta\"?"),
             ("after rename of log segment", "(fsync, remove)"),
-            ("after fsync of log segment in flights/*", "not of one region"),
+            ("after fsync of log segment in flights/*", "does not belong to a region"),
             ("after fsync of sst on leader of flights/1", "a node like"),
         ] {
             let message = text.parse::<Durable>().unwrap_err();

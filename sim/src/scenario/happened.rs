@@ -24,6 +24,8 @@ pub struct Happened {
     pub claim: Claim,
     /// How often, per region if it is claimed of each.
     pub at_least: u64,
+    /// How often at most, likewise. More often is a safety failure.
+    pub at_most: Option<u64>,
     /// Of each region of the claim, not of any of them.
     pub each: bool,
 }
@@ -114,9 +116,10 @@ const CHANGED: &str = "the leader of ";
 const EACH: &str = "each region of ";
 
 impl Happened {
-    /// Whether it claims that an event of one of these kinds happened.
+    /// Whether it allows that an event of one of these kinds happens.
     pub fn is_about(&self, kinds: &[&str]) -> bool {
-        matches!(&self.claim, Claim::Event(condition) if kinds.contains(&condition.event.as_str()))
+        self.at_most != Some(0)
+            && matches!(&self.claim, Claim::Event(condition) if kinds.contains(&condition.event.as_str()))
     }
 
     /// Whether it claims that a fill was resumed. That counts once for each new attempt that still had rows to store.
@@ -148,17 +151,38 @@ impl FromStr for Happened {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Happened, String> {
-        let (sentence, at_least) = match text.rsplit_once(" at least ") {
-            Some((sentence, count)) => {
-                let times = count.strip_suffix(" times").or_else(|| count.strip_suffix(" time")).unwrap_or(count);
-                let times = times.parse().ok().filter(|times| *times > 0);
-                let wrong = || format!("expected \"at least N times\", found \"at least {count}\"");
-                (sentence, times.ok_or_else(wrong)?)
-            }
-            None => (text, 1),
-        };
+        let split = [" at least ", " at most ", " exactly "].iter().filter_map(|words| text.find(words)).min();
+        let (sentence, count) = text.split_at(split.unwrap_or(text.len()));
+        let (at_least, at_most) = bounds(count).ok_or_else(|| {
+            format!(
+                "expected \"at least N times\" (N from 1), \"at most N times\", \"at least N and at most M times\" (M from N) or \
+                 \"exactly N times\", found \"{}\"",
+                count.trim()
+            )
+        })?;
         let (claim, each) = claim(sentence)?;
-        Ok(Happened { text: text.to_string(), claim, at_least, each })
+        Ok(Happened { text: text.to_string(), claim, at_least, at_most, each })
+    }
+}
+
+/// The least and the most count that the end of a sentence allows.
+fn bounds(count: &str) -> Option<(u64, Option<u64>)> {
+    let number = |word: &str| match word {
+        "once" => Some(1),
+        "twice" => Some(2),
+        digits => digits.parse::<u64>().ok(),
+    };
+    let words: Vec<&str> = count.split_whitespace().filter(|word| !matches!(*word, "time" | "times" | "and")).collect();
+    match words.as_slice() {
+        [] => Some((1, None)),
+        ["at", "least", least] => number(least).filter(|least| *least > 0).map(|least| (least, None)),
+        ["at", "most", most] => Some((0, Some(number(most)?))),
+        ["exactly", times] => number(times).map(|times| (times, Some(times))),
+        ["at", "least", least, "at", "most", most] | ["at", "most", most, "at", "least", least] => {
+            let (least, most) = (number(least)?, number(most)?);
+            (least <= most).then_some((least, Some(most)))
+        }
+        _ => None,
     }
 }
 
@@ -210,7 +234,7 @@ fn regions(text: &str) -> Result<(Regions, bool), String> {
     match text.strip_prefix(EACH) {
         Some(table) => Ok((Regions::OfTable(table_name(table)?), true)),
         None => match text.parse()? {
-            Regions::One(Region::It) => Err("expected regions by name; \"it\" means something only in a rule".into()),
+            Regions::One(Region::It) => Err("expected regions by name; \"it\" can be used only in a rule".into()),
             regions => Ok((regions, false)),
         },
     }
@@ -300,17 +324,26 @@ impl Tally {
             if sentence.each {
                 let wanted = sentence.table().map_or(1, regions_of).max(1) as usize;
                 let reached = counts.values().filter(|count| **count >= sentence.at_least).count();
-                return (reached < wanted)
+                return (sentence.at_least > 0 && reached < wanted)
                     .then(|| format!("\"{sentence}\": in {reached} of {wanted} regions{}", self.instead(sentence)));
             }
-            let total: u64 = match &sentence.claim {
-                Claim::Effect(effect) => effects.get(effect).copied().unwrap_or_default(),
-                _ => counts.values().sum(),
-            };
+            let total = total(sentence, counts, effects);
             (total < sentence.at_least)
                 .then(|| format!("\"{sentence}\": {total} of {} times{}", sentence.at_least, self.instead(sentence)))
         });
         unproved.collect()
+    }
+
+    /// The sentences that happened more often than they allow, with their counts.
+    pub fn exceeded(&self, effects: &BTreeMap<Effect, u64>) -> Vec<String> {
+        let exceeded = self.counts.iter().filter_map(|(sentence, counts)| {
+            let (count, place) = match sentence.each {
+                true => (*counts.values().max()?, " in one region"),
+                false => (total(sentence, counts, effects), ""),
+            };
+            (count > sentence.at_most?).then(|| format!("\"{sentence}\" does not hold: the count is {count}{place}"))
+        });
+        exceeded.collect()
     }
 
     fn instead(&self, sentence: &Happened) -> String {
@@ -323,6 +356,13 @@ impl Tally {
             Claim::Effect(_) | Claim::Lost(..) => return String::new(),
         };
         format!(" ({kind} was seen {} times in all)", self.seen.get(kind).copied().unwrap_or(0))
+    }
+}
+
+fn total(sentence: &Happened, by_region: &BTreeMap<String, u64>, effects: &BTreeMap<Effect, u64>) -> u64 {
+    match &sentence.claim {
+        Claim::Effect(effect) => effects.get(effect).copied().unwrap_or_default(),
+        _ => by_region.values().sum(),
     }
 }
 
@@ -405,6 +445,27 @@ mod tests {
         effects.insert(Effect::UnsyncedBytesLost, 4096);
         tally.lost(Role::Leader, "t7/0", 5, &tables);
         assert_eq!(tally.unproved(&|_| 2, &effects), Vec::<String>::new());
+    }
+
+    #[test]
+    fn an_upper_bound_allows_none_and_fails_above_it() {
+        let sentences = [
+            "a process crashed at most 2 times",
+            "a node lost power at least once and at most twice",
+            "the leader of each region of flights changed at most once",
+            "a disk was full exactly 0 times",
+        ];
+        let mut tally = tally(&sentences);
+        let within = BTreeMap::from([(Effect::Crashes, 2), (Effect::PowerLosses, 1)]);
+        assert_eq!(tally.unproved(&|_| 2, &BTreeMap::new()).len(), 1);
+        for (number, replica) in [(0, 1), (0, 2), (1, 4), (1, 5)] {
+            tally.event(NodeId(1), &elected(number, replica, 1), &tables);
+        }
+        assert!(tally.exceeded(&within).is_empty() && tally.unproved(&|_| 2, &within).is_empty());
+        tally.event(NodeId(1), &elected(0, 1, 2), &tables);
+        let beyond = BTreeMap::from([(Effect::Crashes, 3), (Effect::PowerLosses, 3), (Effect::DiskFull, 1)]);
+        assert_eq!(tally.exceeded(&beyond).len(), 4);
+        assert!("a process crashed at least 3 and at most 2 times".parse::<Happened>().is_err());
     }
 
     #[test]

@@ -5,12 +5,13 @@
 //!
 //! The words are replaced in the text, before anything is read; places of problems are those of the file as it is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use serde::Deserialize;
 use toml::{Spanned, Value};
 
+use super::PLAN_BYTES_MAX;
 use super::position::{Problems, Source, one_of, toml_problems};
 
 /// More cells than that are a mistake: no sweep gets around.
@@ -70,17 +71,35 @@ pub(super) fn cells(text: &str, shown: &str) -> Result<Vec<Cell>, Problems> {
     let axes = axes(matrix, &mut source);
     let count = axes.iter().try_fold(1usize, |count, (_, points)| count.checked_mul(points.len()));
     if count.is_none_or(|count| count > MANY) {
-        source.wrong(span.clone(), format!("expected at most {MANY} cells: fewer values, or fewer axes"));
+        source.wrong(span.clone(), format!("expected at most {MANY} cells; use fewer values or fewer axes"));
     }
     let places = places(text, &axes, &mut source);
+    let words: BTreeSet<(&str, &str)> = places.iter().map(|place| (place.axis.as_str(), place.key.as_str())).collect();
     for (name, points) in &axes {
-        let used = |key: &str| places.iter().any(|place| place.axis == *name && place.key == key);
+        let used = |key: &str| words.contains(&(name.as_str(), key));
         // `name` is for people.
         let mut unused = points.iter().flat_map(BTreeMap::keys).filter(|key| *key != "name" && !used(key));
         if let Some(key) = unused.next() {
             let word = if key.is_empty() { format!("${name}") } else { format!("${name}.{key}") };
-            source.wrong(span.clone(), format!("expected \"{word}\" somewhere: else all its values are the same"));
+            source.wrong(
+                span.clone(),
+                format!("expected \"{word}\" somewhere in the file; without it, the cells do not differ"),
+            );
         }
+    }
+    let longest = |place: &Place| {
+        let points = axes.iter().filter(|(name, _)| *name == place.axis).flat_map(|(_, points)| points);
+        points.filter_map(|point| point.get(&place.key)).map(|value| value.to_string().len()).max().unwrap_or(0)
+    };
+    let cell_bytes_max = PLAN_BYTES_MAX / count.unwrap_or(1).max(1);
+    let fits = |bytes: &usize| *bytes <= cell_bytes_max;
+    let grow = |bytes: usize, place: &Place| Some(bytes + longest(place)).filter(fits);
+    if source.is_right() && places.iter().try_fold(text.len(), grow).is_none() {
+        let limit = PLAN_BYTES_MAX >> 20;
+        source.wrong(
+            span,
+            format!("the matrix is too large: the limit for the text of all cells together is {limit} MiB"),
+        );
     }
     source.finish()?;
 
@@ -99,7 +118,7 @@ fn axes(matrix: Spanned<BTreeMap<Spanned<String>, Spanned<Value>>>, source: &mut
     for (name, values) in matrix.into_inner() {
         let at = values.span();
         if !name.get_ref().chars().all(|c| c.is_ascii_lowercase() || c == '_') {
-            source.wrong(name.span(), "expected a name of small letters and _");
+            source.wrong(name.span(), "expected a name of lower-case letters and _");
         }
         let Value::Array(values) = values.into_inner() else {
             source.wrong(at, "expected a list of values, or of tables of values");
@@ -115,10 +134,8 @@ fn axes(matrix: Spanned<BTreeMap<Spanned<String>, Spanned<Value>>>, source: &mut
         if points.is_empty() {
             source.wrong(at, "expected at least one value");
         } else if points.iter().flat_map(BTreeMap::values).any(|value| !is_plain(value)) {
-            source.wrong(
-                at,
-                "expected whole numbers, truth values, text without \", \\ and $, or lists and tables of these",
-            );
+            source
+                .wrong(at, "expected whole numbers, booleans, text without \", \\ and $, or lists and tables of these");
         } else if points.iter().any(|point| !point.keys().eq(points[0].keys())) {
             source.wrong(at, "expected the same keys in each table of the list");
         } else {
@@ -273,7 +290,7 @@ mod tests {
             ("when = [1]", "x = \"$wehn\"", "f:4:6: expected an axis of the matrix"),
             ("at = [{ file = 1 }]", "x = \"$at.fiel\"", "did you mean \"file\"?"),
             ("a = [1]\nb = [2]", "x = \"$a\"", "expected \"$b\" somewhere"),
-            ("aB = [1]", "x = \"$a\"", "f:2:1: expected a name of small letters"),
+            ("aB = [1]", "x = \"$a\"", "f:2:1: expected a name of lower-case letters"),
         ] {
             let text = format!("[matrix]\n{matrix}\n[x]\n{body}\n");
             let problems = cells(&text, "f").unwrap_err().to_string();

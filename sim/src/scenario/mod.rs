@@ -3,10 +3,14 @@
 //! A scenario is a TOML file in `scenarios/`. [`read`] makes plain data of it or says at which line and column it is
 //! wrong. Random choices are not made here but in [`crate::plan`]; nothing here knows how a verb is carried out.
 
+pub mod answer;
 pub mod condition;
+pub mod data;
 mod decode;
+mod dry_run;
 pub mod durable;
 pub mod fault;
+mod file;
 pub mod happened;
 mod matrix;
 pub mod period;
@@ -16,28 +20,32 @@ mod raw;
 pub mod schema;
 pub mod sending;
 pub mod sql_type;
+mod synonyms;
 pub mod target;
 pub mod write;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use engine::options::Options;
 use serde::{Deserialize, Serialize};
 
 use crate::outcome::Outcome;
+use answer::{Answer, Rows};
 use condition::Condition;
+use data::Dialect;
 use durable::Durable;
 use fault::{Fault, StormKind};
 use happened::Happened;
 use period::Period;
-use position::{Problem, Problems};
 use progress::{FillDetail, FillPlace};
 use sending::Sending;
 use sql_type::SqlType;
 use target::{Regions, Target};
 
 pub(crate) use decode::WORKLOADS;
+pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX, dry_run, parse, read, read_quickly};
+pub(crate) use file::{read_text, within_limit};
 
 /// One scenario as its file says it.
 #[derive(Clone, Debug, PartialEq)]
@@ -174,6 +182,12 @@ pub struct Statement {
     pub error: Option<String>,
     /// Must affect or return so many rows.
     pub rows: Option<u64>,
+    /// Must return these rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub returns: Option<Rows>,
+    /// Must give one of these answers. Where there are any, `error`, `rows` and `returns` are absent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub one_of: Vec<Answer>,
     /// Who says it; statements of one client share a session. None: the client of the steps.
     pub client: Option<String>,
     /// Which node it is said to. None: the client's choice.
@@ -184,6 +198,18 @@ pub struct Statement {
     pub unknown: Unknown,
     /// Goes on without waiting, under this name, until a `join`.
     pub start: Option<String>,
+}
+
+impl Statement {
+    /// The answers that the step accepts; at least one.
+    pub fn answers(&self) -> Vec<Answer> {
+        match self.one_of.is_empty() {
+            true => {
+                vec![Answer { ok: false, error: self.error.clone(), rows: self.rows, returns: self.returns.clone() }]
+            }
+            false => self.one_of.clone(),
+        }
+    }
 }
 
 /// What a client does when nobody knows whether its statement was applied.
@@ -205,7 +231,7 @@ pub enum Unknown {
 pub struct Load {
     /// Into this table.
     pub table: String,
-    /// A Parquet file, relative to the scenario.
+    /// A CSV, TSV, JSON Lines or Parquet file, relative to the scenario.
     pub file: String,
     /// The first so many rows; none: all.
     pub rows: Option<u64>,
@@ -223,6 +249,9 @@ pub struct Load {
     pub unknown: Unknown,
     /// See [`Statement::start`].
     pub start: Option<String>,
+    /// How the file is written.
+    #[serde(default, skip_serializing_if = "Dialect::is_detected")]
+    pub dialect: Dialect,
 }
 
 /// Waits until something holds; fails when the time is over.
@@ -457,65 +486,6 @@ pub struct Exempt {
     pub reason: String,
 }
 
-/// Reads the scenario at `path`. `shown` is how messages name the file.
-pub fn read(path: &Path, shown: &str) -> Result<Scenario, Problems> {
-    let bytes =
-        std::fs::read(path).map_err(|err| Problems(vec![Problem::of_file(shown, format!("cannot be read: {err}"))]))?;
-    let text = position::text_of(shown, bytes)?;
-    let name = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-    let directory = path.parent().unwrap_or(Path::new("."));
-    parse(&text, shown, name, directory)
-}
-
-/// Makes a scenario of `text`, or says what is wrong with it. Looks for the data files in `directory`.
-pub fn parse(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
-    let cells = matrix::cells(text, shown)?;
-    let read = |cell: &matrix::Cell| {
-        let raw: Result<raw::Scenario, _> = toml::from_str(&cell.text);
-        let raw = raw.map_err(|err| position::toml_problems(shown, text, &cell.edits, &err))?;
-        decode::scenario(raw, text, &cell.edits, shown, name, directory)
-    };
-    let mut scenarios = Vec::new();
-    let mut problems: BTreeMap<(usize, usize, String), Vec<&str>> = BTreeMap::new();
-    for cell in &cells {
-        match read(cell) {
-            Ok(scenario) => scenarios.push((cell.name.clone(), scenario)),
-            Err(Problems(found)) => found.into_iter().for_each(|Problem { line, column, message, .. }| {
-                problems.entry((line, column, message)).or_default().push(&cell.name);
-            }),
-        }
-    }
-    if !problems.is_empty() {
-        let of_cells = |((line, column, message), names): ((usize, usize, String), Vec<&str>)| {
-            let everywhere = names.len() == cells.len();
-            let message = if everywhere { message } else { format!("{message} (in the cell \"{}\")", names[0]) };
-            Problem { path: shown.to_string(), line, column, message }
-        };
-        return Err(Problems(problems.into_iter().map(of_cells).collect()));
-    }
-    one_of_cells(scenarios).map_err(|message| Problems(vec![Problem::of_file(shown, message)]))
-}
-
-/// The scenario of all cells.
-fn one_of_cells(cells: Vec<(String, Scenario)>) -> Result<Scenario, String> {
-    let Some((name, first)) = cells.first() else { return Err("expected a cell".to_string()) };
-    let mut scenario = first.clone();
-    if name.is_empty() {
-        return Ok(scenario);
-    }
-    let alike = |(_, cell): &(String, Scenario)| {
-        (&cell.title, &cell.seeds) == (&first.title, &first.seeds)
-            && (&cell.expect.result, cell.expect.outcome) == (&first.expect.result, first.expect.outcome)
-    };
-    if let Some((other, _)) = cells.iter().find(|cell| !alike(cell)) {
-        return Err(format!(
-            "expected one title, `seeds`, `result` and `outcome` for all cells: \"{other}\" has others than \"{name}\""
-        ));
-    }
-    scenario.cells = cells;
-    Ok(scenario)
-}
-
 /// The options of a simulated node where the scenario says nothing: the product's, but an election is rare unless it is
 /// caused, and a flush happens within the small data of a test.
 pub fn default_options() -> Options {
@@ -590,7 +560,7 @@ impl std::str::FromStr for Each {
             _ => match text.strip_prefix("region of ") {
                 Some(table) => Ok(Each::RegionOf(target::table_name(table)?)),
                 None => {
-                    Err(position::one_of("what is counted by", text, &["node", "region", "region of TABLE", "replica"]))
+                    Err(position::one_of("a unit to count by", text, &["node", "region", "region of TABLE", "replica"]))
                 }
             },
         }

@@ -5,7 +5,12 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::matrix::{Edit, original};
-pub(crate) use crate::text::{nearest, one_of};
+use super::period::Offset;
+use super::synonyms::meant;
+pub(crate) use crate::text::nearest;
+
+/// The problems of one file that are listed. The others are counted.
+const PROBLEMS_MAX: usize = 200;
 
 /// Something wrong at a place of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,22 +61,40 @@ pub(crate) struct Source<'a> {
     path: &'a str,
     text: &'a str,
     edits: &'a [Edit],
+    /// The offset of each line of `text`.
+    line_starts: Vec<usize>,
     problems: Vec<Problem>,
+    unreported: usize,
 }
 
 impl<'a> Source<'a> {
     /// `text` is the file as it is; spans are of the text that `edits` made of it.
     pub(crate) fn new(path: &'a str, text: &'a str, edits: &'a [Edit]) -> Source<'a> {
-        Source { path, text, edits, problems: Vec::new() }
+        let line_starts = std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
+        Source { path, text, edits, line_starts, problems: Vec::new(), unreported: 0 }
     }
 
-    /// Puts down a problem at the byte where `span` starts.
+    /// Records a problem at the byte where `span` starts.
     pub(crate) fn wrong(&mut self, span: Range<usize>, message: impl Into<String>) {
-        let at = original(self.edits, span.start);
-        let before = self.text.get(..at.min(self.text.len())).unwrap_or(self.text);
-        let line = before.matches('\n').count() + 1;
-        let column = before.rsplit('\n').next().unwrap_or("").chars().count() + 1;
+        if self.problems.len() == PROBLEMS_MAX {
+            self.unreported += 1;
+            return;
+        }
+        let line = self.line(span.start) as usize;
+        let at = self.text.floor_char_boundary(original(self.edits, span.start));
+        let column = self.text[self.line_starts[line - 1]..at].chars().count() + 1;
         self.problems.push(Problem { path: self.path.to_string(), line, column, message: message.into() });
+    }
+
+    /// One problem, after which nothing more can be read.
+    pub(crate) fn only(mut self, span: Range<usize>, message: String) -> Problems {
+        self.wrong(span, message);
+        Problems(self.problems)
+    }
+
+    /// Whether no problem has been found so far.
+    pub(crate) fn is_right(&self) -> bool {
+        self.problems.is_empty()
     }
 
     /// The value, or a problem at `span`.
@@ -96,8 +119,7 @@ impl<'a> Source<'a> {
     /// The line of a byte, from 1.
     pub(crate) fn line(&self, at: usize) -> u32 {
         let at = original(self.edits, at);
-        let lines = self.text.get(..at.min(self.text.len())).unwrap_or(self.text).matches('\n').count();
-        u32::try_from(lines + 1).unwrap_or(u32::MAX)
+        u32::try_from(self.line_starts.partition_point(|start| *start <= at)).unwrap_or(u32::MAX)
     }
 
     /// All problems in the order of the file; none: all is well.
@@ -106,27 +128,83 @@ impl<'a> Source<'a> {
             return Ok(());
         }
         self.problems.sort_by_key(|problem| (problem.line, problem.column));
+        if self.unreported > 0 {
+            let message = format!("{} more problems are not listed", self.unreported);
+            self.problems.push(Problem {
+                path: self.path.to_string(),
+                line: self.line_starts.len(),
+                column: 1,
+                message,
+            });
+        }
         Err(Problems(self.problems))
     }
 }
 
-/// The text of a file, or where it is none.
-pub(crate) fn text_of(path: &str, bytes: Vec<u8>) -> Result<String, Problems> {
-    String::from_utf8(bytes).map_err(|err| {
-        let at = err.utf8_error().valid_up_to();
-        let byte = err.as_bytes()[at];
-        let before = String::from_utf8_lossy(&err.as_bytes()[..at]);
-        let mut source = Source::new(path, &before, &[]);
-        source.wrong(at..at, format!("expected text in UTF-8, found the byte 0x{byte:02x}"));
-        Problems(source.problems)
-    })
+/// `expected WHAT, found "given"`, with the known word that means the same or else the one that is spelled most alike.
+pub(crate) fn one_of(what: &str, given: &str, known: &[&str]) -> String {
+    match meant(given, known) {
+        Some(word) => format!("expected {what}, found \"{given}\"; did you mean \"{word}\"?"),
+        None => crate::text::one_of(what, given, known),
+    }
 }
 
-/// What serde or the parser of TOML says, in our form: an unknown key gets its nearest relative.
+/// The error of serde or of the TOML parser, in the words of the scenario language.
 pub(crate) fn toml_problems(path: &str, text: &str, edits: &[Edit], err: &toml::de::Error) -> Problems {
-    let mut source = Source::new(path, text, edits);
-    source.wrong(err.span().unwrap_or(0..0), reworded(err.message()));
-    Problems(source.problems)
+    let span = err.span().unwrap_or(0..0);
+    let message = unquoted_duration(text, original(edits, span.start), err.message());
+    Source::new(path, text, edits).only(span, message.unwrap_or_else(|| reworded(err.message())))
+}
+
+/// The keys of scenarios and plans whose values are durations.
+pub(super) const DURATION_KEYS: &[&str] = &[
+    "after",
+    "at",
+    "back_after",
+    "budget",
+    "delay",
+    "every",
+    "for",
+    "freeze",
+    "from",
+    "lasts",
+    "late",
+    "latency",
+    "offset",
+    "read_page",
+    "restart_after",
+    "sleep",
+    "staleness",
+    "until",
+    "within",
+];
+
+/// The message for `sleep = 500` or `sleep = 500ms`, if the error at the byte `at` is in such a value.
+fn unquoted_duration(text: &str, at: usize, message: &str) -> Option<String> {
+    let line = text.get(..at)?.rsplit('\n').next()?;
+    let (before, _) = line.rsplit_once('=')?;
+    let key = before.trim_end().rsplit([' ', '\t', '{', ',', '.']).next()?;
+    let rest = &text[at - line.len() + before.len() + 1..];
+    let value = &rest[..rest.find(['\n', ',', '}', '#']).unwrap_or(rest.len())];
+    // In `cut`, `from` is a node.
+    if !DURATION_KEYS.contains(&key) || line.len() > before.len() + 1 + value.len() || before.contains("cut") {
+        return None;
+    }
+    let value = value.trim();
+    if value.parse::<Offset>().is_ok() {
+        return Some(format!("expected a duration in quotes: write {key} = \"{value}\""));
+    }
+    // The value of a matrix is only in the message.
+    let number = message
+        .strip_prefix("invalid type: integer `")
+        .or_else(|| message.strip_prefix("invalid type: floating point `"));
+    let (number, _) = number?.split_once('`')?;
+    let examples = if number.contains('.') {
+        format!("\"500ms\" or \"{number}s\"")
+    } else {
+        format!("\"{number}ms\" or \"{number}s\"")
+    };
+    Some(format!("expected a duration in quotes with its unit, like {examples}, found the number {number}"))
 }
 
 fn reworded(message: &str) -> String {
@@ -142,22 +220,35 @@ fn reworded(message: &str) -> String {
     one_of(if kind == "field" { "a key" } else { "a word" }, given, &known)
 }
 
-/// Types as people call them, not as the parser does.
+/// serde's `invalid type: integer `1`, expected a string` as `expected text in quotes, found the number 1`.
 fn in_words(message: String) -> String {
-    const WORDS: &[(&str, &str)] = &[
-        ("expected i64", "expected a whole number"),
-        ("expected u64", "expected a whole number"),
-        ("expected u32", "expected a whole number"),
-        ("expected a string", "expected text"),
-        ("expected a boolean", "expected true or false"),
-        ("expected a sequence", "expected a list"),
-        ("expected a map", "expected a table"),
+    let parts = message.strip_prefix("invalid type: ").or_else(|| message.strip_prefix("invalid value: "));
+    let Some((found, expected)) = parts.and_then(|parts| parts.rsplit_once(", expected ")) else { return message };
+    let expected = match expected {
+        "i64" | "u64" | "u32" => "a whole number",
+        "a string" => "text in quotes",
+        "a boolean" => "true or false",
+        "a sequence" if found == "map" => "a list; a section that can repeat has double brackets, like [[step]]",
+        "a sequence" => "a list in brackets",
+        "a map" => "a table",
+        other if other.starts_with("struct ") => "a table",
+        other => other,
+    };
+    const FOUND: &[(&str, &str)] = &[
+        ("integer ", "the number "),
+        ("floating point ", "the number "),
+        ("boolean ", ""),
+        ("string ", "the text "),
+        ("sequence", "a list"),
+        ("map", "a table"),
     ];
-    let message = WORDS.iter().fold(message, |message, (theirs, ours)| message.replace(theirs, ours));
-    // `expected struct Load` names what nobody knows.
-    match message.split_once("expected struct ") {
-        Some((before, _)) => format!("{before}expected a table"),
-        None => message,
+    let named = FOUND
+        .iter()
+        .find_map(|(theirs, ours)| Some(format!("{ours}{}", found.strip_prefix(theirs)?.trim_matches('`'))));
+    let found = named.unwrap_or_else(|| found.to_string());
+    match expected.split_once("; ") {
+        Some((expected, hint)) => format!("expected {expected}, found {found}; {hint}"),
+        None => format!("expected {expected}, found {found}"),
     }
 }
 

@@ -95,8 +95,11 @@ pub(super) struct Step {
     pub clock: Option<Spanned<Clock>>,
     pub option: Option<Spanned<Table>>,
 
-    pub error: Text,
+    /// A code, or a list of codes.
+    pub error: Any,
     pub rows: Number,
+    pub returns: Any,
+    pub one_of: Option<Spanned<Vec<Spanned<Answer>>>>,
     pub client: Text,
     pub node: Text,
     pub within: Text,
@@ -124,6 +127,26 @@ pub(super) struct Load {
     pub ingest: Text,
     #[serde(default)]
     pub casts: BTreeMap<Spanned<String>, Spanned<String>>,
+    pub format: Text,
+    pub encoding: Text,
+    pub delimiter: Text,
+    pub header: Option<Spanned<bool>>,
+    pub decimal: Text,
+    pub date_format: Text,
+    /// A text, or a list of texts.
+    pub null: Any,
+    #[serde(default)]
+    pub columns: BTreeMap<String, String>,
+}
+
+/// An item of `one_of`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Answer {
+    pub ok: Option<Spanned<bool>>,
+    pub error: Any,
+    pub rows: Number,
+    pub returns: Any,
 }
 
 #[derive(Deserialize)]

@@ -5,6 +5,7 @@ use engine::error::Error;
 use engine::event::Event;
 use serde_json::{Value, json};
 
+use super::data::Format;
 use super::decode::{EXPECTED_OUTCOMES, MODIFIERS, VERBS, WORKLOADS};
 use super::durable::{FileKind, StepKind, When};
 use super::fault::{Direction, DiskEffect, DiskOp, FileClass, Side, StormKind};
@@ -20,193 +21,300 @@ pub fn schema() -> Value {
         .into_iter()
         .map(|(name, default)| (name, json!({ "type": "integer", "minimum": 0, "default": default })))
         .collect();
-    let kinds: Vec<&str> = Event::SCHEMA.iter().map(|(name, _)| *name).collect();
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "Seedbed scenario",
+        "description": "A scenario: a cluster, steps, faults, and what must be true at the end. The file begins with a comment \
+            that states its goal.",
         "type": "object",
         "additionalProperties": false,
         "required": ["title", "expect"],
         "properties": {
-            "title": text("One line: what is shown."),
+            "title": text("One line that says what the scenario shows."),
             "seeds": { "type": "array", "items": { "type": "integer", "minimum": 0, "maximum": (1u64 << 53) - 1 },
-                       "uniqueItems": true, "description": "Pinned seeds: run in every test, with a reviewed story." },
+                       "uniqueItems": true,
+                       "description": "Pinned seeds. They run every time, and each may have a story snapshot." },
             "matrix": { "type": "object", "description":
-                "AXIS = [values or tables of values]: each seed runs one combination; `$AXIS` or `$AXIS.key` in a string \
-                 stands for its value.",
+                "Makes several scenarios of one file. Each key is an axis with a list of values or of tables. `$AXIS` or \
+                 `$AXIS.key` in a string stands for the value. A seed runs one combination; there are at most 1000.",
                 "additionalProperties": { "type": "array", "minItems": 1 } },
-            "budget": time("Virtual time after which the run has failed (10m if absent)."),
-            "cluster": object(json!({
-                "nodes": count(1, "How many nodes (3 if absent)."),
-                "options": { "type": "object", "additionalProperties": false, "properties": options },
-                "disks": object(json!({
-                    "capacity": count(1 << 20, "Bytes that each disk has room for (8 GiB if absent)."),
-                    "bytes_per_second": count(1_000, "How fast syncs bring bytes onto it (256 MiB if absent)."),
-                    "read_page": time("What reading 4096 bytes costs (nothing if absent)."),
-                })),
-                "store": object(json!({
-                    "file": text("A .tar.gz, relative to the scenario: the nodes start from the stores in it."),
-                    "folder": text("The folder in it that holds n1, n2, .. or data1, data2, .. (its top if absent)."),
-                })),
-            })),
+            "budget": time("The virtual time after which the run fails with `liveness`. Default: 10m."),
+            "cluster": cluster(options),
             "step": { "type": "array", "items": { "$ref": "#/$defs/step" },
-                      "description": "What is done, in order; each step waits for the one before." },
-            "on": { "type": "array", "items": rule(&kinds), "description": "What is done at events." },
-            "workload": { "type": "array", "items": workload(), "description": "Clients beside the steps." },
-            "storm": { "type": "array", "items": storm(), "description": "Random faults." },
+                      "description": "The steps, in order. Each has one action and waits for the step before it." },
+            "on": { "type": "array", "items": rule(), "description":
+                "Rules. Each injects a fault or sends a statement when its trigger occurs." },
+            "workload": { "type": "array", "items": workload(), "description": "Clients that run concurrently with the steps." },
+            "storm": { "type": "array", "items": storm(), "description": "Random faults, drawn by the seed." },
             "expect": expect(),
         },
         "$defs": {
-            "step": step(&kinds),
-            "time": { "type": "string", "pattern": "^( *[0-9]+(\\.[0-9]+)? *(ms|s|min|m|h|d|w))+ *$" },
+            "step": step(),
+            "time": { "type": "string", "pattern": "^( *[0-9]+(\\.[0-9]+)? *(ms|s|min|m|h|d|w))+ *$", "description":
+                "A duration in virtual time, like \"300ms\", \"1.5s\" or \"1h 30m\". The units are ms, s, m or min, h, d and w." },
             "target": { "type": "string", "description":
-                "n1, every node, random node, leader of TABLE/N, every leader of TABLE, follower of TABLE/N, \
-                 random replica of TABLE/N, random follower of TABLE/N, meta leader, meta follower, old leader; in a \
-                 rule also: it, leader of it, .." },
-            "regions": { "type": "string", "description": "TABLE/N, TABLE/*, meta or *" },
+                "One or more nodes: n1, every node, random node, leader of TABLE/N, every leader of TABLE, follower of TABLE/N, \
+                 random replica of TABLE/N, random follower of TABLE/N, meta leader, meta follower or old leader. In a rule, \
+                 `it` is the node or the region of the trigger, as in `leader of it`." },
+            "regions": { "type": "string", "description": "One or more regions: TABLE/N, TABLE/*, meta or *." },
         },
     })
 }
 
-fn step(kinds: &[&str]) -> Value {
+fn cluster(options: serde_json::Map<String, Value>) -> Value {
+    object(
+        "The nodes and their disks.",
+        json!({
+            "nodes": count(1, "The number of nodes, at most 99. Default: 3."),
+            "options": object("The engine's options, for every node.", options.into()),
+            "disks": object("The size and the speed of each node's disk.", json!({
+                "capacity": count(1 << 20, "The size in bytes. Default: 8 GiB."),
+                "bytes_per_second": count(1_000, "The rate at which a sync makes bytes durable. Default: 256 MiB a second."),
+                "read_page": time("The time to read 4096 bytes. Default: none."),
+            })),
+            "store": object("Starts the nodes from stored data folders instead of empty disks.", json!({
+                "file": text("A .tar.gz with the data folders, relative to the scenario."),
+                "folder": text("The folder in the archive that holds n1, n2, .. or data1, data2, .. Default: its top."),
+            })),
+        }),
+    )
+}
+
+fn step() -> Value {
     let mut properties = serde_json::Map::new();
-    for verb in VERBS {
-        let schema = match *verb {
-            "sql" => text("A statement."),
-            "load" => object(json!({
-                "table": text("Into this table."),
-                "file": text("A Parquet file, relative to the scenario."),
-                "rows": count(1, "The first so many rows (all if absent)."),
-                "batch": count(1, "Rows of one INSERT (500 if absent)."),
-                "ingest": text("Ingests each batch as a file of this name and a number: none is written twice."),
-                "casts": { "type": "object", "additionalProperties": { "type": "string" },
-                           "description": "COLUMN = TYPE: columns of the file that are cast before they are inserted." },
-            })),
-            "join" => text("Waits for the statement that was started under this name."),
-            "wait" => object(json!({
-                "ready": text("The relation exists and can be used; a view is READY."),
-                "leader": regions("Each has a leader that answers."),
-                "converged": regions("All their replicas have the same content."),
-                "up": target("They run."),
-                "down": target("They do not run."),
-                "event": text(&format!("EVENT [on nN] [with FIELD = VALUE ..]: {}", kinds.join(", "))),
-                "fired": text("The rule of this name struck."),
-                "within": time("60s if absent."),
-            })),
-            "check" => text("A query that must return no row."),
-            "sleep" => time("Lets virtual time pass."),
-            "repeat" => count(1, "How often `steps` are done."),
-            "power_loss" | "crash" | "restart" | "pause" | "resume" | "isolate" => target("Who."),
-            "crash_loop" => target("Whose process is killed again and again, each time soon after it was started."),
-            "wipe" => {
-                target("Who loses power and all that is on its disk. Without `restart_after` it is gone for good.")
-            }
-            "wipe_replica" => target("Who loses power and the files of a replica: of the region named, or of any."),
-            "wipe_log" => target("Who loses power and its log."),
-            "slow" => target("Who stands still for a part of the time, in short pieces."),
-            "starve" => target("Who is cut off until it needs a snapshot."),
-            "clog" => target("Whose links hold what is sent, and let it through at once in the end."),
-            "reset" => target("Whose connections are reset: both ends are told."),
-            "half_open" => target("Who forgets its connections: the other ends are not told, and wait in vain."),
-            "link" => object(json!({
-                "node": target("Whose."),
-                "to": target("To whom (everybody, clients too, if absent)."),
-                "direction": words(Direction::WORDS),
-                "latency": time("Everything takes so much longer."),
-                "bytes_per_second": count(1_000, "All connections of the link share it."),
-                "loss_percent": { "type": "integer", "minimum": 1, "maximum": 100, "description":
-                    "So many packets are lost at first, and late therefore." },
-                "for": time("Ends after this, not before it slowed something."),
-            })),
-            "transfer_leader" => text("Of this region (TABLE/N, meta), or of one of these, drawn (TABLE/*, *)."),
-            "partition" => json!({ "type": "array", "minItems": 2, "maxItems": 2,
-                                   "items": { "type": "array", "items": { "$ref": "#/$defs/target" } } }),
-            "heal" => json!({ "const": true }),
-            "cut" => object(json!({
-                "kind": words(&request_kinds()),
-                "side": words(Side::WORDS),
-                "nth": count(1, "From the n-th on."),
-                "times": count(1, "So many."),
-                "late": time("They are not lost: they arrive so much later, when their sender uses another connection."),
-                "from": target("Only requests that come from here."),
-                "to": target("Only requests that go here."),
-            })),
-            "disk" => object(json!({
-                "node": target("Whose."),
-                "files": words(FileClass::WORDS),
-                "op": words(DiskOp::WORDS),
-                "nth": count(1, "From the n-th on."),
-                "times": count(1, "So many."),
-                "effect": words(DiskEffect::WORDS),
-                "delay": time("How long a slow operation takes."),
-                "for": time("Ends after this, not before it met an operation."),
-            })),
-            "clock" => object(json!({
-                "node": target("Whose."),
-                "offset": { "type": "string", "pattern": "^-?( *[0-9]+(\\.[0-9]+)? *(ms|s|min|m|h|d|w))+ *$", "description":
-                    "It steps by so much." },
-                "drift_ppm": { "type": "integer", "minimum": -500_000, "maximum": 500_000 },
-                "freeze": time("It stands still for so long, and goes on from there."),
-                "for": time("It is set right after this (by the calm at the end if absent)."),
-            })),
-            _ => json!({ "type": "object", "description": "Options that nodes get at their next start." }),
-        };
-        properties.insert((*verb).to_string(), schema);
-    }
+    properties.extend(VERBS.iter().map(|verb| (verb.to_string(), action(verb))));
     for (word, verbs) in MODIFIERS {
-        let with = format!("Goes with {}.", verbs.join(", "));
-        let schema = match *word {
-            "rows" => count(0, &with),
-            "times" => count(1, &with),
-            "percent" => json!({ "type": "integer", "minimum": 1, "maximum": 99, "description": with }),
-            "within" | "restart_after" | "back_after" | "every" | "for" => time(&with),
-            "unknown" => words(&["fail", "retry", "ignore"]),
-            "steps" => json!({ "type": "array", "items": { "$ref": "#/$defs/step" } }),
-            "node" | "to" => target(&with),
-            "direction" => words(Direction::WORDS),
-            "error" => words(Error::CODES),
-            _ => text(&with),
-        };
+        let mut schema = modifier(word);
+        let meaning = schema["description"].as_str().unwrap_or_default();
+        schema["description"] = format!("{meaning} Applies to `{}`.", verbs.join("`, `")).into();
         properties.insert((*word).to_string(), schema);
     }
     let one: Vec<Value> = VERBS.iter().map(|verb| json!({ "required": [verb] })).collect();
-    json!({ "type": "object", "additionalProperties": false, "properties": properties, "oneOf": one })
+    json!({ "type": "object", "additionalProperties": false, "properties": properties, "oneOf": one,
+            "description": "One action, with the keys that apply to it." })
 }
 
-fn rule(kinds: &[&str]) -> Value {
+fn action(verb: &str) -> Value {
+    match verb {
+        "sql" => text("Runs one SQL statement. It must succeed, unless `error` or `one_of` says otherwise."),
+        "load" => load(),
+        "join" => text("Waits for the step that was given this name with `start`, and checks its answer."),
+        "wait" => object(
+            "Waits until one condition holds. A timeout fails the run with `liveness`.",
+            json!({
+                "ready": text("This table exists, or this view is filled."),
+                "leader": regions("Each of these regions has a leader that responds."),
+                "converged": regions("All replicas of these regions have the same content."),
+                "up": target("These nodes are running."),
+                "down": target("These nodes are not running."),
+                "event": text("The engine has emitted this event since the last wait for it: EVENT [on nN] [with FIELD = VALUE \
+                    [and FIELD >= NUMBER ..]]."),
+                "fired": text("The rule of this name has fired."),
+                "within": time("The timeout. Default: 60s."),
+            }),
+        ),
+        "check" => text("Runs a query that must return no row."),
+        "sleep" => time("Lets virtual time pass."),
+        "repeat" => count(1, "Runs `steps` this many times, at most 1000000."),
+        "power_loss" => {
+            target("Cuts the power of these nodes. Unsynced writes may be lost, and peers are not notified.")
+        }
+        "crash" => {
+            target("Kills the process on these nodes. The page cache survives, and peers see closed connections.")
+        }
+        "restart" => target("Starts these nodes. A running node is crashed first."),
+        "crash_loop" => target("Kills the process on these nodes repeatedly, each time soon after it starts."),
+        "wipe" => {
+            target("Cuts the power of these nodes and erases their disks. Without `restart_after` they never return.")
+        }
+        "wipe_replica" => {
+            target("Cuts the power of these nodes and erases one replica: of the named region, or a random one.")
+        }
+        "wipe_log" => target("Cuts the power of these nodes and erases their write-ahead log."),
+        "pause" => target("Suspends these nodes without killing them."),
+        "resume" => target("Lets these paused nodes continue."),
+        "slow" => target("Slows these nodes down with many short pauses."),
+        "transfer_leader" => {
+            text("Asks a leader to hand over: of this region (TABLE/N, meta), or of a random one (TABLE/*, *).")
+        }
+        "isolate" => target("Cuts these nodes off from all others."),
+        "starve" => target("Cuts these nodes off until they can catch up only by a snapshot."),
+        "partition" => json!({ "type": "array", "minItems": 2, "maxItems": 2,
+            "items": { "type": "array", "items": { "$ref": "#/$defs/target" } },
+            "description": "Cuts two groups of nodes off from each other, like [[\"n1\"], [\"n2\", \"n3\"]]." }),
+        "link" => object(
+            "Makes network links slow, narrow or lossy.",
+            json!({
+                "node": target("One end of the links."),
+                "to": target("The other end. Default: all nodes and clients."),
+                "direction": words("The direction that is affected, as `node` sees it. Default: both.", Direction::WORDS),
+                "latency": time("The extra latency."),
+                "bytes_per_second": count(1_000, "The bandwidth, shared by all connections of a link."),
+                "loss_percent": percent(100, "The share of packets that are lost and retransmitted."),
+                "for": time("The fault ends after this time, but not before it has slowed something. Default: at `heal` or at the end."),
+            }),
+        ),
+        "clog" => target("Holds the traffic of these nodes, then delivers all of it at once."),
+        "reset" => target("Resets the connections of these nodes. Both ends are notified."),
+        "half_open" => target("Makes these nodes forget their connections. The other ends are not notified."),
+        "heal" => json!({ "const": true, "description": "Ends all partitions, clogs and link faults." }),
+        "cut" => object(
+            "Loses or delays the requests or the answers of one kind.",
+            json!({
+                "kind": words("The kind of request.", &request_kinds()),
+                "side": words("Whether the request or its answer is affected.", Side::WORDS),
+                "nth": count(1, "The first matching message that is affected. Default: 1."),
+                "times": count(1, "The number of messages that are affected. Default: 1."),
+                "late": time("The messages are not lost. They arrive this much later, after the sender has moved to another connection."),
+                "from": target("Only requests from these nodes match."),
+                "to": target("Only requests to these nodes match."),
+            }),
+        ),
+        "disk" => object(
+            "Makes disk operations fail, stall or damage data.",
+            json!({
+                "node": target("The nodes whose disks are affected."),
+                "files": words("The class of files that is affected. Default: any.", FileClass::WORDS),
+                "op": words("The operation that is affected.", DiskOp::WORDS),
+                "nth": count(1, "The first matching operation that is affected. Default: 1."),
+                "times": count(1, "The number of operations that are affected. Default: all, until the fault ends."),
+                "effect": words("What happens to an affected operation.", DiskEffect::WORDS),
+                "delay": time("The extra time that each operation takes with the effect `slow`."),
+                "for": time("The fault ends after this time, but not before it has affected an operation. Default: at the end."),
+            }),
+        ),
+        "clock" => object(
+            "Makes the wall clock of nodes wrong.",
+            json!({
+                "node": target("The nodes whose clocks are affected."),
+                "offset": { "type": "string", "pattern": "^-?( *[0-9]+(\\.[0-9]+)? *(ms|s|min|m|h|d|w))+ *$", "description":
+                    "The clock jumps by this duration. A minus sign sets it back." },
+                "drift_ppm": { "type": "integer", "minimum": -500_000, "maximum": 500_000, "description":
+                    "The clock runs faster by this many parts per million, or slower if the number is negative." },
+                "freeze": time("The clock stops for this long, and then continues from where it stopped."),
+                "for": time("The clock is corrected after this time. Default: at the end."),
+            }),
+        ),
+        _ => {
+            json!({ "type": "object", "description": "Sets options of the engine. Each node gets them at its next start." })
+        }
+    }
+}
+
+fn load() -> Value {
+    let names =
+        |what: &str| json!({ "type": "object", "additionalProperties": { "type": "string" }, "description": what });
+    object(
+        "Inserts the rows of a data file. Columns are matched by name, ignoring letter case, spaces and punctuation.",
+        json!({
+            "table": text("The table that gets the rows."),
+            "file": text("A CSV, TSV, JSON Lines or Parquet file, relative to the scenario."),
+            "rows": count(1, "Loads only the first rows. The file must have at least this many. Default: all."),
+            "batch": count(1, "The rows of one INSERT. Default: 500."),
+            "ingest": text("Ingests each batch as a file with this name and a number, so that no batch is written twice."),
+            "casts": names("COLUMN = \"TYPE\": reads a column of the file as this type, then casts it to the table's. This permits rounding."),
+            "columns": names("COLUMN = \"NAME\": the name that a column of the table has in the file. \"\" says that the file lacks it."),
+            "format": words("The format of the file. Default: by its first bytes and its extension.", Format::WORDS),
+            "encoding": text("The encoding of a text file, like \"shift_jis\". Default: UTF-8, UTF-16 or Windows-1252, as detected."),
+            "delimiter": text("The character between the fields of a CSV file. Default: a comma, semicolon, tab or bar, as the header shows."),
+            "header": { "type": "boolean", "description":
+                "False says that a CSV file has no header, and has the table's columns in order. Default: true." },
+            "decimal": words("The decimal mark. Default: as the values of each column show.", &[".", ","]),
+            "date_format": text("\"day first\", \"month first\", \"unix seconds\", \"unix milliseconds\", \"spreadsheet\", or a strftime \
+                pattern like \"%d/%m/%y\". Default: as the values of each column show."),
+            "null": { "type": ["string", "array"], "items": { "type": "string" }, "description":
+                "The text, or the texts, that stand for NULL. Default: an unquoted empty field and \\N. In a column that is not \
+                 text, an empty field, NULL, NA, N/A and None always do." },
+        }),
+    )
+}
+
+fn modifier(word: &str) -> Value {
+    match word {
+        "error" => {
+            let code = json!({ "enum": Error::CODES });
+            json!({ "anyOf": [code, { "type": "array", "items": code, "minItems": 1 }],
+                    "description": "The statement must fail with this error code, or with one of a list of codes." })
+        }
+        "rows" => count(0, "The statement must return or write this many rows."),
+        "returns" => json!({ "type": "array", "items": { "type": "array" }, "description":
+            "The query must return these rows, like [[\"DE\", 2], [\"SE\", 1]]. {} is NULL. Their order counts only as far as \
+             ORDER BY fixes it." }),
+        "one_of" => {
+            json!({ "type": "array", "minItems": 1, "description": "The statement must give one of these answers.",
+            "items": object("One accepted answer. It has one key.", json!({
+                "ok": { "const": true, "description": "The statement succeeds, with any rows." },
+                "error": modifier("error"), "rows": modifier("rows"), "returns": modifier("returns"),
+            })) })
+        }
+        "client" => text("The name of the client that sends it. The steps of one client share a session."),
+        "node" => target("Sends the statement to this node's SQL frontend."),
+        "within" => time("The timeout. Default: 60s, or 30m with `unknown = \"retry\"`."),
+        "unknown" => words(
+            "What the client does when the outcome is unknown: fail the step (default), retry under the same request id, or \
+             ignore it.",
+            &["fail", "retry", "ignore"],
+        ),
+        "start" => text("Runs the step in the background under this name, until a `join`."),
+        "steps" => {
+            json!({ "type": "array", "items": { "$ref": "#/$defs/step" }, "description": "The steps to repeat." })
+        }
+        "restart_after" => time("The nodes start again after this time. Default: at `restart` or at the end."),
+        "times" => count(1, "The number of crashes. Default: 5."),
+        "every" => time("The time from each start to the next crash. Default: 300ms."),
+        "percent" => percent(99, "The share of the time that the nodes are paused. Default: 75."),
+        "for" => time("The fault ends after this time. Default: at `heal` or `resume`, or at the end."),
+        "to" => target(
+            "The new leader (default: a random follower), or the other end of the links (default: all nodes and clients).",
+        ),
+        "back_after" => time("Asks for the leadership back after this time."),
+        "direction" => words(
+            "The direction that is blocked, as the target or the first group sees it. Default: both.",
+            Direction::WORDS,
+        ),
+        _ => json!({}),
+    }
+}
+
+fn rule() -> Value {
+    let kinds: Vec<&str> = Event::SCHEMA.iter().map(|(name, _)| *name).collect();
     let mut properties = json!({
-        "name": text("For reports and `wait = { fired = .. }`."),
-        "event": words(kinds),
-        "durable": object(json!({
-            "file": words(FileKind::WORDS),
-            "step": words(StepKind::WORDS),
-            "when": words(When::WORDS),
+        "name": text("The rule's name, for reports and for `wait = { fired = .. }`."),
+        "event": words("Triggers at this event of the engine. Further keys of the rule filter by the event's fields.", &kinds),
+        "durable": object("Triggers just before or after a disk operation that makes something durable.", json!({
+            "file": words("The kind of file or folder.", FileKind::WORDS),
+            "step": words("The operation.", StepKind::WORDS),
+            "when": words("Whether the rule fires before or after the operation.", When::WORDS),
         })),
-        "sending": object(json!({
-            "kind": words(&request_kinds()),
-            "side": words(Side::WORDS),
-            "when": words(When::WORDS),
+        "sending": object("Triggers just before or after a node sends a message.", json!({
+            "kind": words("The kind of request.", &request_kinds()),
+            "side": words("Whether the message is the request or its answer.", Side::WORDS),
+            "when": words("Whether the rule fires before or after the message is sent.", When::WORDS),
         })),
         "fill": text("The view or index in whose fill the rule fires. It goes with `progress`."),
         "progress": { "type": ["string", "integer"], "description":
             "How much of a source region is durably stored when the rule fires: a share (\"50%\"), a number of rows (128), \
              \"first batch\", each optionally \"of round 2\"; or \"end of round 1\", or \"going live\". The region is the \
              one that `region` names, each one with `each`, or else the first one that has rows." },
-        "nth": { "description": "It strikes at the n-th such event; two numbers: at one from .. to, drawn by the seed.",
-                 "oneOf": [count(1, "The n-th."),
-                           { "type": "array", "items": count(1, "From, to."), "minItems": 2, "maxItems": 2 },
+        "nth": { "description": "Fires at the n-th occurrence of the trigger. With [from, to], the seed draws n. Default: 1.",
+                 "oneOf": [count(1, "The number of the occurrence."),
+                           { "type": "array", "items": count(1, "An end of the range."), "minItems": 2, "maxItems": 2 },
                            { "type": "string", "pattern": "^\\$" }] },
-        "times": count(1, "It strikes so often at most."),
-        "after": time("It strikes so long after the event."),
+        "times": count(1, "Fires at up to this many consecutive occurrences. Default: 1."),
+        "after": time("Fires this long after the trigger."),
         "at_once": { "type": "boolean", "description":
-            "Who dies of it neither writes nor sends anything after the event (false if absent)." },
-        "each": text("It counts and strikes once for each: node, region, region of TABLE, replica."),
-        "do": { "oneOf": [{ "$ref": "#/$defs/step" }, { "type": "string", "pattern": "^\\$" }] },
-        "node": target("Only events of this node."),
+            "The node that the rule kills writes and sends nothing after the event. Default: false." },
+        "each": text("Counts and fires separately for each `node`, `region`, `region of TABLE` or `replica`."),
+        "do": { "oneOf": [{ "$ref": "#/$defs/step" }, { "type": "string", "pattern": "^\\$" }],
+                "description": "The fault that the rule injects, or the `sql` that it sends until it succeeds. It is written like a step." },
+        "node": target("Only the triggers on this node count."),
     });
     if let Some(properties) = properties.as_object_mut() {
         for (field, _) in Event::SCHEMA.iter().flat_map(|(_, fields)| fields.iter()) {
-            properties.entry(*field).or_insert_with(|| json!({ "type": ["string", "integer"] }));
+            let what = format!("Only events whose field `{field}` matches this value count.");
+            properties
+                .entry(*field)
+                .or_insert_with(|| json!({ "type": ["string", "integer", "boolean"], "description": what }));
         }
     }
     json!({ "type": "object", "additionalProperties": false, "properties": properties, "required": ["do"],
@@ -215,65 +323,81 @@ fn rule(kinds: &[&str]) -> Value {
 }
 
 fn workload() -> Value {
-    object(json!({
-        "name": text("For reports."),
-        "kind": words(WORKLOADS),
-        "table": text("The table; ddl: what the names of its tables begin with; nexmark: none."),
-        "column": text("increment: the column."),
-        "query": text("check: what must return no row, whenever it is asked."),
-        "rows": count(1, "increment: it begins when the table has so many (1 if absent)."),
-        "clients": count(1, "How many clients (1 if absent)."),
-        "ops": count(1, "Statements of all clients together."),
-        "load_percent": { "type": "integer", "minimum": 1, "maximum": 100, "description":
-            "The first quarter of `ops` measures what the cluster takes; the others come at this share of it (absent: at once)." },
-        "data": text("The name that its statements are drawn by (the file's name if absent)."),
-        "mix": object(json!({
-            "insert": count(0, "Share."), "update": count(0, "Share."),
-            "delete": count(0, "Share."), "read": count(0, "Share."),
-        })),
-        "staleness": time("mutate, transfer and check: reads may be so old, and come from any replica (absent: they are of now)."),
-    }))
+    object(
+        "A group of clients. It ends after `ops` statements.",
+        json!({
+            "name": text("The workload's name, for reports."),
+            "kind": words("What the clients do.", WORKLOADS),
+            "table": text("The table. For `ddl`, the prefix of the tables that it creates. `nexmark` and `check` have none."),
+            "column": text("For `increment`: the column that is incremented."),
+            "query": text("For `check`: a query that must never return a row."),
+            "rows": count(1, "For `increment`: the workload begins when the table has this many rows. Default: 1."),
+            "clients": count(1, "The number of clients, at most 1000. Default: 1."),
+            "ops": count(1, "The number of statements of all clients together."),
+            "data": text("The name that seeds the workload's statements. Default: the scenario's name."),
+            "load_percent": percent(100, "The first quarter of `ops` measures the cluster's throughput, and the rest runs at this \
+                share of it. Default: full speed."),
+            "mix": object("For `mutate` and `transfer`: the weight of each kind of statement.", json!({
+                "insert": count(0, "The weight of inserts."), "update": count(0, "The weight of updates."),
+                "delete": count(0, "The weight of deletes."), "read": count(0, "The weight of reads."),
+            })),
+            "staleness": time("For `mutate`, `transfer` and `check`: reads may be this old, and may go to any replica. Default: none."),
+        }),
+    )
 }
 
 fn storm() -> Value {
-    object(json!({
-        "name": text("For reports."),
-        "kinds": { "type": "array", "items": words(StormKind::WORDS), "minItems": 1, "uniqueItems": true },
-        "from": time("When it begins."),
-        "until": time("When it ends."),
-        "every": time("How far two faults of a kind are apart, on average (5s if absent)."),
-        "targets": {
-            "type": "array", "items": { "$ref": "#/$defs/target" },
-            "description": "Whom it hits (absent: any node, and meta's leader). Who is parted, and whose messages are cut, is drawn \
-                whatever it says; leadership is moved of the region that it names, or of any.",
-        },
-    }))
+    object(
+        "Random faults within a span of time.",
+        json!({
+            "name": text("The storm's name, for reports."),
+            "kinds": { "type": "array", "items": { "enum": StormKind::WORDS }, "minItems": 1, "uniqueItems": true,
+                       "description": "The kinds of fault that are drawn." },
+            "from": time("When the storm begins, counted from the first step."),
+            "until": time("When the storm ends, counted from the first step."),
+            "every": time("The mean time between two faults of one kind. Default: 5s."),
+            "targets": {
+                "type": "array", "items": { "$ref": "#/$defs/target" },
+                "description": "The targets that each fault draws from. Default: any node, and meta's leader. Partitions and cuts \
+                    ignore this key. A leader transfer moves the region that the target names, or any region.",
+            },
+        }),
+    )
 }
 
 fn expect() -> Value {
     let texts = |what: &str| json!({ "type": "array", "items": { "type": "string" }, "description": what });
-    object(json!({
-        "result": texts("Queries whose rows are the same for every seed; reviewed in snapshots/."),
-        "holds": texts("Queries that return no row at the end."),
-        "happened": texts(&Happened::forms().join(" | ")),
-        "exempt": { "type": "array", "items": object(json!({
-            "oracle": words(NAMES), "reason": text("For those who read the scenario."),
-        })) },
-        "may_idle": { "type": "boolean", "description":
-            "Faults that meet nothing do not make it vacuous (false if absent)." },
-        "fills": { "enum": super::progress::FillDetail::WORDS, "description":
-            "Asks for a fill snapshot, with rows and keys (exact) or without (bounds). A rule with `progress` asks for one too; \
-             it is exact unless a write may race with a fill." },
-        "outcome": words(EXPECTED_OUTCOMES),
-    }))
+    let happened = format!(
+        "Sentences about what must have happened; otherwise the run is `vacuous`. Each may end with \"at least N times\", \"at \
+         most N times\", both, or \"exactly N times\". A count above the upper bound fails with `safety`. The sentences: {}",
+        Happened::forms().join(" | ")
+    );
+    object(
+        "What must be true at the end of a run.",
+        json!({
+            "result": texts("Queries whose rows are the same for every seed. They are compared with the scenario's snapshot."),
+            "holds": texts("Queries that must return no row at the end."),
+            "happened": texts(&happened),
+            "exempt": { "type": "array", "description": "Oracles whose findings are reported but do not fail the run.",
+                "items": object("One exempt oracle.", json!({
+                    "oracle": words("The oracle's name.", NAMES), "reason": text("Why the oracle does not apply."),
+                })) },
+            "may_idle": { "type": "boolean", "description":
+                "A fault without an effect does not make the run `vacuous`. Default: false." },
+            "fills": { "enum": super::progress::FillDetail::WORDS, "description":
+                "Asks for a fill snapshot, with rows and keys (exact) or without (bounds). A rule with `progress` asks for one too; \
+                 it is exact unless a write may race with a fill." },
+            "outcome": words("How the run must end. Any value but `pass` tests that a failure is detected. Default: pass.", EXPECTED_OUTCOMES),
+        }),
+    )
 }
 
 fn request_kinds() -> Vec<&'static str> {
     engine::server::message::Kind::ALL.iter().map(|(_, name)| *name).collect()
 }
 
-fn object(properties: Value) -> Value {
-    json!({ "type": "object", "additionalProperties": false, "properties": properties })
+fn object(what: &str, properties: Value) -> Value {
+    json!({ "type": "object", "additionalProperties": false, "properties": properties, "description": what })
 }
 
 fn text(what: &str) -> Value {
@@ -296,8 +420,12 @@ fn count(least: u64, what: &str) -> Value {
     json!({ "type": "integer", "minimum": least, "description": what })
 }
 
-fn words(words: &[&str]) -> Value {
-    json!({ "enum": words })
+fn percent(most: u64, what: &str) -> Value {
+    json!({ "type": "integer", "minimum": 1, "maximum": most, "description": what })
+}
+
+fn words(what: &str, words: &[&str]) -> Value {
+    json!({ "enum": words, "description": what })
 }
 
 #[cfg(test)]
@@ -341,8 +469,36 @@ mod tests {
         assert_eq!(keys(&schema, "/properties/storm/items/properties"), taken::<raw::Storm>());
         assert_eq!(keys(&schema, "/properties/expect/properties"), taken::<raw::Expect>());
         assert_eq!(keys(&schema, "/properties/expect/properties/exempt/items/properties"), taken::<raw::Exempt>());
+        assert_eq!(keys(&schema, "/$defs/step/properties/one_of/items/properties"), taken::<raw::Answer>());
         let rule = keys(&schema, "/properties/on/items/properties");
         assert!(raw::RULE_KEYS.iter().all(|key| rule.iter().any(|known| known == key)));
+    }
+
+    /// Every key below `schema`, with its own schema. The engine documents its options itself.
+    fn all_keys(schema: &Value) -> Vec<(&str, &Value)> {
+        let named = ["properties", "$defs"].into_iter().filter_map(|part| schema[part].as_object()).flatten();
+        let mut keys: Vec<(&str, &Value)> = named.map(|(key, schema)| (key.as_str(), schema)).collect();
+        let below =
+            keys.iter().filter(|(key, _)| *key != "options").map(|(_, schema)| *schema).chain(schema.get("items"));
+        let below: Vec<_> = below.flat_map(all_keys).collect();
+        keys.extend(below);
+        keys
+    }
+
+    #[test]
+    fn every_key_has_a_description() {
+        let schema = schema();
+        for (key, schema) in all_keys(&schema) {
+            assert!(schema["description"].as_str().is_some_and(|text| text.starts_with(|c: char| c != ' ')), "{key}");
+        }
+    }
+
+    #[test]
+    fn every_duration_key_explains_a_bare_number() {
+        let schema = schema();
+        for (key, _) in all_keys(&schema).into_iter().filter(|(_, schema)| schema["$ref"] == "#/$defs/time") {
+            assert!(super::super::position::DURATION_KEYS.contains(&key), "{key}");
+        }
     }
 
     #[test]

@@ -429,9 +429,9 @@ fn a_statement_that_is_refused_and_a_rule_that_never_strikes_are_told_by_their_l
     let project = Project::new();
     let with = |section: &str| SCENARIO.replace("[expect]", &format!("{section}\n[expect]"));
     let line = 1 + SCENARIO.lines().position(|line| line == "[expect]").unwrap();
-    project.write("scenarios/one.toml", &with("[[step]]\nsql = \"INSERT INTO t SELECT k, w FROM t\""));
-    let output = project.sim("run one --seeds 1..1", 10);
-    assert!(output.contains(&format!("line {line}: ")) && output.contains("[unknown_column]"), "{output}");
+    project.write("scenarios/one.toml", &with("[[step]]\nsql = \"INSERT INTO t SELECT k, v / (k - 1) FROM t\""));
+    let output = project.sim("run one --seeds 1..1", 16);
+    assert!(output.contains(&format!("line {line}: ")) && output.contains("[evaluation]"), "{output}");
     let rule = "[[on]]\nname = \"never\"\nevent = \"SnapshotInstalled\"\ndo = { crash = \"it\" }";
     project.write("scenarios/one.toml", &with(rule));
     let output = project.sim("run one --seeds 1..1", 14);

@@ -205,7 +205,9 @@ impl Injector {
 
     async fn send_statement(self, label: String, sql: String) -> Result<(), Failed> {
         let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
-        self.clients.execute(&label, &sql, PATIENCE).await.map_err(wrong)?;
+        let before = crate::run::refusal::Before::now(&self.clients);
+        let refused = |err| before.failure(&self.clients, &sql, &err, format!("{label}: {sql}: {err}"));
+        self.clients.execute(&label, &sql, PATIENCE).await.map_err(refused)?;
         self.credit(&label, 1);
         self.clients.learn().await.map_err(wrong)
     }

@@ -2,6 +2,7 @@
 
 use toml::Spanned;
 
+use super::super::dry_run::Task;
 use super::super::position::one_of;
 use super::super::raw::{self, Number};
 use super::super::target::table_name;
@@ -32,7 +33,7 @@ impl Decoder<'_> {
         let ops = self.number(&raw.ops, 1, MANY);
         let load_percent = self.number(&raw.load_percent, 1, 100);
         if raw.ops.is_none() {
-            self.source.wrong(span.clone(), "expected `ops`: it ends by count");
+            self.source.wrong(span.clone(), "expected `ops`: the number of statements after which the workload ends");
         }
         let kind = self.required(&raw.kind, span.clone(), &format!("`kind`: {}", WORKLOADS.join(" or ")))?;
         let Some((needed, taken)) = words_of(&kind) else {
@@ -50,7 +51,7 @@ impl Decoder<'_> {
         for (word, place) in given {
             match place {
                 Some(place) if !needed.contains(&word) && !taken.contains(&word) => {
-                    self.source.wrong(place, format!("`{word}` does not go with kind = \"{kind}\""));
+                    self.source.wrong(place, format!("`{word}` cannot be used with kind = \"{kind}\""));
                 }
                 None if needed.contains(&word) => {
                     self.source.wrong(span.clone(), format!("expected `{word}`: kind = \"{kind}\" needs it"));
@@ -78,10 +79,14 @@ impl Decoder<'_> {
             "transfer" => WorkloadKind::Transfer { table: table?, mix: self.mix(raw.mix?)?, staleness },
             "nexmark" => WorkloadKind::Nexmark,
             "metrics" => WorkloadKind::Metrics { table: table? },
-            "ddl" => WorkloadKind::Ddl { table: table? },
+            "ddl" => {
+                self.tasks.push((span, Task::Churn(table.clone()?)));
+                WorkloadKind::Ddl { table: table? }
+            }
             "check" => {
                 let query = raw.query?;
-                self.parse_sql(&query, None);
+                self.parse_sql(&query, &[]);
+                self.tasks.push((query.span(), Task::Anytime(query.get_ref().clone())));
                 WorkloadKind::Check { query: query.into_inner(), staleness }
             }
             _ => WorkloadKind::Increment { table: table?, column: raw.column?.into_inner(), rows },
@@ -100,7 +105,7 @@ impl Decoder<'_> {
             read: part(&raw.read),
         };
         if mix == Mix::default() {
-            self.source.wrong(span, "expected a share above 0 of insert, update, delete or read");
+            self.source.wrong(span, "expected a weight above 0 for insert, update, delete or read");
             return None;
         }
         Some(mix)

@@ -16,7 +16,7 @@ pub(in crate::scenario) const EXPECTED_OUTCOMES: &[&str] = &["pass", "safety", "
 impl Decoder<'_> {
     pub(super) fn expect(&mut self, raw: Option<Spanned<raw::Expect>>) -> Option<Expect> {
         let Some(raw) = raw else {
-            self.source.wrong(0..0, "expected `[expect]`: what must be true");
+            self.source.wrong(0..0, "expected `[expect]`: what must be true at the end of a run");
             return None;
         };
         let span = raw.span();
@@ -29,14 +29,17 @@ impl Decoder<'_> {
             _ => self.parsed(&raw.outcome).unwrap_or(Outcome::Pass),
         };
         if raw.result.is_empty() && raw.holds.is_empty() && raw.happened.is_empty() && outcome == Outcome::Pass {
-            self.source.wrong(span.clone(), "expected some of `result`, `holds` and `happened`");
+            self.source.wrong(span.clone(), "expected at least one of `result`, `holds` and `happened`");
         }
         let mut result = Vec::new();
         for query in raw.result {
             if outcome != Outcome::Pass {
-                self.source.wrong(query.span(), "a run that is to fail has no result");
+                self.source.wrong(
+                    query.span(),
+                    "`result` needs `outcome = \"pass\"`: a run that fails does not reach its end",
+                );
             }
-            self.parse_sql(&query, None);
+            self.query(&query);
             self.source.take(query.span(), seed_independent(query.get_ref()));
             result.push(query.into_inner());
         }
@@ -57,14 +60,14 @@ impl Decoder<'_> {
                 self.source.wrong(text_span(&one.oracle), one_of("an oracle", oracle, NAMES));
             }
             if exempt.iter().any(|known: &Exempt| Some(&known.oracle) == oracle.as_ref()) {
-                self.source.wrong(text_span(&one.oracle), "the oracle is exempt already: give one reason");
+                self.source.wrong(text_span(&one.oracle), "the oracle is listed twice");
             }
-            let reason = self.required(&one.reason, span, "`reason`: for those who read the scenario");
+            let reason = self.required(&one.reason, span, "`reason`: why the oracle does not apply");
             exempt.extend(oracle.zip(reason).map(|(oracle, reason)| Exempt { oracle, reason }));
         }
         let mut holds = Vec::new();
         for query in raw.holds {
-            self.parse_sql(&query, None);
+            self.query(&query);
             holds.push(Held { line: self.source.line(query.span().start), sql: query.into_inner() });
         }
         let fills = self.parsed(&raw.fills);
@@ -78,7 +81,7 @@ fn seed_independent(query: &str) -> Result<(), String> {
     let words: Vec<&str> = lower.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').collect();
     for word in ["now", "random", "uuid", "current_timestamp", "current_date", "current_time", "today"] {
         if words.contains(&word) {
-            return Err(format!("expected a query with the same rows for every seed; `{word}` has others"));
+            return Err(format!("expected a query with the same rows for every seed; `{word}` differs between runs"));
         }
     }
     if words.windows(2).any(|pair| pair == ["sys", "regions"]) {
@@ -86,7 +89,7 @@ fn seed_independent(query: &str) -> Result<(), String> {
     }
     let limited = words.contains(&"limit");
     if limited && !words.windows(2).any(|pair| pair == ["order", "by"]) {
-        return Err("expected ORDER BY beside LIMIT: else the plan decides which rows there are".to_string());
+        return Err("expected ORDER BY with LIMIT: without it, the rows differ between runs".to_string());
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ impl Decoder<'_> {
             "transfer_leader" => {
                 let region: Regions = self.parsed(&raw.transfer_leader)?;
                 if region == Regions::One(Region::It) && !self.in_rule {
-                    self.source.wrong(at.clone(), "\"it\" means something only in a rule");
+                    self.source.wrong(at.clone(), "\"it\" can be used only in a rule");
                 }
                 self.speaks_of_regions(at, &region);
                 Fault::TransferLeader { region, to: self.target(&raw.to), back_after: self.parsed(&raw.back_after) }
@@ -80,7 +80,7 @@ impl Decoder<'_> {
             }
             "heal" => {
                 if raw.heal.is_some_and(|heal| !heal.into_inner()) {
-                    self.source.wrong(at, "expected `heal = true`: all partitions end");
+                    self.source.wrong(at, "expected `heal = true`, which ends all partitions");
                 }
                 Fault::Heal
             }
@@ -152,7 +152,7 @@ impl Decoder<'_> {
     fn cut(&mut self, raw: Spanned<raw::Cut>) -> Option<Fault> {
         let span = raw.span();
         let raw = raw.into_inner();
-        let kind = self.required_word(&raw.kind, span.clone(), "`kind`: which requests");
+        let kind = self.required_word(&raw.kind, span.clone(), "`kind`: the kind of request");
         let side = self.required_word(&raw.side, span, "`side`: request or answer");
         let from = self.target(&raw.from);
         let to = self.target(&raw.to);
@@ -166,25 +166,27 @@ impl Decoder<'_> {
         let span = raw.span();
         let raw = raw.into_inner();
         let node = self.required_target(&raw.node, span.clone(), "`node`");
-        let op = self.required_word(&raw.op, span.clone(), "`op`: which operations");
+        let op = self.required_word(&raw.op, span.clone(), "`op`: the disk operation");
         let effect = self.required_word(&raw.effect, span.clone(), "`effect`");
         let delay = self.parsed(&raw.delay);
         match (effect, delay) {
-            (Some(DiskEffect::Slow), None) => self.source.wrong(span, "expected `delay`: how long they take"),
+            (Some(DiskEffect::Slow), None) => {
+                self.source.wrong(span, "expected `delay`: the extra time that each operation takes")
+            }
             (Some(effect), Some(_)) if effect != DiskEffect::Slow => {
-                self.source.wrong(text_span(&raw.delay), format!("`delay` goes with \"slow\", not with \"{effect}\""));
+                self.source.wrong(text_span(&raw.delay), format!("`delay` applies to \"slow\", not to \"{effect}\""));
             }
             _ => {}
         }
         if let (Some(effect), Some(op)) = (effect, op)
             && let Some(only) = effect.only_with().filter(|only| *only != op)
         {
-            self.source.wrong(text_span(&raw.op), format!("\"{effect}\" goes with \"{only}\", not with \"{op}\""));
+            self.source.wrong(text_span(&raw.op), format!("\"{effect}\" applies to \"{only}\", not to \"{op}\""));
         }
         if let Some(deadly) = effect.filter(DiskEffect::is_deadly) {
             for (word, at) in [("times", place(&raw.times)), ("for", place(&raw.lasts))] {
                 if let Some(at) = at {
-                    self.source.wrong(at, format!("`{word}` does not go with \"{deadly}\": it happens once"));
+                    self.source.wrong(at, format!("`{word}` cannot be used with \"{deadly}\", which happens once"));
                 }
             }
         }
@@ -204,7 +206,7 @@ impl Decoder<'_> {
             let place = kind.span();
             if let Some(kind) = self.source.take(place.clone(), kind.get_ref().parse::<StormKind>()) {
                 if kinds.contains(&kind) {
-                    self.source.wrong(place, format!("{kind} is there twice"));
+                    self.source.wrong(place, format!("{kind} is listed twice"));
                 } else if self.nodes < kind.least_nodes() {
                     let (least, are) = (kind.least_nodes(), if self.nodes == 1 { "is one" } else { "are two" });
                     let least = if least == 2 { "two" } else { "three" };
@@ -214,23 +216,23 @@ impl Decoder<'_> {
             }
         }
         if kinds.is_empty() {
-            self.source.wrong(span.clone(), format!("expected `kinds`: some of {}", StormKind::WORDS.join(", ")));
+            self.source.wrong(span.clone(), format!("expected `kinds`: a list of {}", StormKind::WORDS.join(", ")));
         }
         let mut targets = Vec::new();
         for target in raw.targets {
             targets.extend(self.target(&Some(target)));
         }
-        let from: Option<Period> = self.required_word(&raw.from, span.clone(), "`from`: when it begins");
-        let until: Option<Period> = self.required_word(&raw.until, span.clone(), "`until`: when it ends");
+        let from: Option<Period> = self.required_word(&raw.from, span.clone(), "`from`: when the storm begins");
+        let until: Option<Period> = self.required_word(&raw.until, span.clone(), "`until`: when the storm ends");
         let every = self.parsed(&raw.every).unwrap_or(Period::ms(5_000));
         if every.ms == 0 {
-            self.source.wrong(text_span(&raw.every), "expected a time above 0");
+            self.source.wrong(text_span(&raw.every), "expected a duration above 0");
         }
         let (from, until) = (from?, until?);
         if until <= from {
             self.source.wrong(span, "expected `until` after `from`");
         } else if (until.ms - from.ms) / every.ms.max(1) > 10_000 {
-            self.source.wrong(span, "expected at most 10000 faults of a kind: make `every` longer");
+            self.source.wrong(span, "expected at most 10000 faults of a kind; make `every` longer");
         }
         Some(Storm { name, kinds, from, until, every, targets })
     }

@@ -106,7 +106,7 @@ impl Decoder<'_> {
         let known: Vec<&str> = made.keys().map(String::as_str).collect();
         for (span, table, region) in spoken {
             match (made.get(&table), region) {
-                (None, _) => self.source.wrong(span, one_of("a table or view that a step makes", &table, &known)),
+                (None, _) => self.source.wrong(span, one_of("a table or view that a step creates", &table, &known)),
                 (Some(regions), Some(region)) if region >= *regions => {
                     let last = regions - 1;
                     let there = if last == 0 { String::new() } else { format!(" to {table}/{last}") };

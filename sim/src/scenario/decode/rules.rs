@@ -28,7 +28,7 @@ impl Decoder<'_> {
             (None, None, None) if is_of_fill => self.fill_place(&mut raw, span.clone()).map(Trigger::Fill),
             _ if is_of_fill => {
                 self.source
-                    .wrong(span.clone(), "expected `fill` without `event`, `durable` and `sending`: make two rules");
+                    .wrong(span.clone(), "expected `fill` without `event`, `durable` and `sending`; write two rules");
                 None
             }
             (None, Some(durable), None) => self.durable(durable, &mut raw).map(Trigger::Durable),
@@ -36,7 +36,7 @@ impl Decoder<'_> {
             (_, None, None) => self.event(&mut raw, span.clone()).map(Trigger::Event),
             (event, ..) => {
                 let at = event.as_ref().map_or(span.clone(), Spanned::span);
-                self.source.wrong(at, "expected one of `event`, `durable` and `sending`: make two rules");
+                self.source.wrong(at, "expected one of `event`, `durable` and `sending`; write two rules");
                 None
             }
         };
@@ -54,7 +54,7 @@ impl Decoder<'_> {
         let after = self.parsed(&raw.after);
         let at_once = raw.at_once.filter(|at_once| *at_once.get_ref());
         let Some(action) = raw.action else {
-            self.source.wrong(span, "expected `do = { .. }`: what is done at the event");
+            self.source.wrong(span, "expected `do = { .. }`: the fault or statement that the rule triggers");
             return None;
         };
         let at = action.span();
@@ -66,12 +66,12 @@ impl Decoder<'_> {
             Action::Sql(statement) => Fault::Sql(statement.sql),
             _ => {
                 let faults = VERBS[7..].join(", ");
-                self.source.wrong(at, format!("expected `sql` or a fault ({faults}): a rule does not wait"));
+                self.source.wrong(at, format!("expected `sql` or a fault ({faults}): a rule cannot have other steps"));
                 return None;
             }
         };
         if let Some(at_once) = at_once.as_ref().filter(|_| !fault.is_a_death() || after.is_some()) {
-            let message = "expected `at_once` with power_loss or crash and without `after`: all else strikes later";
+            let message = "expected `at_once` with power_loss or crash and without `after`: other faults cannot take effect within the event";
             self.source.wrong(at_once.span(), message);
         }
         // A node that dies at a place in a fill must not send the next batch.
@@ -92,7 +92,10 @@ impl Decoder<'_> {
             [one] if bounds.len() == 1 && *one > 0 => (*one, *one),
             [least, most] if bounds.len() == 2 && 0 < *least && least <= most => (*least, *most),
             _ => {
-                self.source.wrong(raw.span(), "expected a whole number from 1, or two like [3, 20]: from .. to");
+                self.source.wrong(
+                    raw.span(),
+                    "expected a whole number from 1, or two like [3, 20] for a range that the seed draws from",
+                );
                 (1, 1)
             }
         }
@@ -101,8 +104,8 @@ impl Decoder<'_> {
     fn durable(&mut self, raw: Spanned<raw::Durable>, rule: &mut raw::Rule) -> Option<Durable> {
         let span = raw.span();
         let raw = raw.into_inner();
-        let file = self.required_word(&raw.file, span.clone(), "`file`: what comes to last");
-        let step = self.required_word(&raw.step, span.clone(), "`step`: how");
+        let file = self.required_word(&raw.file, span.clone(), "`file`: the kind of file");
+        let step = self.required_word(&raw.step, span.clone(), "`step`: fsync, rename or remove");
         let when = self.required_word(&raw.when, span.clone(), &format!("`when`: {}", When::WORDS.join(" or ")));
         let node = self.rule_node(&rule.node);
         let mut regions = None;
@@ -115,7 +118,7 @@ impl Decoder<'_> {
                 ("region", _) => self.source.wrong(value.span(), "expected regions, like \"flights/*\""),
                 (other, _) => {
                     let known = [raw::RULE_KEYS, &["region"]].concat();
-                    self.source.wrong(field.span(), one_of("a word of a rule with `durable`", other, &known));
+                    self.source.wrong(field.span(), one_of("a key of a rule with `durable`", other, &known));
                 }
             }
         }
@@ -126,12 +129,12 @@ impl Decoder<'_> {
     fn sending(&mut self, raw: Spanned<raw::Sending>, rule: &mut raw::Rule) -> Option<Sending> {
         let span = raw.span();
         let raw = raw.into_inner();
-        let kind = self.required_word(&raw.kind, span.clone(), "`kind`: what is called");
+        let kind = self.required_word(&raw.kind, span.clone(), "`kind`: the kind of request");
         let side = self.required_word(&raw.side, span.clone(), &format!("`side`: {}", Side::WORDS.join(" or ")));
         let when = self.required_word(&raw.when, span, &format!("`when`: {}", When::WORDS.join(" or ")));
         let node = self.rule_node(&rule.node);
         for (field, _) in std::mem::take(&mut rule.fields) {
-            let message = one_of("a word of a rule with `sending`", field.get_ref(), raw::RULE_KEYS);
+            let message = one_of("a key of a rule with `sending`", field.get_ref(), raw::RULE_KEYS);
             self.source.wrong(field.span(), message);
         }
         Some(Sending { when: when?, kind: kind?, side: side?, node })
@@ -149,7 +152,7 @@ impl Decoder<'_> {
     }
 
     fn event(&mut self, raw: &mut raw::Rule, span: Range<usize>) -> Option<Condition> {
-        let event = self.required(&raw.event, span, "`event`, `durable` or `sending`: what it waits for");
+        let event = self.required(&raw.event, span, "`event`, `fill`, `durable` or `sending`: what triggers the rule");
         let mut condition = event.and_then(|event| self.source.take(text_span(&raw.event), Condition::of(&event)));
         let node = self.rule_node(&raw.node);
         if let Some(condition) = &mut condition {
@@ -175,7 +178,7 @@ impl Decoder<'_> {
             let event = engine::event::Event::SCHEMA.iter().find(|(name, _)| *name == condition.event);
             let fields = event.into_iter().flat_map(|(_, fields)| fields.iter().map(|(name, _)| *name));
             let words: Vec<&str> = raw::RULE_KEYS.iter().copied().chain(fields).collect();
-            let what = format!("a word of a rule or a field of {}", condition.event);
+            let what = format!("a key of a rule or a field of {}", condition.event);
             let required = condition
                 .require(field.get_ref(), &text)
                 .map_err(|message| if known { message } else { one_of(&what, field.get_ref(), &words) });
@@ -208,8 +211,8 @@ fn lacks(trigger: &Trigger, each: &Each) -> Option<String> {
             (!has).then(|| format!("{} has no field `{field}` to count by", condition.event))
         }
         Trigger::Durable(durable) => (!durable.file.is_of_a_replica())
-            .then(|| format!("a {} has no {field} to count by: it is not of one replica", durable.file)),
-        Trigger::Sending(_) => Some(format!("a sending has no {field} to count by")),
+            .then(|| format!("a {} has no {field} to count by: it does not belong to a replica", durable.file)),
+        Trigger::Sending(_) => Some(format!("a rule with `sending` has no {field} to count by")),
         Trigger::Fill(_) => None,
     }
 }

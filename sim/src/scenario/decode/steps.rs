@@ -1,23 +1,22 @@
 //! Steps: statements, loads, waits, and what goes with them.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::Path;
 
-use arrow::compute::can_cast_types;
-use arrow::datatypes::SchemaRef;
-use engine::error::Error;
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use toml::Spanned;
 
+use super::super::answer::Answer;
 use super::super::condition::Condition;
+use super::super::dry_run::Task;
 use super::super::period::Period;
-use super::super::position::{beside, one_of};
+use super::super::position::one_of;
 use super::super::raw::{self, Text};
-use super::super::sql_type::SqlType;
+use super::super::synonyms::meant;
 use super::super::target::{Regions, table_name};
-use super::super::{Action, Load, Statement, Step, Unknown, Until, Wait};
+use super::super::{Action, Statement, Step, Unknown, Until, Wait};
 use super::{Decoder, MANY, place, text_span};
+
+/// Up to so many tasks, a dry run replays the steps of a `repeat` twice. Nested ones would double without end.
+const REPLAYED_TWICE_MAX: usize = 10_000;
 
 /// The words that say what a step does.
 pub(in crate::scenario) const VERBS: &[&str] = &[
@@ -57,6 +56,8 @@ pub(in crate::scenario) const VERBS: &[&str] = &[
 pub(in crate::scenario) const MODIFIERS: &[(&str, &[&str])] = &[
     ("error", &["sql"]),
     ("rows", &["sql"]),
+    ("returns", &["sql"]),
+    ("one_of", &["sql"]),
     ("client", &["sql", "load"]),
     ("node", &["sql"]),
     ("within", &["sql", "load"]),
@@ -87,13 +88,25 @@ impl Decoder<'_> {
     pub(super) fn action(&mut self, raw: raw::Step, span: Range<usize>) -> Option<Action> {
         let (verb, at) = self.verb(&raw, span)?;
         match verb {
-            "sql" => self.statement(raw).map(Action::Sql),
-            "load" => self.load(raw).map(Action::Load),
+            "sql" => {
+                let statement = self.statement(raw)?;
+                let task =
+                    if self.in_rule { Task::Anytime(statement.sql.clone()) } else { Task::Sql(statement.clone()) };
+                self.tasks.push((at, task));
+                Some(Action::Sql(statement))
+            }
+            "load" => {
+                let at = raw.load.as_ref().and_then(|load| place(&load.get_ref().file)).unwrap_or(at);
+                let load = self.load(raw)?;
+                self.tasks.push((at, Task::Load(load.clone())));
+                Some(Action::Load(load))
+            }
             "join" => {
                 let name = raw.join?.into_inner();
+                self.tasks.push((at.clone(), Task::Join(name.clone())));
                 if self.started.remove(&name).is_none() {
                     let open: Vec<&str> = self.started.keys().map(String::as_str).collect();
-                    let message = one_of("the name of a statement that was started before", &name, &open);
+                    let message = one_of("the name that an earlier step gave with `start`", &name, &open);
                     self.source.wrong(at, message);
                 }
                 Some(Action::Join(name))
@@ -101,19 +114,23 @@ impl Decoder<'_> {
             "wait" => self.wait(raw.wait?).map(Action::Wait),
             "check" => {
                 let query = raw.check?;
-                self.parse_sql(&query, None);
+                self.query(&query);
                 Some(Action::Check(query.into_inner()))
             }
             "sleep" => self.parsed(&raw.sleep).map(Action::Sleep),
             "repeat" => {
                 let times = self.number(&raw.repeat, 1, MANY)? as u32;
                 let Some(steps) = raw.steps else {
-                    self.source.wrong(at, "expected `steps = [{ .. }, ..]`: what is repeated");
+                    self.source.wrong(at, "expected `steps = [{ .. }, ..]`: the steps to repeat");
                     return None;
                 };
                 // The second time round nothing of the first may be open, and what was open before is joined once.
                 let before = std::mem::take(&mut self.started);
+                let first_task = self.tasks.len();
                 let steps = self.steps(steps.into_inner());
+                if times > 1 && self.tasks.len() <= REPLAYED_TWICE_MAX {
+                    self.tasks.extend_from_within(first_task..);
+                }
                 for (name, span) in std::mem::replace(&mut self.started, before) {
                     self.source.wrong(span, format!("expected a later step `join = \"{name}\"` in the same `repeat`"));
                 }
@@ -128,54 +145,57 @@ impl Decoder<'_> {
         let verbs: Vec<_> = set_verbs(raw).into_iter().zip(VERBS).filter_map(|(at, verb)| Some((*verb, at?))).collect();
         let (verb, at) = match verbs.as_slice() {
             [] => {
-                self.source.wrong(span, format!("expected one of {}", VERBS.join(", ")));
+                self.source.wrong(span, format!("expected an action: one of {}", VERBS.join(", ")));
                 return None;
             }
             [(verb, at)] => (*verb, at.clone()),
             [(first, _), (second, at), ..] => {
                 self.source
-                    .wrong(at.clone(), format!("expected one verb, found `{first}` and `{second}`: make two steps"));
+                    .wrong(at.clone(), format!("expected one action, found `{first}` and `{second}`; write two steps"));
                 return None;
             }
         };
         for (at, (word, verbs)) in set_modifiers(raw).into_iter().zip(MODIFIERS) {
             if let Some(at) = at.clone().filter(|_| self.in_rule && verb == "sql") {
-                self.source
-                    .wrong(at, format!("`{word}` does not go with `sql` in a rule: it is said until it succeeds"));
+                self.source.wrong(
+                    at,
+                    format!("`{word}` cannot be used with `sql` in a rule: the statement is sent until it succeeds"),
+                );
             } else if let Some(at) = at
                 && !verbs.contains(&verb)
             {
-                self.source.wrong(at, format!("`{word}` goes with {}, not with `{verb}`", verbs.join(", ")));
+                let fitting = MODIFIERS.iter().filter(|(_, verbs)| verbs.contains(&verb)).map(|(word, _)| *word);
+                let hint = meant(word, &fitting.collect::<Vec<_>>())
+                    .map_or(String::new(), |word| format!("; did you mean `{word}`?"));
+                self.source.wrong(at, format!("`{word}` applies to {}, not to `{verb}`{hint}", verbs.join(", ")));
             }
         }
         Some((verb, at))
     }
 
-    fn statement(&mut self, raw: raw::Step) -> Option<Statement> {
-        let sql = raw.sql?;
+    fn statement(&mut self, mut raw: raw::Step) -> Option<Statement> {
+        let sql = raw.sql.take()?;
         if sql.get_ref().trim().is_empty() {
             self.source.wrong(sql.span(), "expected a statement");
         }
-        self.parse_sql(&sql, raw.error.as_ref().map(|code| code.get_ref().as_str()));
-        if let Some(code) = &raw.error {
-            let name = code.get_ref().as_str();
-            if !Error::CODES.contains(&name) {
-                self.source.wrong(code.span(), one_of("the code of an error", name, Error::CODES));
-            }
-        }
-        if let (Some(_), Some(rows)) = (&raw.error, &raw.rows) {
-            self.source.wrong(rows.span(), "expected `error` or `rows`: a statement that fails has no rows");
-        }
+        let answers = self.answers(&mut raw);
+        self.parse_sql(&sql, &answers.iter().filter_map(|answer| answer.error.as_deref()).collect::<Vec<_>>());
+        let (Answer { error, rows, returns, .. }, one_of) = match <[Answer; 1]>::try_from(answers) {
+            Ok([only]) => (only, Vec::new()),
+            Err(several) => (Answer::default(), several),
+        };
         let unknown = self.unknown(&raw.unknown);
         if raw.node.is_some() && unknown == Unknown::Retry {
             let message =
-                "`retry` does not go with `node`: only a client of its own can resend under the same request id";
+                "`retry` cannot be used with `node`: a node cannot resend a statement under the same request id";
             self.source.wrong(text_span(&raw.unknown), message);
         }
         Some(Statement {
             sql: sql.into_inner(),
-            error: raw.error.map(Spanned::into_inner),
-            rows: self.number(&raw.rows, 0, i64::MAX),
+            error,
+            rows,
+            returns,
+            one_of,
             client: raw.client.map(Spanned::into_inner),
             node: self.target(&raw.node),
             within: self.parsed(&raw.within),
@@ -184,59 +204,25 @@ impl Decoder<'_> {
         })
     }
 
-    fn load(&mut self, raw: raw::Step) -> Option<Load> {
-        let load = raw.load?;
-        let span = load.span();
-        let load = load.into_inner();
-        let table = self.required(&load.table, span.clone(), "`table`");
-        let table = table.and_then(|table| self.source.take(text_span(&load.table), table_name(&table)));
-        if let Some(table) = &table {
-            self.speaks_of(text_span(&load.table), table);
-        }
-        let file = self.required(&load.file, span.clone(), "`file`: a Parquet file, relative to the scenario");
-        let columns = file.as_ref().and_then(|file| {
-            let columns = columns_of(self.directory, Path::new(file));
-            self.source.take(text_span(&load.file), columns)
-        });
-        let client = raw.client.map(Spanned::into_inner);
-        let within = self.parsed(&raw.within);
-        let unknown = self.unknown(&raw.unknown);
-        if unknown == Unknown::Ignore {
-            let message = "`ignore` does not go with `load`: which rows there are would not be known";
-            self.source.wrong(text_span(&raw.unknown), message);
-        }
-        let start = self.start(raw.start);
-        let mut casts = BTreeMap::new();
-        for (name, to) in load.casts {
-            let to_type = self.source.take(to.span(), to.get_ref().parse::<SqlType>());
-            if let (Some(columns), Some(to_type)) = (&columns, to_type) {
-                let castable = can_be_cast(columns, name.get_ref(), to_type);
-                self.source.take(name.span(), castable);
-                casts.insert(name.into_inner(), to_type);
-            }
-        }
-        let rows = self.number(&load.rows, 1, i64::MAX);
-        let batch = self.number(&load.batch, 1, MANY).unwrap_or(500);
-        let ingest = load.ingest.map(Spanned::into_inner);
-        Some(Load { table: table?, file: file?, rows, batch, ingest, casts, client, within, unknown, start })
-    }
-
-    fn unknown(&mut self, raw: &Text) -> Unknown {
+    pub(super) fn unknown(&mut self, raw: &Text) -> Unknown {
         match raw.as_ref().map(|text| text.get_ref().as_str()) {
             None | Some("fail") => Unknown::Fail,
             Some("retry") => Unknown::Retry,
             Some("ignore") => Unknown::Ignore,
             Some(other) => {
-                self.source.wrong(text_span(raw), one_of("what to do", other, &["fail", "retry", "ignore"]));
+                self.source.wrong(
+                    text_span(raw),
+                    one_of("a way to handle an unknown outcome", other, &["fail", "retry", "ignore"]),
+                );
                 Unknown::Fail
             }
         }
     }
 
-    fn start(&mut self, raw: Text) -> Option<String> {
+    pub(super) fn start(&mut self, raw: Text) -> Option<String> {
         let name = raw?;
         if self.started.insert(name.get_ref().clone(), name.span()).is_some() {
-            self.source.wrong(name.span(), format!("\"{}\" is under way already: join it first", name.get_ref()));
+            self.source.wrong(name.span(), format!("\"{}\" is already running; join it first", name.get_ref()));
         }
         Some(name.into_inner())
     }
@@ -327,6 +313,8 @@ fn set_modifiers(raw: &raw::Step) -> [Option<Range<usize>>; MODIFIERS.len()] {
     [
         place(&raw.error),
         place(&raw.rows),
+        place(&raw.returns),
+        place(&raw.one_of),
         place(&raw.client),
         place(&raw.node),
         place(&raw.within),
@@ -342,30 +330,4 @@ fn set_modifiers(raw: &raw::Step) -> [Option<Range<usize>>; MODIFIERS.len()] {
         place(&raw.back_after),
         place(&raw.direction),
     ]
-}
-
-/// The columns of a data file, which must be one that can be read.
-fn columns_of(directory: &Path, file: &Path) -> Result<SchemaRef, String> {
-    if file.is_absolute() {
-        return Err("expected a path relative to the scenario".to_string());
-    }
-    let path = directory.join(file);
-    let opened = std::fs::File::open(&path).map_err(|err| match err.kind() {
-        std::io::ErrorKind::NotFound => format!("there is no file {}{}", path.display(), beside(&path)),
-        _ => format!("{} cannot be read: {err}", path.display()),
-    })?;
-    let reader = ParquetRecordBatchReaderBuilder::try_new(opened);
-    reader.map(|reader| reader.schema().clone()).map_err(|err| format!("{} is no Parquet file: {err}", path.display()))
-}
-
-/// Whether the file's column of that name can be of the type.
-fn can_be_cast(columns: &SchemaRef, name: &str, to: SqlType) -> Result<(), String> {
-    let Ok(column) = columns.field_with_name(name) else {
-        let names: Vec<&str> = columns.fields().iter().map(|field| field.name().as_str()).collect();
-        return Err(one_of("a column of the file", name, &names));
-    };
-    if can_cast_types(column.data_type(), &to.0.to_arrow()) {
-        return Ok(());
-    }
-    Err(format!("the column is {} in the file, which cannot be cast to {to}", column.data_type()))
 }

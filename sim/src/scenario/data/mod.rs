@@ -1,0 +1,158 @@
+//! Reads the data file of a `load` step as rows of a table.
+//!
+//! 1. [`Format`] is taken from the step, the file's first bytes or its extension.
+//! 2. A text file is decoded (`encoding`) and split into named cells (`delimited`, `json`).
+//! 3. The file's columns are matched to the table's by name (`columns`).
+//! 4. The cells of a column are converted to its type (`cells`, `number`, `time`).
+//!
+//! An ambiguous value such as `03/04/2024` or `1,234` is decided by the other values of its column. If they do not decide it, the
+//! file is refused, and the message names the key of [`Dialect`] that does. No value is rounded or dropped without such a key.
+
+mod cells;
+mod columns;
+mod delimited;
+mod dialect;
+pub(super) mod encoding;
+mod json;
+mod number;
+mod parquet;
+mod sheet;
+#[cfg(test)]
+mod tests;
+mod time;
+
+use std::fmt::Display;
+use std::io::Read;
+use std::path::Path;
+
+use arrow::array::{ArrayRef, RecordBatch};
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::SchemaRef;
+use engine::meta::catalog::TableDef;
+use engine::types::ColumnType;
+
+use super::Load;
+use super::position::beside;
+use crate::text::counted;
+pub(super) use cells::value_of;
+pub use dialect::{Charset, DateFormat, DecimalMark, Delimiter, Dialect, Format};
+
+/// The size of a CSV, TSV or JSON file at most.
+pub const TEXT_BYTES_MAX: u64 = 64 << 20;
+/// The values of a CSV, TSV or JSON file at most: rows times columns.
+pub const TEXT_VALUES_MAX: usize = 5_000_000;
+/// The size of a Parquet file at most.
+pub const PARQUET_BYTES_MAX: u64 = 1 << 30;
+/// The values that a step loads from a Parquet file at most.
+pub const PARQUET_VALUES_MAX: u64 = 100_000_000;
+
+/// What is wrong with a data file. The caller adds the file's name.
+#[derive(Debug)]
+struct Mistake {
+    line: Option<u32>,
+    message: String,
+}
+
+impl Mistake {
+    fn at(line: u32, message: impl Into<String>) -> Mistake {
+        Mistake { line: Some(line), message: message.into() }
+    }
+
+    fn of_file(message: impl Display) -> Mistake {
+        Mistake { line: None, message: message.to_string() }
+    }
+
+    fn in_file(self, file: &str) -> String {
+        match self.line {
+            Some(line) => format!("{file}:{line}: {}", self.message),
+            None => format!("{file}: {}", self.message),
+        }
+    }
+}
+
+/// The rows that `load` inserts into `table`, in batches. `directory` is the scenario's.
+///
+/// # Errors
+/// The message names the file and the cause, and the line and the column of a wrong value.
+pub fn read(directory: &Path, load: &Load, table: &TableDef) -> Result<Vec<RecordBatch>, String> {
+    let (format, content) = open(directory, &load.file, load.dialect.format)?;
+    let batches = match format {
+        Format::Parquet => parquet::read(content, load, table),
+        text => read_text(text, &content, load, table),
+    };
+    batches.map_err(|mistake| mistake.in_file(&load.file))
+}
+
+/// Checks what can be checked without the table. Returns the columns and the row count of a Parquet file.
+pub(super) fn inspect(
+    directory: &Path,
+    file: &str,
+    format: Option<Format>,
+) -> Result<Option<(SchemaRef, u64)>, String> {
+    match open(directory, file, format)? {
+        (Format::Parquet, content) => parquet::describe(content).map(Some).map_err(|mistake| mistake.in_file(file)),
+        _ => Ok(None),
+    }
+}
+
+/// Refuses a step that asks for more rows than the file has.
+pub(super) fn check_rows(wanted: Option<u64>, found: u64) -> Result<(), String> {
+    match wanted {
+        Some(wanted) if wanted > found => {
+            Err(format!("`rows` is {wanted}, but the file has {}", counted(found, "row")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The format and the content of a file that is within the limits.
+fn open(directory: &Path, file: &str, format: Option<Format>) -> Result<(Format, Vec<u8>), String> {
+    let path = directory.join(file);
+    let unreadable = |err: std::io::Error| match err.kind() {
+        std::io::ErrorKind::NotFound => format!("there is no file {}{}", path.display(), beside(&path)),
+        _ => format!("{} cannot be read: {err}", path.display()),
+    };
+    let metadata = std::fs::metadata(&path).map_err(unreadable)?;
+    if !metadata.is_file() {
+        return Err(format!("{} is not a regular file", path.display()));
+    }
+    let mut opened = std::fs::File::open(&path).map_err(unreadable)?;
+    let mut content = Vec::new();
+    opened.by_ref().take(64).read_to_end(&mut content).map_err(unreadable)?;
+    let format = Format::of(&path, &content, format).map_err(|message| format!("{file}: {message}"))?;
+    let limit = if format == Format::Parquet { PARQUET_BYTES_MAX } else { TEXT_BYTES_MAX };
+    if metadata.len() > limit {
+        let (size, limit) = (metadata.len(), limit >> 20);
+        return Err(format!("{file}: the file has {size} bytes; the limit for the format {format} is {limit} MiB"));
+    }
+    opened.take(limit).read_to_end(&mut content).map_err(unreadable)?;
+    Ok((format, content))
+}
+
+fn read_text(format: Format, content: &[u8], load: &Load, table: &TableDef) -> Result<Vec<RecordBatch>, Mistake> {
+    let text = encoding::decode(content, load.dialect.encoding).map_err(|wrong| {
+        let message = format!("{}; save the file as UTF-8, or set `encoding`, like \"shift_jis\"", wrong.cause);
+        Mistake::at(wrong.line(), message)
+    })?;
+    let sheet = match format {
+        Format::Jsonl => json::split(&text),
+        _ => delimited::split(&text, format, &load.dialect, table)?,
+    };
+    let rows = sheet.into_rows(load, table)?;
+    let batch = usize::try_from(load.batch).unwrap_or(usize::MAX).max(1);
+    let starts = (0..rows.num_rows()).step_by(batch);
+    Ok(starts.map(|start| rows.slice(start, batch.min(rows.num_rows() - start))).collect())
+}
+
+/// A value that the type cannot hold is an error, not a NULL.
+fn cast(values: &ArrayRef, to: ColumnType) -> Result<ArrayRef, arrow::error::ArrowError> {
+    cast_with_options(values, &to.to_arrow(), &CastOptions { safe: false, ..CastOptions::default() })
+}
+
+/// A user's text in a message: quoted, with control characters escaped, and shortened.
+fn shown(text: &str) -> String {
+    match text.char_indices().nth(60) {
+        Some((end, _)) => format!("{:?}..", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}

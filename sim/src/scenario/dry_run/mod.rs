@@ -1,0 +1,173 @@
+//! Finds the statements that the engine will refuse, and the data files that do not fit their tables, without a cluster.
+//!
+//! The steps are replayed in order against a [`Catalog`] and the engine's planner. Only what is certain is reported. A table that a
+//! rule, a workload, a started statement or a statement with an unknown outcome may change is not checked from then on. Errors that
+//! depend on the rows or on time, such as a division by zero or a view that is not ready, show when the scenario runs.
+
+mod catalog;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use engine::Error;
+use engine::sql::{self, Planner};
+
+use super::answer::{Answer, check_types};
+use super::{Load, Statement, Unknown, data};
+use catalog::{Catalog, Effect};
+
+/// The planner recurses over a statement, and the engine's limit on its depth assumes this much stack.
+const STACK_BYTES: usize = 32 << 20;
+
+/// A part of a scenario that uses the catalog.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Task {
+    /// A step's statement.
+    Sql(Statement),
+    Load(Load),
+    /// The end of the statement that was started under this name.
+    Join(String),
+    /// A query of `check`, `holds` or `result`.
+    Query(String),
+    /// A statement of a rule or a workload, which may run at any time.
+    Anytime(String),
+    /// A workload creates, changes and drops tables whose names begin with this.
+    Churn(String),
+}
+
+/// The index of a task, and what is wrong with it.
+pub(super) type Findings = BTreeMap<usize, String>;
+
+/// Checks the cells of one scenario. Most cells have the same tasks, so the last result is kept.
+pub(super) struct DryRun {
+    directory: PathBuf,
+    last: Option<(Vec<Task>, Findings)>,
+}
+
+impl DryRun {
+    pub(super) fn new(directory: &Path) -> DryRun {
+        DryRun { directory: directory.to_path_buf(), last: None }
+    }
+
+    pub(super) fn check(&mut self, tasks: Vec<Task>) -> Findings {
+        if let Some((_, findings)) = self.last.as_ref().filter(|(last, _)| *last == tasks) {
+            return findings.clone();
+        }
+        let directory = &self.directory;
+        let findings = std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name("dry run".to_string()).stack_size(STACK_BYTES);
+            // A panic of the planner is the engine's bug, not the scenario's. The run reports it.
+            thread.spawn_scoped(scope, || replay(&tasks, directory)).ok()?.join().ok()
+        });
+        self.last.insert((tasks, findings.unwrap_or_default())).1.clone()
+    }
+}
+
+fn replay(tasks: &[Task], directory: &Path) -> Findings {
+    let planner = Planner::new();
+    let mut catalog = Catalog::new(&planner);
+    for task in tasks {
+        match task {
+            Task::Anytime(text) => sql::parse(text).iter().for_each(|statement| catalog.may_change(statement)),
+            Task::Churn(prefix) => catalog.forget_all_beginning_with(prefix),
+            _ => {}
+        }
+    }
+    let mut replay = Replay { catalog, findings: Findings::new(), started: BTreeMap::new(), loaded: BTreeSet::new() };
+    for (at, task) in tasks.iter().enumerate() {
+        let (checked, start) = match task {
+            Task::Sql(statement) => (replay.statement(statement), statement.start.as_ref()),
+            Task::Load(load) => (replay.load(load, directory), load.start.as_ref()),
+            Task::Query(text) => (replay.query(text), None),
+            Task::Join(name) => {
+                replay.findings.extend(replay.started.remove(name));
+                continue;
+            }
+            Task::Anytime(_) | Task::Churn(_) => continue,
+        };
+        match (checked, start) {
+            (Ok(()), _) => {}
+            (Err(message), Some(name)) => drop(replay.started.insert(name.clone(), (at, message))),
+            (Err(message), None) => drop(replay.findings.insert(at, message)),
+        }
+    }
+    // Where tables were only added, a statement that the last catalog refuses is refused at any time.
+    for (at, task) in tasks.iter().enumerate().filter(|_| replay.catalog.has_only_grown()) {
+        if let Task::Anytime(text) = task
+            && let Err(err) = sql::parse(text).and_then(|statement| replay.catalog.plan(&statement))
+        {
+            replay.findings.insert(at, refused(&err));
+        }
+    }
+    replay.findings
+}
+
+struct Replay<'a> {
+    catalog: Catalog<'a>,
+    findings: Findings,
+    /// What is wrong with the started steps, unless the catalog changes before they are joined.
+    started: BTreeMap<String, (usize, String)>,
+    /// The loads that have been read since the catalog last changed.
+    loaded: BTreeSet<String>,
+}
+
+impl Replay<'_> {
+    fn statement(&mut self, step: &Statement) -> Result<(), String> {
+        let Ok(statement) = sql::parse(&step.sql) else { return Ok(()) };
+        let answers = step.answers();
+        // A statement that is refused as invalid has no effect.
+        let invalid_codes = Error::CODES.iter().take_while(|code| **code != "not_leader");
+        let is_refusal = |answer: &Answer| invalid_codes.clone().any(|code| answer.error.as_deref() == Some(*code));
+        if answers.iter().all(is_refusal) {
+            return Ok(());
+        }
+        let may_fail = answers.iter().any(|answer| answer.error.is_some());
+        let planned = if may_fail { Ok(Effect::Unknown) } else { self.catalog.plan(&statement) };
+        let is_certain = !may_fail && step.start.is_none() && step.unknown != Unknown::Ignore;
+        if Catalog::is_changed_by(&statement) {
+            self.started.clear();
+            self.loaded.clear();
+            match &planned {
+                Ok(effect) if is_certain => self.catalog.apply(&statement, effect),
+                _ => self.catalog.may_change(&statement),
+            }
+        }
+        let mut returned = answers.iter().filter_map(|answer| answer.returns.as_ref());
+        match planned.map_err(|err| refused(&err))? {
+            Effect::Rows(schema) => returned.try_for_each(|rows| check_types(rows, &schema)),
+            _ if returned.next().is_some() && is_a_write(&statement) => {
+                Err("`returns` needs a query; `rows` counts the rows that a statement writes".to_string())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn query(&self, text: &str) -> Result<(), String> {
+        let Ok(statement) = sql::parse(text) else { return Ok(()) };
+        if is_a_write(&statement) {
+            return Err("expected a query; a statement that changes something is a step with `sql`".to_string());
+        }
+        self.catalog.plan(&statement).map(drop).map_err(|err| refused(&err))
+    }
+
+    fn load(&mut self, load: &Load, directory: &Path) -> Result<(), String> {
+        match self.catalog.writable(&load.table).map_err(|err| refused(&err))? {
+            Some(table) if self.loaded.insert(format!("{load:?}")) => data::read(directory, load, table).map(drop),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_a_write(statement: &sql::Statement) -> bool {
+    let writes_rows = matches!(
+        statement,
+        sql::Statement::Insert(_) | sql::Statement::Change(_) | sql::Statement::TruncateTable { .. }
+    );
+    writes_rows || Catalog::is_changed_by(statement)
+}
+
+fn refused(err: &Error) -> String {
+    format!("the engine will refuse this: {err}")
+}

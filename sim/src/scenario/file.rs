@@ -1,0 +1,124 @@
+//! From a file to a [`Scenario`]: the limit on its size, its encoding, and the cells of its matrix.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::Path;
+
+use super::data::encoding;
+use super::dry_run::DryRun;
+use super::position::{Problem, Problems, Source, toml_problems};
+use super::{Scenario, decode, matrix, raw};
+
+/// The size of a scenario file at most. The TOML parser needs up to a hundred times as much memory.
+pub const SCENARIO_BYTES_MAX: usize = 4 << 20;
+/// The size of a plan at most, and of all cells of a matrix together.
+pub const PLAN_BYTES_MAX: usize = 16 << 20;
+
+/// Reads the scenario at `path`, and checks its SQL and its data files as [`dry_run`] does. Messages name the file `shown`.
+pub fn read(path: &Path, shown: &str) -> Result<Scenario, Problems> {
+    read_with(path, shown, dry_run)
+}
+
+/// Reads the scenario at `path` as [`parse`] does, which is enough to list it.
+pub fn read_quickly(path: &Path, shown: &str) -> Result<Scenario, Problems> {
+    read_with(path, shown, parse)
+}
+
+fn read_with(
+    path: &Path,
+    shown: &str,
+    decode: fn(&str, &str, &str, &Path) -> Result<Scenario, Problems>,
+) -> Result<Scenario, Problems> {
+    let text = read_text(path, shown, "scenario", SCENARIO_BYTES_MAX)?;
+    let name = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
+    decode(&text, shown, name, path.parent().unwrap_or(Path::new(".")))
+}
+
+/// The text of a file of at most `limit` bytes. `what` names the kind of file.
+pub(crate) fn read_text(path: &Path, shown: &str, what: &str, limit: usize) -> Result<String, Problems> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| file.take(limit as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|err| Problems(vec![Problem::of_file(shown, format!("cannot be read: {err}"))]))?;
+    within_limit(bytes.len(), shown, what, limit)?;
+    let text = encoding::decode(&bytes, None).map_err(|wrong| {
+        let end = wrong.before.len();
+        Source::new(shown, &wrong.before, &[]).only(end..end, format!("{}; save the file as UTF-8", wrong.cause))
+    })?;
+    Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
+}
+
+/// Refuses a file of more than `limit` bytes.
+pub(crate) fn within_limit(bytes: usize, shown: &str, what: &str, limit: usize) -> Result<(), Problems> {
+    if bytes <= limit {
+        return Ok(());
+    }
+    let message = format!(
+        "the file is too large: the limit for a {what} is {} MiB. Use `repeat` for many steps, and `load` for many rows",
+        limit >> 20
+    );
+    Err(Problems(vec![Problem::of_file(shown, message)]))
+}
+
+/// Makes a scenario of `text`, or says what is wrong with it. Its SQL is only parsed. Looks for the data files in `directory`.
+pub fn parse(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
+    of_cells(text, shown, name, directory, None)
+}
+
+/// As [`parse`], and also refuses the statements that the engine is certain to refuse, and data that does not fit its table.
+pub fn dry_run(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
+    of_cells(text, shown, name, directory, Some(DryRun::new(directory)))
+}
+
+fn of_cells(
+    text: &str,
+    shown: &str,
+    name: &str,
+    directory: &Path,
+    mut dry_run: Option<DryRun>,
+) -> Result<Scenario, Problems> {
+    within_limit(text.len(), shown, "scenario", SCENARIO_BYTES_MAX)?;
+    let text = &text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let cells = matrix::cells(text, shown)?;
+    let mut scenarios = Vec::new();
+    let mut problems: BTreeMap<(usize, usize, String), Vec<&str>> = BTreeMap::new();
+    for cell in &cells {
+        let raw =
+            toml::from_str::<raw::Scenario>(&cell.text).map_err(|err| toml_problems(shown, text, &cell.edits, &err));
+        match raw.and_then(|raw| decode::scenario(raw, text, &cell.edits, shown, name, directory, dry_run.as_mut())) {
+            Ok(scenario) => scenarios.push((cell.name.clone(), scenario)),
+            Err(Problems(found)) => found.into_iter().for_each(|Problem { line, column, message, .. }| {
+                problems.entry((line, column, message)).or_default().push(&cell.name);
+            }),
+        }
+    }
+    if !problems.is_empty() {
+        let with_cell = |((line, column, message), names): ((usize, usize, String), Vec<&str>)| {
+            let everywhere = names.len() >= cells.len();
+            let message = if everywhere { message } else { format!("{message} (in the cell \"{}\")", names[0]) };
+            Problem { path: shown.to_string(), line, column, message }
+        };
+        return Err(Problems(problems.into_iter().map(with_cell).collect()));
+    }
+    combined(scenarios).map_err(|message| Problems(vec![Problem::of_file(shown, message)]))
+}
+
+/// The scenario of all cells.
+fn combined(cells: Vec<(String, Scenario)>) -> Result<Scenario, String> {
+    let Some((name, first)) = cells.first() else { return Err("expected a cell".to_string()) };
+    let mut scenario = first.clone();
+    if name.is_empty() {
+        return Ok(scenario);
+    }
+    let alike = |(_, cell): &(String, Scenario)| {
+        (&cell.title, &cell.seeds) == (&first.title, &first.seeds)
+            && (&cell.expect.result, cell.expect.outcome) == (&first.expect.result, first.expect.outcome)
+    };
+    if let Some((other, _)) = cells.iter().find(|cell| !alike(cell)) {
+        return Err(format!(
+            "expected the same `title`, `seeds`, `result` and `outcome` in all cells, but \"{other}\" differs from \"{name}\""
+        ));
+    }
+    scenario.cells = cells;
+    Ok(scenario)
+}
