@@ -58,7 +58,10 @@ impl Review {
     pub(super) fn run(self) -> Ended {
         let files = self.pending()?;
         if files.is_empty() {
-            say(format!("no snapshot is pending; `{}` writes those that are new or differ", command(&["run"])));
+            let (run, update) = (command(&["run"]), command(&["run", "--update-snapshots"]));
+            say(format!(
+                "no snapshot is pending; `{run}` finds those that changed, and `{update}` writes them at once"
+            ));
             return Ok(Outcome::Pass);
         }
         let mut answers = self.answers();

@@ -13,6 +13,9 @@ use crate::text::counted;
 /// A scenario that is vacuous at every seed fails from this many seeds on.
 pub const ALL_VACUOUS_MIN: u64 = 5;
 
+/// The missing files that one message names. A matrix may lack hundreds.
+const NAMED_FILES: usize = 5;
+
 /// What fails a sweep, where that differs from the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
@@ -84,7 +87,8 @@ impl Policy {
 
 /// The sentence that names the missing snapshot files of a scenario.
 pub fn unreviewed(scenario: &str, files: &BTreeSet<String>) -> String {
-    let names: Vec<&str> = files.iter().map(String::as_str).collect();
+    let mut names: Vec<String> = files.iter().take(NAMED_FILES).cloned().collect();
+    names.extend((files.len() > NAMED_FILES).then(|| format!("and {} more", files.len() - NAMED_FILES)));
     format!("{scenario} lacks {}: {}", counted(files.len() as u64, "reviewed snapshot"), names.join(", "))
 }
 

@@ -19,7 +19,7 @@ use super::text::{result_text, story_text};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, Trigger};
 use crate::text::{near, printable_line, quoted};
 
 /// The end of a pending file's name.
@@ -130,11 +130,20 @@ pub fn of_run(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedRep
     Kind::ALL.into_iter().filter_map(of_kind).collect()
 }
 
-/// The files that a scenario needs whichever seeds run: its result, and the story of each pinned seed.
+/// The files that a scenario needs whichever seeds run: its result, the story of each pinned seed, and the fill snapshot
+/// of each cell that asks for one.
 pub fn required(snapshots: &Path, scenario: &Scenario) -> Vec<PathBuf> {
-    let result = Kind::Result.file(snapshots, scenario, 0).filter(|_| scenario.expect.outcome == Outcome::Pass);
-    let stories = scenario.seeds.iter().filter_map(|seed| Kind::Story.file(snapshots, scenario, *seed));
-    result.into_iter().chain(stories).collect()
+    if scenario.expect.outcome != Outcome::Pass {
+        return Vec::new();
+    }
+    let asks_for_fill = |seed: &u64| {
+        let (cell, _) = scenario.of_seed(*seed);
+        cell.expect.fills.is_some() || cell.rules.iter().any(|drawn| matches!(drawn.rule.on, Trigger::Fill(_)))
+    };
+    let fills = (0..scenario.cells.len().max(1) as u64).filter(asks_for_fill).map(|seed| (Kind::Fill, seed));
+    let stories = scenario.seeds.iter().map(|seed| (Kind::Story, *seed));
+    let all = fills.chain([(Kind::Result, 0)]).chain(stories);
+    all.filter_map(|(kind, seed)| kind.file(snapshots, scenario, seed)).collect()
 }
 
 /// The pending file of a reviewed file.
@@ -265,6 +274,16 @@ mod tests {
         scenario.cells[1].0 = "1/5S".to_string();
         assert_ne!(fill(&scenario, 2), fill(&scenario, 3));
         assert!(is_pending_of("x@2s.fill.snap.new", "x") && !is_pending_of("x_y.snap.new", "x"));
+    }
+
+    #[test]
+    fn the_fill_snapshot_of_each_cell_is_required_before_any_seed_ran() {
+        let mut scenario = scenario("[matrix]\nwait = [\"1s\", \"2s\"]\n[[step]]\nsleep = \"$wait\"");
+        scenario.cells[1].1.expect.fills = Some(crate::scenario::progress::FillDetail::Exact);
+        assert_eq!(
+            required(Path::new(""), &scenario),
+            ["x@2s.fill.snap", "x.snap", "x@seed-1.snap"].map(PathBuf::from)
+        );
     }
 
     #[test]
