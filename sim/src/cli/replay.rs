@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{Ended, Failure, Format, Work, note, project_for, say, stop_on_signals};
+use super::{Ended, Failure, Format, Work, note, project_for, say, show, stop_on_signals};
 use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::plan::{self, Plan};
@@ -20,6 +20,7 @@ use crate::sweep::batch::{Recording, argument, compared};
 use crate::sweep::judge::{judge_alone, judge_own};
 use crate::sweep::log::node_file;
 use crate::sweep::project::Project;
+use crate::text::{command, quoted};
 
 #[derive(Debug, Args)]
 pub(super) struct Replay {
@@ -97,7 +98,7 @@ impl Replay {
             subject.before = None;
         }
         if let Some(until) = self.until {
-            subject.command.push_str(&format!("{UNTIL}{until}"));
+            subject.command.push_str(&format!("{UNTIL}{}", quoted(&until.to_string())));
         }
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
@@ -154,7 +155,7 @@ impl Replay {
             seed: subject.plan.seed,
             cell: subject.plan.cell.clone(),
             report,
-            directory: Some(kept.strip_prefix(&project.root).map(Path::to_path_buf).unwrap_or_else(|_| kept.clone())),
+            directory: Some(PathBuf::from(project.shown(&kept))),
             replay: subject.command.clone(),
         };
         let format = self.work.format;
@@ -203,12 +204,16 @@ impl Replay {
             return Ok(Subject {
                 data: scenario.as_ref().map_or(beside, |(scenario, _)| scenario.directory.clone()),
                 source: scenario.as_ref().map_or(self.what.clone(), |(_, file)| file.clone()),
-                command: format!("cargo sim replay {}{}", self.what, self.self_test()),
+                command: command(&["replay", &self.what]) + &self.self_test(),
                 scenario: scenario.map(|(scenario, _)| scenario).filter(|one| is_of(&plan, one)),
                 plan,
                 text: None,
                 before: None,
             });
+        }
+        // Run directories are printed relative to the project, also in its subfolders.
+        if let Ok(directory) = show::directory(project, Some(&self.what)) {
+            return self.of_directory(project, &directory);
         }
         match project.select(std::slice::from_ref(&self.what)) {
             Ok(_) => Err(Failure::usage(format!("which seed of {}? Add --seed S", self.what))),
@@ -222,17 +227,15 @@ impl Replay {
             true => fuzz::scenario(seed, &project.root).map_err(Failure::harness)?,
             false => super::scenario(project, &self.what)?,
         };
+        let name = if is_generated { scenario.name.clone() } else { project.argument(&scenario) };
         Ok(Subject {
             plan: Plan::resolve_as(&scenario, seed, self.work.profile),
             text: is_generated.then(|| fuzz::text(seed)),
             data: scenario.directory.clone(),
             source: project.shown(&scenario.directory.join(format!("{}.toml", scenario.name))),
-            command: format!(
-                "cargo sim replay {} --seed {seed}{}{}",
-                self.what,
-                argument(self.work.profile),
-                self.self_test()
-            ),
+            command: command(&["replay", &name, "--seed", &seed.to_string()])
+                + &argument(self.work.profile)
+                + &self.self_test(),
             scenario: Some(scenario),
             before: None,
         })
@@ -259,7 +262,7 @@ impl Replay {
             data,
             source: repro.source.clone(),
             text: None,
-            command,
+            command: show::replay(&command, &repro.scenario, &directory),
             scenario: same,
             plan,
             before: (!was_cut_short && !was_edited).then_some(repro),

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::{Ended, Failure, here, project_for, say};
+use crate::fuzz;
 use crate::outcome::Outcome;
-use crate::report::directory::{REPRO, Repro, RunFile, read_repro, read_run, seed_directories};
+use crate::report::directory::{REPRO, RunFile, read_repro, read_run, seed_directories};
 use crate::report::index::INDEX;
 use crate::report::text::{FailureScreen, seconds};
 use crate::report::timeline::TIMELINE;
@@ -45,7 +46,7 @@ impl Show {
                 let (at, report) = (project.shown(directory), &repro.report);
                 say(format!("{} with seed {}: {} ({at})", repro.scenario, repro.seed, report.outcome));
             }
-            let (shown, replay) = (project.shown(directory), replay(last, directory));
+            let (shown, replay) = (project.shown(directory), replay(&last.command, &last.scenario, directory));
             if last.report.outcome == Outcome::Pass {
                 say(format!(
                     "{} with seed {}: pass after {} of virtual time, fingerprint {}",
@@ -76,14 +77,13 @@ impl Show {
     }
 }
 
-/// The command that replays a kept seed from the working directory: the stored one if it works here.
-fn replay(repro: &Repro, directory: &Path) -> String {
-    let words = shlex::split(without_program(&repro.command)).unwrap_or_default();
-    let is_at_home = Project::of_run(directory).is_some_and(|project| project.is_current());
-    let is_found = |what: &String| *what == repro.scenario || Path::new(what).exists();
-    let is_generated = words.get(1).is_some_and(|what| what == crate::fuzz::NAME);
-    match is_generated || (is_at_home && words.get(1).is_some_and(is_found)) {
-        true => recalled(&repro.command),
+/// The command that replays a kept seed from the working directory: the `stored` one if it works here.
+pub(super) fn replay(stored: &str, scenario: &str, directory: &Path) -> String {
+    let words = shlex::split(without_program(stored)).unwrap_or_default();
+    let is_at_home = || Project::of_run(directory).is_some_and(|project| project.is_current());
+    let works = |what: &String| what == fuzz::NAME || ((what == scenario || Path::new(what).exists()) && is_at_home());
+    match words.get(1).is_some_and(works) {
+        true => recalled(stored),
         false => command(&["replay", &near(&absolute(directory))]),
     }
 }

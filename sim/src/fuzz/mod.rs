@@ -32,7 +32,10 @@ pub const FILE: &str = "fuzz.toml";
 
 /// The scenario of `seed`, as if it had been read from a file in `directory`.
 pub fn scenario(seed: u64, directory: &Path) -> Result<Scenario, String> {
-    let wrong = |err| format!("the scenario of seed {seed} is none (cargo sim fuzz --print {seed} shows it)\n{err}");
+    let wrong = |err| {
+        let print = crate::text::command(&["fuzz", "--print", &seed.to_string()]);
+        format!("the generated scenario of seed {seed} is invalid (`{print}` shows it)\n{err}")
+    };
     parse(&text(seed), FILE, NAME, directory).map_err(wrong)
 }
 

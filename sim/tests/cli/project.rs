@@ -92,9 +92,11 @@ fn printed_commands_are_quoted_and_control_characters_are_escaped() {
     project.write("scenarios/my test.toml", &scenario);
     project.write("snapshots/my test.snap", WRONG);
     project.write("scenarios/bell\u{7}.toml", "not a scenario");
-    let failed = installed(&root, &["run", "my test", "--seeds", "2..2"], 15);
-    assert!(failed.contains(" sim replay 'my test' --seed 2") && !failed.contains("cargo"), "{failed}");
+    let failed = installed(&root, &["run", "my test", "--seeds", "1..1"], 15);
+    assert!(failed.contains(" sim replay 'my test' --seed 1") && !failed.contains("cargo"), "{failed}");
     assert!(failed.contains("a\\u001b[2J"), "{failed}");
+    let pending = insta::Snapshot::from_file(&project.path("snapshots/my test@seed-1.snap.new")).unwrap();
+    assert_eq!(pending.metadata().description(), Some("sim replay 'my test' --seed 1"), "insta reads the header");
     let others = [(&["review"][..], 15), (&["list"], 0), (&["check"], 2), (&["show"], 0), (&["bell\u{7}"], 2)];
     for output in others.map(|(arguments, code)| installed(&root, arguments, code)).into_iter().chain([failed]) {
         assert!(!output.contains(|c: char| c.is_control() && c != '\n'), "{output:?}");
