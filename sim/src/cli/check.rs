@@ -76,7 +76,10 @@ fn title(scenario: &Scenario) -> String {
 }
 
 pub(super) fn schema() -> Ended {
-    let schema = crate::scenario::schema::schema();
-    say(serde_json::to_string_pretty(&schema).map_err(Failure::harness)?);
+    say(schema_text()?);
     Ok(Outcome::Pass)
+}
+
+pub(super) fn schema_text() -> Result<String, Failure> {
+    serde_json::to_string_pretty(&crate::scenario::schema::schema()).map_err(Failure::harness)
 }

@@ -5,6 +5,7 @@ mod diff;
 mod doctor;
 mod fuzz;
 mod help;
+mod init;
 mod merge;
 mod planted;
 mod reduce;
@@ -57,6 +58,8 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Create a project: an example scenario with its data and snapshots, an editor schema and a GitHub workflow.
+    Init(init::Init),
     /// Run scenarios, and compare them with their snapshots.
     Run(run::Run),
     /// Show the diff of each pending snapshot, and accept or reject it.
@@ -177,6 +180,7 @@ pub fn main() -> ExitCode {
         Err(err) => err.exit(),
     };
     let ended = match cli.command {
+        Command::Init(init) => init.run(),
         Command::Run(run) => run.run(),
         Command::Review(review) => review.run(),
         Command::Fuzz(fuzz) => fuzz.run(),

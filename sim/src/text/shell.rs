@@ -20,6 +20,18 @@ pub fn program() -> &'static str {
     &PROGRAM
 }
 
+/// What calls this program from another folder, where a relative path or Cargo's alias may not work.
+pub fn called_from(folder: &Path) -> String {
+    let called = std::env::args_os().next().unwrap_or_default();
+    let is_on_path = program() != UNDER_CARGO && !called.as_encoded_bytes().contains(&b'/');
+    let here = std::env::current_dir().unwrap_or_default();
+    if is_on_path || folder == here {
+        return program().to_string();
+    }
+    let whole = std::path::absolute(&called).unwrap_or_else(|_| called.into());
+    quoted(&whole.to_string_lossy())
+}
+
 /// The command that calls this program with `arguments`, ready for a shell.
 pub fn command(arguments: &[impl AsRef<str>]) -> String {
     arguments.iter().fold(program().to_string(), |command, word| format!("{command} {}", quoted(word.as_ref())))

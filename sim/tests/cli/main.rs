@@ -8,6 +8,7 @@ mod ci;
 mod command;
 mod doctor;
 mod documented;
+mod init;
 mod language;
 mod machine;
 mod planted;

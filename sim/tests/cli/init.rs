@@ -1,0 +1,53 @@
+//! `sim init`. If the example's snapshots are out of date:
+//! `cargo sim run 'sim/template/scenarios/*.toml' --update-snapshots`.
+
+use std::fs;
+
+use super::project::installed;
+
+const NAME: &str = "fill_resumes_after_power_loss";
+
+#[test]
+fn a_new_project_passes_at_once_and_its_fill_snapshot_follows_the_fault() {
+    let folder = tempfile::tempdir().unwrap();
+    let created = installed(folder.path(), &["init", "my tests"], 0);
+    assert!(created.contains("cd 'my tests' && sim run"), "{created}");
+    let root = folder.path().join("my tests");
+    let read = |name: &str| fs::read_to_string(root.join(name)).unwrap();
+    assert_eq!(read("scenario.schema.json").trim_end(), installed(&root, &["schema"], 0).trim_end());
+    assert!(read(".github/workflows/sim.yml").contains("--deny unreviewed --allow vacuous"));
+    installed(&root, &["run", "--deny", "unreviewed", "--seeds", "1..3"], 0);
+
+    let scenario = format!("scenarios/{NAME}.toml");
+    fs::write(root.join(&scenario), read(&scenario).replace("\"50%\"", "\"75%\"")).unwrap();
+    let failed = installed(&root, &["run", "--seeds", "1..1"], 15);
+    assert!(failed.contains(&format!("snapshot: fill of {NAME}")), "{failed}");
+    assert!(installed(&root, &["review", "--accept"], 0).contains("1 accepted"));
+    let kept = read(&format!("target/sim/2/{NAME}@1/fill.txt"));
+    assert!(read(&format!("snapshots/{NAME}.fill.snap")).ends_with(&kept), "{kept}");
+}
+
+#[test]
+fn the_files_of_a_folder_stay_as_they_are() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| folder.path().join(name);
+    let own = [".gitignore", "scenarios/data/orders.csv", ".github/workflows/sim.yml"];
+    for name in own {
+        fs::create_dir_all(at(name).parent().unwrap()).unwrap();
+        fs::write(at(name), "target/\n").unwrap();
+    }
+    std::os::unix::fs::symlink("elsewhere", at("scenario.schema.json")).unwrap();
+    let told = installed(folder.path(), &["init"], 0);
+    assert!(own.iter().all(|name| fs::read_to_string(at(name)).unwrap() == "target/\n") && !at("elsewhere").exists());
+    assert!(
+        told.contains("add to .gitignore: *.snap.new\n") && told.contains("example scenario was left out"),
+        "{told}"
+    );
+    assert_eq!(installed(folder.path(), &["list"], 0).trim(), "");
+
+    assert!(
+        installed(folder.path(), &["init", ".gitignore/below"], 2).contains(".gitignore exists and is not a folder")
+    );
+    installed(folder.path(), &["init", "twice"], 0);
+    assert!(!installed(folder.path(), &["init", "twice"], 0).contains("created"));
+}
