@@ -18,7 +18,7 @@ use crate::scenario::fault::Fault;
 use crate::scenario::progress::{FillDetail, Progress};
 use crate::scenario::target::{Region, Regions, Target};
 use crate::scenario::{Rule, Trigger};
-use crate::text::counted;
+use crate::text::{counted, printable_line};
 
 /// What the journal says at the end of a run.
 #[derive(Default)]
@@ -374,8 +374,4 @@ fn key_text(table: &TableDef, key: &Key) -> Option<String> {
         })
         .collect();
     (!cells.is_empty()).then(|| format!("({})", printable_line(&cells.join(", "))))
-}
-
-fn printable_line(text: &str) -> String {
-    text.replace(char::is_control, "?")
 }
