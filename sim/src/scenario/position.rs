@@ -152,7 +152,8 @@ pub(crate) fn one_of(what: &str, given: &str, known: &[&str]) -> String {
 /// The error of serde or of the TOML parser, in the words of the scenario language.
 pub(crate) fn toml_problems(path: &str, text: &str, edits: &[Edit], err: &toml::de::Error) -> Problems {
     let span = err.span().unwrap_or(0..0);
-    let message = unquoted_duration(text, original(edits, span.start), err.message());
+    let at = original(edits, span.start);
+    let message = unquoted_duration(text, at, err.message()).or_else(|| pasted(text, at, err.message()));
     Source::new(path, text, edits).only(span, message.unwrap_or_else(|| reworded(err.message())))
 }
 
@@ -205,6 +206,29 @@ fn unquoted_duration(text: &str, at: usize, message: &str) -> Option<String> {
         format!("\"{number}ms\" or \"{number}s\"")
     };
     Some(format!("expected a duration in quotes with its unit, like {examples}, found the number {number}"))
+}
+
+/// The message for a syntax error at the byte `at`, if its line has something that came along with pasted text.
+fn pasted(text: &str, at: usize, message: &str) -> Option<String> {
+    let start = text.get(..at)?.rfind('\n').map_or(0, |end| end + 1);
+    let line = text[start..].lines().next()?;
+    if line.trim_start().starts_with("```") {
+        return Some("the line is a Markdown code fence; remove it".to_string());
+    }
+    if ["unknown ", "invalid type", "invalid value", "missing field", "duplicate"]
+        .iter()
+        .any(|kind| message.starts_with(kind))
+    {
+        return None;
+    }
+    let cause = line.chars().find_map(|c| match c {
+        '\u{a0}' | '\u{202f}' | '\u{3000}' => Some("a no-break or wide space; use a plain space"),
+        '\u{200b}'..='\u{200f}' | '\u{feff}' => Some("an invisible character; type the line again"),
+        '\u{2018}'..='\u{201e}' => Some("typographic quotes; use straight quotes"),
+        '\\' if message.contains("escape") => Some("a backslash; write paths with /, or put the text in single quotes"),
+        _ => None,
+    })?;
+    Some(format!("{}. The line has {cause}", reworded(message)))
 }
 
 fn reworded(message: &str) -> String {

@@ -9,6 +9,7 @@ mod command;
 mod doctor;
 mod documented;
 mod init;
+mod inputs;
 mod language;
 mod machine;
 mod planted;

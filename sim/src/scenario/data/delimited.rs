@@ -216,7 +216,9 @@ fn wrong_width(sheet: &Sheet, row: &Row, last: usize, delimiter: u8) -> Mistake 
     let (width, found) = (sheet.names.len(), counted(row.cells.len() as u64, "field"));
     let expected = if sheet.header_line.is_some() { "the header" } else { "the table" };
     let cause = match sheet.names.get(row.cells.len()) {
-        Some(name) => format!("column {} {} is missing", row.cells.len() + 1, shown(name)),
+        Some(name) => {
+            format!("column {} {} is missing after {}", row.cells.len() + 1, shown(name), shown(&row.cells[last].text))
+        }
         None => format!(
             "column {} is {}. A value that contains {:?} needs quotes",
             last + 1,

@@ -10,6 +10,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use engine::Error;
 use engine::sql::{self, Planner};
@@ -40,19 +41,19 @@ pub(super) enum Task {
 /// The index of a task, and what is wrong with it.
 pub(super) type Findings = BTreeMap<usize, String>;
 
-/// Checks the cells of one scenario. Most cells have the same tasks, so the last result is kept.
+/// Checks the cells of one scenario. Many cells have the same tasks, so the results are kept.
 pub(super) struct DryRun {
     directory: PathBuf,
-    last: Option<(Vec<Task>, Findings)>,
+    checked: Vec<(Vec<Task>, Findings)>,
 }
 
 impl DryRun {
     pub(super) fn new(directory: &Path) -> DryRun {
-        DryRun { directory: directory.to_path_buf(), last: None }
+        DryRun { directory: directory.to_path_buf(), checked: Vec::new() }
     }
 
     pub(super) fn check(&mut self, tasks: Vec<Task>) -> Findings {
-        if let Some((_, findings)) = self.last.as_ref().filter(|(last, _)| *last == tasks) {
+        if let Some((_, findings)) = self.checked.iter().find(|(checked, _)| *checked == tasks) {
             return findings.clone();
         }
         let directory = &self.directory;
@@ -61,13 +62,15 @@ impl DryRun {
             // A panic of the planner is the engine's bug, not the scenario's. The run reports it.
             thread.spawn_scoped(scope, || replay(&tasks, directory)).ok()?.join().ok()
         });
-        self.last.insert((tasks, findings.unwrap_or_default())).1.clone()
+        let findings = findings.unwrap_or_default();
+        self.checked.push((tasks, findings.clone()));
+        findings
     }
 }
 
 fn replay(tasks: &[Task], directory: &Path) -> Findings {
-    let planner = Planner::new();
-    let mut catalog = Catalog::new(&planner);
+    static PLANNER: LazyLock<Planner> = LazyLock::new(Planner::new);
+    let mut catalog = Catalog::new(&PLANNER);
     for task in tasks {
         match task {
             Task::Anytime(text) => sql::parse(text).iter().for_each(|statement| catalog.may_change(statement)),
