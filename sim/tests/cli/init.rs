@@ -28,6 +28,24 @@ fn a_new_project_passes_at_once_and_its_fill_snapshot_follows_the_fault() {
 }
 
 #[test]
+fn a_regression_with_a_matrix_gets_a_fill_snapshot_for_each_cell() {
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path();
+    installed(root, &["init"], 0);
+    let example = fs::read_to_string(root.join(format!("scenarios/{NAME}.toml"))).unwrap();
+    let text = example.replace("\"data/", "\"../data/").replace("\"50%\"", "\"$at\"");
+    fs::create_dir(root.join("scenarios/regressions")).unwrap();
+    fs::write(root.join("scenarios/regressions/cells.toml"), text + "[matrix]\nat = [\"25%\", \"50%\", \"75%\"]\n")
+        .unwrap();
+    installed(root, &["run", "cells", "--seeds", "1..1", "--update-snapshots"], 0);
+    let denied = installed(root, &["run", "cells", "--seeds", "1..1", "--deny", "unreviewed"], 15);
+    assert!(denied.contains("snapshots/cells@25.fill.snap, snapshots/cells@75.fill.snap"), "{denied}");
+    installed(root, &["run", "cells", "--update-snapshots", "--deny", "unreviewed"], 0);
+    let fill = |cell: &str| fs::read_to_string(root.join(format!("snapshots/cells@{cell}.fill.snap"))).unwrap();
+    assert_ne!(fill("25"), fill("75"));
+}
+
+#[test]
 fn the_files_of_a_folder_stay_as_they_are() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
