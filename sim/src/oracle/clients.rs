@@ -14,12 +14,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine::types::{Key, MergeMode, RegionId, Sequence, TableId};
+use engine::meta::catalog::TableDef;
+use engine::types::{Key, MergeMode, RegionId, Schema, Sequence, TableId};
 
 use super::Violation;
+use super::evidence::{key_text, pairs, row_text, rows_diff, schema_of};
 use super::model::{Model, Row, agree};
+use crate::text::counted;
 
 pub(super) const NAME: &str = "clients";
+
+/// Evidence lists this many of a key's latest versions.
+const VERSIONS: usize = 4;
 
 /// See the module.
 #[derive(Default)]
@@ -72,11 +78,7 @@ impl ClientOracle {
             }
             None => violation(
                 "an acknowledged write is not in the log",
-                vec![
-                    format!("region {region}, key {key:?}"),
-                    format!("acknowledged: {}", shown(row)),
-                    format!("applied versions: {}", versions(model, region, key)),
-                ],
+                about_key(model, region, key, [format!("acknowledged: {}", shown(schema_of(model, region), row))]),
             ),
         }
     }
@@ -113,11 +115,8 @@ impl ClientOracle {
             let came = |at: &usize| is_it(*at) && (mode == MergeMode::Append || *at == 0 || !is_it(at - 1));
             let found = (0..history.len()).filter(came).count();
             if found > *times {
-                let evidence = vec![
-                    format!("region {region}, key {key:?}"),
-                    format!("sent {times} times, there {found} times: {}", shown(Some(row))),
-                    format!("applied versions: {}", versions(model, region, key)),
-                ];
+                let (sent, row) = (counted(*times as u64, "time"), row_text(schema_of(model, region), row));
+                let evidence = about_key(model, region, key, [format!("sent {sent}, applied {found} times: {row}")]);
                 return violation("a write was applied again", evidence);
             }
         }
@@ -144,7 +143,8 @@ impl ClientOracle {
             [] => None,
             [(_, row)] => Some(row),
             [(_, one), (_, other), ..] => {
-                let evidence = vec![format!("region {region}, key {key:?}"), shown(Some(one)), shown(Some(other))];
+                let read = |row| format!("read: {}", row_text(schema_of(model, region), row));
+                let evidence = about_key(model, region, key, [read(one), read(other)]);
                 return violation("a read by key returns several rows", evidence);
             }
         };
@@ -159,19 +159,44 @@ impl ClientOracle {
             }
             None => violation(
                 "a read saw what it must not",
-                vec![
-                    format!("region {region}, key {key:?}"),
-                    format!("read: {}", shown(found)),
-                    format!("it had to be the version of {floor} or a newer one"),
-                    format!("applied versions: {}", versions(model, region, key)),
-                ],
+                about_key(
+                    model,
+                    region,
+                    key,
+                    [
+                        format!("read: {}", shown(schema_of(model, region), found)),
+                        format!(
+                            "a client had already seen version {floor}, so the read had to return it or a later one"
+                        ),
+                    ],
+                ),
             ),
         }
     }
 
     /// At the end: `rows` were read from a whole table of this merge mode, which must hold `expected`.
     pub fn end(&mut self, mode: MergeMode, expected: &[(Key, Row)], rows: &[(Key, Row)]) -> Result<(), Violation> {
+        self.compare(None, mode, expected, rows)
+    }
+
+    /// As [`ClientOracle::end`], with the table's name and values in the evidence.
+    pub fn end_of(&mut self, table: &TableDef, expected: &[(Key, Row)], rows: &[(Key, Row)]) -> Result<(), Violation> {
+        let mut compared = self.compare(Some(&table.schema), table.schema.options().merge_mode, expected, rows);
+        if let Err(violation) = &mut compared {
+            violation.evidence.insert(0, format!("table {}, read at the end of the run", table.name));
+        }
+        compared
+    }
+
+    fn compare(
+        &mut self,
+        schema: Option<&Schema>,
+        mode: MergeMode,
+        expected: &[(Key, Row)],
+        rows: &[(Key, Row)],
+    ) -> Result<(), Violation> {
         self.evaluations += 1;
+        let diff = || rows_diff(schema, pairs(expected), pairs(rows));
         // Of a table that appends a key may have several rows.
         let by_key = |rows: &[(Key, Row)]| {
             let mut by_key: BTreeMap<Key, Vec<Row>> = BTreeMap::new();
@@ -180,33 +205,26 @@ impl ClientOracle {
             by_key
         };
         let (expected, found) = (by_key(expected), by_key(rows));
-        let all = |rows: Option<&Vec<Row>>| match rows {
-            Some(rows) => rows.iter().map(|row| shown(Some(row))).collect::<Vec<_>>().join(", "),
-            None => shown(None),
-        };
         // (The model has what each region was sent: it would not notice that two were sent the same row.)
         if let Some((key, rows)) = found.iter().find(|(_, rows)| rows.len() > 1 && mode != MergeMode::Append) {
-            return violation("the table returns a row twice", vec![format!("key {key:?}"), all(Some(rows))]);
+            let mut evidence = vec![format!("{} at key {}", counted(rows.len() as u64, "row"), key_text(schema, key))];
+            evidence.extend(rows.iter().map(|row| row_text(schema, row)));
+            return violation("the table returns a row twice", evidence);
         }
         for (key, rows) in &expected {
             let there = found.get(key);
             if there == Some(rows) {
                 continue;
             }
-            let evidence = vec![
-                format!("key {key:?}"),
-                format!("expected: {}", all(Some(rows))),
-                format!("found: {}", all(there)),
-            ];
             let is_twice = there.is_some_and(|there| there.len() > rows.len());
             let signature = match is_twice {
                 true => "the table returns a row twice",
                 false => "the table does not hold what was written",
             };
-            return violation(signature, evidence);
+            return violation(signature, diff());
         }
-        if let Some((key, rows)) = found.iter().find(|(key, _)| !expected.contains_key(*key)) {
-            return violation("the table holds what nobody wrote", vec![format!("key {key:?}"), all(Some(rows))]);
+        if found.keys().any(|key| !expected.contains_key(key)) {
+            return violation("the table holds what nobody wrote", diff());
         }
         Ok(())
     }
@@ -217,7 +235,11 @@ impl ClientOracle {
             self.evaluations += 1;
             // Which region it was for nobody knows, where the key came to none before.
             if model.histories(*table, key).any(|(_, version)| same(version, Some(row))) {
-                let evidence = vec![format!("table {table}, key {key:?}"), shown(Some(row))];
+                let known = model.table(*table);
+                let (name, schema) =
+                    (known.map_or(table.to_string(), |one| one.name.clone()), known.map(|one| &one.schema));
+                let refused = format!("refused, but in the log: {}", row_text(schema, row));
+                let evidence = vec![format!("table {name}, key {}", key_text(schema, key)), refused];
                 return violation("a refused write was applied", evidence);
             }
         }
@@ -245,16 +267,24 @@ fn same(version: Option<&Row>, known: Option<&Row>) -> bool {
     }
 }
 
-fn versions(model: &Model, region: RegionId, key: &Key) -> String {
-    let history = model.region(region).into_iter().flat_map(|region| region.history(key));
-    let lines: Vec<_> = history.map(|(sequence, row)| format!("{sequence} {}", shown(row))).collect();
-    if lines.is_empty() { "none".into() } else { lines.join("; ") }
+/// The key, `lines`, and the key's latest versions in the log.
+fn about_key(model: &Model, region: RegionId, key: &Key, lines: impl IntoIterator<Item = String>) -> Vec<String> {
+    let schema = schema_of(model, region);
+    let history: Vec<_> = model.region(region).into_iter().flat_map(|region| region.history(key)).collect();
+    let older = history.len().saturating_sub(VERSIONS);
+    let mut evidence = vec![format!("region {region}, key {}", key_text(schema, key))];
+    evidence.extend(lines);
+    evidence.push(match (history.len(), older) {
+        (0, _) => "the log has no version of the key".to_string(),
+        (all, 0) => format!("the log has {} of the key:", counted(all as u64, "version")),
+        (all, _) => format!("the log has {all} versions of the key, the latest are:"),
+    });
+    evidence.extend(history[older..].iter().map(|(sequence, row)| format!("  {sequence} {}", shown(schema, *row))));
+    evidence
 }
 
-fn shown(row: Option<&Row>) -> String {
-    let Some(row) = row else { return "no row".into() };
-    let cells: Vec<_> = row.iter().map(|(_, cell)| cell.to_string()).collect();
-    format!("({})", cells.join(", "))
+fn shown(schema: Option<&Schema>, row: Option<&Row>) -> String {
+    row.map_or_else(|| "no row".to_string(), |row| row_text(schema, row))
 }
 
 fn violation(signature: &str, evidence: Vec<String>) -> Result<(), Violation> {

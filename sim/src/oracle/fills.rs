@@ -13,6 +13,7 @@
 
 #[cfg(test)]
 mod tests;
+mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +25,11 @@ use engine::region::leg::LegStep;
 use engine::region::request::{Absorb, LegStatus, Taken, ViewChange};
 use engine::types::{FillPosition, LegId, LogId, RegionId, Sequence, Source, TableId};
 
+use self::text::{At, fill_name, leg_answer};
 use super::Violation;
+use super::evidence::{epoch_text, list, source_text};
 use super::model::{Frontier, Model, is_before};
+use crate::text::counted;
 
 pub(super) const NAME: &str = "fills";
 
@@ -224,14 +228,15 @@ impl FillOracle {
         for (leg, feeder) in legs_of(model, view) {
             let known = self.regions.get(&feeder);
             let newest = due.get(&feeder).copied().unwrap_or_else(|| self.sequence(feeder));
+            let source = || source_text(Source { leg: leg.leg, feeder });
             match known.and_then(|known| known.legs.get(&leg)) {
-                None => return Some(format!("leg {leg} is not at {feeder}")),
+                None => return Some(format!("the fill from {} has not been created", source())),
                 Some(leg_there) if !leg_there.is_live => {
-                    return Some(format!("leg {leg} at {feeder} is in round {}", leg_there.round));
+                    return Some(format!("the fill from {} is in round {}", source(), leg_there.round));
                 }
                 Some(Leg { done, .. }) if *done < Some(newest) => {
                     let done = done.map_or("nothing".to_string(), |done| done.to_string());
-                    return Some(format!("leg {leg} at {feeder} is at {done} of {newest}"));
+                    return Some(format!("the fill from {} is at {done} of {newest}", source()));
                 }
                 Some(_) => {}
             }
@@ -259,8 +264,9 @@ impl FillOracle {
         let said: BTreeSet<LegId> = leader.iter().map(|status| status.leg).collect();
         for (whose, found) in [("its log", &logged), ("its leader", &said)] {
             if *found != wanted {
-                let what = format!("region {region}, as {whose} says: {found:?}");
-                let wanted = format!("the views that are there: {wanted:?}");
+                let names = |legs: &BTreeSet<LegId>| list(legs.iter().map(|leg| fill_name(model, *leg)));
+                let what = format!("region {region}, according to {whose}, has: {}", names(found));
+                let wanted = format!("the catalog requires: {}", names(&wanted));
                 return Err(violation("a region has other legs than the views have that read it", vec![what, wanted]));
             }
         }
@@ -270,8 +276,9 @@ impl FillOracle {
             let (begun, epochs) = ((takeovers, retries), leg.epochs.clone());
             let found = Leg { epoch, round, done, upto, is_live, rows: read, begun, epochs };
             if found != *leg {
-                let what = format!("leg {} at {region}: its leader says {found:?}, its log {leg:?}", status.leg);
-                return Err(violation("a leg is not what its log says", vec![what]));
+                let what = format!("region {region}, {}", fill_name(model, status.leg));
+                let evidence = vec![what, format!("in the log:  {leg}"), format!("its leader:  {found}")];
+                return Err(violation("a leg is not what its log says", evidence));
             }
         }
         Ok(())
@@ -282,24 +289,27 @@ impl FillOracle {
     pub fn judge_jobs(&mut self, model: &Model, jobs: &[Job]) -> Result<(), Violation> {
         for job in jobs {
             self.evaluations += 1;
-            let evidence = |truth: String| vec![format!("told {job:?}"), truth];
+            let evidence = |truth: String| vec![job.to_string(), truth];
             let mut of_name = model.tables().filter(|table| table.name == job.object && table.view.is_some());
             // Of several of one name it is not known which one it was.
             let (Some(view), None) = (of_name.next(), of_name.next()) else { continue };
             let is_ready = job.state == "ready";
             if is_ready != (job.percent == 100) || job.rows_done > job.rows {
                 let what = "a fill's progress contradicts itself";
-                return Err(violation(what, evidence("100 % means ready".into())));
+                return Err(violation(
+                    what,
+                    evidence("a fill is at 100 % exactly when it is ready, and has no more rows done than rows".into()),
+                ));
             }
             // It may have failed since.
             if let Some(region) = view.regions.iter().find(|region| is_ready && self.is_filled(region.id)) {
-                let truth = format!("region {} is {:?}", region.id, self.stage(region.id));
+                let truth = format!("region {} is still filling", region.id);
                 return Err(violation("a fill is said to be ready before it is", evidence(truth)));
             }
             let legs = legs_of(model, view);
             let live = legs.iter().filter(|leg| self.leg_at(**leg).is_none_or(|leg| leg.is_live)).count() as u64;
             if job.regions_done > live {
-                let truth = format!("{live} of {} legs are live", legs.len());
+                let truth = format!("{live} of {} source regions are live", legs.len());
                 return Err(violation("a fill is said to be further than it is", evidence(truth)));
             }
             // A leg counts as read when its first round is through, and then as what is in its feeder, which may become less.
@@ -308,7 +318,7 @@ impl FillOracle {
             }
             let read: u64 = legs.iter().map(|(leg, feeder)| self.rows_read(model, view, *leg, *feeder)).sum();
             if job.rows_done > read {
-                let truth = format!("{read} rows are at or before where it is");
+                let truth = format!("the view has stored {}", counted(read, "source row"));
                 return Err(violation("a fill is said to be further than it is", evidence(truth)));
             }
         }
@@ -353,7 +363,7 @@ impl FillOracle {
             return Ok(());
         }
         let Ok(command) = Command::decode(command) else { return Ok(()) };
-        let at = format!("region {id}, entry {log_id}");
+        let at = At { model, region: id, log_id };
         match command {
             Command::View { change: ViewChange::Attach { legs, view }, .. } if decode_outcome(outcome).is_ok() => {
                 if !region.ended.contains(&view.id) {
@@ -412,7 +422,9 @@ impl FillOracle {
                 self.evaluations += 1;
                 let answer: Taken = answer_of(&at, outcome)?;
                 let expected = region.greet(source, epoch);
-                same(&at, &format!("the hello of {source} in term {epoch}"), &expected, &answer)
+                let what =
+                    || vec![format!("{at}: the leader of {} takes over {}", epoch_text(epoch), source_text(source))];
+                same(&at, source, &what, &expected, &answer)
             }
             Command::Absorb(batch) => {
                 self.evaluations += 1;
@@ -426,7 +438,7 @@ impl FillOracle {
     fn absorbed(
         &mut self,
         id: RegionId,
-        at: &str,
+        at: &At<'_>,
         index: u64,
         batch: &Absorb,
         answer: &Taken,
@@ -438,17 +450,18 @@ impl FillOracle {
         let is_end = feeder.is_none_or(|feeder| feeder.ends.contains(&upto));
         let leg = feeder.and_then(|feeder| feeder.legs.get(&LegId { view: id.table(), leg: source.leg })).cloned();
         let filled = self.regions.get_mut(&id).and_then(|region| region.filled.as_mut());
-        let what = format!("a batch of {source} in term {} from {} to {}", batch.epoch, batch.from, batch.to);
-        let Some(filled) = filled else { return same(at, &what, &Taken::Gone, answer) };
+        let what = || at.batch(batch);
+        let wrong = |signature: &str, lines: Vec<String>| Err(violation(signature, [what(), lines].concat()));
+        let Some(filled) = filled else { return same(at, source, &what, &Taken::Gone, answer) };
         if filled.stage == Stage::Failed {
             return match answer {
                 Taken::Failed { .. } => Ok(()),
-                answer => wrong_answer(at, &what, "that the view has failed", answer),
+                answer => wrong_answer(what(), "the view has failed", &at.taken(source, answer)),
             };
         }
-        let Some(from) = filled.sources.get_mut(&source) else { return same(at, &what, &Taken::Gone, answer) };
+        let Some(from) = filled.sources.get_mut(&source) else { return same(at, source, &what, &Taken::Gone, answer) };
         if batch.epoch != from.epoch {
-            return same(at, &what, &Taken::Deposed { epoch: from.epoch }, answer);
+            return same(at, source, &what, &Taken::Deposed { epoch: from.epoch }, answer);
         }
         let is_next = batch.from == from.position;
         // One that overtook the first one says nothing of where the leader begins.
@@ -458,8 +471,8 @@ impl FillOracle {
         }
         from.is_begun |= is_first;
         if is_first && !is_next {
-            let evidence = vec![format!("{at}: {what}"), format!("the region is at {}", from.position)];
-            return Err(violation("a leader does not begin where the region of the view is", evidence));
+            let stored = format!("but the view is at     {}", at.position(source, &from.position));
+            return wrong("a leader does not begin where the region of the view is", vec![stored]);
         }
         if !(is_next && batch.to > batch.from) {
             let stretch = (batch.from.clone(), batch.to.clone());
@@ -468,13 +481,17 @@ impl FillOracle {
             }
             if from.astray.len() as u64 > from.hellos * self.window.max(1) {
                 let evidence = vec![
-                    format!("{at}: {what}"),
-                    format!("{} batches begin elsewhere than the region is", from.astray.len()),
-                    format!("the leader of term {} said hello {} times", from.epoch, from.hellos),
+                    format!("but the view is at     {}", at.position(source, &from.position)),
+                    format!("{} batches of this leader started at a wrong position", from.astray.len()),
+                    format!(
+                        "it asked for the position {}, and its window is {}",
+                        counted(from.hellos, "time"),
+                        self.window
+                    ),
                 ];
-                return Err(violation("more is sent again than a window for each hello", evidence));
+                return wrong("more is sent again than a window for each hello", evidence);
             }
-            return same(at, &what, &Taken::At(from.position.clone(), from.read), answer);
+            return same(at, source, &what, &Taken::At(from.position.clone(), from.read), answer);
         }
         match answer {
             // What it comes to cannot be computed.
@@ -482,15 +499,14 @@ impl FillOracle {
                 filled.stage = Stage::Failed;
                 return Ok(());
             }
-            answer => same(at, &what, &Taken::At(batch.to.clone(), batch.read), answer)?,
+            answer => same(at, source, &what, &Taken::At(batch.to.clone(), batch.read), answer)?,
         }
         let is_same = from.position.within.is_some() && batch.to.upto() == from.position.upto();
         if batch.settled > batch.read || (is_same && batch.read < from.read + batch.changes.min(1)) {
-            let evidence = vec![
-                format!("{at}: {what}"),
-                format!("{} rows read, {} settled; before: {}", batch.read, batch.settled, from.read),
-            ];
-            return Err(violation("a batch says that fewer rows were read than were", evidence));
+            let (read, settled, before) = (batch.read, batch.settled, from.read);
+            let counts =
+                format!("it counts {read} rows as read and {settled} as settled; the batch before counted {before}");
+            return wrong("a batch says that fewer rows were read than were", vec![counts]);
         }
         from.read = batch.read;
         // It may have overtaken the one before it at first.
@@ -501,12 +517,12 @@ impl FillOracle {
         // All have a round before the next one begins. A leg that was taken off meanwhile has none.
         let is_due = leg.as_ref().is_none_or(|leg| leg.is_live || leg.upto == Some(upto));
         if upto > given || !is_due {
-            let evidence = vec![format!("{at}: {what}"), format!("the feeder is at {given}; its leg is {leg:?}")];
-            return Err(violation("a batch is of a window that was not begun", evidence));
+            let state = format!("the source is at {given}; its fill: {}", super::or_nothing(leg));
+            return wrong("a batch is of a window that was not begun", vec![state]);
         }
         if !is_end {
-            let evidence = vec![format!("{at}: {what}"), format!("no entry of the feeder ended at {upto}")];
-            return Err(violation("a batch is of a window that ends in the middle of a write", evidence));
+            let end = format!("no write to the source ended at {upto}");
+            return wrong("a batch is of a window that ends in the middle of a write", vec![end]);
         }
         Ok(())
     }
@@ -520,7 +536,7 @@ impl FillOracle {
         if region.filled.as_ref().and_then(|filled| filled.writes) == Some(log_id.index) {
             return Ok(());
         }
-        let evidence = vec![format!("region {id}, entry {log_id}: {} rows", ops.len())];
+        let evidence = vec![format!("region {id}, entry {log_id} wrote {}", counted(ops.len() as u64, "row"))];
         Err(violation("a region of a view writes rows of a batch that it does not take", evidence))
     }
 
@@ -542,7 +558,16 @@ impl FillOracle {
             if !is_level {
                 let evidence = vec![
                     format!("{id} of view {} is READY", view.name),
-                    format!("leg {leg} at {feeder}: {there:?}; needed: {needed:?}"),
+                    format!(
+                        "its fill from {}: {}",
+                        source_text(Source { leg: leg.leg, feeder }),
+                        super::or_nothing(there)
+                    ),
+                    match needed {
+                        None => "the source is a view that is not READY".to_string(),
+                        Some(Sequence(0)) => "the fill had to be live".to_string(),
+                        Some(needed) => format!("the fill had to be live and finished up to {needed}"),
+                    },
                 ];
                 return Err(violation("a view is READY before it is filled", evidence));
             }
@@ -552,23 +577,29 @@ impl FillOracle {
 }
 
 impl Region {
-    fn step(&mut self, at: &str, id: LegId, epoch: u64, step: &LegStep, answer: &LegAnswer) -> Result<(), Violation> {
-        let what = format!("{at}: leg {id} in term {epoch}: {step:?}");
+    fn step(
+        &mut self,
+        at: &At<'_>,
+        id: LegId,
+        epoch: u64,
+        step: &LegStep,
+        answer: &LegAnswer,
+    ) -> Result<(), Violation> {
         let wrong = |signature: &str, lines: Vec<String>| {
-            let mut evidence = vec![what.clone()];
+            let mut evidence = vec![at.step(id, epoch, step)];
             evidence.extend(lines);
             Err(violation(signature, evidence))
         };
         let Some(before) = self.legs.get_mut(&id) else {
             return match answer {
                 LegAnswer::Gone => Ok(()),
-                answer => wrong("a leg that is gone goes on", vec![format!("answered {answer:?}")]),
+                answer => wrong("a leg that is gone goes on", vec![format!("answered: {}", leg_answer(answer))]),
             };
         };
         let is_late = epoch < before.epoch || (epoch > before.epoch && *step != LegStep::Reign);
         let now = match answer {
             LegAnswer::Leg(_) if is_late => {
-                let known = format!("the leader of term {} reads", before.epoch);
+                let known = format!("the fill belongs to the leader of {}", epoch_text(before.epoch));
                 return wrong("a leader that does not read for a leg is heard", vec![known]);
             }
             LegAnswer::Leg(leg) => {
@@ -587,42 +618,45 @@ impl Region {
             }
             LegAnswer::Deposed { epoch } if is_late && *epoch == before.epoch => return Ok(()),
             answer => {
-                return wrong("a leg is answered wrongly", vec![format!("it is {before:?}, answered {answer:?}")]);
+                let evidence = vec![format!("the fill: {before}"), format!("answered: {}", leg_answer(answer))];
+                return wrong("a leg is answered wrongly", evidence);
             }
         };
-        let moved = vec![format!("was {before:?}"), format!("is {now:?}"), format!("newest: {}", self.sequence)];
+        let newest = self.sequence;
+        let moved =
+            || vec![format!("before: {before}"), format!("after:  {now}"), format!("the source is at {newest}")];
         let goes_back = now.epoch < before.epoch
             || now.round < before.round
             || now.done < before.done
             || (before.is_live && !now.is_live)
             || (!now.is_live && now.upto < before.upto);
         if goes_back {
-            return wrong("a leg goes back", moved);
+            return wrong("a leg goes back", moved());
         }
         if now.round != before.round && now.upto != Some(self.sequence) {
-            return wrong("a round ends elsewhere than at the newest sequence of its entry", moved);
+            return wrong("a round ends elsewhere than at the newest sequence of its entry", moved());
         }
         if now.upto != before.upto && now.round == before.round && !now.is_live {
-            return wrong("a round's end moves", moved);
+            return wrong("a round's end moves", moved());
         }
         let allowed = match step {
             LegStep::Round { .. } => now.done == before.done || now.done == before.upto,
             LegStep::Reign | LegStep::Fail { .. } => now.done == before.done,
         };
         if !allowed || now.done > Some(self.sequence) {
-            return wrong("a leg is through with what it did not read", moved);
+            return wrong("a leg is through with what it did not read", moved());
         }
         let terms: BTreeSet<u64> = now.epochs.iter().map(|epoch| epoch >> EPOCH_ATTEMPTS).collect();
         let begun = (terms.len().saturating_sub(1) as u64, (now.epochs.len() - terms.len()) as u64);
         if now.begun != begun {
-            return wrong("a leg was not taken over as often as it says", moved);
+            return wrong("a leg was not taken over as often as it says", moved());
         }
         let rows = match step {
             LegStep::Round { rows, .. } if now.done != before.done => *rows,
             _ => 0,
         };
         if now.rows != before.rows + rows {
-            return wrong("rows of a round that is not through count, or those of one that is do not", moved);
+            return wrong("rows of a round that is not through count, or those of one that is do not", moved());
         }
         if let Some(done) = now.done {
             self.done.insert(id, done);
@@ -634,7 +668,7 @@ impl Region {
     /// What all destinations have of legs that are live. It counts of those that the same attempt still reads for.
     fn advance(
         &mut self,
-        at: &str,
+        at: &At<'_>,
         legs: &BTreeMap<LegId, (u64, Sequence)>,
         told: &BTreeMap<LegId, Sequence>,
     ) -> Result<(), Violation> {
@@ -652,18 +686,26 @@ impl Region {
             false if expected != *told => "a leg is answered wrongly",
             false => return Ok(()),
         };
-        let evidence = vec![format!("{at}: {legs:?}"), format!("answered {told:?}, expected {expected:?}")];
+        let listed = |legs: &BTreeMap<LegId, Sequence>| at.sequences(legs.iter().map(|(leg, done)| (*leg, *done)));
+        let evidence = vec![
+            format!("{at} advances {}", at.sequences(legs.iter().map(|(leg, (_, done))| (*leg, *done)))),
+            format!("expected answer: {}", listed(&expected)),
+            format!("actual answer:   {}", listed(told)),
+            format!("the source is at {}", self.sequence),
+        ];
         Err(violation(signature, evidence))
     }
 
     /// Whoever leads in `term` has said that it reads for the leg. Each leader has an epoch of its own: else what was sent by the one
     /// before it, or by itself before that one, cannot be told from its own.
-    fn reigns(&mut self, at: &str, id: LegId, term: u64) -> Result<(), Violation> {
+    fn reigns(&mut self, at: &At<'_>, id: LegId, term: u64) -> Result<(), Violation> {
         let Some(epoch) = self.legs.get(&id).map(|leg| leg.epoch) else { return Ok(()) };
         match self.reigns.insert(id, (epoch, term)) {
             Some((before, other)) if before == epoch && other != term => {
-                let evidence =
-                    vec![format!("{at}: leg {id}, epoch {epoch}, of the leaders of the terms {other} and {term}")];
+                let evidence = vec![
+                    format!("{at}: the leader of term {term} takes over {}", fill_name(at.model, id)),
+                    format!("it uses the same epoch as the leader of term {other}: that of {}", epoch_text(epoch)),
+                ];
                 Err(violation("two leaders read for a leg under one epoch", evidence))
             }
             _ => Ok(()),
@@ -699,20 +741,26 @@ fn legs_of(model: &Model, view: &TableDef) -> Vec<(LegId, RegionId)> {
     legs
 }
 
-fn answer_of<T: serde::de::DeserializeOwned>(at: &str, outcome: &Bytes) -> Result<T, Violation> {
+fn answer_of<T: serde::de::DeserializeOwned>(at: &At<'_>, outcome: &Bytes) -> Result<T, Violation> {
     decode_answer(outcome).map_err(|err| violation("an outcome cannot be read", vec![format!("{at}: {err}")]))
 }
 
-fn same(at: &str, what: &str, expected: &Taken, answer: &Taken) -> Result<(), Violation> {
+fn same(
+    at: &At<'_>,
+    source: Source,
+    what: &dyn Fn() -> Vec<String>,
+    expected: &Taken,
+    answer: &Taken,
+) -> Result<(), Violation> {
     match (expected, answer) {
         (Taken::Failed { .. }, Taken::Failed { .. }) => Ok(()),
         _ if expected == answer => Ok(()),
-        _ => wrong_answer(at, what, &format!("{expected:?}"), answer),
+        _ => wrong_answer(what(), &at.taken(source, expected), &at.taken(source, answer)),
     }
 }
 
-fn wrong_answer(at: &str, what: &str, expected: &str, answer: &Taken) -> Result<(), Violation> {
-    let evidence = vec![format!("{at}: {what}"), format!("expected {expected}"), format!("answered {answer:?}")];
+fn wrong_answer(mut evidence: Vec<String>, expected: &str, answer: &str) -> Result<(), Violation> {
+    evidence.extend([format!("expected answer: {expected}"), format!("actual answer:   {answer}")]);
     Err(violation("a region of a view takes what it must not, or refuses what it must take", evidence))
 }
 

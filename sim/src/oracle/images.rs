@@ -25,6 +25,7 @@ use engine::storage::manifest::Manifest;
 use engine::storage::sst;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
+use super::evidence::{list, vote_text};
 use super::{Violation, or_nothing};
 
 pub(super) const NAME: &str = "disk_images";
@@ -172,7 +173,7 @@ pub async fn check(
         return match promises.keys().next() {
             None => Ok(()),
             Some(id) => {
-                let evidence = vec![format!("replica {id} made promises, and there is no log")];
+                let evidence = vec![format!("replica {id} reported durable state, and the disk has no log")];
                 Err(violation("the log is gone after a power loss", node, evidence))
             }
         };
@@ -209,7 +210,7 @@ pub async fn check(
                 "a durable entry is gone after a power loss",
                 node,
                 vec![
-                    format!("replica {id} reported {} durable", or_nothing(promise.durable)),
+                    format!("replica {id} reported entry {} as durable", or_nothing(promise.durable)),
                     state.last.map_or("its log is empty".to_string(), |last| format!("its log ends at {last}")),
                 ],
             ));
@@ -219,8 +220,8 @@ pub async fn check(
                 "a vote is gone after a power loss",
                 node,
                 vec![
-                    format!("replica {id} saved {}", or_nothing(promise.vote)),
-                    format!("and has {}", or_nothing(state.vote)),
+                    format!("replica {id} saved {}", vote_text(promise.vote)),
+                    format!("and its disk has {}", vote_text(state.vote)),
                 ],
             ));
         }
@@ -352,7 +353,7 @@ async fn check_files(
     };
     let state = manifest.state();
     if state.version < promise.edited {
-        let evidence = format!("edit {} was durable, and it ends with {}", promise.edited, state.version);
+        let evidence = format!("edit {} was durable, and the manifest ends at edit {}", promise.edited, state.version);
         return Err(wrong("an edit of a manifest is gone after a power loss", evidence));
     }
     check_flushed((node, id), promise, purged, state.past.flushed)?;
@@ -366,7 +367,10 @@ async fn check_files(
     }
     let left = disk.list(&sst::folder(&folder)).await.unwrap_or_default();
     if left.len() != state.files.len() {
-        return Err(wrong("a file is left that the manifest does not name", format!("{left:?}")));
+        return Err(wrong(
+            "a file is left that the manifest does not name",
+            format!("the folder has: {}", list(&left)),
+        ));
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use engine::event::Event;
 use engine::region::request::IndexCheck;
 use engine::types::{ColumnId, NodeId, RegionId, ReplicaId, Sequence, TableId, Value};
 
+use super::evidence::{pairs, rows_diff, value_text};
 use super::model::{Model, Row};
 use super::{Job, Scanned, Violation};
 
@@ -86,8 +87,8 @@ impl IndexOracle {
         if is_right {
             return Ok(());
         }
-        let whose = format!("index {name} of {replica} of {region} on {node}");
-        let what = format!("of {rows} rows {missing} have no entry, {extra} entries have no row");
+        let whose = format!("index {name} in replica {replica} of {region} on {node}");
+        let what = format!("rows: {rows}, rows without an entry: {missing}, entries without a row: {extra}");
         Err(violation("an index has other entries than its table has rows", vec![whose, what]))
     }
 
@@ -103,7 +104,7 @@ impl IndexOracle {
         match differs(model, (column, value), scanned) {
             None => Ok(()),
             Some(mut what) => {
-                what.insert(0, format!("index {name}"));
+                what.insert(0, format!("a lookup in the index {name}"));
                 Err(violation("an index finds other rows than there are", what))
             }
         }
@@ -128,8 +129,9 @@ impl IndexOracle {
         } else {
             return Ok(());
         };
-        let truth = format!("{rows} rows were read, {through} of {} regions are through", table.regions.len());
-        Err(violation(signature, vec![format!("told {job:?}"), truth]))
+        let truth =
+            format!("the logs have {rows} indexed rows, and {through} of {} regions are done", table.regions.len());
+        Err(violation(signature, vec![job.to_string(), truth]))
     }
 
     /// A value that some row of the region has in `column` at `sequence`: the row in the middle.
@@ -153,9 +155,11 @@ pub(super) fn differs(model: &Model, (column, value): (ColumnId, &Value), scanne
     if found == expected {
         return None;
     }
-    let at = found.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
-    let whose = format!("{replica} of {region} on {node} at {sequence}, for {value}");
-    Some(vec![whose, format!("found {:?}", found.get(at)), format!("expected {:?}", expected.get(at))])
+    let schema = model.newest();
+    let of_column = schema.into_iter().flat_map(|schema| schema.columns()).find(|known| known.id == column);
+    let value = of_column.map_or_else(|| value.to_string(), |known| value_text(value, known.column_type));
+    let whose = format!("replica {replica} of {region} on {node}, read at {sequence} for the value {value}");
+    Some([vec![whose], rows_diff(schema, pairs(&expected), pairs(&found))].concat())
 }
 
 fn violation(signature: &str, evidence: Vec<String>) -> Violation {

@@ -5,10 +5,12 @@
 //! checks, and an oracle that was due and checked nothing makes the run vacuous.
 
 mod clients;
+pub mod evidence;
 mod fills;
 pub mod images;
 mod indexes;
 mod liveness;
+mod meaning;
 pub mod model;
 mod raft;
 mod replicas;
@@ -28,6 +30,7 @@ pub use fills::{FillOracle, Job};
 pub use images::DiskImageOracle;
 pub use indexes::IndexOracle;
 pub use liveness::LivenessOracle;
+pub use meaning::meaning;
 use model::Model;
 pub use raft::RaftOracle;
 pub use replicas::{ReplicaOracle, SILENT, judge_checksums};

@@ -17,7 +17,8 @@ use std::time::Duration;
 use engine::event::Event;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId, Vote};
 
-use super::{Oracle, Violation};
+use super::evidence::{list, vote_text};
+use super::{Oracle, Violation, or_nothing};
 
 pub(super) const NAME: &str = "raft";
 
@@ -189,7 +190,10 @@ impl RaftOracle {
             if contradicts {
                 return violation(
                     "a vote contradicts an earlier one",
-                    vec![format!("replica {id} on {node} promised {before}"), format!("and later {vote}")],
+                    vec![
+                        format!("replica {id} on {node} saved {}", vote_text(Some(before))),
+                        format!("and later {}", vote_text(Some(vote))),
+                    ],
                 );
             }
         }
@@ -227,7 +231,7 @@ impl RaftOracle {
                 "terms in a log go back",
                 vec![
                     format!("replica {id} on {node} appended {entry}"),
-                    format!("behind an entry of term {}", before.unwrap_or_default()),
+                    format!("after an entry of term {}", before.unwrap_or_default()),
                 ],
             );
         }
@@ -240,8 +244,15 @@ impl RaftOracle {
             return violation(
                 "two logs disagree on an entry",
                 vec![
-                    format!("entry {entry} has digest {:016x} behind term {:?}", known.0, known.1),
-                    format!("replica {id} on {node} has digest {digest:016x} behind term {before:?}"),
+                    format!("replica {id} on {node} appended entry {entry}"),
+                    match known.0 == digest {
+                        false => "another replica has a different command in that entry".to_string(),
+                        true => format!(
+                            "it follows term {} here and term {} elsewhere",
+                            or_nothing(before),
+                            or_nothing(known.1)
+                        ),
+                    },
                 ],
             );
         }
@@ -260,7 +271,7 @@ impl RaftOracle {
                 return violation(
                     "a committed entry was truncated",
                     vec![
-                        format!("replica {id} on {node} cut its log behind {}", shown(last)),
+                        format!("replica {id} on {node} truncated its log after {}", shown(last)),
                         format!("entry {}.{index} was committed", stored.term),
                     ],
                 );
@@ -319,7 +330,7 @@ impl RaftOracle {
                     "two entries were committed at one index",
                     vec![
                         format!("entry {}.{} was committed", known.unwrap_or_default(), upto.index),
-                        format!("replica {id} on {node} takes {upto} for committed"),
+                        format!("replica {id} on {node} treats entry {upto} as committed"),
                     ],
                 );
             }
@@ -372,11 +383,8 @@ impl RaftOracle {
             Some(set) if !later.into_iter().any(|voters| voters.iter().find(lacks).is_none()) => violation(
                 "an entry is committed without a durable quorum",
                 vec![
-                    format!("entry {upto} is taken for committed by replica {id}"),
-                    format!(
-                        "of the voters {set:?} only {:?} have it durably",
-                        set.iter().filter(has).collect::<Vec<_>>()
-                    ),
+                    format!("replica {id} treats entry {upto} as committed"),
+                    format!("the voters are {}; it is durable on {}", list(set), list(set.iter().filter(has))),
                 ],
             ),
             _ => Ok(()),
@@ -430,7 +438,7 @@ impl RaftOracle {
         {
             return violation(
                 "entries were applied with a gap or out of order",
-                vec![format!("replica {id} on {node} applied {entry} behind {before}")],
+                vec![format!("replica {id} on {node} applied entry {entry} after entry {before}")],
             );
         }
         replica.applied = Some(entry);
@@ -440,7 +448,7 @@ impl RaftOracle {
     fn opened(&mut self, node: NodeId, id: ReplicaId, flushed: Option<LogId>) -> Result<(), Violation> {
         self.evaluations += 1;
         if self.rejoined.get(&node).is_some_and(|first| id < *first) {
-            return violation("a replica runs without its log", vec![format!("{node} had given up replica {id}")]);
+            return violation("a replica runs without its log", vec![format!("{node} had discarded replica {id}")]);
         }
         let replica = self.replica(node, id);
         if !replica.is_lost && (flushed < replica.flushed || flushed < replica.purged) {
@@ -501,7 +509,12 @@ impl RaftOracle {
                 "a replica with a vote was dropped",
                 vec![
                     format!("replica {id} of region {region} was dropped on {node}"),
-                    format!("the voters are {voters:?}, by entry {}.{}", at.1, at.0),
+                    format!(
+                        "entry {}.{} made the voters {}",
+                        at.1,
+                        at.0,
+                        voters.iter().map(list).collect::<Vec<_>>().join(" and ")
+                    ),
                 ],
             ),
             _ => Ok(()),

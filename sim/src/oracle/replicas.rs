@@ -17,7 +17,9 @@ use engine::region::command::{Command, decode_outcome};
 use engine::region::request::{ReplicaStatus, ViewChange};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, RequestId, Sequence};
 
+use super::evidence::list;
 use super::{Oracle, Violation};
+use crate::text::counted;
 
 pub(super) const NAME: &str = "replicas";
 
@@ -82,11 +84,12 @@ pub fn judge_checksums(table: &str, rows: &[Vec<String>], may_fail: impl Fn(&str
 impl ReplicaOracle {
     /// Two replicas have applied the same entry, and are in other states.
     pub fn other_side(region: RegionId, one: &ReplicaStatus, other: &ReplicaStatus) -> Violation {
-        let state = |of: &ReplicaStatus| format!("{} on {}: {:08x}", of.replica, of.node, of.side.unwrap_or_default());
+        let (a, b) = (format!("{} on {}", one.replica, one.node), format!("{} on {}", other.replica, other.node));
+        let differs = format!("the replicas {a} and {b} have different sessions, pins, fills or backfills");
         let at =
             format!("region {region}, entry {}", one.applied.map_or("none".to_string(), |entry| entry.to_string()));
         let signature = "replicas of a region have other side states at the same entry".to_string();
-        Violation { oracle: NAME, signature, evidence: vec![at, state(one), state(other)] }
+        Violation { oracle: NAME, signature, evidence: vec![at, differs] }
     }
 }
 
@@ -113,7 +116,7 @@ impl Oracle for ReplicaOracle {
             by: *replica,
         };
         match region.applied.get(&log_id.index) {
-            Some(first) => same(*id, first, &now),
+            Some(first) => same(*id, first, &now, command),
             None => {
                 let opened = region.opened.range(..log_id.index).next_back().map(|(index, at)| (index, *at));
                 let heard = region.applied.range(..log_id.index).next_back().map(|(index, at)| (index, at.sequence));
@@ -135,23 +138,30 @@ impl Oracle for ReplicaOracle {
     }
 }
 
-fn same(id: RegionId, first: &Applied, now: &Applied) -> Result<(), Violation> {
+fn same(id: RegionId, first: &Applied, now: &Applied, command: &Bytes) -> Result<(), Violation> {
     let equal = Applied { by: first.by, ..now.clone() } == *first;
     if equal {
         return Ok(());
     }
+    let is_write = id != RegionId::META && matches!(Command::decode(command), Ok(Command::Write { .. }));
     let line = |applied: &Applied| {
-        format!(
-            "{}: entry {} (command {:08x}), outcome {:08x}, at {}, digest {:016x}",
-            applied.by,
-            applied.log_id,
-            applied.command,
-            crc32(&applied.outcome),
-            applied.sequence,
-            applied.digest
-        )
+        let answer = match decode_outcome(&applied.outcome).ok().filter(|_| is_write) {
+            Some(answer) => format!(", answered {}", counted(answer.rows, "row")),
+            None => String::new(),
+        };
+        format!("replica {} applied entry {}{answer} and is at {}", applied.by, applied.log_id, applied.sequence)
     };
-    violation("replicas differ at the same entry", vec![format!("region {id}"), line(first), line(now)])
+    let parts = [
+        ("the entry's term", first.log_id != now.log_id),
+        ("the command", first.command != now.command),
+        ("the answer", first.outcome != now.outcome),
+        ("the sequence", first.sequence != now.sequence),
+        ("the digest of the state", first.digest != now.digest),
+    ];
+    let differing = list(parts.into_iter().filter(|(_, differs)| *differs).map(|(part, _)| part));
+    let again = if first.by == now.by { ", before and after a restart" } else { "" };
+    let evidence = vec![format!("region {id}{again}"), line(first), line(now), format!("they differ in: {differing}")];
+    violation("replicas differ at the same entry", evidence)
 }
 
 /// Whether `sequence` is what the entry may make of `before`: the same, or one more for each row that it wrote.
@@ -181,8 +191,8 @@ fn follows(
     violation(
         "an entry gives its rows other sequences than the next ones",
         vec![
-            format!("region {id}: entry {log_id} wrote {rows} rows and leaves it at {sequence}"),
-            format!("the entry before at {before}"),
+            format!("region {id}: entry {log_id} wrote {rows} rows and left the region at {sequence}"),
+            format!("the entry before it left the region at {before}"),
         ],
     )
 }
@@ -202,8 +212,11 @@ fn once(
         Some(before) => violation(
             "a request was applied twice",
             vec![
-                format!("region {id}: request {request}"),
-                format!("changed rows in entry {before} and again in {log_id}"),
+                format!(
+                    "region {id}: write {} of statement {} of session {}",
+                    request.part, request.statement, request.session
+                ),
+                format!("it changed rows in entry {before} and again in entry {log_id}"),
             ],
         ),
     }

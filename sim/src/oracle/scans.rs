@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use engine::region::request::{ReplicaStatus, SstStatus};
 use engine::types::{ColumnId, Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value};
 
+use super::evidence::{key_text, list, row_text, rows_diff, schema_of};
 use super::model::{Model, Row};
 use super::{Violation, indexes};
 
@@ -72,7 +73,7 @@ impl ScanOracle {
         match indexes::differs(model, (column, value), scanned) {
             None => Ok(()),
             Some(mut what) => {
-                what.insert(0, format!("column {name}"));
+                what.insert(0, format!("a scan with a filter on the column {name}"));
                 Err(violation("a replica finds other rows of a value than there are", what))
             }
         }
@@ -81,6 +82,7 @@ impl ScanOracle {
     /// Holds what was found against the model.
     pub fn judge(&mut self, model: &Model, scanned: &Scanned) -> Result<(), Violation> {
         let Scanned { region, replica, node, sequence, version, rows } = scanned;
+        let schema = schema_of(model, *region);
         let model = model.region(*region);
         let expected = model.into_iter().flat_map(|region| region.visible(*sequence));
         let expected: Vec<(&Key, Row)> = expected.map(|(key, _, row)| (key, row)).collect();
@@ -88,10 +90,6 @@ impl ScanOracle {
             return Ok(());
         }
         self.evaluations += 1;
-        let wrong = |signature: &str, what: String, instead: String| {
-            let whose = format!("{replica} of {region} on {node} at {sequence}");
-            Err(violation(signature, vec![whose, what, instead]))
-        };
         let carried = |row: &Row| model.map_or_else(|| row.clone(), |region| region.carried(row.clone(), *version));
         let found: Vec<(&Key, Row)> = rows.iter().map(|(key, row)| (key, carried(row))).collect();
         // The model has a key twice only where rows are appended, so equal rows need no search for duplicates.
@@ -100,18 +98,14 @@ impl ScanOracle {
         }
         let appends = model.is_some_and(|region| region.mode() == MergeMode::Append);
         let mut keys = BTreeSet::new();
-        if let Some((key, row)) = found.iter().find(|(key, _)| !keys.insert(*key)).filter(|_| !appends) {
-            let both = found.iter().filter(|(other, _)| other == key).map(|(_, row)| format!("{row:?}"));
-            let both = both.collect::<Vec<_>>().join(", ");
-            return wrong("a replica returns a row twice", format!("found {key:?} {row:?}"), format!("of {both}"));
-        }
-        let same = found.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
-        let (found, expected) = (found.get(same), expected.get(same));
-        wrong(
-            "a replica's content is not what its log says",
-            format!("found {found:?}"),
-            format!("expected {expected:?}"),
-        )
+        let signature = match found.iter().any(|(key, _)| !keys.insert(*key)) && !appends {
+            true => "a replica returns a row twice",
+            false => "a replica's content is not what its log says",
+        };
+        let mut evidence = vec![format!("replica {replica} of {region} on {node}, read at {sequence}")];
+        let [expected, found] = [&expected, &found].map(|rows| rows.iter().map(|(key, row)| (*key, row)));
+        evidence.extend(rows_diff(schema, expected, found));
+        Err(violation(signature, evidence))
     }
 
     /// Holds what a replica says that changed behind `since` against the model: of each row the sign, and what it was or is.
@@ -136,8 +130,18 @@ impl ScanOracle {
             return Ok(());
         }
         let at = found.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
-        let whose = format!("{replica} of {region} on {node} from {since} to {sequence}");
-        let what = vec![whose, format!("found {:?}", found.get(at)), format!("expected {:?}", expected.get(at))];
+        let schema = model.newest();
+        let change = |change: Option<&(Key, i8, Row)>| match change {
+            None => "no further change".to_string(),
+            Some((_, sign, row)) => {
+                format!("{} {}", if *sign < 0 { "removed" } else { "added" }, row_text(schema, row))
+            }
+        };
+        let key = [expected.get(at), found.get(at)].into_iter().flatten().map(|(key, ..)| key).min();
+        let mut what = vec![format!("replica {replica} of {region} on {node}, changes from {since} to {sequence}")];
+        what.extend(key.map(|key| format!("the first difference is at key {}", key_text(schema, key))));
+        what.push(format!("expected {} changes (-), found {} (+)", expected.len(), found.len()));
+        what.extend([format!("- {}", change(expected.get(at))), format!("+ {}", change(found.get(at)))]);
         Err(violation("a replica's changes are not what its log says", what))
     }
 
@@ -147,9 +151,12 @@ impl ScanOracle {
         let applied = status.applied.map_or(0, |applied| applied.index);
         let lost = |(sequence, index): &(Sequence, u64)| *index <= applied && *sequence < status.oldest;
         let Some((sequence, index)) = model.pins().into_iter().find(lost) else { return Ok(()) };
-        let whose = format!("{} of {} on {} at entry {applied}", status.replica, status.region, status.node);
-        let what =
-            vec![whose, format!("pinned {sequence} by entry {index}"), format!("reads from {} on", status.oldest)];
+        let whose = format!("replica {} of {} on {} at entry {applied}", status.replica, status.region, status.node);
+        let what = vec![
+            whose,
+            format!("entry {index} pinned {sequence}"),
+            format!("its oldest readable version is {}", status.oldest),
+        ];
         Err(violation("a replica does not keep what is pinned", what))
     }
 
@@ -159,8 +166,12 @@ impl ScanOracle {
         let Some(emptied) = emptied.filter(|emptied| *emptied <= status.sequence) else { return Ok(()) };
         let is_older = |file: &&SstStatus| file.replica == status.replica && file.first_sequence < emptied;
         let Some(file) = files.iter().find(is_older) else { return Ok(()) };
-        let whose = format!("{} of {} on {}, truncated at {emptied}", status.replica, status.region, status.node);
-        let what = format!("file {} has {} to {}", file.file, file.first_sequence, file.last_sequence);
+        let whose =
+            format!("replica {} of {} on {}, truncated at {emptied}", status.replica, status.region, status.node);
+        let what = format!(
+            "it reads file {}, which has the sequences {} to {}",
+            file.file, file.first_sequence, file.last_sequence
+        );
         Err(violation("a replica reads a file of before a truncation", vec![whose, what]))
     }
 
@@ -173,7 +184,11 @@ impl ScanOracle {
         if kept == pinned {
             return Ok(());
         }
-        let what = vec![format!("region {region}"), format!("expected {pinned:?}"), format!("found {kept:?}")];
+        let what = vec![
+            format!("region {region}"),
+            format!("its log pins: {}", list(pinned)),
+            format!("its leader pins: {}", list(kept)),
+        ];
         Err(violation("a region pins something else than its log says", what))
     }
 
@@ -184,9 +199,10 @@ impl ScanOracle {
         if model.last() > Some(applied.index) || status.schema_version == newest.version {
             return Ok(());
         }
-        let whose = format!("{} of {} on {} at entry {applied}", status.replica, status.region, status.node);
+        let whose = format!("replica {} of {} on {} at entry {applied}", status.replica, status.region, status.node);
         let (found, expected) = (status.schema_version, newest.version);
-        let versions = vec![whose, format!("expected version {expected}"), format!("found version {found}")];
+        let versions =
+            vec![whose, format!("expected schema version {expected}"), format!("found schema version {found}")];
         Err(violation("a replica's columns are not those of its log", versions))
     }
 

@@ -31,9 +31,10 @@ use engine::meta::catalog::{LegDef, TableDef, columns};
 use engine::region::command::Command;
 use engine::region::request::ViewChange;
 use engine::sql::{Planner, Statement, parse};
-use engine::types::{Column, ColumnType, RegionId, Schema, Source, Value};
+use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Source, Value};
 
 use super::Violation;
+use super::evidence::{Diff, Differing, position_text, schema_of, source_text, value_text};
 use super::fills::FillOracle;
 use super::model::{Frontier, Model, Row};
 use absorbed::Absorbed;
@@ -124,10 +125,10 @@ impl ViewOracle {
                 judged.last = judged.last.max(log_id.index);
                 Ok(())
             }
-            Event::BatchAbsorbed { region, .. } => {
+            Event::BatchAbsorbed { region, feeder, .. } => {
                 let is_new = self.regions.get(region).is_some_and(|judged| judged.is_new);
                 match model.table(region.table()) {
-                    Some(view) if is_new => self.judge_batch(model, fills, view, *region),
+                    Some(view) if is_new => self.judge_batch(model, fills, view, *region, *feeder),
                     _ => Ok(()),
                 }
             }
@@ -150,10 +151,9 @@ impl ViewOracle {
                     false => Err(violation("a view has failed", vec![format!("region {region}: {reason}")])),
                 }
             }
-            Event::LegFailed { region, view, reason, .. } if !self.may_fail => Err(violation(
-                "a view has failed",
-                vec![format!("view {view}, at region {region} of a feeder: {reason}")],
-            )),
+            Event::LegFailed { region, view, reason, .. } if !self.may_fail => {
+                Err(violation("a view has failed", vec![format!("view {view}, source region {region}: {reason}")]))
+            }
             _ => Ok(()),
         }
     }
@@ -171,7 +171,7 @@ impl ViewOracle {
             let mut can_be_read =
                 tables.map(|table| table.view.is_none() || table.regions.iter().any(|region| ready(region.id)));
             if !can_be_read.any(|can| can) {
-                let evidence = vec![format!("{name} is not READY anywhere"), sql.to_string()];
+                let evidence = vec![format!("no region of {name} is READY"), sql.to_string()];
                 return Err(violation("a view was read before it was READY", evidence));
             }
         }
@@ -205,6 +205,7 @@ impl ViewOracle {
         fills: &FillOracle,
         view: &TableDef,
         region: RegionId,
+        feeder: RegionId,
     ) -> Result<(), Violation> {
         let judged = self.regions.entry(region).or_default();
         judged.batches += 1;
@@ -219,7 +220,7 @@ impl ViewOracle {
         let Ok(result) = result else { return Ok(()) };
         self.evaluations += 1;
         let found = absorbed.take_touched(model).iter().filter_map(|row| cells_shown(view, row)).collect();
-        let place = || place(model, fills, view, region, "the rows that its last batch touched");
+        let place = || place(model, fills, view, region, Some(feeder));
         compare(WRONG, view, Some(&place), rows_of(view, &result), found)?;
         match absorbed.through() > through || judged.batches.is_multiple_of(STRIDE) {
             true => self.judge_region(model, fills, view, region),
@@ -244,7 +245,7 @@ impl ViewOracle {
         let shares = split(&result, view).map_err(|err| unable(view, &err.to_string()))?;
         let share = shares.into_iter().find(|share| view.regions[share.region].id == region);
         let expected = share.map(|share| rows_of(view, &share.rows)).unwrap_or_default();
-        let place = || place(model, fills, view, region, "all rows");
+        let place = || place(model, fills, view, region, None);
         compare(WRONG, view, Some(&place), expected, content(model, view, region).collect())
     }
 
@@ -313,14 +314,27 @@ fn sources(model: &Model, view: &TableDef) -> Vec<Source> {
     .collect()
 }
 
-/// For evidence: `what` of a region was compared, and how far it is with its feeders.
-fn place(model: &Model, fills: &FillOracle, view: &TableDef, region: RegionId, what: &str) -> Vec<String> {
-    let has = |source: Source| {
-        let Frontier { since, within } = fills.frontier(region, source);
-        let newest = fills.sequence(source.feeder);
-        format!("has of {source}, which is at {newest}: all of {since:?}, of the keys up to {within:?}")
+/// For evidence: how far a region is with the `feeder` of the batch whose rows were compared, or with all its feeders.
+fn place(
+    model: &Model,
+    fills: &FillOracle,
+    view: &TableDef,
+    region: RegionId,
+    feeder: Option<RegionId>,
+) -> Vec<String> {
+    let received = |source: Source| {
+        let (Frontier { since, within }, newest) = (fills.frontier(region, source), fills.sequence(source.feeder));
+        let (position, name) = (FillPosition { done: since, within }, source_text(source));
+        if position == FillPosition::default() {
+            return format!("it has received nothing from {name}");
+        }
+        let position = position_text(schema_of(model, source.feeder), &position);
+        format!("it has received {name} up to {position}; the source is at {newest}")
     };
-    [format!("region {region}: {what}")].into_iter().chain(sources(model, view).into_iter().map(has)).collect()
+    let what =
+        feeder.map_or("all rows".to_string(), |feeder| format!("the rows that the last batch from {feeder} changes"));
+    let sources = sources(model, view).into_iter().filter(|source| feeder.is_none_or(|one| one == source.feeder));
+    [format!("compared in region {region}: {what}")].into_iter().chain(sources.map(received)).collect()
 }
 
 /// Compares rows in any order.
@@ -342,21 +356,48 @@ fn compare(
     expected.sort_by(by_order);
     found.sort_by(by_order);
     let same = |a: &Shown, b: &Shown| a.iter().zip(b).all(|(a, b)| is_about(a, b));
-    let equal = expected.iter().zip(&found).take_while(|(expected, found)| same(expected, found)).count();
-    if equal == expected.len() && equal == found.len() {
+    if expected.len() == found.len() && expected.iter().zip(&found).all(|(expected, found)| same(expected, found)) {
         return Ok(());
     }
-    let query = view.view.as_ref().map(|def| def.sql().to_string()).unwrap_or_default();
-    let mut evidence = vec![format!("view {}: {query}", view.name)];
+    let cells = |row: &Shown| row.iter().zip(&types).map(|(cell, of_column)| value_text(cell, *of_column)).collect();
+    let columns: Vec<String> = shown(&view.schema).map(|column| column.name.clone()).collect();
+    let key = key_columns(view, &columns);
+    let (mut left, mut right, mut rows) = (expected.iter().peekable(), found.iter().peekable(), Vec::new());
+    loop {
+        match (left.peek(), right.peek()) {
+            (None, None) => break,
+            (Some(a), Some(b)) if same(a, b) => {
+                left.next();
+                right.next();
+            }
+            (Some(a), Some(b)) if by_order(a, b).is_gt() => rows.extend(right.next().map(|row| (row, true))),
+            (Some(_), _) => rows.extend(left.next().map(|row| (row, false))),
+            (None, Some(_)) => rows.extend(right.next().map(|row| (row, true))),
+        }
+    }
+    // The two versions of a row stand together, the expected one first.
+    rows.sort_by_cached_key(|(row, is_found)| (key.iter().map(|at| row[*at].clone()).collect::<Shown>(), *is_found));
+    let differing = |(row, is_found): (&Shown, bool)| match is_found {
+        true => Differing::Unexpected(cells(row)),
+        false => Differing::Missing(cells(row)),
+    };
+    let rows = rows.into_iter().map(differing).collect();
+    let mut evidence = vec![format!("view {}", view.name)];
+    evidence.extend(Diff { columns, key, expected: expected.len(), found: found.len(), rows }.lines());
     evidence.extend(place.map(|place| place()).unwrap_or_default());
-    evidence.push(format!("{} rows expected, {} found", expected.len(), found.len()));
-    evidence.push(format!("expected {}", line(expected.get(equal))));
-    evidence.push(format!("found    {}", line(found.get(equal))));
+    evidence.push(format!("query: {}", query_of(view)));
     Err(violation(signature, evidence))
 }
 
-fn line(row: Option<&Shown>) -> String {
-    row.map_or("nothing".to_string(), |row| row.iter().map(Value::to_string).collect::<Vec<_>>().join(", "))
+/// The positions of the view's key columns among the `columns` that SELECT shows; the first column if the key is hidden.
+fn key_columns(view: &TableDef, columns: &[String]) -> Vec<usize> {
+    let names = view.schema.key().into_iter().map(|at| &view.schema.columns()[at].name);
+    let key: Vec<usize> = names.filter_map(|name| columns.iter().position(|column| column == name)).collect();
+    if key.is_empty() && !columns.is_empty() { vec![0] } else { key }
+}
+
+fn query_of(view: &TableDef) -> String {
+    view.view.as_ref().map(|def| def.sql().to_string()).unwrap_or_default()
 }
 
 fn is_about(a: &Value, b: &Value) -> bool {
@@ -369,7 +410,7 @@ fn is_about(a: &Value, b: &Value) -> bool {
 }
 
 fn unable(view: &TableDef, why: &str) -> Violation {
-    let query = view.view.as_ref().map(|def| def.sql().to_string()).unwrap_or_default();
+    let query = query_of(view);
     violation(
         "the query of a view cannot be run over what it has",
         vec![format!("view {}: {query}", view.name), why.into()],

@@ -281,7 +281,7 @@ fn live() -> (Log, Leg) {
 #[test]
 fn a_fill_that_is_right_is_found_right() {
     let (mut log, mut now) = live();
-    assert_eq!(log.oracle.lag(&log.model, &view(), &BTreeMap::new()).unwrap(), "leg t9.0 at t1/0 is at s4 of s8");
+    assert_eq!(log.oracle.lag(&log.model, &view(), &BTreeMap::new()).unwrap(), "the fill from t1/0 is at s4 of s8");
     let upto = log.index;
     log.batch(1, at(now.done.unwrap().0), at(upto), taken(at(upto))).unwrap();
     now.done = Some(Sequence(upto));
