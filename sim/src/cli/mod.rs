@@ -28,11 +28,11 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::outcome::Outcome;
+use crate::report::annotations;
 use crate::report::directory::{RunDirectory, RunFile, SumFile};
 use crate::report::index::{self, INDEX};
 use crate::report::policy::Policy;
 use crate::report::summary::{Done, Summary};
-use crate::report::text::github;
 use crate::report::{junit, markdown};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
@@ -441,11 +441,13 @@ impl Format {
         let worst = summary.failures.keys().map(|(outcome, _)| *outcome);
         let worst = Outcome::worst(worst);
         failures.sort_by_key(|(done, count)| (done.report.outcome == worst, *count));
+        if self == Format::Github {
+            annotations::of(summary).iter().for_each(say);
+            failures.clear();
+        }
         for (at, (done, count)) in failures.iter().enumerate() {
             let screen = done.screen(*count);
-            if self == Format::Github {
-                say(github(&done.scenario, &done.file, &screen));
-            } else if at + 1 < failures.len() {
+            if at + 1 < failures.len() {
                 let Done { scenario, seed, report, .. } = done;
                 let more = if *count > 1 { format!(" and {} more", count - 1) } else { String::new() };
                 say(format!("FAILED {scenario} with seed {seed}{more}: {}", report.signature));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Outcome;
+use super::curve::FillCurve;
 use super::injected::{InjectedFault, Point};
 use crate::draw::Decision;
 
@@ -50,6 +51,9 @@ pub struct SeedReport {
     /// The lines of the fill snapshot. Empty if the scenario has none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fills: Vec<String>,
+    /// The progress of each fill, for the timeline. Only a run whose events are recorded has it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub curves: Vec<FillCurve>,
     /// What was decided during the run, by name.
     pub decisions: Vec<Decision>,
     /// Names of the tables that there were, by their ids.
@@ -126,6 +130,25 @@ pub struct Failure {
     pub evidence: Vec<String>,
     /// What happened around it.
     pub around: Vec<StoryLine>,
+    /// The regions, views and key whose events are in `around`. Empty if the events are those of the whole cluster.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub about: String,
+    /// What a run that did not end was waiting for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stall: Option<Stall>,
+}
+
+/// Why a run made no more progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stall {
+    /// The statements that were open, oldest first.
+    pub statements: Vec<String>,
+    /// The fills, procedures, regions and nodes that held them up.
+    pub waits_for: Vec<String>,
+    /// The virtual time of the last progress.
+    pub since_ms: u64,
+    /// What that progress was.
+    pub last_progress: String,
 }
 
 /// One line of what happened, for the columns of the failure screen.
@@ -137,6 +160,9 @@ pub struct StoryLine {
     pub node: u64,
     /// What.
     pub text: String,
+    /// Where there is no room for all lines, those with the highest weight are shown, and of equal ones the latest.
+    #[serde(default)]
+    pub weight: u8,
 }
 
 impl SeedReport {
@@ -161,6 +187,7 @@ impl SeedReport {
             result: Vec::new(),
             story: Vec::new(),
             fills: Vec::new(),
+            curves: Vec::new(),
             decisions: Vec::new(),
             tables: BTreeMap::new(),
             faults: Vec::new(),

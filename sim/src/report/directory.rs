@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::faults;
 use super::snapshot::Kind;
 use super::summary::Summary;
 use super::text::{columns, story_text};
@@ -193,7 +194,9 @@ pub fn read_sum(directory: &Path) -> Result<SumFile, String> {
 /// Writes what is known of a seed into its directory, and the pictures; events and log are there already.
 pub fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result<(), String> {
     let around = repro.report.failure.as_ref().map(|failure| failure.around.as_slice()).unwrap_or_default();
-    let story = format!("{}\n{}\n", story_text(&repro.report.story), columns(around, usize::MAX).join("\n"));
+    let faults = faults::lines(&repro.report, usize::MAX).join("\n");
+    let events = columns(around, usize::MAX).join("\n");
+    let story = format!("{}\nfaults: {faults}\n\n{events}\n", story_text(&repro.report.story));
     write(&directory.join(PLAN), &plan.to_toml()?)?;
     write(&directory.join(STORY), &story)?;
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || !repro.report.fills.is_empty()) {

@@ -1,12 +1,16 @@
 //! What people and machines get to read.
 
+pub mod annotations;
 pub mod diff;
 pub mod directory;
+pub mod events;
+pub mod faults;
 pub mod index;
 pub mod junit;
 pub mod markdown;
 pub mod policy;
 pub mod progress;
+pub mod screen;
 pub mod snapshot;
 pub mod summary;
 pub mod text;

@@ -524,6 +524,7 @@ fn for_screen(report: SeedReport) -> SeedReport {
         result: Vec::new(),
         story: Vec::new(),
         fills: Vec::new(),
+        curves: Vec::new(),
         decisions: Vec::new(),
         ..report
     }

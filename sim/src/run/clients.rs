@@ -103,6 +103,7 @@ impl Clients {
         let word = client.replace(' ', "_");
         let text = format_args!("{number} client={word} {}", &what[..end]);
         self.hub.trace().event(now(), CLIENTS.0, "statement.begins", what.as_bytes(), text);
+        self.hub.state().logbook.sent(now(), number, client, what);
         Asked { number, client, word }
     }
 
@@ -114,6 +115,7 @@ impl Clients {
         let told = result.as_ref().err().map_or("ok".to_string(), |err| format!("error {}: {err}", err.code()));
         let text = format_args!("{number} client={word} {told}");
         self.hub.trace().event(now(), CLIENTS.0, "statement.ends", answer.as_bytes(), text);
+        self.hub.state().logbook.returned(now(), number, result.is_err());
         let mut shared = self.shared();
         shared.answered += 1;
         shared.history.entry(client.to_string()).or_default().push(crc32fast::hash(answer.as_bytes()));
@@ -365,7 +367,7 @@ impl Clients {
                 let mut state = self.hub.state();
                 let state = &mut *state;
                 let expected = state.model.rows(&table);
-                state.clients.end(table.schema.options().merge_mode, &expected, &found)
+                state.clients.end_of(&table, &expected, &found)
             };
             self.fail_on(judged);
         }

@@ -4,15 +4,17 @@
 //! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Strike`] for the injector.
 
 mod endings;
+mod explain;
 mod oracles;
 mod places;
 mod rules;
+mod stall;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use engine::event::{Event, Fields, Listen};
+use engine::event::{Event, Listen};
 use engine::meta::catalog::TableDef;
 use engine::meta::{Entry, MetaState, Outcome, Step};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
@@ -21,7 +23,9 @@ use tokio::sync::{mpsc, watch};
 pub(super) use self::endings::Ending;
 use self::rules::Armed;
 pub use self::rules::{Executor, It, Strike};
+use super::curves::Curves;
 use super::fills::Journal;
+use super::logbook::Logbook;
 use super::marks::{Marks, Scene};
 use super::story::Story;
 use crate::draw::Draws;
@@ -29,20 +33,16 @@ use crate::net::Frame;
 use crate::oracle::model::Model;
 use crate::oracle::{
     ClientOracle, DiskImageOracle, FillOracle, IndexOracle, LivenessOracle, RaftOracle, ReplicaOracle, ScanOracle,
-    ViewOracle, Violation,
+    ViewOracle, Violation, meaning,
 };
-use crate::outcome::report::{Exempted, Failure, StoryLine};
+use crate::outcome::report::{Exempted, Failure};
 use crate::plan::Plan;
 use crate::scenario::Trigger;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::Profile;
 use crate::scenario::happened::{Role, Tally};
-use crate::text::region_name;
 use crate::trace::Trace;
-
-/// Lines of what happened last that a failure shows.
-const AROUND: usize = 24;
 
 /// See the module. Clones are the same hub.
 #[derive(Clone)]
@@ -98,7 +98,10 @@ pub struct State {
     pending: BTreeMap<(RegionId, NodeId), u64>,
     rules: Vec<Armed>,
     waits: Vec<(Condition, u64)>,
-    around: VecDeque<StoryLine>,
+    /// The events that a failure may show.
+    pub(super) logbook: Logbook,
+    /// The progress of fills. Only a recorded run follows it.
+    curves: Option<Curves>,
     /// What the scenario does now: a run that does not end says what it waits for.
     pub under_way: BTreeSet<String>,
     failure: Option<(Failure, String)>,
@@ -149,7 +152,8 @@ impl Hub {
             pending: BTreeMap::new(),
             rules: plan.rules.iter().map(Armed::new).collect(),
             waits: plan.awaited().into_iter().map(|condition| (condition.clone(), 0)).collect(),
-            around: VecDeque::new(),
+            logbook: Logbook::default(),
+            curves: trace.is_heard().then(Curves::default),
             under_way: BTreeSet::new(),
             failure: None,
             exempted: plan
@@ -191,7 +195,7 @@ impl Hub {
     pub fn note(&self, kind: &'static str, text: &str) {
         let at = now();
         self.0.trace.event(at, 0, kind, text.as_bytes(), format_args!("{text}"));
-        self.state().remember(at, 0, text.to_string());
+        self.state().logbook.note(at, 0, kind, text);
         self.0.pulse.send_modify(|count| *count += 1);
     }
 
@@ -293,6 +297,7 @@ impl Hub {
             }
         }
         state.pending.retain(|(_, at), _| *at != node);
+        state.logbook.lost(now(), node, power);
         state.tell_crash(node, power);
         state.journal.iter_mut().for_each(|journal| journal.crashed(node));
         drop(state);
@@ -304,7 +309,8 @@ impl Listen for Hub {
     fn on_event(&self, node: NodeId, event: &Event) {
         let at = now();
         let payload = postcard::to_allocvec(event).expect("every event has an encoding");
-        self.0.trace.event(at, node.0, event.name(), &payload, format_args!("{}", Fields { event, regions: None }));
+        let text = self.state().recorded_text(event);
+        self.0.trace.event(at, node.0, event.name(), &payload, format_args!("{text}"));
         let strikes = self.state().hear(at, node, event);
         for strike in strikes {
             let executor = self.0.executor.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -356,12 +362,7 @@ impl State {
         if self.knows_history {
             self.model.on_event(event);
         }
-        if is_worth_a_line(event) {
-            let regions: &dyn Fn(&str) -> Option<String> = &|region| region_name(&self.tables, region);
-            let told = Fields { event, regions: Some(regions) };
-            let line = format!("{} {told}", event.name());
-            self.remember(at, node.0, line);
-        }
+        self.keep(at, node, event);
         self.check_event(at, node, event);
         let tables = std::mem::take(&mut self.tables);
         let table = |id: u32| tables.get(&id).cloned();
@@ -429,16 +430,6 @@ impl State {
         }
     }
 
-    fn remember(&mut self, at: Duration, node: u64, text: String) {
-        if self.failure.is_some() {
-            return;
-        }
-        if self.around.len() == AROUND {
-            self.around.pop_front();
-        }
-        self.around.push_back(StoryLine { at_ms: at.as_millis() as u64, node, text });
-    }
-
     fn fail(&mut self, at: Duration, violation: Violation) {
         if self.excuse(&violation) || self.failure.is_some() {
             return;
@@ -446,11 +437,12 @@ impl State {
         let Violation { oracle, signature, evidence } = violation;
         let failure = Failure {
             oracle: oracle.to_string(),
-            what: signature.clone(),
+            what: meaning(&signature).to_string(),
             at_ms: Some(at.as_millis() as u64),
             evidence,
-            around: self.around.iter().cloned().collect(),
+            ..Failure::default()
         };
+        self.logbook.close();
         self.failure = Some((failure, format!("{oracle}: {signature}")));
     }
 
@@ -468,11 +460,6 @@ impl State {
     /// What went wrong, and its signature.
     pub fn failure(&self) -> Option<&(Failure, String)> {
         self.failure.as_ref()
-    }
-
-    /// What happened last.
-    pub fn around(&self) -> Vec<StoryLine> {
-        self.around.iter().cloned().collect()
     }
 
     /// Situations that were reached.
@@ -494,25 +481,6 @@ impl State {
 /// Virtual time since the run began.
 pub fn now() -> Duration {
     madsim::time::TimeHandle::try_current().map_or(Duration::ZERO, |time| time.elapsed())
-}
-
-/// Events that a person would want to see around a failure.
-fn is_worth_a_line(event: &Event) -> bool {
-    !matches!(
-        event,
-        Event::Appended { .. }
-            | Event::Durable { .. }
-            | Event::Committed { .. }
-            | Event::Applied { .. }
-            | Event::ManifestEdited { .. }
-            | Event::ManifestCheckpointed { .. }
-            | Event::WriteProposed { .. }
-            | Event::WriteAnswered { .. }
-            | Event::VoteSaved { .. }
-            | Event::VersionSwapped { .. }
-            | Event::PageRead { .. }
-            | Event::ViewWritten { .. }
-    )
 }
 
 #[cfg(test)]

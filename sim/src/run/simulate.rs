@@ -28,7 +28,6 @@ use crate::plan::Plan;
 use crate::run::cluster::Cluster;
 use crate::scenario::Held;
 use crate::scenario::period::Period;
-use crate::text::with_region_names;
 use crate::text::without_numbers;
 use crate::trace::{self, Trace};
 
@@ -89,10 +88,7 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
         if let Err(err) = dumped {
             report = report.turned(Outcome::Harness, "harness: the disks cannot be kept", err.to_string());
         }
-        if let Some(Failure { what, evidence, .. }) = &mut report.failure {
-            let told = evidence.iter_mut().chain([what]);
-            told.for_each(|text| *text = with_region_names(&report.tables, text));
-        }
+        hub.state().explain(&mut report);
         report
     })
 }
@@ -396,9 +392,7 @@ impl Run {
                     false => format!("{outcome}: {}", without_numbers(first)),
                 };
                 let oracle = if outcome == Outcome::Liveness { LIVENESS } else { "" };
-                let around = state.around();
-                report.failure =
-                    Some(Failure { oracle: oracle.to_string(), what, at_ms, evidence: Vec::new(), around });
+                report.failure = Some(Failure { oracle: oracle.to_string(), what, at_ms, ..Failure::default() });
                 report.outcome = outcome;
                 report.signature = signature;
                 return report;
@@ -467,7 +461,8 @@ fn broken_off(records: &Records) -> SeedReport {
     // There is no virtual time outside.
     let at_ms = hub.trace().last().as_millis() as u64;
     report.virtual_ms = at_ms;
-    report.failure = Some(Failure { at_ms: Some(at_ms), around: hub.state().around(), ..Failure::default() });
+    report.failure = Some(Failure { at_ms: Some(at_ms), ..Failure::default() });
+    hub.state().explain(&mut report);
     report
 }
 
@@ -491,6 +486,7 @@ fn summary(records: &Records, mut report: SeedReport) -> SeedReport {
     report.oracles = state.evaluations();
     report.exempted = state.exempted();
     report.marks = state.marks();
+    report.curves = state.curves();
     report.story = state.story.lines();
     report.decisions = hub.draws().decisions();
     report.tables = state.table_names().clone();

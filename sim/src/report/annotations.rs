@@ -1,0 +1,81 @@
+//! Annotations for GitHub Actions. Pure.
+//!
+//! GitHub keeps ten errors of a step and cuts each at 4,096 characters. So the worst failure comes first, and the replay command
+//! is at the top of each.
+
+use std::cmp::Reverse;
+
+use super::screen::FailureScreen;
+use super::summary::{Done, Summary};
+use crate::outcome::Outcome;
+use crate::text::printable;
+
+/// How GitHub shows an annotation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Level {
+    /// A failure.
+    Error,
+    /// Something that does not fail the step.
+    Warning,
+}
+
+/// An annotation for each signature: the worst outcome first, and within an outcome the most frequent.
+pub fn of(summary: &Summary) -> Vec<String> {
+    let mut failures: Vec<&(Done, u64)> = summary.failures.values().collect();
+    let is_worse = |a: Outcome, b: Outcome| a != b && Outcome::worst([a, b]) == a;
+    let rank = |outcome: Outcome| Outcome::ALL.iter().filter(|(other, ..)| is_worse(*other, outcome)).count();
+    failures.sort_by_key(|(done, count)| (rank(done.report.outcome), Reverse(*count)));
+    failures.iter().map(|(done, count)| annotation(Level::Error, &done.file, &done.screen(*count))).collect()
+}
+
+/// One line of GitHub's log that attaches `screen` to the scenario's `file`.
+pub fn annotation(level: Level, file: &str, screen: &FailureScreen<'_>) -> String {
+    let message = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
+    let property = |text: &str| message(&printable(text)).replace(':', "%3A").replace(',', "%2C");
+    let title = format!("{} in {} with seed {}", screen.report.outcome, screen.scenario, screen.seed);
+    let mut lines = screen.lines();
+    // The replay command moves from the last line to the one below the heading.
+    lines[1..].rotate_right(1);
+    let level = if level == Level::Error { "error" } else { "warning" };
+    format!("::{level} file={},title={}::{}", property(file), property(&title), message(&lines.join("\n")))
+}
+
+/// The error annotation of a failed seed of `scenario`.
+pub fn github(scenario: &str, file: &str, screen: &FailureScreen<'_>) -> String {
+    annotation(Level::Error, file, &FailureScreen { scenario, ..screen.clone() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outcome::report::SeedReport;
+
+    #[test]
+    fn the_worst_is_first_and_each_is_one_line_with_the_replay_command_on_top() {
+        let mut summary = Summary::default();
+        let outcomes =
+            [Outcome::Vacuous, Outcome::Liveness, Outcome::Safety, Outcome::Panic, Outcome::Safety, Outcome::Safety];
+        for (seed, outcome) in (1..).zip(outcomes) {
+            summary.add(Done {
+                scenario: "x".into(),
+                file: "a,b/x.toml".into(),
+                seed,
+                cell: None,
+                report: SeedReport::failed(outcome, if seed < 5 { "rare" } else { "usual: 100%" }, "two\nlines"),
+                directory: None,
+                replay: format!("sim replay x --seed {seed}"),
+            });
+        }
+        let annotations = of(&summary);
+        let order = [("safety", 5), ("safety", 3), ("panic", 4), ("liveness", 2), ("vacuous", 1)];
+        assert_eq!(annotations.len(), order.len());
+        for (line, (outcome, seed)) in annotations.iter().zip(order) {
+            let start = format!(
+                "::error file=a%2Cb/x.toml,title={outcome} in x with seed {seed}::FAILED x with seed {seed}: {outcome}\
+                 %0A  replay      sim replay x --seed {seed}%0A"
+            );
+            assert!(line.starts_with(&start) && !line.contains('\n'), "{line}");
+        }
+        assert!(annotations[0].contains("100%25"));
+    }
+}

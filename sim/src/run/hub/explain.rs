@@ -1,0 +1,130 @@
+//! Keeps what reports need, and completes a failure with the events that concern it.
+
+use std::time::Duration;
+
+use engine::event::Event;
+use engine::types::{Key, NodeId, RegionId, Sequence};
+
+use super::State;
+use crate::oracle::evidence::{fields_text, key_text, schema_of};
+use crate::oracle::{ClientOracle, LIVENESS};
+use crate::outcome::curve::FillCurve;
+use crate::outcome::report::{Failure, SeedReport, StoryLine};
+use crate::run::curves::Curves;
+use crate::run::logbook::{Entry, Focus, Selection, What, select, wording};
+use crate::text::with_region_names;
+
+/// How many of a key's latest versions are shown among the events.
+const VERSIONS: usize = 3;
+/// The oracles whose findings are about single log entries. A panic, which has no oracle, may be too.
+const ABOUT_LOG_ENTRIES: &[&str] = &["disk_images", "raft", "replicas"];
+/// The faults that show among the events by themselves, in the column of the node that they hit.
+const HAVE_EVENTS: &[&str] = &["crash", "power_loss", "transfer_leader"];
+
+impl State {
+    /// The progress of each fill. Empty unless the run is recorded.
+    pub fn curves(&self) -> Vec<FillCurve> {
+        self.curves.as_ref().map(Curves::all).unwrap_or_default()
+    }
+
+    /// The latest events of the whole cluster.
+    pub fn around(&self) -> Vec<StoryLine> {
+        let focus = &Focus::default();
+        let all = Selection { focus, moment: Duration::MAX, with_log_events: false, notes: Vec::new() };
+        let named = |line: StoryLine| StoryLine { text: with_region_names(&self.tables, &line.text), ..line };
+        select(&self.logbook, &self.model, all).into_iter().map(named).collect()
+    }
+
+    /// The text of an event in the `events` file. Empty unless the run is recorded.
+    pub(super) fn recorded_text(&self, event: &Event) -> String {
+        if self.curves.is_some() { wording::fields(event, &self.model) } else { String::new() }
+    }
+
+    /// Keeps an event for the screen and the timeline.
+    pub(super) fn keep(&mut self, at: Duration, node: NodeId, event: &Event) {
+        if self.logbook.hear(at, node, event) && self.curves.is_some() {
+            let leader = event.region().and_then(|region| self.leader(region)).unwrap_or(node);
+            self.curves.iter_mut().for_each(|curves| curves.applied(at, leader, &self.model, event));
+        }
+    }
+
+    /// Adds the events and the stall to the report's failure, and names its regions by their tables.
+    pub fn explain(&self, report: &mut SeedReport) {
+        let Some(failure) = &mut report.failure else { return };
+        // The failure's time is cut to milliseconds.
+        let end = Duration::from_millis(failure.at_ms.unwrap_or_default() + 1);
+        let is_panic = failure.what.is_empty();
+        let mut text = format!("{}\n{}", failure.what, failure.evidence.join("\n"));
+        if is_panic {
+            text = self.last_place(end).unwrap_or_default();
+        } else if failure.oracle.is_empty() || failure.oracle == LIVENESS {
+            text.extend(self.logbook.open_statements(end).map(|statement| format!("\n{}", statement.text)));
+        }
+        let mut focus = Focus::of(&text, &self.model, &self.logbook);
+        let mut moment = end;
+        if failure.oracle == LIVENESS {
+            let (stall, stalled) = self.stall(&text, &mut focus, end);
+            (failure.stall, moment) = (Some(stall), stalled);
+        }
+        let key = self.key_in(&text, &focus);
+        let mut about = focus.describe();
+        if let Some((region, key)) = key {
+            about += &format!(" and key {}", key_text(schema_of(&self.model, region), key));
+        }
+        let mut notes = key.map(|(region, key)| self.writes_of(region, key)).unwrap_or_default();
+        // A key that the log lacks was lost on its way into the log.
+        let is_lost_write = failure.oracle == ClientOracle::NAME && notes.is_empty() && !focus.regions.is_empty();
+        let with_log_events = is_panic || is_lost_write || ABOUT_LOG_ENTRIES.contains(&failure.oracle.as_str());
+        let faults = report.faults.iter().filter(|fault| fault.hit && !HAVE_EVENTS.contains(&fault.verb.as_str()));
+        notes.extend(faults.map(|fault| {
+            Entry::new(Duration::from_micros(fault.at_us), 0, What::Note("fault", format!("fault: {}", fault.what)))
+        }));
+        failure.around =
+            select(&self.logbook, &self.model, Selection { focus: &focus, moment, with_log_events, notes });
+        failure.about = about;
+
+        let Failure { what, evidence, around, about, stall, .. } = failure;
+        let of_stall = stall.iter_mut().flat_map(|stall| stall.waits_for.iter_mut().chain([&mut stall.last_progress]));
+        let texts = evidence.iter_mut().chain([what, about]).chain(around.iter_mut().map(|line| &mut line.text));
+        texts.chain(of_stall).for_each(|text| *text = with_region_names(&self.tables, text));
+    }
+
+    /// The node and region of the last event, if it came just before `end`: a panic is most likely there.
+    fn last_place(&self, end: Duration) -> Option<String> {
+        let last = [self.logbook.entries().last(), self.logbook.log_events().next_back()];
+        let last = last.into_iter().flatten().max_by_key(|entry| entry.last)?;
+        let What::Event(event) = &last.what else { return None };
+        let region = self.logbook.region_of(event).map(|region| region.to_string()).unwrap_or_default();
+        (last.last + Duration::from_millis(2) >= end).then(|| format!("{} {region}", NodeId(last.node)))
+    }
+
+    /// The key of a table that the evidence names first.
+    fn key_in(&self, text: &str, focus: &Focus) -> Option<(RegionId, &Key)> {
+        let named = ["at key ", ", key "].iter().filter_map(|lead| Some(text.split_once(lead)?.1)).next();
+        // The keys in the evidence of a fill are positions; the rows there are not in question.
+        let named = named.filter(|_| focus.views.is_empty())?;
+        focus.regions.iter().find_map(|region| {
+            let (rows, schema) = (self.model.region(*region)?, schema_of(&self.model, *region));
+            let mut keys = rows.written(Sequence(0), rows.sequence());
+            keys.find(|key| named.starts_with(&key_text(schema, key))).map(|key| (*region, key))
+        })
+    }
+
+    /// The latest writes of a key, at the times when they were first applied.
+    fn writes_of(&self, region: RegionId, key: &Key) -> Vec<Entry> {
+        let versions: Vec<_> = self.model.region(region).into_iter().flat_map(|rows| rows.history(key)).collect();
+        let (writes, schema) = (self.logbook.writes(region), schema_of(&self.model, region));
+        let latest = versions.iter().skip(versions.len().saturating_sub(VERSIONS));
+        let entries = latest.filter_map(|(sequence, row)| {
+            let write = writes.get(writes.partition_point(|write| write.sequence < *sequence))?;
+            let text = match row {
+                Some(row) => {
+                    format!("entry {} writes the key at {sequence}: {}", write.log_id, fields_text(schema, row))
+                }
+                None => format!("entry {} deletes the key at {sequence}", write.log_id),
+            };
+            Some(Entry::new(write.at, write.node.0, What::Note("key", text)))
+        });
+        entries.collect()
+    }
+}

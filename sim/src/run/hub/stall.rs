@@ -1,0 +1,198 @@
+//! For a run that did not end: what it was waiting for, and when progress stopped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::time::Duration;
+
+use engine::event::Event;
+use engine::meta::view::ViewState;
+use engine::types::{NodeId, RegionId};
+
+use super::State;
+use crate::outcome::report::Stall;
+use crate::run::logbook::{Entry, Focus, Statement, What, mentions};
+use crate::text::{counted, seconds};
+
+/// What happened this shortly before the end is still going on.
+const LATELY: Duration = Duration::from_secs(10);
+/// A region that has lately had this many elections keeps no leader.
+const ELECTIONS: usize = 4;
+
+/// A moment, and what happened then.
+type Moment = (Duration, String);
+
+impl State {
+    /// Describes the stall and returns its moment. Narrows `focus` to the regions that hold the run up.
+    pub(super) fn stall(&self, text: &str, focus: &mut Focus, end: Duration) -> (Stall, Duration) {
+        let mut waits_for = self.unfinished_fills(text);
+        let waits_for_a_fill = !waits_for.is_empty();
+        // The procedure of a fill that has begun only waits for that fill.
+        let has_begun = waits_for_a_fill && self.last_step_of_a_fill(focus).is_some();
+        let procedure = self.unfinished(&BTreeSet::new()).filter(|_| !has_begun);
+        waits_for.extend(procedure.iter().map(|procedure| format!("meta: {procedure}")));
+        let regions: Vec<RegionId> = match focus.regions.is_empty() {
+            true => self.standing(),
+            false => {
+                focus.regions.iter().copied().chain([RegionId::META]).collect::<BTreeSet<_>>().into_iter().collect()
+            }
+        };
+        waits_for
+            .extend(grouped(regions.into_iter().filter_map(|region| Some((region, self.trouble_of(region, end)?)))));
+        let narrowed = Focus::of(&waits_for.join("\n"), &self.model, &self.logbook);
+        if !narrowed.regions.is_empty() && focus.replicas.is_empty() {
+            focus.regions = narrowed.regions;
+        }
+        let down = self.logbook.down().iter();
+        waits_for
+            .extend(grouped(down.map(|(node, (since, why))| (node, format!("down since {} ({why})", time(*since))))));
+
+        let open: Vec<_> = self.logbook.open_statements(end).collect();
+        let sent = open.first().map(|statement| (statement.sent, "the statement was sent".to_string()));
+        // Of several things that are stuck, the first is most likely the cause of the others.
+        let stuck = [
+            self.last_step_of_a_fill(focus).filter(|_| waits_for_a_fill),
+            procedure.and_then(|_| self.last_step_of_a_procedure()),
+            self.lagging_replica(focus),
+            self.stopped_node(),
+        ];
+        // A region that got no request has not stalled.
+        let progress = stuck.into_iter().flatten().min().or_else(|| self.last_write(focus).max(sent));
+        let (moment, last_progress) = progress.unwrap_or((Duration::ZERO, "the run began".to_string()));
+        let statement = |one: &&Statement| {
+            let text = one.text.split_whitespace().collect::<Vec<_>>().join(" ");
+            format!("{text} (client {}, sent at {})", one.client, time(one.sent))
+        };
+        let statements = open.iter().map(statement).collect();
+        (Stall { statements, waits_for, since_ms: moment.as_millis() as u64, last_progress }, moment)
+    }
+
+    /// The views and indexes that `text` names and that are not up to date, each with the first region that lags.
+    fn unfinished_fills(&self, text: &str) -> Vec<String> {
+        let mut fills = Vec::new();
+        for (table, view) in self.meta.views().filter(|(table, _)| mentions(text, &table.name)) {
+            let why = match &view.state {
+                ViewState::Failed(reason) => Some(format!("it has failed: {reason}")),
+                _ if view.is_paused => Some("it is paused".to_string()),
+                state => self.fills.lag(&self.model, table, &BTreeMap::new()).or_else(|| {
+                    (*state != ViewState::Ready).then(|| "it is filled, but meta has not made it ready".to_string())
+                }),
+            };
+            fills.extend(why.map(|why| format!("view {}: {why}", table.name)));
+        }
+        for table in self.meta.tables() {
+            for index in table.schema.indexes().iter().filter(|index| mentions(text, &index.name)) {
+                let lagging = table.regions.iter().find_map(|region| {
+                    let backfill = self.model.region(region.id)?.backfills(&index.name).last().cloned();
+                    let backfill = backfill.unwrap_or_default();
+                    (!backfill.is_through)
+                        .then(|| format!("{} has indexed {}", region.id, counted(backfill.rows, "row")))
+                });
+                let paused = if index.is_paused { ", and the backfill is paused" } else { "" };
+                fills.extend(lagging.map(|lagging| format!("index {}: {lagging}{paused}", index.name)));
+            }
+        }
+        fills
+    }
+
+    /// Why a region cannot serve, as far as events show it.
+    fn trouble_of(&self, region: RegionId, end: Duration) -> Option<String> {
+        let is_down = |node: &NodeId| self.logbook.down().contains_key(node);
+        let replicas = self.replicas_of(region);
+        let down = replicas.iter().filter(|(node, _)| is_down(node)).count();
+        let lately = self.logbook.entries().iter().rev().take_while(|entry| entry.last + LATELY >= end);
+        let lately: Vec<&Event> = lately.filter_map(event_of).filter(|event| event.region() == Some(region)).collect();
+        let elections = lately.iter().filter(|event| matches!(event, Event::BecameLeader { .. })).count();
+        match self.leader(region) {
+            _ if down > 0 && 2 * down >= replicas.len() => {
+                Some(format!("no quorum, {down} of {} are down", counted(replicas.len() as u64, "replica")))
+            }
+            None => Some("no leader was ever elected".to_string()),
+            Some(leader) if is_down(&leader) => Some(format!("no leader was elected since {leader} went down")),
+            Some(_) if elections >= ELECTIONS => {
+                Some(format!("no stable leader, {elections} elections in the last {} s", LATELY.as_secs()))
+            }
+            Some(leader) if self.unanswered(region) > 0 => {
+                Some(format!("{leader} has proposed {} and not answered", counted(self.unanswered(region), "row")))
+            }
+            Some(leader) if lately.iter().any(|event| matches!(event, Event::RouteRefreshed { .. })) => {
+                Some(format!("clients find no leader; {leader} won the last election"))
+            }
+            Some(_) => None,
+        }
+    }
+
+    fn last_step_of_a_fill(&self, focus: &Focus) -> Option<Moment> {
+        let concerned = self.logbook.entries().iter().filter(|entry| focus.concerns(&self.logbook, entry));
+        let steps = concerned.filter_map(|entry| {
+            let step = match event_of(entry)? {
+                Event::BatchAbsorbed { region, feeder, .. } => format!("{region} stored its last batch from {feeder}"),
+                Event::RoundStarted { region, round, .. } => format!("{region} began round {round}"),
+                Event::LegLive { region, .. } => format!("the fill from {region} went live"),
+                Event::IndexBackfilled { region, .. } => format!("{region} stored its last chunk of the index"),
+                _ => return None,
+            };
+            Some((entry.last, step))
+        });
+        steps.max_by_key(|(at, _)| *at)
+    }
+
+    /// A step that a failed procedure has already taken is no progress when the next attempt takes it again.
+    fn last_step_of_a_procedure(&self) -> Option<Moment> {
+        let (mut taken, mut last) = (BTreeSet::new(), None);
+        for entry in self.logbook.entries() {
+            let Some(Event::ProcedureStep { kind, step, .. }) = event_of(entry) else { continue };
+            if step == "done" {
+                taken.clear();
+            }
+            if taken.insert((kind, step)) {
+                last = Some((entry.first, format!("a {kind} procedure last reached a new step, {step}")));
+            }
+        }
+        last
+    }
+
+    /// The last entry of a replica in the focus whose region went on without it.
+    fn lagging_replica(&self, focus: &Focus) -> Option<Moment> {
+        let lagging = focus.replicas.iter().filter_map(|id| {
+            let replica = self.logbook.replica(*id)?;
+            let (at, entry) =
+                replica.applied.filter(|(at, _)| *at + LATELY < self.logbook.last_entry(replica.region))?;
+            Some((at, format!("replica {id} applied its last entry, {entry}")))
+        });
+        lagging.min()
+    }
+
+    /// A node that has stopped by itself and is still down.
+    fn stopped_node(&self) -> Option<Moment> {
+        let stops =
+            self.logbook.entries().iter().filter(|entry| matches!(event_of(entry), Some(Event::NodeStopped { .. })));
+        let is_down = |entry: &&Entry| {
+            self.logbook.down().get(&NodeId(entry.node)).is_some_and(|(since, _)| *since <= entry.last)
+        };
+        stops.filter(is_down).map(|entry| (entry.first, format!("{} stopped", NodeId(entry.node)))).min()
+    }
+
+    fn last_write(&self, focus: &Focus) -> Option<Moment> {
+        let regions = if focus.regions.is_empty() { self.standing() } else { Vec::from_iter(focus.regions.clone()) };
+        let writes = regions.into_iter().filter_map(|region| Some((self.logbook.writes(region).last()?.at, region)));
+        writes.max().map(|(at, region)| (at, format!("{region} applied its last write")))
+    }
+}
+
+/// A line for each trouble, with all that have it: `n1, n2: down`.
+fn grouped(troubles: impl Iterator<Item = (impl Display, String)>) -> Vec<String> {
+    let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    troubles.for_each(|(who, trouble)| groups.entry(trouble).or_default().push(who.to_string()));
+    groups.into_iter().map(|(trouble, all)| format!("{}: {trouble}", all.join(", "))).collect()
+}
+
+fn event_of(entry: &Entry) -> Option<&Event> {
+    match &entry.what {
+        What::Event(event) => Some(event),
+        What::Note(..) => None,
+    }
+}
+
+fn time(at: Duration) -> String {
+    seconds(at.as_millis() as u64)
+}

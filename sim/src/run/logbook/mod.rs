@@ -1,0 +1,357 @@
+//! The events of a run, kept so that a failure can show the ones that concern it.
+//!
+//! The logbook stores events as values and formats nothing, so a passing run pays one clone for each. After a failure, [`Focus`] reads
+//! from the evidence which regions, views and nodes are concerned, [`select`] folds and ranks their events, and [`wording`] prints them.
+//! The logbook is no part of the fingerprint.
+
+mod focus;
+mod select;
+pub mod wording;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use engine::event::Event;
+use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
+
+pub use focus::{Focus, mentions};
+pub use select::{Selection, select};
+
+/// A longer logbook folds its older repeats.
+const FOLD_ABOVE: usize = 20_000;
+/// How many of the latest events about single log entries are kept.
+const LOG_EVENTS: usize = 200;
+/// How many characters of a statement are kept.
+const STATEMENT_CHARS: usize = 200;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Logbook {
+    entries: Vec<Entry>,
+    /// The length after the last folding.
+    folded: usize,
+    log_events: VecDeque<Entry>,
+    regions: BTreeMap<RegionId, Log>,
+    replicas: BTreeMap<ReplicaId, Replica>,
+    /// The open statements, and those that have just failed.
+    statements: BTreeMap<u64, Statement>,
+    /// The nodes that are not running, since when and why.
+    down: BTreeMap<NodeId, (Duration, String)>,
+    /// The run has failed: later events are consequences.
+    is_closed: bool,
+}
+
+/// One event, or several of the same kind.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    /// When the first one happened.
+    pub first: Duration,
+    /// When the last one happened.
+    pub last: Duration,
+    /// How many there were.
+    pub count: u64,
+    /// The node; 0 is the harness.
+    pub node: u64,
+    /// The last one.
+    pub what: What,
+}
+
+/// What an [`Entry`] records.
+#[derive(Clone, Debug)]
+pub enum What {
+    /// An event of the engine.
+    Event(Event),
+    /// Something that the harness did or saw, with its kind.
+    Note(&'static str, String),
+}
+
+/// A log entry that gave rows their sequences.
+#[derive(Clone, Copy, Debug)]
+pub struct Write {
+    /// When it was first applied.
+    pub at: Duration,
+    /// Where it was first applied.
+    pub node: NodeId,
+    /// The entry.
+    pub log_id: LogId,
+    /// The sequence of its last row.
+    pub sequence: Sequence,
+}
+
+/// The last log entry that a replica applied.
+#[derive(Clone, Copy, Debug)]
+pub struct Replica {
+    /// The replica's region.
+    pub region: RegionId,
+    /// When, and which entry. None until the replica has applied one.
+    pub applied: Option<(Duration, LogId)>,
+}
+
+/// A statement of a client.
+#[derive(Clone, Debug)]
+pub struct Statement {
+    /// Who sent it.
+    pub client: String,
+    /// Its beginning.
+    pub text: String,
+    /// When it was sent.
+    pub sent: Duration,
+    /// When it returned an error.
+    pub failed: Option<Duration>,
+}
+
+/// What the replicas of a region have applied.
+#[derive(Debug, Default)]
+struct Log {
+    last: Option<u64>,
+    /// When `last` was first applied.
+    at: Duration,
+    /// The replica that has just applied `last` before any other.
+    ahead: Option<ReplicaId>,
+    writes: Vec<Write>,
+}
+
+impl Logbook {
+    /// Records an event. Returns whether it is the first application of a log entry.
+    pub fn hear(&mut self, at: Duration, node: NodeId, event: &Event) -> bool {
+        if self.is_closed {
+            return false;
+        }
+        let is_new_entry = self.follow(at, node, event);
+        let entry = || Entry::new(at, node.0, What::Event(event.clone()));
+        match event {
+            Event::Appended { .. }
+            | Event::Durable { .. }
+            | Event::Committed { .. }
+            | Event::Applied { .. }
+            | Event::VoteSaved { .. }
+            | Event::WriteProposed { .. }
+            | Event::WriteAnswered { .. }
+            | Event::ManifestEdited { .. }
+            | Event::ManifestCheckpointed { .. } => {
+                if self.log_events.len() == LOG_EVENTS {
+                    self.log_events.pop_front();
+                }
+                self.log_events.push_back(entry());
+            }
+            Event::VersionSwapped { .. } | Event::PageRead { .. } | Event::ViewWritten { .. } => {}
+            _ if self.is_echo(event) => {}
+            _ => self.push(entry()),
+        }
+        is_new_entry
+    }
+
+    /// Records something that the harness did or saw. Faults and their targets are left to the report's list of faults.
+    pub fn note(&mut self, at: Duration, node: u64, kind: &'static str, text: &str) {
+        if !self.is_closed && !matches!(kind, "fault" | "decided") {
+            self.push(Entry::new(at, node, What::Note(kind, text.to_string())));
+        }
+    }
+
+    /// Records that a node lost power or crashed.
+    pub fn lost(&mut self, at: Duration, node: NodeId, power: bool) {
+        let how = if power { "lost power" } else { "crashed" };
+        self.note(at, node.0, "down", &format!("{node} {how}"));
+        self.down.entry(node).or_insert((at, how.to_string()));
+    }
+
+    /// Records that `client` sent its statement `number`.
+    pub fn sent(&mut self, at: Duration, number: u64, client: &str, text: &str) {
+        self.statements.retain(|_, statement| statement.failed.is_none() || statement.client != client);
+        let end = text.char_indices().nth(STATEMENT_CHARS).map_or(text.len(), |(end, _)| end);
+        let text = format!("{}{}", &text[..end], if end < text.len() { " .." } else { "" });
+        self.statements.insert(number, Statement { client: client.to_string(), text, sent: at, failed: None });
+    }
+
+    /// Records that the statement `number` returned.
+    pub fn returned(&mut self, at: Duration, number: u64, is_error: bool) {
+        match self.statements.get_mut(&number) {
+            Some(statement) if is_error => statement.failed = Some(at),
+            _ => drop(self.statements.remove(&number)),
+        }
+    }
+
+    /// Stops recording.
+    pub fn close(&mut self) {
+        self.is_closed = true;
+    }
+
+    /// All entries but those about single log entries, oldest first.
+    pub fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    /// The latest events about single log entries and manifest edits, oldest first.
+    pub fn log_events(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.log_events.iter()
+    }
+
+    /// The statements that are open at `at`, or have failed within the millisecond before it. The oldest is first.
+    pub fn open_statements(&self, at: Duration) -> impl Iterator<Item = &Statement> {
+        let is_open = move |failed: Duration| failed + Duration::from_millis(1) >= at;
+        self.statements.values().filter(move |statement| statement.failed.is_none_or(is_open))
+    }
+
+    /// The nodes that are not running, since when and why.
+    pub fn down(&self) -> &BTreeMap<NodeId, (Duration, String)> {
+        &self.down
+    }
+
+    /// What is known of a replica, also of one that has been dropped.
+    pub fn replica(&self, replica: ReplicaId) -> Option<Replica> {
+        self.replicas.get(&replica).copied()
+    }
+
+    /// When a region last applied a new entry.
+    pub fn last_entry(&self, region: RegionId) -> Duration {
+        self.regions.get(&region).map_or(Duration::ZERO, |log| log.at)
+    }
+
+    /// The writes of a region, oldest first.
+    pub fn writes(&self, region: RegionId) -> &[Write] {
+        self.regions.get(&region).map_or(&[][..], |log| &log.writes)
+    }
+
+    /// The region of an event, also if the event names only a replica.
+    pub fn region_of(&self, event: &Event) -> Option<RegionId> {
+        event.region().or_else(|| Some(self.replica(replica_only(event)?)?.region))
+    }
+
+    fn follow(&mut self, at: Duration, node: NodeId, event: &Event) -> bool {
+        match event {
+            Event::NodeStarted { .. } => drop(self.down.remove(&node)),
+            Event::NodeStopped { reason } => drop(self.down.insert(node, (at, format!("stopped: {reason}")))),
+            Event::ReplicaCreated { region, replica } | Event::ReplicaOpened { region, replica, .. } => {
+                self.replicas.entry(*replica).or_insert(Replica { region: *region, applied: None });
+            }
+            Event::Applied { region, replica, log_id, sequence, .. } => {
+                self.replicas.insert(*replica, Replica { region: *region, applied: Some((at, *log_id)) });
+                let log = self.regions.entry(*region).or_default();
+                if log.last >= Some(log_id.index) {
+                    log.ahead.take_if(|ahead| ahead == replica);
+                    return false;
+                }
+                (log.last, log.at, log.ahead) = (Some(log_id.index), at, Some(*replica));
+                if log.writes.last().map(|write| write.sequence).unwrap_or_default() < *sequence {
+                    log.writes.push(Write { at, node, log_id: *log_id, sequence: *sequence });
+                }
+                return true;
+            }
+            _ => {}
+        }
+        false
+    }
+
+    /// Whether another replica has already reported this result of a log entry, or this replica has before its restart.
+    fn is_echo(&self, event: &Event) -> bool {
+        match event {
+            Event::RoundStarted { region, replica, .. }
+            | Event::LegLive { region, replica, .. }
+            | Event::LegFailed { region, replica, .. }
+            | Event::FillResumed { region, replica, .. }
+            | Event::BatchAbsorbed { region, replica, .. }
+            | Event::IndexBackfilled { region, replica, .. }
+            | Event::IndexComplete { region, replica, .. } => {
+                self.regions.get(region).is_some_and(|log| log.ahead != Some(*replica))
+            }
+            // The engine reports this one before it reports the entry as applied.
+            Event::BatchRefused { region, replica, .. } => {
+                let applied = self.replica(*replica).and_then(|replica| replica.applied).map(|(_, entry)| entry.index);
+                self.regions.get(region).is_some_and(|log| log.last > applied)
+            }
+            _ => false,
+        }
+    }
+
+    fn push(&mut self, entry: Entry) {
+        self.entries.push(entry);
+        if self.entries.len() > FOLD_ABOVE.max(2 * self.folded) {
+            self.fold_older_half();
+        }
+    }
+
+    /// Bounds the memory of a long run. Repeats are merged only within a 64th of the run, and keep their count and their times.
+    fn fold_older_half(&mut self) {
+        let newer = self.entries.split_off(self.entries.len() / 2);
+        let grain = newer.last().map_or(Duration::ZERO, |entry| entry.last / 64);
+        let mut latest: BTreeMap<Kind, usize> = BTreeMap::new();
+        for entry in std::mem::take(&mut self.entries) {
+            let kind = entry.kind();
+            match latest.get(&kind).map(|at| &mut self.entries[*at]) {
+                Some(earlier) if entry.last <= earlier.first + grain => earlier.absorb(entry),
+                _ => {
+                    latest.insert(kind, self.entries.len());
+                    self.entries.push(entry);
+                }
+            }
+        }
+        self.entries.extend(newer);
+        self.folded = self.entries.len();
+    }
+}
+
+/// Entries of one kind are repeats of each other: the node, the name, the region, and the peer, view or text.
+type Kind = (u64, &'static str, Option<RegionId>, u64, String);
+
+impl Entry {
+    /// A single event.
+    pub fn new(at: Duration, node: u64, what: What) -> Entry {
+        Entry { first: at, last: at, count: 1, node, what }
+    }
+
+    fn kind(&self) -> Kind {
+        let event = match &self.what {
+            What::Note(kind, text) => return (self.node, kind, None, 0, text.clone()),
+            What::Event(event) => event,
+        };
+        let other = match event {
+            Event::BatchAbsorbed { feeder, .. } | Event::BatchRefused { feeder, .. } => feeder.0,
+            Event::BatchSent { destination, .. } | Event::BatchAcknowledged { destination, .. } => destination.0,
+            Event::PeerConnected { peer } | Event::PeerLost { peer, .. } => peer.0,
+            Event::IndexBackfilled { index, .. } | Event::IndexComplete { index, .. } => index.0.into(),
+            // A procedure that is retried has a new id each time.
+            Event::ProcedureStep { kind, step, .. } => {
+                return (self.node, event.name(), None, 0, format!("{kind} {step}"));
+            }
+            event => replica_only(event).map_or(0, |replica| replica.0),
+        };
+        (self.node, event.name(), event.region(), other, view_of(event).unwrap_or_default().to_string())
+    }
+
+    fn absorb(&mut self, later: Entry) {
+        *self = Entry { first: self.first, count: self.count + later.count, ..later };
+    }
+}
+
+/// The replica of an event that names no region.
+fn replica_only(event: &Event) -> Option<ReplicaId> {
+    match event {
+        Event::VoteSaved { replica, .. }
+        | Event::Appended { replica, .. }
+        | Event::Durable { replica, .. }
+        | Event::Truncated { replica, .. }
+        | Event::Purged { replica, .. }
+        | Event::Committed { replica, .. }
+        | Event::MembershipEffective { replica, .. }
+        | Event::ManifestEdited { replica, .. }
+        | Event::ManifestCheckpointed { replica, .. }
+        | Event::ReplicaLost { replica, .. } => Some(*replica),
+        _ => None,
+    }
+}
+
+/// The view that an event of a source region is about.
+pub fn view_of(event: &Event) -> Option<&str> {
+    match event {
+        Event::RoundStarted { view, .. }
+        | Event::LegLive { view, .. }
+        | Event::FillResumed { view, .. }
+        | Event::LegFailed { view, .. }
+        | Event::BatchSent { view, .. }
+        | Event::BatchAcknowledged { view, .. } => Some(view),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+use bytes::Bytes;
+use engine::region::request::Taken;
+use engine::types::{FillPosition, Incarnation, Key, Position, TableId};
+
+use super::*;
+use crate::oracle::model::Model;
+
+fn region(number: u32) -> RegionId {
+    RegionId::new(TableId(1), number)
+}
+
+fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+fn applied(replica: u64, index: u64) -> Event {
+    Event::Applied {
+        region: region(0),
+        replica: ReplicaId(replica),
+        incarnation: Incarnation(1),
+        log_id: LogId { term: 1, index },
+        command: Bytes::new(),
+        outcome: Bytes::new(),
+        sequence: Sequence(index),
+        digest: 0,
+    }
+}
+
+/// The `room` heaviest lines about `text`, as `milliseconds text`.
+fn selected(logbook: &Logbook, text: &str, moment: Duration, room: usize) -> Vec<String> {
+    let model = Model::default();
+    let focus = &Focus::of(text, &model, logbook);
+    let lines = select(logbook, &model, Selection { focus, moment, with_log_events: false, notes: Vec::new() });
+    let mut weights: Vec<u8> = lines.iter().map(|line| line.weight).collect();
+    weights.sort_unstable();
+    let least = weights[weights.len().saturating_sub(room)];
+    lines.iter().filter(|line| line.weight >= least).map(|line| format!("{} {}", line.at_ms, line.text)).collect()
+}
+
+#[test]
+fn a_stall_shows_its_beginning_and_folds_the_repeats_of_a_long_run() {
+    let mut logbook = Logbook::default();
+    let leads = |number| Event::BecameLeader { region: region(number), replica: ReplicaId(4), term: 1 };
+    logbook.hear(ms(1_000), NodeId(1), &leads(0));
+    logbook.hear(ms(1_001), NodeId(1), &leads(1));
+    logbook.lost(ms(4_800), NodeId(1), true);
+    for at in 0..60_000 {
+        logbook.hear(ms(4_900 + 10 * at), NodeId(2), &Event::RouteRefreshed { region: region(0) });
+    }
+    assert!(logbook.entries().len() < 30_000, "{}", logbook.entries().len());
+    let wanted = [
+        "1000 BecameLeader t1/0 r4 term=1",
+        "4800 n1 lost power",
+        "4900 RouteRefreshed (60000 times until 604.890 s) t1/0",
+    ];
+    assert_eq!(selected(&logbook, "t1/0 has no leader", ms(4_800), 10), wanted);
+}
+
+#[test]
+fn a_fault_outranks_later_noise_and_repeats_are_not_folded_across_it() {
+    let mut logbook = Logbook::default();
+    let refreshed = Event::RouteRefreshed { region: region(0) };
+    logbook.hear(ms(1), NodeId(2), &refreshed);
+    logbook.hear(ms(2), NodeId(2), &refreshed);
+    logbook.lost(ms(3), NodeId(1), false);
+    logbook.hear(ms(4), NodeId(2), &refreshed);
+    let wanted = ["2 RouteRefreshed (2 times since 0.001 s) t1/0", "3 n1 crashed", "4 RouteRefreshed t1/0"];
+    assert_eq!(selected(&logbook, "", ms(9), 9), wanted);
+    for peer in 5..25 {
+        logbook.hear(ms(peer), NodeId(2), &Event::PeerConnected { peer: NodeId(peer) });
+    }
+    assert_eq!(selected(&logbook, "", ms(99), 2), ["3 n1 crashed", "24 PeerConnected peer=n24"]);
+}
+
+#[test]
+fn the_result_of_an_entry_is_kept_once_however_often_it_is_applied() {
+    let mut logbook = Logbook::default();
+    // Replica 4 applies the entry again after a restart.
+    for replica in [4, 5, 4] {
+        logbook.hear(ms(1), NodeId(1), &applied(replica, 7));
+        let (region, feeder, position) = (region(0), RegionId::new(TableId(2), 1), "s9".to_string());
+        logbook.hear(
+            ms(1),
+            NodeId(1),
+            &Event::BatchAbsorbed { region, replica: ReplicaId(replica), feeder, rows: 1, position },
+        );
+    }
+    assert_eq!(selected(&logbook, "replica r5", ms(1), 9), ["1 BatchAbsorbed t2/1 -> t1/0, up to the end of s9"]);
+}
+
+#[test]
+fn ids_inside_values_are_no_part_of_the_focus() {
+    let mut logbook = Logbook::default();
+    logbook.hear(ms(1), NodeId(1), &applied(4, 1));
+    let text = "the region's replica r4 on n2, key ('t9/9', 'it''s n3 or meta')";
+    let focus = Focus::of(text, &Model::default(), &logbook);
+    assert_eq!((focus.describe(), Vec::from_iter(focus.nodes)), ("t1/0".to_string(), vec![NodeId(2)]));
+}
+
+/// The engine writes these two fields with `Display` and `Debug`; this fails if either format changes.
+#[test]
+fn the_engines_text_of_positions_and_refusals_is_understood() {
+    let (region, replica, feeder, model) = (region(0), ReplicaId(4), region(1), Model::default());
+    let last = Position { key: Key(vec![0xab].into()), sequence: Sequence(0) };
+    let within = FillPosition { done: Some(Sequence(4)), within: Some((Sequence(9), last)) };
+    let absorbed = Event::BatchAbsorbed { region, replica, feeder, rows: 1, position: within.to_string() };
+    assert!(wording::fields(&absorbed, &model).ends_with(" position=key (x'ab') of s4..s9"));
+    for (answer, text) in [
+        (Taken::At(within, 3), "the view is at key (x'ab')"),
+        (Taken::At(FillPosition::at(Sequence(4)), 3), "the view is at the end of s4"),
+        (Taken::At(FillPosition::default(), 0), "the view is at the start"),
+        (Taken::Deposed { epoch: 3 << 24 }, "the sender is fenced by the leader of term 3"),
+        (Taken::Failed { message: "overflow".into() }, "the view has failed: \"overflow\""),
+        (Taken::Gone, "the view does not read this source"),
+    ] {
+        let refused = Event::BatchRefused { region, replica, feeder, answer: format!("{answer:?}") };
+        assert_eq!(wording::fields(&refused, &model).split_once("answer=").unwrap().1, text);
+    }
+}
