@@ -3,22 +3,29 @@
 //!
 //! 1. [`recorded`] reads the recorded `events`, line by line and twice: first to count them.
 //! 2. [`tracks`] makes bars and marks of them, on a track for each region, view, client, and region of a node.
-//! 3. [`page`] and [`perfetto`] write them down.
+//! 3. [`fills`] adds the progress of each fill from the report.
+//! 4. [`page`] and [`perfetto`] write them down. The page also draws [`why`], if `sim why` has run.
 //!
 //! Nothing here knows the events that there are, but for leadership and the rounds of a fill. What an event is about is said
 //! by its fields (`region=`, `replica=`, `client=`); what lasts is two events whose names go together (`FlushStarted` and
 //! `FlushFinished`, `pause.begins` and `pause.ends`). So a new event or fault is in the picture without a change here.
 
+mod fills;
+mod names;
 mod page;
 mod perfetto;
 mod recorded;
 mod tracks;
+mod why;
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
 use super::directory::{EVENTS, Repro};
+use super::faults::describe;
+use crate::outcome::injected::InjectedFault;
+use crate::outcome::report::SeedReport;
 
 /// The page, beside the recorded events.
 pub const TIMELINE: &str = "timeline.html";
@@ -69,6 +76,38 @@ pub struct Track {
     pub marks: Vec<Mark>,
     /// How many events are not shown one by one, by slice of the run: there are [`SLICES`].
     pub busy: Vec<(u64, u64)>,
+    /// The progress of the fills on this track. A view that is created again has a second one.
+    pub curves: Vec<Curve>,
+}
+
+/// The rows that a fill has stored, over time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Curve {
+    /// Each time at which the number changed, with the number.
+    pub points: Vec<(u64, u64)>,
+    /// The rows that the source had when the fill began.
+    pub rows: u64,
+    /// When the fill or the run ended.
+    pub end: u64,
+    /// Whether the fill ended.
+    pub is_done: bool,
+    /// Its interruptions and resume points, in order.
+    pub turns: Vec<Turn>,
+}
+
+/// A fill was interrupted or resumed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Turn {
+    /// When.
+    pub at: u64,
+    /// The rows that were stored then.
+    pub rows: u64,
+    /// Whether it was resumed.
+    pub is_resume: bool,
+    /// In a few words.
+    pub label: String,
+    /// All that is known.
+    pub text: String,
 }
 
 /// Something that lasted.
@@ -125,15 +164,29 @@ pub fn draw(directory: &Path, repro: &Repro) -> Result<(), String> {
     if !events.is_file() {
         return Ok(());
     }
-    let timeline = tracks::read(&events, &repro.report.tables)?;
+    let mut timeline = tracks::read(&events, &repro.report.tables)?;
+    fills::add(&mut timeline, &repro.report);
+    name_faults(&mut timeline, &repro.report);
+    let why = why::Why::read(directory, &repro.report.fingerprint)?;
     let write = |name: &str, write: &dyn Fn(&mut dyn Write) -> std::io::Result<()>| {
         let path = directory.join(name);
         let failed = |err: std::io::Error| format!("{} cannot be written: {err}", path.display());
         let mut file = BufWriter::new(File::create(&path).map_err(failed)?);
         write(&mut file).and_then(|()| file.flush()).map_err(failed)
     };
-    write(TIMELINE, &|to| page::write(&timeline, repro, to))?;
+    write(TIMELINE, &|to| page::write(&timeline, repro, why.as_ref(), to))?;
     write(TRACE, &|to| perfetto::write(&timeline, repro, to))
+}
+
+/// The recorded text of a fault says `leader of it`; the report knows which region and node that was.
+fn name_faults(timeline: &mut Timeline, report: &SeedReport) {
+    let tracks = timeline.groups.iter_mut().filter(|group| group.name == "run").flat_map(|group| &mut group.tracks);
+    for track in tracks.filter(|track| track.name == "faults" && !report.faults.is_empty()) {
+        let kind = track.marks.first().map_or(0, |mark| mark.kind);
+        let mark = |fault: &InjectedFault| Mark { at: fault.at_us, kind, text: describe(fault, &report.tables) };
+        track.marks = report.faults.iter().filter(|fault| fault.hit).map(mark).collect();
+        track.marks.sort_by_key(|mark| mark.at);
+    }
 }
 
 /// JSON that may stand inside a `<script>` of a page: nothing in it can end the element or begin a comment.

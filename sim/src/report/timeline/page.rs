@@ -1,15 +1,25 @@
-//! The page: `page.html` with the run in it.
+//! The page: `page.html` with its styles, its scripts and the run in it.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
-use super::{SLICES, Timeline, Tone, Track, in_a_page};
+use super::names::{group_title, lane_title};
+use super::why::Why;
+use super::{Curve, SLICES, Timeline, Tone, Track, Turn, in_a_page};
 use crate::outcome::Outcome;
+use crate::outcome::report::Failure;
 use crate::report::directory::Repro;
+use crate::report::events::shown;
+use crate::report::faults;
 
 const PAGE: &str = include_str!("page.html");
+const STYLE: &str = include_str!("page.css");
+const SCRIPT: &str = concat!(include_str!("curves.js"), include_str!("page.js"));
+/// A failure opens on the time span of this many of its events, within these bounds in microseconds.
+const OPENING_EVENTS: usize = 8;
+const OPENING_SPAN: (u64, u64) = (100_000, 5_000_000);
 /// What stands in the page where the run goes.
 const HERE: &str = "{{run}}";
 
@@ -21,22 +31,23 @@ struct Texts<'a> {
 }
 
 /// Writes the page of the run.
-pub(super) fn write(timeline: &Timeline, repro: &Repro, to: &mut dyn Write) -> io::Result<()> {
-    let (before, after) = PAGE.split_once(HERE).unwrap_or((PAGE, ""));
+pub(super) fn write(timeline: &Timeline, repro: &Repro, why: Option<&Why>, to: &mut dyn Write) -> io::Result<()> {
+    let page = PAGE.replacen("{{style}}", STYLE, 1).replacen("{{script}}", SCRIPT, 1);
+    let (before, after) = page.split_once(HERE).unwrap_or((&page, ""));
     to.write_all(before.as_bytes())?;
-    to.write_all(in_a_page(&data(timeline, repro).to_string()).as_bytes())?;
+    to.write_all(in_a_page(&data(timeline, repro, why).to_string()).as_bytes())?;
     to.write_all(after.as_bytes())
 }
 
 /// The run, as the page reads it. Times count from the one before.
-fn data(timeline: &Timeline, repro: &Repro) -> Value {
+fn data(timeline: &Timeline, repro: &Repro, why: Option<&Why>) -> Value {
     let mut texts = Texts::default();
     let groups: Vec<Value> = timeline
         .groups
         .iter()
         .map(|group| {
-            let tracks: Vec<Value> = group.tracks.iter().map(|track| texts.track(track)).collect();
-            json!({ "name": group.name, "tracks": tracks })
+            let tracks: Vec<Value> = group.tracks.iter().map(|track| texts.track(&group.name, track)).collect();
+            json!({ "name": group.name, "title": group_title(&group.name), "tracks": tracks })
         })
         .collect();
     let kinds: Vec<Value> = timeline.kinds.iter().map(|kind| json!([kind.name, kind.count, kind.shown])).collect();
@@ -48,12 +59,9 @@ fn data(timeline: &Timeline, repro: &Repro) -> Value {
         "cell": repro.cell,
         "outcome": report.outcome,
         "signature": report.signature,
-        "failure": failure.map(|failure| json!({
-            "oracle": failure.oracle,
-            "what": failure.what,
-            "at": failure.at_ms.map_or(timeline.end, |ms| ms * 1000),
-            "evidence": failure.evidence,
-        })),
+        "failure": failure.map(|failure| failure_data(failure, why, timeline.end)),
+        "faults": faults::lines(report, usize::MAX),
+        "why": why,
         "replay": repro.command,
         "build": repro.build,
         "commit": repro.commit,
@@ -64,6 +72,33 @@ fn data(timeline: &Timeline, repro: &Repro) -> Value {
         "groups": groups,
         "texts": texts.all,
     })
+}
+
+fn failure_data(failure: &Failure, why: Option<&Why>, end: u64) -> Value {
+    // Reports have milliseconds, and a run ends with its failure.
+    let at = failure.at_ms.map_or(end, |ms| (ms * 1000 + 999).min(end.max(ms * 1000)));
+    let moment = failure.stall.as_ref().map_or(at, |stall| stall.since_ms * 1000);
+    let times = shown(&failure.around, OPENING_EVENTS).into_iter().map(|line| line.at_ms * 1000);
+    let reach = times.map(|time| time.abs_diff(moment)).max().unwrap_or_default().clamp(OPENING_SPAN.0, OPENING_SPAN.1);
+    let (mut from, mut to) = (moment.saturating_sub(reach), (moment + reach).min(at));
+    if let Some(window) = why.and_then(|why| why.window) {
+        (from, to) = (from.min(window.from_us), to.max(window.to_us));
+    }
+    json!({
+        "oracle": failure.oracle,
+        "what": failure.what,
+        "at": at,
+        "evidence": failure.evidence,
+        "about": failure.about,
+        "stall": failure.stall,
+        "span": [from, to],
+    })
+}
+
+fn curve_data(curve: &Curve) -> Value {
+    let turn = |turn: &Turn| json!({ "at": turn.at, "rows": turn.rows, "resume": turn.is_resume, "label": turn.label, "text": turn.text });
+    let turns: Vec<Value> = curve.turns.iter().map(turn).collect();
+    json!({ "points": curve.points, "rows": curve.rows, "end": curve.end, "done": curve.is_done, "turns": turns })
 }
 
 impl<'a> Texts<'a> {
@@ -77,7 +112,7 @@ impl<'a> Texts<'a> {
     }
 
     /// Bars are `from, length, layer, kind, tone, label, text`, marks `at, kind, text`, one after the other.
-    fn track(&mut self, track: &'a Track) -> Value {
+    fn track(&mut self, group: &str, track: &'a Track) -> Value {
         let (mut bars, mut marks) = (Vec::new(), Vec::new());
         let mut last = 0;
         for bar in &track.bars {
@@ -93,7 +128,9 @@ impl<'a> Texts<'a> {
             last = mark.at;
         }
         let busy: Vec<u64> = track.busy.iter().flat_map(|(slice, count)| [*slice, *count]).collect();
-        json!({ "name": track.name, "bars": bars, "marks": marks, "busy": busy })
+        let curves: Vec<Value> = track.curves.iter().map(curve_data).collect();
+        let title = lane_title(group, &track.name);
+        json!({ "name": track.name, "title": title, "bars": bars, "marks": marks, "busy": busy, "curves": curves })
     }
 }
 

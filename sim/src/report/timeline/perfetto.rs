@@ -52,6 +52,9 @@ pub(super) fn write(timeline: &Timeline, repro: &Repro, to: &mut dyn Write) -> i
                     "args": { "text": mark.text },
                 }))?;
             }
+            for (at, rows) in track.curves.iter().flat_map(|curve| &curve.points) {
+                put(json!({ "ph": "C", "name": track.name, "pid": pid, "ts": at, "args": { "rows stored": rows } }))?;
+            }
             // What is not there one by one, as a curve.
             let mut next = 0;
             for (slice, count) in &track.busy {

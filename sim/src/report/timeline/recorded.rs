@@ -38,6 +38,13 @@ impl<'a> Recorded<'a> {
     pub fn field(&self, name: &str) -> Option<&'a str> {
         self.text.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
     }
+
+    /// The name of the view in an event of a fill. It may contain spaces.
+    pub fn view(&self) -> Option<&'a str> {
+        let (_, rest) = self.text.split_once(" view=")?;
+        let ends = [" leg=", " destination="].into_iter().filter_map(|next| rest.find(next));
+        ends.min().map(|end| &rest[..end])
+    }
 }
 
 /// What is known of all events before any is drawn.

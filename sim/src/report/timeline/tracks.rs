@@ -5,9 +5,9 @@ use std::path::Path;
 
 use engine::event::Event;
 
+use super::names::{Names, disk_fault};
 use super::recorded::{Census, Recorded, each};
 use super::{Bar, Group, Kind, Mark, SLICES, Timeline, Tone, Track};
-use crate::report::text::region_name;
 use crate::run::cluster::CLIENTS;
 
 /// So many events of a kind are shown one by one: the last ones, for a run ends where it fails.
@@ -27,6 +27,9 @@ const ENDS: &str = ".ends";
 
 /// A node has won one.
 const ELECTION: &str = "BecameLeader";
+
+/// A batch of a fill begins.
+const BATCH: &str = "BatchSent";
 
 /// Fields that tell whether a beginning and an end are of the same thing.
 const IDS: &[&str] = &["region", "replica", "view", "leg", "destination", "index"];
@@ -104,6 +107,7 @@ impl<'a> Drawing<'a> {
         match event.kind {
             ELECTION => self.leads(event),
             "RoundStarted" | "LegLive" | "LegFailed" => self.fills(event, kind),
+            "FillResumed" => self.resumes(event),
             _ => {}
         }
         let place = self.place(event);
@@ -117,7 +121,7 @@ impl<'a> Drawing<'a> {
         } else if let Some(stem) = ends(event.kind) {
             self.end(event, kind, stem, place);
         } else {
-            let text = self.names.readable(event.text);
+            let text = self.names.readable(event.text.strip_prefix("fault ").unwrap_or(event.text));
             self.track(place).marks.push(Mark { at: event.at, kind, text });
         }
         match event.kind {
@@ -159,7 +163,10 @@ impl<'a> Drawing<'a> {
     fn begin(&mut self, event: &Recorded<'_>, kind: usize, stem: &str, place: Place) {
         // Batches of a fill stand below its rounds.
         let place = view_track(event).map_or(place, |track| (Owner::Views, track));
-        let text = self.names.readable(event.text);
+        let text = match event.kind {
+            "disk_fault.begins" => disk_fault(event.text),
+            _ => self.names.readable(event.text),
+        };
         let (label, tone) = match event.kind.ends_with(BEGINS) {
             // Behind the word that tells it from others, and the client.
             true => {
@@ -167,13 +174,22 @@ impl<'a> Drawing<'a> {
                 let told = told.collect::<Vec<_>>().join(" ");
                 match event.field("client") {
                     Some(_) => (told, Tone::Plain),
-                    None => (format!("{} {told}", stem.replace(['_', '.'], " ")).trim_end().to_string(), Tone::Bad),
+                    None => {
+                        let what = stem.replace(['_', '.'], " ");
+                        (if told.is_empty() { what } else { format!("{what}: {told}") }, Tone::Bad)
+                    }
                 }
             }
             false => (stem.to_lowercase(), Tone::Plain),
         };
         let bar = Bar { from: event.at, to: event.at, layer: 0, kind, tone, label, text };
         self.open.entry((event.node, identity(event, stem))).or_default().push_back(Open { place, bar });
+        // A leader that is cut off does not know that it has been replaced.
+        let leader = event.field("region").and_then(|region| self.leaders.get(region));
+        if event.kind == BATCH && leader.is_some_and(|leader| leader.node != event.node) {
+            let track = view_track(event).unwrap_or_default();
+            self.abandon(event.at, "it was sent by a former leader", |node, of| node == event.node && of == track);
+        }
     }
 
     fn end(&mut self, event: &Recorded<'_>, kind: usize, stem: &str, place: Place) {
@@ -221,12 +237,34 @@ impl<'a> Drawing<'a> {
     /// The leader of `region`, if it has one, has led until now.
     fn deposed(&mut self, region: &str, at: u64, why: &str) {
         let Some(Leader { node, term, from }) = self.leaders.remove(region) else { return };
+        let source = format!("{region} > ");
+        self.abandon(at, &format!("n{node} led {why}"), |sender, track| sender == node && track.starts_with(&source));
         let kind = self.kind(ELECTION);
         let text = format!("n{node} leads {} in term {term}, {why}", self.names.readable(region));
         let bar = |label| Bar { from, to: at, layer: 0, kind, tone: Tone::Leader(node), label, text: text.clone() };
         let (of_region, of_node) = (bar(format!("n{node} term {term}")), bar(format!("leads, term {term}")));
         self.track((Owner::Regions, region.to_string())).bars.push(of_region);
         self.track((Owner::Node(node), region.to_string())).bars.push(of_node);
+    }
+
+    /// A leader restarts a fill: it no longer waits for the batches of its earlier attempt.
+    fn resumes(&mut self, event: &Recorded<'_>) {
+        let track = view_track(event).unwrap_or_default();
+        self.abandon(event.at, "the leader restarted the fill", |node, of| node == event.node && of == track);
+    }
+
+    /// Ends the open batches for whose sender and track `is_lost` holds. They will never be acknowledged.
+    fn abandon(&mut self, at: u64, why: &str, is_lost: impl Fn(u64, &str) -> bool) {
+        let mut lost = Vec::new();
+        for ((node, _), open) in &mut self.open {
+            if open.front().is_some_and(|one| one.place.0 == Owner::Views && is_lost(*node, &one.place.1)) {
+                lost.extend(open.drain(..));
+            }
+        }
+        for Open { place, bar } in lost {
+            let (label, text) = ("lost batch".to_string(), format!("{}\nnot acknowledged: {why}", bar.text));
+            self.track(place).bars.push(Bar { to: at, tone: Tone::Bad, label, text, ..bar });
+        }
     }
 
     /// A leg of a view is in another round, or through with them.
@@ -271,7 +309,7 @@ impl<'a> Drawing<'a> {
         });
         for Open { place, mut bar } in of_node.collect::<Vec<_>>() {
             bar.to = event.at;
-            bar.text += "\ncut off: the node went down";
+            bar.text += "\ninterrupted: the node went down";
             self.track(place).bars.push(bar);
         }
     }
@@ -379,7 +417,7 @@ fn identity(event: &Recorded<'_>, stem: &str) -> String {
 /// The track of what a view gets from a region.
 fn view_track(event: &Recorded<'_>) -> Option<String> {
     let leg = event.field("leg").filter(|leg| *leg != "0").map_or(String::new(), |leg| format!(" #{leg}"));
-    Some(format!("{} > {}{leg}", event.field("region")?, event.field("view")?))
+    Some(format!("{} > {}{leg}", event.field("region")?, event.view()?))
 }
 
 /// Tracks in the order in which people look for them: regions by number, then the rest.
@@ -438,32 +476,6 @@ fn lay(bars: &mut [Bar]) {
     bars.sort_by_key(|bar| (bar.from, bar.layer));
 }
 
-/// Tables by name instead of by id.
-struct Names(BTreeMap<u32, String>);
-
-impl Names {
-    fn new(tables: &BTreeMap<u32, String>) -> Names {
-        // Of several tables of one name each keeps its id.
-        let several = |name: &String| tables.values().filter(|other| *other == name).count() > 1;
-        let name =
-            |(id, name): (&u32, &String)| (*id, if several(name) { format!("{name}(t{id})") } else { name.clone() });
-        Names(tables.iter().map(name).collect())
-    }
-
-    /// `region=t5/0` as `region=flights/0`
-    fn readable(&self, text: &str) -> String {
-        let word = |word: &str| {
-            let (field, value) = word.split_once('=').map_or(("", word), |(field, value)| (field, value));
-            match (region_name(&self.0, value), field) {
-                (None, _) => word.to_string(),
-                (Some(name), "") => name,
-                (Some(name), field) => format!("{field}={name}"),
-            }
-        };
-        text.split(' ').map(word).collect::<Vec<_>>().join(" ")
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -506,11 +518,8 @@ mod tests {
             (95, 0, "step", ""),
         ]);
         assert_eq!(track(&timeline, "regions", "flights/0"), ["10-20 n1 term 1", "20-40 n2 term 2", "60-95 n3 term 3"]);
-        assert_eq!(track(&timeline, "run", "n1"), ["80-95 down crash"]);
-        assert_eq!(
-            track(&timeline, "run", "n2"),
-            ["40-70 down power loss", "75-90 disk fault fsync of log: Stall(None)"]
-        );
+        assert_eq!(track(&timeline, "run", "n1"), ["80-95 down: crash"]);
+        assert_eq!(track(&timeline, "run", "n2"), ["40-70 down: power loss", "75-90 disk fault: fsync of log: stall"]);
         // What it was at went with it.
         assert_eq!(track(&timeline, "n2", "flights/0"), ["20-40 leads, term 2", "30-40 flush", "20 BecameLeader"]);
         assert_eq!(
@@ -543,6 +552,26 @@ mod tests {
     }
 
     #[test]
+    fn a_batch_ends_with_the_lead_of_its_sender() {
+        let batch = |replica: &str| format!("region=t5/0 replica={replica} view=my view destination=t7/1 rows=64");
+        let timeline = drawn(&[
+            (10, 1, "BecameLeader", "region=t5/0 replica=r1 term=1"),
+            (12, 1, "BatchSent", &batch("r1")),
+            (20, 2, "BecameLeader", "region=t5/0 replica=r2 term=2"),
+            (22, 1, "BatchSent", &batch("r1")),
+            (24, 2, "BatchSent", &batch("r2")),
+            (30, 2, "FillResumed", "region=t5/0 replica=r2 view=my view leg=0 round=1 is_live=false"),
+            (32, 2, "BatchSent", &batch("r2")),
+            (34, 2, "BatchAcknowledged", &batch("r2")),
+            (36, 2, "BatchSent", &batch("r2")),
+            (40, 2, "down.begins", " crash"),
+            (90, 0, "step", ""),
+        ]);
+        let wanted = ["12-20 lost batch", "22-22 lost batch", "24-30 lost batch", "32-34 batch", "36-40 lost batch"];
+        assert_eq!(track(&timeline, "views", "flights/0 > my view"), wanted);
+    }
+
+    #[test]
     fn what_nobody_here_has_heard_of_is_there_too() {
         let timeline = drawn(&[
             (5, 3, "Opened", "region=t5/2 replica=r9"),
@@ -556,7 +585,7 @@ mod tests {
             (26, 1_000, "statement.ends", "4 client=w1 error busy: later"),
             (30, 0, "calm", ""),
         ]);
-        assert_eq!(track(&timeline, "run", "n3"), ["10-20 quake of the ground", "11-30 quake of the air"]);
+        assert_eq!(track(&timeline, "run", "n3"), ["10-20 quake: of the ground", "11-30 quake: of the air"]);
         assert_eq!(track(&timeline, "n3", "flights/2"), ["5 Opened", "12 Shaken"]);
         assert_eq!(track(&timeline, "n3", "disk"), ["25 disk.defrag"]);
         assert_eq!(track(&timeline, "run", "faults"), ["13 fault"]);
@@ -588,7 +617,7 @@ mod tests {
         let timeline = drawn(&events);
         assert_eq!(
             track(&timeline, "run", "n1"),
-            ["10-20 network partition to n2, n3", "12-22 pause", "22-22 down crash"]
+            ["10-20 network: partition to n2, n3", "12-22 pause", "22-22 down: crash"]
         );
         let layers: Vec<u64> = timeline.groups[0].tracks[0].bars.iter().map(|bar| bar.layer).collect();
         assert_eq!(layers, [0, 1, 0]);
