@@ -19,6 +19,7 @@ fn commit() -> Option<String> {
     // Unpacked sources may lie inside an unrelated repository.
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
     println!("cargo::rerun-if-changed=src");
+    println!("cargo::rerun-if-changed=io/src");
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
     for name in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
         // Cargo takes a missing file for one that always changes.
@@ -26,7 +27,7 @@ fn commit() -> Option<String> {
             println!("cargo::rerun-if-changed={path}");
         }
     }
-    let is_changed = !git(&["status", "--porcelain", "--untracked-files=no", "src"])?.is_empty();
+    let is_changed = !git(&["status", "--porcelain", "--untracked-files=no", "src", "io/src"])?.is_empty();
     Some(git(&["rev-parse", "--short=12", "HEAD"])? + if is_changed { "+" } else { "" })
 }
 

@@ -1,13 +1,13 @@
-//! The seam to the wall clock. It may be wrong, jump and differ from node to node: nothing that must hold depends on
-//! it. What waits uses tokio's timers.
+//! The wall clock. It may be wrong, jump and differ between nodes, so no invariant may depend on it. Timeouts and sleeps
+//! use tokio's timers.
 
 use std::fmt;
 
-use crate::types::Timestamp;
+use crate::Timestamp;
 
 /// Tells the time of day.
 pub trait Clock: fmt::Debug + Send + Sync + 'static {
-    /// What the node believes the time to be.
+    /// The current time on this node's clock.
     fn now(&self) -> Timestamp;
 }
 

@@ -1,21 +1,25 @@
-//! The seam to files. Everything that the engine stores goes through [`Disk`]; a harness may put its own behind it.
+//! Files. A node stores everything through [`Disk`], so a simulator can replace the disk.
 //!
-//! The contract is POSIX's, not more: what was written is durable after [`File::sync`]; a file's *name* (created,
-//! renamed, removed) is durable after [`Disk::sync_dir`] of its folder. Before that a power failure may keep any part of
-//! it. After a failed `sync` nothing is known of the pages it was to write: the file must not be trusted again.
+//! The contract is that of POSIX:
 //!
-//! Paths are relative to the store, with `/` between folders, without `.` and `..`.
+//! - Written bytes are durable after [`File::sync`].
+//! - A created, renamed or removed *name* is durable after [`Disk::sync_dir`] of its folder.
+//! - A power failure may keep any part of a change that is not durable yet.
+//! - After a failed `sync`, the state of the unsynced pages is unknown. The caller must not trust the file again.
+//!
+//! Paths are relative to the store. They use `/` as the separator and contain no `.` or `..`.
+
+mod os;
 
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use nix::errno::Errno;
 
-pub use self::os::create_folder_durably;
+pub use self::os::{OsDisk, create_folder_durably};
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,22 +32,22 @@ pub enum Open {
     Create,
 }
 
-/// A folder of files that survive the process, and power failures where synced.
+/// A tree of files. All files survive a process crash. Synced data also survives a power failure.
 #[async_trait]
 pub trait Disk: fmt::Debug + Send + Sync + 'static {
-    /// Opens the file at `path`. `NotFound`, `AlreadyExists` as `how` asks.
+    /// Opens the file at `path`. Fails with `NotFound` or `AlreadyExists` if the requirement of `how` is not met.
     async fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>>;
 
-    /// Names (no paths) of the files and folders in the folder `path`, sorted. `NotFound` without the folder.
+    /// The sorted names (not paths) of the entries in the folder `path`. Fails with `NotFound` if the folder is missing.
     async fn list(&self, path: &str) -> io::Result<Vec<String>>;
 
-    /// Makes the folder `path` and those above it. Existing ones are fine.
+    /// Creates the folder `path` and its missing parents. An existing folder is not an error.
     async fn create_dir(&self, path: &str) -> io::Result<()>;
 
     /// Makes the names in the folder `path` durable.
     async fn sync_dir(&self, path: &str) -> io::Result<()>;
 
-    /// Gives the file at `from` the name `to`, atomically, in place of what had it.
+    /// Renames the file `from` to `to` atomically, replacing any file at `to`.
     async fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes the file at `path`.
@@ -53,8 +57,8 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     async fn remove_dir(&self, path: &str) -> io::Result<()>;
 }
 
-/// An open file. Calls may overlap; each takes effect as a whole at some moment between call and answer.
-#[expect(clippy::len_without_is_empty, reason = "each is a question to the disk, and nobody asks the other one")]
+/// An open file. Calls may overlap; each takes effect as a whole at some moment between its start and its return.
+#[expect(clippy::len_without_is_empty, reason = "no caller needs is_empty")]
 #[async_trait]
 pub trait File: fmt::Debug + Send + Sync + 'static {
     /// Up to `len` bytes from `offset`; fewer only where the file ends.
@@ -72,15 +76,15 @@ pub trait File: fmt::Debug + Send + Sync + 'static {
     /// Makes content and length durable (fdatasync).
     async fn sync(&self) -> io::Result<()>;
 
-    /// Writes, and then syncs: who waits for the one waits for the other. Overwritten where both are one way to the disk.
+    /// Writes and then syncs. An implementation overrides this if it can do both in one trip to the disk.
     async fn write_synced(&self, offset: u64, bytes: Bytes) -> io::Result<()> {
         self.write_at(offset, bytes).await?;
         self.sync().await
     }
 }
 
-/// Writes a whole file so that after a crash it is there entirely or not at all: temporary name, content, sync,
-/// rename, sync of the folder. An error leaves it unknown whether the file is there: look before anything else.
+/// Writes a whole file so that a crash leaves all of it or none of it: syncs a temporary file, renames it and syncs the folder.
+/// After an error the file may or may not exist, so the caller must check before it continues.
 pub async fn write_atomically(disk: &dyn Disk, path: &str, bytes: Bytes) -> io::Result<()> {
     let temporary = write_temporary(disk, path, bytes).await?;
     disk.rename(&temporary, path).await?;
@@ -88,7 +92,7 @@ pub async fn write_atomically(disk: &dyn Disk, path: &str, bytes: Bytes) -> io::
 }
 
 /// The first half of [`write_atomically`]: syncs `bytes` to a temporary file beside `path`, and returns its name.
-pub(crate) async fn write_temporary(disk: &dyn Disk, path: &str, bytes: Bytes) -> io::Result<String> {
+pub async fn write_temporary(disk: &dyn Disk, path: &str, bytes: Bytes) -> io::Result<String> {
     let temporary = format!("{path}.tmp");
     remove_if_there(disk, &temporary).await?;
     let file = disk.open(&temporary, Open::Create).await?;
@@ -97,7 +101,7 @@ pub(crate) async fn write_temporary(disk: &dyn Disk, path: &str, bytes: Bytes) -
     Ok(temporary)
 }
 
-/// Removes the folder `path` with all that is in it. Whether there was one.
+/// Removes the folder `path` and its contents. Returns whether the folder existed.
 pub async fn remove_tree(disk: &dyn Disk, path: &str) -> io::Result<bool> {
     let mut folders = vec![path.to_string()];
     let mut found = false;
@@ -137,7 +141,7 @@ pub fn is_bad_sector(err: &io::Error) -> bool {
     err.raw_os_error().is_some_and(|number| DAMAGE.contains(&Errno::from_raw(number)))
 }
 
-/// [`File::read_at`] for who compares what he gets: where a sector is bad there is nothing to get.
+/// [`File::read_at`] for a caller that verifies the bytes: a bad sector yields no bytes instead of an error.
 pub async fn read_sound(file: &dyn File, offset: u64, len: usize) -> io::Result<Bytes> {
     match file.read_at(offset, len).await {
         Err(err) if is_bad_sector(&err) => Ok(Bytes::new()),
@@ -165,177 +169,6 @@ pub fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
-/// Files of the operating system, below one folder.
-#[derive(Debug)]
-pub struct OsDisk {
-    root: PathBuf,
-}
-
-impl OsDisk {
-    /// Files below `root`, which must exist.
-    pub fn new(root: impl Into<PathBuf>) -> OsDisk {
-        OsDisk { root: root.into() }
-    }
-}
-
-#[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "the one place that is meant to touch files")]
-mod os {
-    use std::fs;
-    use std::io;
-    use std::os::unix::fs::FileExt;
-    use std::path::Path;
-    use std::sync::Arc;
-
-    use async_trait::async_trait;
-    use bytes::{Bytes, BytesMut};
-
-    use super::{Disk, File, Open, OsDisk};
-
-    /// Creates the folder of a store, and the missing folders above it, so that their names survive a power failure. Blocks.
-    pub fn create_folder_durably(path: &Path) -> io::Result<()> {
-        create_folder(path, |folder| fs::File::open(folder)?.sync_all())
-    }
-
-    /// Creates `path`, and calls `sync` for each folder that holds a new name.
-    pub(super) fn create_folder(path: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
-        let path = std::path::absolute(path)?;
-        let missing = path.ancestors().take_while(|folder| !folder.exists()).count();
-        fs::create_dir_all(&path)?;
-        // A folder that exists may be that of an attempt which died before its sync.
-        for parent in path.ancestors().skip(1).take(missing.max(1)) {
-            match sync(parent) {
-                // An operator made the folder, below one that this user may not read.
-                Err(err) if missing == 0 && err.kind() == io::ErrorKind::PermissionDenied => {}
-                synced => synced?,
-            }
-        }
-        Ok(())
-    }
-
-    #[derive(Debug)]
-    struct OsFile(Arc<fs::File>);
-
-    /// File operations block: they run on tokio's threads for that.
-    async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-        #[allow(deprecated, reason = "the simulated tokio marks it so; it never runs there")]
-        tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
-    }
-
-    impl OsDisk {
-        async fn at<T: Send + 'static>(
-            &self,
-            path: &str,
-            work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-        ) -> io::Result<T> {
-            let path = self.root.join(path);
-            blocking(move || work(&path)).await
-        }
-    }
-
-    #[async_trait]
-    impl Disk for OsDisk {
-        async fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {
-            let file = self
-                .at(path, move |path| {
-                    let mut options = fs::OpenOptions::new();
-                    options.read(true).write(how != Open::Read).create_new(how == Open::Create).open(path)
-                })
-                .await?;
-            Ok(Arc::new(OsFile(Arc::new(file))))
-        }
-
-        async fn list(&self, path: &str) -> io::Result<Vec<String>> {
-            self.at(path, |path| {
-                let mut names = Vec::new();
-                for entry in fs::read_dir(path)? {
-                    let name = entry?.file_name();
-                    names.push(name.into_string().map_err(|name| {
-                        io::Error::new(io::ErrorKind::InvalidData, format!("file name {name:?} is not UTF-8"))
-                    })?);
-                }
-                names.sort_unstable();
-                Ok(names)
-            })
-            .await
-        }
-
-        async fn create_dir(&self, path: &str) -> io::Result<()> {
-            self.at(path, |path| fs::create_dir_all(path)).await
-        }
-
-        async fn sync_dir(&self, path: &str) -> io::Result<()> {
-            self.at(path, |path| fs::File::open(path)?.sync_all()).await
-        }
-
-        async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-            let to = self.root.join(to);
-            self.at(from, move |from| fs::rename(from, to)).await
-        }
-
-        async fn remove_file(&self, path: &str) -> io::Result<()> {
-            self.at(path, |path| fs::remove_file(path)).await
-        }
-
-        async fn remove_dir(&self, path: &str) -> io::Result<()> {
-            self.at(path, |path| fs::remove_dir(path)).await
-        }
-    }
-
-    #[async_trait]
-    impl File for OsFile {
-        async fn read_at(&self, offset: u64, len: usize) -> io::Result<Bytes> {
-            let file = self.0.clone();
-            blocking(move || {
-                let mut buffer = BytesMut::zeroed(len);
-                let mut filled = 0;
-                while filled < len {
-                    match file.read_at(&mut buffer[filled..], offset + filled as u64) {
-                        Ok(0) => break,
-                        Ok(read) => filled += read,
-                        Err(err) if err.kind() == io::ErrorKind::Interrupted => {}
-                        Err(err) => return Err(err),
-                    }
-                }
-                buffer.truncate(filled);
-                Ok(buffer.freeze())
-            })
-            .await
-        }
-
-        async fn write_at(&self, offset: u64, bytes: Bytes) -> io::Result<()> {
-            let file = self.0.clone();
-            blocking(move || file.write_all_at(&bytes, offset)).await
-        }
-
-        async fn len(&self) -> io::Result<u64> {
-            let file = self.0.clone();
-            blocking(move || Ok(file.metadata()?.len())).await
-        }
-
-        async fn set_len(&self, len: u64) -> io::Result<()> {
-            let file = self.0.clone();
-            blocking(move || file.set_len(len)).await
-        }
-
-        async fn sync(&self) -> io::Result<()> {
-            let file = self.0.clone();
-            blocking(move || file.sync_data()).await
-        }
-
-        async fn write_synced(&self, offset: u64, bytes: Bytes) -> io::Result<()> {
-            let file = self.0.clone();
-            blocking(move || {
-                file.write_all_at(&bytes, offset)?;
-                file.sync_data()
-            })
-            .await
-        }
-    }
-}
-
-#[cfg(test)]
-pub(crate) mod memory;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -349,27 +182,5 @@ mod tests {
         assert!(
             !is_damage(Errno::ENOSPC) && !is_damage(Errno::EMFILE) && !is_bad_sector(&io::Error::other("no number"))
         );
-    }
-
-    #[test]
-    fn the_parent_of_each_new_folder_is_synced() {
-        let root = tempfile::tempdir().unwrap();
-        let (root, data) = (root.path(), root.path().join("a/data"));
-        let synced = || {
-            let mut synced = Vec::new();
-            let sync = |folder: &std::path::Path| {
-                assert!(data.is_dir(), "the sync comes after the creation");
-                synced.push(folder.to_path_buf());
-                Ok(())
-            };
-            os::create_folder(&data, sync).unwrap();
-            synced
-        };
-        assert_eq!(synced(), [root.join("a"), root.to_path_buf()]);
-        assert_eq!(synced(), [root.join("a")]);
-        let denied = |_: &std::path::Path| Err(io::ErrorKind::PermissionDenied.into());
-        os::create_folder(&data, denied).unwrap();
-        os::create_folder(&root.join("b"), denied).unwrap_err();
-        create_folder_durably(&root.join("c/data")).unwrap();
     }
 }

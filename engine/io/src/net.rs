@@ -1,4 +1,4 @@
-//! The seam to the network: byte streams between nodes. A harness may put its own behind it.
+//! Byte streams between nodes. A node connects only through [`Net`], so a simulator can replace the network.
 //!
 //! A stream delivers bytes once and in order, or fails. It may fail late (a lost peer is silent until a deadline), and
 //! bytes of an abandoned connection may still arrive after newer ones of another.
@@ -9,7 +9,7 @@ use std::io;
 use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A connection: dropped = closed.
+/// A connection. Dropping it closes it.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
@@ -33,10 +33,10 @@ pub trait Net: fmt::Debug + Send + Sync + 'static {
 /// Accepts connections until dropped.
 #[async_trait]
 pub trait Listener: fmt::Debug + Send + Sync + 'static {
-    /// The next connection, and who made it (for logs only).
+    /// The next connection, and the peer's address (for logs only).
     async fn accept(&mut self) -> io::Result<(Box<dyn Stream>, String)>;
 
-    /// Where it listens.
+    /// The address that it listens on.
     fn addr(&self) -> String;
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+pub use seedbed_io::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 macro_rules! id {
@@ -18,10 +19,6 @@ macro_rules! id {
     };
 }
 
-id!(
-    /// One process of the cluster. Given by the operator, stable over restarts, starts at 1.
-    NodeId(u64), "n"
-);
 id!(
     /// One copy of a region: the NodeId that raft sees. Given out by meta, never reused, so that a
     /// wiped disk cannot vote twice under one name.
@@ -51,10 +48,6 @@ id!(
 id!(
     /// How often a store was opened: grows by one with each start of the process.
     Incarnation(u64), "i"
-);
-id!(
-    /// Milliseconds since 1970-01-01T00:00:00Z, as some node's wall clock says.
-    Timestamp(i64), ""
 );
 
 /// One partition of a table, one raft group: `table_id << 32 | region_number`.

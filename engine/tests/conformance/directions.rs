@@ -30,7 +30,7 @@ const UNITS: &[Unit] = &[
     unit("format", &["error"]),
     unit("metrics", &["types", "event"]),
     // The seams.
-    unit("clock", &["types"]),
+    unit("clock", &[]),
     unit("disk", &[]),
     unit("net", &[]),
     // Runs the golden scripts of unit tests.

@@ -1,0 +1,195 @@
+//! [`Disk`] on the file system of the operating system.
+
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "the one place that is meant to touch files")]
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+
+use super::{Disk, File, Open};
+
+/// Files of the operating system, below one folder.
+#[derive(Debug)]
+pub struct OsDisk {
+    root: PathBuf,
+}
+
+impl OsDisk {
+    /// Files below `root`, which must exist.
+    pub fn new(root: impl Into<PathBuf>) -> OsDisk {
+        OsDisk { root: root.into() }
+    }
+}
+
+/// Creates the folder of a store, and the missing folders above it, so that their names survive a power failure. Blocks.
+pub fn create_folder_durably(path: &Path) -> io::Result<()> {
+    create_folder(path, |folder| fs::File::open(folder)?.sync_all())
+}
+
+/// Creates `path`, and calls `sync` for each folder that holds a new name.
+fn create_folder(path: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let missing = path.ancestors().take_while(|folder| !folder.exists()).count();
+    fs::create_dir_all(&path)?;
+    // An earlier attempt may have created the folder and died before the sync.
+    for parent in path.ancestors().skip(1).take(missing.max(1)) {
+        match sync(parent) {
+            // An operator made the folder, below one that this user may not read.
+            Err(err) if missing == 0 && err.kind() == io::ErrorKind::PermissionDenied => {}
+            synced => synced?,
+        }
+    }
+    Ok(())
+}
+
+#[derive(Debug)]
+struct OsFile(Arc<fs::File>);
+
+/// Runs a blocking file operation on tokio's blocking pool.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    #[allow(deprecated, reason = "the simulated tokio marks it so; it never runs there")]
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+impl OsDisk {
+    async fn at<T: Send + 'static>(
+        &self,
+        path: &str,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let path = self.root.join(path);
+        blocking(move || work(&path)).await
+    }
+}
+
+#[async_trait]
+impl Disk for OsDisk {
+    async fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {
+        let file = self
+            .at(path, move |path| {
+                let mut options = fs::OpenOptions::new();
+                options.read(true).write(how != Open::Read).create_new(how == Open::Create).open(path)
+            })
+            .await?;
+        Ok(Arc::new(OsFile(Arc::new(file))))
+    }
+
+    async fn list(&self, path: &str) -> io::Result<Vec<String>> {
+        self.at(path, |path| {
+            let mut names = Vec::new();
+            for entry in fs::read_dir(path)? {
+                let name = entry?.file_name();
+                names.push(name.into_string().map_err(|name| {
+                    io::Error::new(io::ErrorKind::InvalidData, format!("file name {name:?} is not UTF-8"))
+                })?);
+            }
+            names.sort_unstable();
+            Ok(names)
+        })
+        .await
+    }
+
+    async fn create_dir(&self, path: &str) -> io::Result<()> {
+        self.at(path, |path| fs::create_dir_all(path)).await
+    }
+
+    async fn sync_dir(&self, path: &str) -> io::Result<()> {
+        self.at(path, |path| fs::File::open(path)?.sync_all()).await
+    }
+
+    async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let to = self.root.join(to);
+        self.at(from, move |from| fs::rename(from, to)).await
+    }
+
+    async fn remove_file(&self, path: &str) -> io::Result<()> {
+        self.at(path, |path| fs::remove_file(path)).await
+    }
+
+    async fn remove_dir(&self, path: &str) -> io::Result<()> {
+        self.at(path, |path| fs::remove_dir(path)).await
+    }
+}
+
+#[async_trait]
+impl File for OsFile {
+    async fn read_at(&self, offset: u64, len: usize) -> io::Result<Bytes> {
+        let file = self.0.clone();
+        blocking(move || {
+            let mut buffer = BytesMut::zeroed(len);
+            let mut filled = 0;
+            while filled < len {
+                match file.read_at(&mut buffer[filled..], offset + filled as u64) {
+                    Ok(0) => break,
+                    Ok(read) => filled += read,
+                    Err(err) if err.kind() == io::ErrorKind::Interrupted => {}
+                    Err(err) => return Err(err),
+                }
+            }
+            buffer.truncate(filled);
+            Ok(buffer.freeze())
+        })
+        .await
+    }
+
+    async fn write_at(&self, offset: u64, bytes: Bytes) -> io::Result<()> {
+        let file = self.0.clone();
+        blocking(move || file.write_all_at(&bytes, offset)).await
+    }
+
+    async fn len(&self) -> io::Result<u64> {
+        let file = self.0.clone();
+        blocking(move || Ok(file.metadata()?.len())).await
+    }
+
+    async fn set_len(&self, len: u64) -> io::Result<()> {
+        let file = self.0.clone();
+        blocking(move || file.set_len(len)).await
+    }
+
+    async fn sync(&self) -> io::Result<()> {
+        let file = self.0.clone();
+        blocking(move || file.sync_data()).await
+    }
+
+    async fn write_synced(&self, offset: u64, bytes: Bytes) -> io::Result<()> {
+        let file = self.0.clone();
+        blocking(move || {
+            file.write_all_at(&bytes, offset)?;
+            file.sync_data()
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parent_of_each_new_folder_is_synced() {
+        let root = tempfile::tempdir().unwrap();
+        let (root, data) = (root.path(), root.path().join("a/data"));
+        let synced = || {
+            let mut synced = Vec::new();
+            let sync = |folder: &Path| {
+                assert!(data.is_dir(), "the sync comes after the creation");
+                synced.push(folder.to_path_buf());
+                Ok(())
+            };
+            create_folder(&data, sync).unwrap();
+            synced
+        };
+        assert_eq!(synced(), [root.join("a"), root.to_path_buf()]);
+        assert_eq!(synced(), [root.join("a")]);
+        let denied = |_: &Path| Err(io::ErrorKind::PermissionDenied.into());
+        create_folder(&data, denied).unwrap();
+        create_folder(&root.join("b"), denied).unwrap_err();
+        create_folder_durably(&root.join("c/data")).unwrap();
+    }
+}

@@ -1,0 +1,13 @@
+//! The three traits through which a node reaches the outside: [`disk::Disk`], [`net::Net`] and [`clock::Clock`].
+//!
+//! Each module states the contract of its trait and implements it on the operating system. The crate `seedbed-world`
+//! implements the same traits in a deterministic simulation. Code that uses only these traits and tokio runs on both.
+
+#![warn(missing_docs)]
+
+pub mod clock;
+pub mod disk;
+mod id;
+pub mod net;
+
+pub use id::{NodeId, Timestamp};
