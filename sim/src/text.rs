@@ -42,7 +42,7 @@ pub fn without_numbers(text: &str) -> String {
 }
 
 /// How many names are read where one of them is meant.
-const READABLE: usize = 40;
+pub(crate) const READABLE: usize = 40;
 
 /// `expected WHAT, found "given"; did you mean ..? (..)`: the near miss before the list of all, which is left out where it is long.
 pub(crate) fn one_of(what: &str, given: &str, known: &[&str]) -> String {

@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn a_long_list_of_names_is_left_out_where_one_is_near() {
-        let names: Vec<String> = (0..READABLE + 1).map(|number| format!("story{number}")).collect();
+        let names: Vec<String> = (0..crate::text::READABLE + 1).map(|number| format!("story{number}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         assert_eq!(one_of("a story", "stroy7", &names), "expected a story, found \"stroy7\"; did you mean \"story7\"?");
         assert!(one_of("a story", "elephant", &names).ends_with("story39, story40)"));
