@@ -26,12 +26,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 pub mod archive;
 pub mod cli;
-pub mod clock;
-pub mod determinism;
 pub mod disk;
-pub mod draw;
 pub mod fuzz;
-pub mod hash;
 pub mod net;
 pub mod oracle;
 pub mod outcome;
@@ -41,7 +37,8 @@ pub mod run;
 pub mod scenario;
 pub mod sweep;
 pub mod text;
-pub mod trace;
+
+pub use seedbed_world::{clock, determinism, draw, hash, trace};
 
 // Former paths.
 #[doc(hidden)]

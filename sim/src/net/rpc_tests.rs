@@ -1,18 +1,23 @@
 //! Calls between nodes on a network that breaks: what the caller is told, and what was done.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use async_trait::async_trait;
+use bytes::Bytes;
 use engine::error::{Error, Result};
 use engine::event::{Event, Events, Listen};
 use engine::options::Options;
 use engine::server::message::{RaftVerb, Request, Response, SqlAnswer};
 use engine::server::rpc::{Handler, Peers, serve};
-use engine::types::ReplicaId;
+use engine::types::{NodeId, ReplicaId};
 use madsim::runtime::Handle;
+use seedbed_world::disk::AnyFile;
+use seedbed_world::{RunOptions, World};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::tests::simulate;
 use super::*;
 
 const N1: NodeId = NodeId(1);
@@ -120,8 +125,10 @@ fn was_not_sent(answer: &Result<Response>) -> bool {
 }
 
 /// Runs `test` on several seeds.
-fn on_seeds<F: Future<Output = ()>>(test: impl Fn(SimNet) -> F) {
-    (0..10).for_each(|seed| simulate(seed, NetConfig::default(), &test));
+fn on_seeds<F: Future<Output = ()>>(test: impl Fn(SimNet) -> F + Sync) {
+    for seed in 0..10 {
+        World::<AnyFile, Rpc>::run(seed, RunOptions::default(), async |world| test(world.net().clone()).await);
+    }
 }
 
 #[test]

@@ -27,7 +27,7 @@ use crate::archive::Archive;
 use crate::clock::SimClock;
 use crate::disk::{DiskOptions, SimDisk};
 use crate::draw::Draws;
-use crate::net::{NetConfig, SimNet, TraceWhat};
+use crate::net::{NetConfig, SimNet};
 use crate::run::hub::{Hub, now};
 use crate::scenario;
 use crate::trace::Trace;
@@ -131,25 +131,7 @@ impl Cluster {
             ..usual
         };
         let net = SimNet::new(draws.clone(), NetConfig::default());
-        let traced = trace.clone();
-        net.on_trace(Some(Arc::new(move |seen| {
-            let (what, segment) = match seen.what {
-                TraceWhat::Sent(segment) => ("net.sent", segment),
-                TraceWhat::Delivered(segment) => ("net.delivered", segment),
-                TraceWhat::Dropped(segment) => ("net.dropped", segment),
-                TraceWhat::Cut => ("net.cut", ""),
-                TraceWhat::GivenUp => ("net.given_up", ""),
-                TraceWhat::Obstructed(number) | TraceWhat::Freed(number) => {
-                    let begins = matches!(seen.what, TraceWhat::Obstructed(_));
-                    let kind = if begins { "network.begins" } else { "network.ends" };
-                    let to = if seen.to == CLIENTS { "clients".to_string() } else { seen.to.to_string() };
-                    let text = format_args!("{number}>{to} {} to {to}", seen.connection);
-                    return traced.event(seen.at, seen.from.0, kind, &number.to_le_bytes(), text);
-                }
-            };
-            let text = format_args!("{} to {} {segment} {} bytes", seen.connection, seen.to, seen.bytes.len());
-            traced.event(seen.at, seen.from.0, what, seen.bytes, text);
-        })));
+        net.trace_into(trace.clone(), |host| if host == CLIENTS { "clients".to_string() } else { host.to_string() });
         let ids: Vec<NodeId> = (1..=u64::from(*nodes)).map(NodeId).collect();
         let addresses: BTreeMap<NodeId, String> = ids.iter().map(|id| (*id, address(*id))).collect();
         let mut machines = BTreeMap::new();

@@ -25,3 +25,12 @@ fn no_dev_dependency_adds_a_feature_to_a_dependency_of_a_program() {
         assert!(rebuilt.is_empty(), "{program:?}: tests or benches turn on more features of {rebuilt:?}");
     }
 }
+
+#[test]
+fn the_simulated_world_builds_without_the_engine() {
+    let tree = crates(&["--package", "seedbed-world", "--edges", "normal,build,dev"]);
+    assert!(tree.iter().any(|one| one.starts_with("seedbed-io v")), "{tree:?}");
+    let heavy = ["engine v", "sim v", "datafusion", "openraft", "arrow", "parquet"];
+    let found: Vec<_> = tree.iter().filter(|one| heavy.iter().any(|name| one.starts_with(name))).collect();
+    assert!(found.is_empty(), "sim/world depends on {found:?}");
+}

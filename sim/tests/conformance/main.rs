@@ -1,11 +1,10 @@
-//! The scripts that say what the engine's seams promise, run on the simulated ones.
+//! Runs the contract tests of `Disk`, `Net` and the RPC layer on the simulated disk and network, and checks import directions.
 
-#[path = "../../engine/tests/conformance/disk.rs"]
+#[path = "../../../engine/tests/conformance/disk.rs"]
 mod disk;
-
-#[path = "../../engine/tests/conformance/net.rs"]
+#[path = "../../../engine/tests/conformance/net.rs"]
 mod net;
-#[path = "../../engine/tests/conformance/rpc.rs"]
+#[path = "../../../engine/tests/conformance/rpc.rs"]
 mod rpc;
 
 use engine::disk::Open;

@@ -1,15 +1,15 @@
-//! The wall clock of a simulated node: a function of virtual time that a fault may set apart, let drift, step or freeze.
+//! The wall clock of a simulated node. A fault can offset it, step it, freeze it or make it drift.
 //!
-//! Every clock starts at 2013-02-01T00:00:00Z. It is kept as a line through an anchor, a pair of virtual and local time;
-//! each change makes a new anchor at the present, so the past stays as it was told. Timers are not affected: they run on
-//! virtual time.
+//! Every clock starts at 2013-02-01T00:00:00Z. It is a linear function of virtual time through an anchor, a pair of
+//! virtual and local time. Each change moves the anchor to the present, so it affects only later readings. Timers run
+//! on virtual time and are not affected.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use engine::clock::Clock;
-use engine::types::Timestamp;
 use madsim::time::TimeHandle;
+use seedbed_io::Timestamp;
+use seedbed_io::clock::Clock;
 
 /// 2013-02-01T00:00:00Z in milliseconds since 1970.
 pub const START_MS: i64 = 1_359_676_800_000;
@@ -20,26 +20,26 @@ const MILLION: i128 = 1_000_000;
 #[derive(Clone, Debug, Default)]
 pub struct SimClock(Arc<Mutex<Line>>);
 
-/// How the clock runs from its last change on.
+/// The clock's function of virtual time since its last change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Line {
     /// Virtual time of the anchor.
     at: Duration,
-    /// What the clock is ahead of the start there, in nanoseconds.
+    /// Local time at the anchor, in nanoseconds since [`START_MS`].
     local: i128,
-    /// Parts per million that it is faster than virtual time.
+    /// How much faster than virtual time the clock runs, in parts per million.
     drift_ppm: i64,
     frozen: bool,
 }
 
 impl SimClock {
-    /// A clock that is right.
+    /// An accurate clock.
     pub fn new() -> SimClock {
         SimClock::default()
     }
 
-    /// A clock that is `offset_ms` ahead (behind, if negative) from the start and gains `drift_ppm` microseconds a
-    /// second. A clock cannot run backwards: a drift below -1,000,000 stands still.
+    /// A clock that starts `offset_ms` ahead (behind, if negative) and gains `drift_ppm` microseconds a second. Drift
+    /// cannot make a clock run backwards: at -1,000,000 or less it stands still.
     pub fn with(offset_ms: i64, drift_ppm: i64) -> SimClock {
         let local = i128::from(offset_ms) * MILLION;
         SimClock(Arc::new(Mutex::new(Line { local, drift_ppm: drift_ppm.max(-1_000_000), ..Line::default() })))
@@ -60,12 +60,12 @@ impl SimClock {
         self.change(|line| line.frozen = true);
     }
 
-    /// Goes on from where it stood still, behind by as long as that took.
+    /// Resumes a frozen clock. It is then behind by the length of the freeze.
     pub fn thaw(&self) {
         self.change(|line| line.frozen = false);
     }
 
-    /// Right again: no offset, no drift, not frozen.
+    /// Makes the clock accurate again: no offset, no drift, not frozen.
     pub fn correct(&self) {
         self.change(|line| *line = Line { at: line.at, local: line.at.as_nanos() as i128, ..Line::default() });
     }
@@ -97,7 +97,7 @@ impl Clock for SimClock {
 }
 
 impl Line {
-    /// What the clock is ahead of the start at virtual time `now`.
+    /// Local time at virtual time `now`, in nanoseconds since [`START_MS`].
     fn local_at(&self, now: Duration) -> i128 {
         if self.frozen {
             return self.local;

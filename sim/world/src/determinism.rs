@@ -1,38 +1,37 @@
-//! What makes two processes equal that run the same seed.
+//! Gives hash maps the same iteration order in every process.
 //!
-//! When time, network, disk and randomness are simulated, hashers are left whose seeds come from addresses or from the
-//! system. Of those in the tree
-//! - ahash is given fixed seeds here ([`settle`]), before anything has made a map;
-//! - foldhash (hashbrown's default) is replaced by the copies in `sim/vendor`;
-//! - `std`'s is seeded by madsim, from the seed, on the thread of the simulation; it counts the maps made on a thread, so
-//!   their order may change with the number of maps made before.
+//! With time, network, disk and randomness simulated, the remaining nondeterminism is hashers that take their seeds
+//! from addresses or from the system:
 //!
-//! Not here: the limits of a worker (`worker`), its environment, directory and addresses (`runner::process`).
+//! - ahash gets fixed seeds from [`settle`], which must run before the first map is created.
+//! - foldhash, the default of hashbrown, has no such switch. The workspace replaces it with the copies in `sim/vendor`.
+//! - madsim seeds the hasher of `std` on the simulation's thread. That hasher counts the maps created on a thread, so
+//!   the order of a map may depend on how many were created before it.
 
 use std::fmt;
 use std::thread;
 
-/// The seed of the small simulation in which ahash takes its keys. Any will do.
+/// The seed of the short simulation in which ahash takes its keys. The value is arbitrary.
 const KEYS: u64 = 0x5eed_bed0;
 
-/// Something made a map before [`settle`]: its order, and all after it, differ from process to process.
+/// [`settle`] was called too late or twice. Maps created before it iterate in a different order in each process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unsettled;
 
 impl fmt::Display for Unsettled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a hash map was made before the worker had settled its hashers, or it settled them twice")
+        f.write_str("the hashers were seeded after the first hash map was created, or twice")
     }
 }
 
 impl std::error::Error for Unsettled {}
 
-/// Gives ahash fixed seeds. To be called once, before anything makes a map, outside of a simulation.
+/// Gives ahash fixed seeds. Call it once, outside a simulation, before any ahash map is created.
 pub fn settle() -> Result<(), Unsettled> {
     ahash::random_state::set_random_source(Same).map_err(|_| Unsettled)?;
-    // ahash has a second source: keys that it takes from the system when the first map is made. In a simulation madsim
-    // answers in the system's place, from the seed; so let it take them in one that is always the same, and on a
-    // thread of its own, since madsim seeds the thread's `std` hashers too.
+    // ahash also takes keys from the system when the first map is created. Inside a simulation madsim supplies those
+    // bytes from its seed, so create that map in a simulation with a constant seed. It needs its own thread, because
+    // madsim also seeds the thread's `std` hashers.
     thread::spawn(|| {
         let simulation = madsim::runtime::Runtime::with_seed_and_config(KEYS, madsim::Config::default());
         simulation.block_on(async { ahash::RandomState::new() });
@@ -41,7 +40,7 @@ pub fn settle() -> Result<(), Unsettled> {
     .map_err(|_| Unsettled)
 }
 
-/// Every map has the same seed: its order depends on what was put into it, not on the maps made before.
+/// Gives every map the same seed, so that its order depends only on its content.
 struct Same;
 
 impl ahash::random_state::RandomSource for Same {
@@ -51,7 +50,7 @@ impl ahash::random_state::RandomSource for Same {
 }
 
 #[cfg(test)]
-#[expect(clippy::print_stdout, reason = "children answer on it")]
+#[expect(clippy::print_stdout, reason = "child processes report on it")]
 mod tests {
     use std::collections::HashMap;
     use std::hash::BuildHasher;
@@ -59,8 +58,8 @@ mod tests {
 
     use super::*;
 
-    /// What a child process prints that runs the test `name`, which is ignored otherwise. It has whatever addresses the
-    /// system gives it, and an environment of `padding` bytes, which moves its stack.
+    /// Runs the ignored test `name` in a child process and returns its output. The child has randomized addresses, and
+    /// an environment of `padding` bytes that shifts its stack.
     fn child(name: &str, padding: usize) -> String {
         let output = Command::new(std::env::current_exe().unwrap())
             .args(["--ignored", "--exact", "--nocapture", &format!("determinism::tests::{name}")])
@@ -76,7 +75,7 @@ mod tests {
     }
 
     fn order<S: BuildHasher + Default>() -> String {
-        // Maps made before must not matter.
+        // Earlier maps must not matter.
         let mut map: HashMap<String, u32, S> = HashMap::default();
         map.extend((0..100).map(|key| (format!("key {key}"), key)));
         let values: Vec<u32> = map.into_values().collect();

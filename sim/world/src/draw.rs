@@ -1,17 +1,18 @@
-//! Keyed draws: every random decision of the harness is a function of the seed and of what it is for.
+//! Keyed draws: every random decision is a function of the seed and of the decision's name.
 //!
-//! `draws.range("disk/n2/manifest/fsync/17/delay", 1..4)` does not take the next value of a stream: it computes ChaCha8
-//! under the key (seed, name). So one more fsync, or one fault less in the plan, moves no other decision, and the same
-//! name asked twice gets the same answer. Who draws repeatedly for one thing numbers the names or asks for a stream
-//! ([`Draws::rng`]). Only the order of tasks is not drawn here: that is one stream of madsim's.
+//! `draws.range("disk/n2/manifest/fsync/17/delay", 1..4)` does not take the next value of a stream. It computes ChaCha8
+//! under the key (seed, name). One more fsync or one fault fewer therefore changes no other decision, and the same name
+//! always returns the same value. For repeated draws, number the names or take a stream ([`Draws::rng`]). Only the
+//! order of tasks is not drawn here: madsim draws it from a single stream.
 //!
-//! Names are paths from the general to the particular; passing `format_args!(..)` makes none of them a string.
+//! Names are paths from the general to the particular. Passing `format_args!(..)` avoids allocating them.
 //!
-//! What can be decided only while the run goes ("the leader of flights/2", which of the unsynced writes a power loss
-//! kept) is put down by name with [`Draws::decide`], in order, for the plan and the report.
+//! [`Draws::decide`] records the decisions that depend on the course of the run, such as which unsynced writes a power
+//! loss kept.
 
 use std::fmt::Display;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -21,31 +22,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::hash::Hash128;
 
-/// The random decisions of one run. Clones draw the same and share the record of decisions.
+/// The random decisions of one run. Clones return the same values and share the recorded decisions.
 #[derive(Clone, Debug)]
 pub struct Draws {
     seed: u64,
-    /// Whether each single draw is put down beside the decisions.
+    /// 0 until [`Draws::reseed`] is called.
+    salt: Arc<AtomicU64>,
+    /// Whether every draw is recorded as a decision.
     every: bool,
     decisions: Arc<Mutex<Vec<Decision>>>,
 }
 
-/// What was decided during the run.
+/// A decision made during the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
-    /// What it was for.
+    /// The name of the decision.
     pub name: String,
-    /// What it came to, for people and for comparison.
+    /// The result as text, for reports and for comparing runs.
     pub value: String,
 }
 
 impl Draws {
     /// The draws of `seed`.
     pub fn new(seed: u64) -> Draws {
-        Draws { seed, every: false, decisions: Arc::default() }
+        Draws { seed, salt: Arc::default(), every: false, decisions: Arc::default() }
     }
 
-    /// Like [`Draws::new`], and every single draw is put down among the decisions too: for comparing two runs by name.
+    /// Like [`Draws::new`], but records every draw as a decision, so that two runs can be compared by name.
     pub fn recording(seed: u64) -> Draws {
         Draws { every: true, ..Draws::new(seed) }
     }
@@ -55,6 +58,11 @@ impl Draws {
         self.seed
     }
 
+    /// Changes every later draw, also those of clones. Salt 0 gives the seed's own values.
+    pub fn reseed(&self, salt: u64) {
+        self.salt.store(salt, Ordering::Relaxed);
+    }
+
     /// 64 uniform bits.
     pub fn u64(&self, name: impl Display) -> u64 {
         let value = self.stream(&name).next_u64();
@@ -62,7 +70,7 @@ impl Draws {
         value
     }
 
-    /// Uniform within `range`; its start if it is empty.
+    /// A uniform value in `range`, or its start if it is empty.
     pub fn range(&self, name: impl Display, range: Range<u64>) -> u64 {
         let width = range.end.saturating_sub(range.start);
         let value = range.start + below(&mut self.stream(&name), width);
@@ -70,7 +78,7 @@ impl Draws {
         value
     }
 
-    /// Uniform from `least` to `most`, both included, in nanoseconds; `least` if `most` is less.
+    /// A uniform duration from `least` to `most` inclusive, in nanoseconds. Returns `least` if `most` is smaller.
     pub fn duration(&self, name: impl Display, least: Duration, most: Duration) -> Duration {
         let width = u64::try_from(most.saturating_sub(least).as_nanos()).unwrap_or(u64::MAX - 1);
         let value = least + Duration::from_nanos(below(&mut self.stream(&name), width + 1));
@@ -85,7 +93,7 @@ impl Draws {
         value
     }
 
-    /// One of `items`; none if there is none.
+    /// One of `items`, or `None` if the slice is empty.
     pub fn pick<'a, T>(&self, name: impl Display, items: &'a [T]) -> Option<&'a T> {
         let index = below(&mut self.stream(&name), items.len() as u64);
         self.drawn(&name, index);
@@ -100,7 +108,7 @@ impl Draws {
         bytes
     }
 
-    /// Puts `items` into a random order, each one equally probable.
+    /// Shuffles `items`. All orders are equally likely.
     pub fn shuffle<T>(&self, name: impl Display, items: &mut [T]) {
         let mut stream = self.stream(&name);
         for last in (1..items.len()).rev() {
@@ -109,27 +117,28 @@ impl Draws {
         self.drawn(&name, "shuffled");
     }
 
-    /// A stream for what needs many values under one name (a workload's rows). What is taken from it is not recorded.
+    /// A stream of many values under one name, such as a workload's rows. Its values are not recorded.
     pub fn rng(&self, name: impl Display) -> ChaCha8Rng {
         self.drawn(&name, "stream");
         self.stream(&name)
     }
 
-    /// Puts down what was decided under `name`.
+    /// Records a decision.
     pub fn decide(&self, name: impl Display, value: impl Display) {
         let decision = Decision { name: name.to_string(), value: value.to_string() };
         self.decisions.lock().unwrap_or_else(PoisonError::into_inner).push(decision);
     }
 
-    /// All that was decided so far, in order.
+    /// The decisions so far, in order.
     pub fn decisions(&self) -> Vec<Decision> {
         self.decisions.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The key: the seed, eight zero bytes that are free for a later purpose, the hash of the name.
+    /// The key: the seed, the salt, the hash of the name.
     fn stream(&self, name: impl Display) -> ChaCha8Rng {
         let mut key = [0; 32];
         key[..8].copy_from_slice(&self.seed.to_le_bytes());
+        key[8..16].copy_from_slice(&self.salt.load(Ordering::Relaxed).to_le_bytes());
         key[16..].copy_from_slice(&Hash128::of_display(name).to_le_bytes());
         ChaCha8Rng::from_seed(key)
     }
@@ -141,7 +150,7 @@ impl Draws {
     }
 }
 
-/// Uniform below `width`, 0 for a width of 0, by multiplication with rejection (Lemire 2019): no value is favoured.
+/// An unbiased value below `width`, or 0 for a width of 0. Uses multiplication with rejection (Lemire 2019).
 pub fn below(rng: &mut impl Rng, width: u64) -> u64 {
     if width == 0 {
         return 0;
@@ -155,7 +164,7 @@ pub fn below(rng: &mut impl Rng, width: u64) -> u64 {
     }
 }
 
-/// Uniform from 0 to below 1.
+/// A uniform value from 0 up to, but excluding, 1.
 pub fn uniform(rng: &mut impl Rng) -> f64 {
     (rng.next_u64() >> 11) as f64 / (1u64 << 53) as f64
 }
@@ -178,6 +187,17 @@ mod tests {
     }
 
     #[test]
+    fn a_salt_changes_the_draws_of_every_clone() {
+        let draws = Draws::new(1);
+        let salted = |salt| {
+            draws.clone().reseed(salt);
+            draws.u64("a")
+        };
+        assert!(salted(1) != VALUE && salted(1) != salted(2));
+        assert_eq!(salted(0), VALUE);
+    }
+
+    #[test]
     fn values_never_change() {
         // A seed in a bug report must mean the same years later.
         assert_eq!(Draws::new(1).u64("a"), VALUE);
@@ -193,7 +213,7 @@ mod tests {
             counts[draws.range(format_args!("even/{at}"), 10..17) as usize - 10] += 1;
         }
         assert!(counts.iter().all(|count| (850..1150).contains(count)), "{counts:?}");
-        // Three quarters of 2^64: folded without rejection, every third value would come twice as often as the others.
+        // Three quarters of 2^64: without rejection, every third value would be twice as likely as the others.
         let thirds =
             (0..3000).filter(|at| draws.range(format_args!("wide/{at}"), 0..3 << 62).is_multiple_of(3)).count();
         assert!((850..1150).contains(&thirds), "{thirds}");

@@ -1,12 +1,11 @@
-//! One stable 128-bit hash for names of draws, payloads and fingerprints.
+//! A stable 128-bit hash for the names of draws, for payloads and for fingerprints. It is not cryptographic.
 //!
-//! Not `std`'s hashers: their output may change with the toolchain, and a fingerprint is compared between machines.
-//! Not cryptographic either; nobody attacks a simulation.
+//! The hashers of `std` are unsuitable: their output may change with the toolchain, and fingerprints are compared
+//! between machines.
 //!
-//! The state is one `u128`. A word of 64 bits is xored into its lower half, then the state is multiplied by an odd
-//! constant and its upper half is xored into the lower one. Each of the three is a bijection of the state, hence two
-//! inputs that differ in exactly one word have different states after it **and for ever after**: a single changed event
-//! cannot be hidden by equal ones that follow.
+//! The state is one `u128`. Each step xors a 64-bit word into the lower half, multiplies by an odd constant, and xors
+//! the upper half into the lower one. All three operations are bijections of the state. Two inputs that differ in
+//! exactly one word therefore have different states from that word on: later equal events cannot hide a changed one.
 
 use std::fmt;
 
@@ -14,13 +13,13 @@ use std::fmt;
 const MULTIPLIER: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
 const START: u128 = 0x243f_6a88_85a3_08d3_1319_8a2e_0370_7344;
 
-/// Hashes words, and bytes in pieces: how the bytes are cut into pieces does not matter.
+/// An incremental hasher. The result does not depend on how the bytes are split into writes.
 #[derive(Clone, Debug)]
 pub struct Hash128 {
     state: u128,
     /// Bytes that do not fill a word yet, from the low end.
     pending: u64,
-    /// How many bytes were written in all; its remainder by 8 says how many are pending.
+    /// The total number of bytes written. `len % 8` of them are pending.
     len: u64,
 }
 
@@ -38,10 +37,10 @@ impl Hash128 {
         hash.finish()
     }
 
-    /// The hash of what `value` displays, without making a string of it.
+    /// The hash of the `Display` output of `value`, without allocating a string.
     pub fn of_display(value: impl fmt::Display) -> u128 {
         let mut hash = Hash128::default();
-        // Writing into a hash cannot fail; a `Display` that fails on its own has written what it has to say.
+        // Writing to a hash cannot fail. If `Display` itself fails, its partial output is hashed.
         let _ = fmt::write(&mut hash, format_args!("{value}"));
         hash.finish()
     }
@@ -78,7 +77,7 @@ impl Hash128 {
         }
     }
 
-    /// The hash of all that was written so far. The length counts: a trailing zero byte is seen.
+    /// The hash of the input so far. It includes the length, so a trailing zero byte changes it.
     pub fn finish(&self) -> u128 {
         mix(mix(mix(self.state, self.pending), self.len), 0)
     }

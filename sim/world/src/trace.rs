@@ -1,18 +1,17 @@
-//! The fingerprint of a run: one hash over everything that happened in it, in order.
+//! The fingerprint of a run: one hash over all its events, in order.
 //!
-//! Every event of the simulator (a message delivered, a write, a power loss) is folded into 128 bits: its virtual time,
-//! its node, its kind, a digest of its payload. Equal fingerprints mean equal runs. Each fold is a bijection of the
-//! state (see [`crate::hash`]): from the first differing event on all states differ, so the state after every
-//! [`CHECKPOINT`] events locates the first difference between two runs up to so many events and to a span of virtual
-//! time, and two recordings of all events ([`Trace::heard_by`]) name it.
+//! Each event (a delivered message, a write, a power loss) is folded into 128 bits with its virtual time, node, kind
+//! and payload digest. Equal fingerprints mean equal runs. Each fold is a bijection of the state (see [`crate::hash`]),
+//! so all states differ from the first differing event on. The state saved every [`CHECKPOINT`] events narrows the
+//! first difference between two runs to that many events. Two full recordings ([`Trace::heard_by`]) identify it.
 //!
-//! What lasts is two events, `pause.begins` and `pause.ends`, on one node, and the first word of their texts (it may be
-//! empty) is the same: [`crate::report::timeline`] makes a bar of them.
+//! An interval is two events on one node, such as `pause.begins` and `pause.ends`. Their texts start with the same
+//! word, which may be empty. Seedbed's timeline draws such a pair as a bar.
 //!
 //! Without a listener an event costs a few multiplications and no allocation.
 //!
-//! Where events come without end while virtual time hardly goes on, something tries again and again and never waits. The executor
-//! never gets to anything else then, so the event that is one too many panics.
+//! A retry loop without a delay produces endless events while virtual time barely advances, and starves the executor.
+//! The trace detects that and panics.
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -22,14 +21,15 @@ use std::time::Duration;
 
 use crate::hash::{Hash128, mix};
 
-/// How many events lie between two checkpoints.
+/// The number of events between two checkpoints.
 pub const CHECKPOINT: u64 = 1024;
 
-/// So many checkpoints in a tenth of a second of virtual time are one too many. The busiest seconds of our scenarios have some 25; one
-/// in which replicas of row groups of one row are read whole, again and again, has as many as this in all.
+/// This many checkpoints within 100 ms of virtual time count as an endless loop. The busiest second of Seedbed's
+/// scenarios has about 25. Only repeated full reads of replicas with one row per row group reach this many in a whole
+/// second.
 const ENDLESS: usize = 1_000;
 
-/// The state after all events; 32 hexadecimal digits.
+/// The hash of all events. It displays as 32 hexadecimal digits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fingerprint(pub u128);
 
@@ -50,7 +50,7 @@ impl FromStr for Fingerprint {
 /// The state at one point of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Events before it.
+    /// The number of events so far.
     pub events: u64,
     /// Virtual time of the last of them.
     pub at: Duration,
@@ -58,25 +58,25 @@ pub struct Checkpoint {
     pub state: Fingerprint,
 }
 
-/// One event, as a listener gets it.
+/// One event, as a listener receives it.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
     /// Virtual time.
     pub at: Duration,
-    /// The node it happened on; 0 for what belongs to none.
+    /// The node of the event, or 0 if it belongs to none.
     pub node: u64,
-    /// What happened.
+    /// The kind of event, such as `disk.write`.
     pub kind: &'static str,
     /// The digest of the payload.
     pub payload: Fingerprint,
-    /// What happened, for people; not part of the fingerprint.
+    /// A readable description. It is not part of the fingerprint.
     pub text: fmt::Arguments<'a>,
 }
 
-/// Hears every event as it is folded in. Called while the trace is locked: must not call back.
+/// Receives every event. It is called while the trace is locked, so it must not call the trace.
 pub type Listener = Arc<dyn Fn(&Seen<'_>) + Send + Sync>;
 
-/// The events of one run. Clones write into the same run.
+/// The events of one run. Clones share the same trace.
 #[derive(Clone)]
 pub struct Trace(Arc<Mutex<State>>);
 
@@ -86,7 +86,14 @@ struct State {
     last: Duration,
     checkpoints: Vec<Checkpoint>,
     listener: Option<Listener>,
+    /// What to call after the event of each number.
+    due: Vec<(u64, Action)>,
+    /// The time from which events are ignored, and what to call at the first such event.
+    end: Option<(Duration, Action)>,
+    has_ended: bool,
 }
+
+type Action = Box<dyn FnOnce() + Send>;
 
 impl Default for Trace {
     fn default() -> Trace {
@@ -95,29 +102,55 @@ impl Default for Trace {
 }
 
 impl Trace {
-    /// Without events yet, and nobody listens.
+    /// An empty trace without a listener.
     pub fn new() -> Trace {
         Trace::default()
     }
 
-    /// Without events yet; `listener` hears all of them.
+    /// An empty trace that passes every event to `listener`.
     pub fn heard_by(listener: Option<Listener>) -> Trace {
         let hash = Hash128::default().finish();
-        Trace(Arc::new(Mutex::new(State { hash, events: 0, last: Duration::ZERO, checkpoints: Vec::new(), listener })))
+        let (checkpoints, due) = (Vec::new(), Vec::new());
+        let state =
+            State { hash, events: 0, last: Duration::ZERO, checkpoints, listener, due, end: None, has_ended: false };
+        Trace(Arc::new(Mutex::new(state)))
     }
 
-    /// Adds an event with its payload. `text` says it to people.
+    /// Calls `action` right after the event `number`, counted from 1, or at once if that event is past. The source of the
+    /// event may hold its locks then.
+    pub fn after_event(&self, number: u64, action: impl FnOnce() + Send + 'static) {
+        if number <= self.events() {
+            return action();
+        }
+        self.state().due.push((number, Box::new(action)));
+    }
+
+    /// Ends the trace before its first event at or after `time`, and calls `ended` then. A timer would change the
+    /// schedule. This does not, so the trace is an exact prefix of the whole run.
+    pub fn end_at(&self, time: Duration, ended: impl FnOnce() + Send + 'static) {
+        self.state().end = Some((time, Box::new(ended)));
+    }
+
+    /// Adds an event. `text` is its readable description.
     ///
     /// # Panics
     ///
-    /// When events come without end, see the module.
+    /// On an endless loop of events; see the module comment.
     pub fn event(&self, at: Duration, node: u64, kind: &'static str, payload: &[u8], text: fmt::Arguments<'_>) {
         self.digested(at, node, kind, Hash128::of(payload), text);
     }
 
-    /// As [`Trace::event`], where the caller has a digest of the payload already.
+    /// Like [`Trace::event`], for a caller that already has a digest of the payload.
     pub fn digested(&self, at: Duration, node: u64, kind: &'static str, payload: u128, text: fmt::Arguments<'_>) {
         let mut state = self.state();
+        if state.has_ended {
+            return;
+        }
+        if let Some((_, ended)) = state.end.take_if(|(time, _)| at >= *time) {
+            state.has_ended = true;
+            drop(state);
+            return ended();
+        }
         let at_ns = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
         let kind_hash = Hash128::of(kind.as_bytes());
         for word in [at_ns, node, kind_hash as u64, payload as u64, (payload >> 64) as u64] {
@@ -136,14 +169,20 @@ impl Trace {
         if let Some(listener) = &state.listener {
             listener(&Seen { at, node, kind, payload: Fingerprint(payload), text });
         }
+        if !state.due.is_empty() {
+            let events = state.events;
+            let due: Vec<_> = state.due.extract_if(.., |(number, _)| *number == events).collect();
+            drop(state);
+            due.into_iter().for_each(|(_, action)| action());
+        }
     }
 
-    /// The state after all events so far.
+    /// The hash of all events so far.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint(self.state().hash)
     }
 
-    /// How many events there were.
+    /// The number of events so far.
     pub fn events(&self) -> u64 {
         self.state().events
     }

@@ -12,47 +12,48 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use engine::disk::{Disk, File, Open};
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
+use seedbed_io::disk::{Disk, File, Open};
 
+use super::FileClass;
 use super::mount::Mounted;
 
 /// An operation without a caller, and the path that it works on.
 type Abandoned = (Arc<str>, BoxFuture<'static, ()>);
 
-/// See the module.
+/// A mounted disk whose changes outlive their callers.
 #[derive(Clone, Debug)]
-pub(super) struct Detached {
-    disk: Mounted,
+pub(super) struct Detached<C> {
+    disk: Mounted<C>,
     abandoned: UnboundedSender<Abandoned>,
     /// Taken by the background task, which starts when an operation first has to wait.
     queue: Arc<Mutex<Option<UnboundedReceiver<Abandoned>>>>,
 }
 
 #[derive(Debug)]
-struct DetachedFile {
-    disk: Detached,
+struct DetachedFile<C> {
+    disk: Detached<C>,
     file: Arc<dyn File>,
     path: Arc<str>,
 }
 
 /// An operation that its caller still polls.
-struct InFlight<'a, T: 'static> {
-    disk: &'a Detached,
+struct InFlight<'a, C: FileClass, T: 'static> {
+    disk: &'a Detached<C>,
     path: Arc<str>,
     /// None once it has finished.
     operation: Option<BoxFuture<'static, T>>,
 }
 
-impl Detached {
-    pub(super) fn new(disk: Mounted) -> Detached {
+impl<C: FileClass> Detached<C> {
+    pub(super) fn new(disk: Mounted<C>) -> Self {
         let (abandoned, queue) = unbounded();
         Detached { disk, abandoned, queue: Arc::new(Mutex::new(Some(queue))) }
     }
 
-    async fn on_path<T: 'static, F>(&self, path: &str, operation: impl FnOnce(Mounted, Arc<str>) -> F) -> T
+    async fn on_path<T: 'static, F>(&self, path: &str, operation: impl FnOnce(Mounted<C>, Arc<str>) -> F) -> T
     where
         F: Future<Output = T> + Send + 'static,
     {
@@ -74,7 +75,7 @@ impl Detached {
         .await
     }
 
-    /// Not left to the drop of an operation, which may run where no task can be spawned.
+    /// The drop of an operation cannot do this, because it may run where no task can be spawned.
     fn start_background_task(&self) {
         let queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner).take_if(|_| self.disk.is_alive());
         let Some(queue) = queue else { return };
@@ -86,7 +87,7 @@ impl Detached {
     }
 }
 
-impl<T: 'static> Drop for InFlight<'_, T> {
+impl<C: FileClass, T: 'static> Drop for InFlight<'_, C, T> {
     fn drop(&mut self) {
         if let Some(operation) = self.operation.take().filter(|_| self.disk.disk.is_alive()) {
             // The queue is closed only when the process has ended.
@@ -96,7 +97,7 @@ impl<T: 'static> Drop for InFlight<'_, T> {
 }
 
 #[async_trait]
-impl Disk for Detached {
+impl<C: FileClass> Disk for Detached<C> {
     async fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {
         let file = match how {
             Open::Create => self.on_path(path, |disk, path| async move { disk.open(&path, how).await }).await?,
@@ -131,7 +132,7 @@ impl Disk for Detached {
     }
 }
 
-impl DetachedFile {
+impl<C: FileClass> DetachedFile<C> {
     async fn change<F>(&self, operation: impl FnOnce(Arc<dyn File>) -> F) -> io::Result<()>
     where
         F: Future<Output = io::Result<()>> + Send + 'static,
@@ -141,7 +142,7 @@ impl DetachedFile {
 }
 
 #[async_trait]
-impl File for DetachedFile {
+impl<C: FileClass> File for DetachedFile<C> {
     async fn read_at(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         self.file.read_at(offset, len).await
     }

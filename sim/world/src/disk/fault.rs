@@ -1,55 +1,30 @@
-//! What can be aimed at a disk: rules by kind of file and operation, and a hook at every operation.
+//! Disk faults: rules that select operations by kind and file class, a hook at every operation, and counters.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Kinds of files, told by their path.
+/// Sorts files into classes by path, so that a [`Rule`] can hit only the log, for example. Usually an enum.
+///
+/// The displayed name is part of the names of draws: changing it changes what a seed does.
+pub trait FileClass: Copy + Ord + fmt::Debug + fmt::Display + Send + Sync + 'static {
+    /// The class of the file or folder at `path`.
+    fn of(path: &str) -> Self;
+}
+
+/// The default: one class for all files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Class {
-    /// The node's log: whatever is in a folder `log`.
-    Log,
-    /// Manifests, their checkpoints and `CURRENT`.
-    Manifest,
-    /// Sorted tables.
-    Sst,
-    /// Everything else: identity, lock, temporary places.
-    Other,
-}
+pub struct AnyFile;
 
-impl Class {
-    /// All of them.
-    pub const ALL: [Class; 4] = [Class::Log, Class::Manifest, Class::Sst, Class::Other];
-
-    /// The class of the file, or folder, at `path`. A temporary name counts as what it becomes.
-    pub fn of(path: &str) -> Class {
-        let path = path.strip_suffix(".tmp").unwrap_or(path);
-        let parts = || path.split('/');
-        if parts().any(|part| part == "log") {
-            Class::Log
-        } else if parts().any(|part| part.to_ascii_lowercase().starts_with("manifest") || part == "CURRENT") {
-            Class::Manifest
-        } else if path.ends_with(".sst") || path.ends_with(".parquet") || parts().any(|part| part == "sst") {
-            Class::Sst
-        } else {
-            Class::Other
-        }
-    }
-
-    /// As scenarios write it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Class::Log => "log",
-            Class::Manifest => "manifest",
-            Class::Sst => "sst",
-            Class::Other => "other",
-        }
+impl FileClass for AnyFile {
+    fn of(_: &str) -> AnyFile {
+        AnyFile
     }
 }
 
-impl fmt::Display for Class {
+impl fmt::Display for AnyFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
+        f.write_str("file")
     }
 }
 
@@ -60,28 +35,28 @@ pub enum Op {
     Read,
     /// Writing content.
     Write,
-    /// Cutting or extending a file.
+    /// Truncating or extending a file.
     SetLen,
     /// Making the content of a file durable.
     Sync,
     /// Making the names in a folder durable.
     SyncDir,
-    /// Making a new file or folder.
+    /// Creating a file or folder.
     Create,
-    /// Giving a file another name.
+    /// Renaming a file.
     Rename,
     /// Removing a file or folder.
     Remove,
-    /// Opening what exists, listing, asking for a length.
+    /// Opening an existing file, listing a folder, or reading a length.
     Look,
 }
 
 impl Op {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Op; 9] =
         [Op::Read, Op::Write, Op::SetLen, Op::Sync, Op::SyncDir, Op::Create, Op::Rename, Op::Remove, Op::Look];
 
-    /// As scenarios write it.
+    /// The name in draws, traces and scenario files.
     pub fn name(self) -> &'static str {
         match self {
             Op::Read => "read",
@@ -103,16 +78,16 @@ impl fmt::Display for Op {
     }
 }
 
-/// A fault aimed at operations of one kind.
+/// A fault aimed at some operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rule {
-    /// On which files; all, if none.
-    pub class: Option<Class>,
-    /// At which operations; they are counted together.
+pub struct Rule<C = AnyFile> {
+    /// The class of files to hit. `None` hits all files.
+    pub class: Option<C>,
+    /// The kinds of operations to hit. They are counted together.
     pub ops: Vec<Op>,
-    /// The first one that is hit, counted from 1 from the moment the rule is armed.
+    /// The first operation to hit, counted from 1 after the rule is armed.
     pub nth: u64,
-    /// How many are hit.
+    /// The number of consecutive operations to hit.
     pub times: u64,
     /// What happens to them.
     pub effect: Effect,
@@ -121,27 +96,28 @@ pub struct Rule {
 /// What a rule does to an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It fails. A failed write wrote a drawn part of its bytes; a failed sync loses the pages it was to write; a failed
-    /// change of names was made or not, as drawn.
+    /// The operation fails. A failed write writes a drawn part of its bytes. A failed sync loses its pages. A draw
+    /// decides whether a failed name change takes effect.
     Fail(Failure),
-    /// What it reads is, from now on, another byte in the middle: the medium has rotted there.
+    /// A read finds a permanently flipped bit in the middle of its range.
     Rot,
-    /// A sector of what it reads cannot be read from now on, until it is written again or the disk's sectors are mended.
+    /// A sector in the range of a read becomes unreadable, until it is rewritten or
+    /// [`mend_sectors`](super::SimDisk::mend_sectors) is called.
     BadSector,
-    /// What it writes lands elsewhere in the file: what stood there is gone, and where it should stand is what was there before.
+    /// A write overwrites another place in the file. The intended place keeps its old content.
     Misdirect,
-    /// It says that it is done, and is not: what it should have made durable waits for the next sync.
+    /// A sync reports success without effect. The changes stay pending until the next sync.
     Lie,
-    /// It does not answer for so long; without a duration until the disk's stalls are lifted.
+    /// The operation stalls for this long, or with `None` until [`lift`](super::SimDisk::lift) is called.
     Stall(Option<Duration>),
 }
 
-/// With which error an operation fails.
+/// The error of a failed operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// EIO: the medium refuses.
+    /// EIO: an I/O error.
     Io,
-    /// ENOSPC: no room.
+    /// ENOSPC: the disk is full.
     Full,
 }
 
@@ -155,31 +131,31 @@ impl Failure {
 }
 
 impl Effect {
-    /// Whether what stands on the medium is another thing afterwards than what was written.
+    /// Whether the effect damages stored data.
     pub fn is_damage(&self) -> bool {
         matches!(self, Effect::Rot | Effect::Misdirect | Effect::BadSector)
     }
 }
 
-/// Whether the file at a path may be hit. It may call other disks; it must not wait.
+/// Decides whether a rule may hit the file at a path. It may call other disks, and must not block.
 pub type Guard = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// Names a rule that was armed.
+/// Identifies an armed rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RuleId(pub(super) u64);
 
-/// One operation, at the moment before it has its effect or after.
+/// One operation, just before or just after it takes effect.
 #[derive(Clone, Copy, Debug)]
-pub struct Site<'a> {
-    /// The node whose disk it is.
+pub struct Site<'a, C = AnyFile> {
+    /// The node that owns the disk.
     pub node: u64,
-    /// On which kind of file.
-    pub class: Class,
-    /// What is done.
+    /// The class of the file.
+    pub class: C,
+    /// The kind of operation.
     pub op: Op,
-    /// The how manieth of this kind on this kind of file, counted from 1 over the whole run.
+    /// The operation's number among those of its kind and class, counted from 1 over the whole run.
     pub nth: u64,
-    /// On which file; for a rename the new name.
+    /// The path. For a rename, the new path.
     pub path: &'a str,
     /// Before or after its effect.
     pub moment: Moment,
@@ -188,61 +164,63 @@ pub struct Site<'a> {
 /// When a hook is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// Nothing has happened yet.
+    /// The operation has had no effect yet.
     Before,
-    /// It has had its effect, the caller has no answer yet.
+    /// The operation has taken effect, but has not returned yet.
     After,
 }
 
-/// What a hook answers.
+/// The decision of a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Go on.
+    /// The process continues.
     Live,
-    /// The process ends here: this operation and all later ones of the running system never return and have no effect.
-    /// The hook's owner sees to it that [`crash`](super::SimDisk::crash) or
-    /// [`power_loss`](super::SimDisk::power_loss) and the end of the tasks follow.
+    /// The process dies here: this operation never returns, and later ones have no effect. The owner of the hook must
+    /// then call [`crash`](super::SimDisk::crash) or [`power_loss`](super::SimDisk::power_loss) and kill the tasks.
     Die,
 }
 
-/// Called at every operation. It may call the disk's synchronous functions; it must not wait.
-pub type Hook = Arc<dyn Fn(&Site<'_>) -> Fate + Send + Sync>;
+/// Called before and after every operation. It may call the disk's synchronous functions, and must not block.
+pub type Hook<C = AnyFile> = Arc<dyn Fn(&Site<'_, C>) -> Fate + Send + Sync>;
 
-/// The rules that are armed, and how often each was met.
-#[derive(Default)]
-pub(super) struct Rules {
-    armed: Vec<Armed>,
+/// The armed rules with their counters.
+pub(super) struct Rules<C> {
+    armed: Vec<Armed<C>>,
     next: u64,
 }
 
-struct Armed {
+struct Armed<C> {
     id: RuleId,
-    rule: Rule,
-    /// Operations of its kind since it was armed.
+    rule: Rule<C>,
+    /// Matching operations since the rule was armed.
     met: u64,
-    /// How many of them it changed.
+    /// How many of them it hit.
     fired: u64,
     active: bool,
-    /// Files that it may not hit do not count.
+    /// Operations on files that the guard rejects are not counted.
     guard: Option<Guard>,
 }
 
-impl Armed {
-    fn is_about(&self, class: Class, op: Op) -> bool {
+impl<C: FileClass> Armed<C> {
+    fn is_about(&self, class: C, op: Op) -> bool {
         self.active && self.rule.ops.contains(&op) && self.rule.class.is_none_or(|wanted| wanted == class)
     }
 }
 
-impl Rules {
-    pub(super) fn arm(&mut self, rule: Rule, guard: Option<Guard>) -> RuleId {
+impl<C: FileClass> Rules<C> {
+    pub(super) fn new() -> Self {
+        Rules { armed: Vec::new(), next: 0 }
+    }
+
+    pub(super) fn arm(&mut self, rule: Rule<C>, guard: Option<Guard>) -> RuleId {
         let id = RuleId(self.next);
         self.next += 1;
         self.armed.push(Armed { id, rule, met: 0, fired: 0, active: true, guard });
         id
     }
 
-    /// Who is to be asked whether a file may be hit by such an operation: not under the disk's lock.
-    pub(super) fn guards(&self, class: Class, op: Op) -> Vec<(RuleId, Guard)> {
+    /// The guards of the matching rules. The caller runs them outside the disk's lock.
+    pub(super) fn guards(&self, class: C, op: Op) -> Vec<(RuleId, Guard)> {
         let about = self.armed.iter().filter(|armed| armed.is_about(class, op));
         about.filter_map(|armed| Some((armed.id, armed.guard.clone()?))).collect()
     }
@@ -263,8 +241,9 @@ impl Rules {
         self.armed.iter().find(|armed| armed.id == id).map_or(0, |armed| armed.fired)
     }
 
-    /// What the rules do to an operation: the first failure and the first stall. Those of `refused` leave it alone.
-    pub(super) fn meet(&mut self, class: Class, op: Op, refused: &[RuleId]) -> Met {
+    /// Counts an operation against all rules except `refused`, and combines their effects. The first failure and the
+    /// first stall win.
+    pub(super) fn meet(&mut self, class: C, op: Op, refused: &[RuleId]) -> Met {
         let mut met = Met::default();
         for armed in self.armed.iter_mut().filter(|armed| armed.is_about(class, op) && !refused.contains(&armed.id)) {
             let rule = &armed.rule;
@@ -297,34 +276,34 @@ pub(super) struct Met {
     pub(super) lie: bool,
 }
 
-/// What faults really did, so that a scenario can tell whether its faults mattered.
+/// Counters of operations and faults, so that a test can check that its faults had an effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// Bytes of unsynced writes that power losses left off the medium.
+    /// Bytes of unsynced writes that power losses discarded.
     pub bytes_lost: u64,
-    /// Sectors lost of writes of which other sectors survived.
+    /// Lost sectors of writes that survived in part.
     pub sectors_torn: u64,
     /// Created, renamed and removed names that power losses undid.
     pub entries_lost: u64,
     /// Power losses.
     pub power_losses: u64,
-    /// Operations that were refused for want of room.
+    /// Operations that failed with ENOSPC.
     pub full: u64,
-    /// Reads that the medium failed.
+    /// Reads that failed with EIO.
     pub reads_failed: u64,
-    /// Writes and length changes that the medium failed.
+    /// Writes and length changes that failed with EIO.
     pub writes_failed: u64,
-    /// Syncs of files and folders that the medium failed.
+    /// Syncs of files and folders that failed with EIO.
     pub syncs_failed: u64,
-    /// Changes of names that the medium failed.
+    /// Name changes that failed with EIO.
     pub names_failed: u64,
-    /// Bytes that are others than were written.
+    /// Corrupted bytes.
     pub rotted: u64,
-    /// Sectors that could not be read any more.
+    /// Sectors that became unreadable.
     pub bad_sectors: u64,
     /// Writes that landed elsewhere.
     pub misdirected: u64,
-    /// Syncs that said they were done, and were not.
+    /// Syncs that reported success without effect.
     pub lies: u64,
     /// Operations that had to wait for a stall to end.
     pub stalls: u64,
@@ -334,17 +313,17 @@ pub struct Effects {
     pub dir_syncs: u64,
     /// Bytes written to the page cache.
     pub bytes_written: u64,
-    /// Bytes that syncs brought onto the medium.
+    /// Bytes that syncs made durable.
     pub bytes_synced: u64,
 }
 
 impl Effects {
-    /// Operations that the medium failed.
+    /// Operations that failed with EIO.
     pub fn io_errors(&self) -> u64 {
         self.reads_failed + self.writes_failed + self.syncs_failed + self.names_failed
     }
 
-    /// An operation of the kind that `failed` counts was refused with `error`.
+    /// Counts a failed operation: in `full` for ENOSPC, otherwise in the counter that `failed` selects.
     pub(super) fn refuse(&mut self, error: i32, failed: fn(&mut Effects) -> &mut u64) {
         *if error == libc::ENOSPC { &mut self.full } else { failed(self) } += 1;
     }
@@ -353,33 +332,16 @@ impl Effects {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_path_tells_the_kind_of_file() {
-        for (path, class) in [
-            ("log/00000001", Class::Log),
-            ("log", Class::Log),
-            ("region/4294967296/manifest/00000007", Class::Manifest),
-            ("region/4294967296/manifest", Class::Manifest),
-            ("r1/MANIFEST-3.tmp", Class::Manifest),
-            ("r1/CURRENT.tmp", Class::Manifest),
-            ("r1/sst/17.parquet", Class::Sst),
-            ("r1/17.sst", Class::Sst),
-            ("identity", Class::Other),
-            ("catalog/x", Class::Other),
-        ] {
-            assert_eq!(Class::of(path), class, "{path}");
-        }
-    }
+    use crate::disk::tests::Class;
 
     #[test]
     fn a_rule_hits_from_its_nth_operation_as_often_as_it_says() {
-        let mut rules = Rules::default();
+        let mut rules = Rules::new();
         let fail = Effect::Fail(Failure::Io);
         let id = rules.arm(Rule { class: Some(Class::Log), ops: vec![Op::Sync], nth: 2, times: 2, effect: fail }, None);
         let hits: Vec<bool> = (0..5).map(|_| rules.meet(Class::Log, Op::Sync, &[]).failure.is_some()).collect();
         assert_eq!(hits, [false, true, true, false, false]);
         assert_eq!(rules.fired(id), 2);
-        assert!(rules.meet(Class::Sst, Op::Sync, &[]).failure.is_none());
+        assert!(rules.meet(Class::Other, Op::Sync, &[]).failure.is_none());
     }
 }

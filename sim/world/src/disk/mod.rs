@@ -1,30 +1,25 @@
-//! The disk of one simulated node: what was synced survives a power loss, what was not may survive in part, and every
-//! operation can be delayed, stalled or made to fail.
+//! The disk of one simulated node. Any operation can be delayed, stalled or failed.
 //!
-//! What survives is told in `store.rs`: POSIX's promises and, where they leave room, what file systems with a journal
-//! do. Beyond that:
-//! - **Incarnations.** The running system works through [`SimDisk::mount`]. [`SimDisk::crash`] and
-//!   [`SimDisk::power_loss`] end the incarnation: a call of a dead one never returns and changes nothing, whether it was
-//!   under way or comes later (futures of a killed node are dropped late). Both are synchronous and touch nothing of the
-//!   executor: they may be called from anywhere, also under its locks.
-//! - **Effect.** An operation has its effect at one moment: reads, writes and changes of names at once (the page cache
-//!   is memory), syncs when their delay is over, for the changes that were made before they were called. What is changed
-//!   while a sync is under way waits for the next one.
-//! - **Dropped callers.** A change that has begun finishes even if its caller is dropped (`detach.rs`).
-//! - **Delay.** Each operation that is delayed owns a timer made when it begins. A sync takes a drawn time plus that of
-//!   its bytes in the queue of the device. Costs of reads add up until they come to a millisecond, the least that a timer
-//!   waits, and are then paid by the read that is next.
-//! - **Draws.** Named by path and by the count of the operation on that file: one operation more on one file moves
-//!   nothing on any other.
+//! The [`image`](crate::image) module states what survives a power loss. This module adds time, processes and faults:
 //!
-//! Not here: a page cache that fills up, permissions, links. What is damaged on the medium is damaged in the page cache too, as
-//! if it had been read anew: else nobody would find it before the next power loss.
+//! - **Incarnations.** A process works through [`SimDisk::mount`]. [`SimDisk::crash`] and [`SimDisk::power_loss`] end
+//!   its incarnation. A call of a dead incarnation never returns and changes nothing, whether it was in flight or
+//!   starts later (the futures of a killed node are dropped late). Both functions are synchronous and do not use the
+//!   executor, so they can be called under its locks.
+//! - **Effect.** Each operation takes effect at one moment. Reads, writes and name changes do so immediately, because
+//!   the page cache is memory. A sync does so after its delay, and covers only the changes made before it was called.
+//! - **Dropped callers.** A change that has started finishes even if its caller is dropped.
+//! - **Delay.** A sync takes a drawn time plus the time of its bytes in the device queue. Read costs accumulate until
+//!   they reach a millisecond, the shortest timer, and the next read then waits for the total.
+//! - **Draws.** A draw is named by the path and the operation's number on that file, so an extra operation on one file
+//!   does not affect another file.
+//!
+//! Not modelled: a page cache of limited size, permissions, links. Damage to the medium appears in the page cache
+//! immediately, because otherwise no reader would find it before the next power loss.
 
-mod content;
 mod detach;
 mod fault;
 mod mount;
-mod store;
 
 #[cfg(test)]
 mod tests;
@@ -38,31 +33,34 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
-use engine::disk::Disk;
 use madsim::time::TimeHandle;
+use seedbed_io::disk::Disk;
 
 use self::detach::Detached;
 use self::fault::Rules;
-pub use self::fault::{Class, Effect, Effects, Failure, Fate, Guard, Hook, Moment, Op, Rule, RuleId, Site};
+pub use self::fault::{
+    AnyFile, Effect, Effects, Failure, Fate, FileClass, Guard, Hook, Moment, Op, Rule, RuleId, Site,
+};
 use self::mount::Mounted;
-use self::store::Store;
-pub use self::store::{Keep, Loss};
 use crate::draw::Draws;
 use crate::hash::Hash128;
+use crate::image::Image;
+use crate::image::store::Store;
+pub use crate::image::{FileInfo, Keep, Loss};
 use crate::trace::Trace;
 
-/// How good a disk is.
+/// The size and speed of a disk.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DiskOptions {
-    /// Length of all files together, in bytes, that it has room for.
+    /// The limit on the total length of all files, in bytes.
     pub capacity: u64,
-    /// The least time that a sync of a file or folder takes. Zero or at least a millisecond.
+    /// The shortest time that a sync of a file or folder takes. Zero, or at least a millisecond.
     pub sync_min: Duration,
-    /// The most time that it takes, before the time for its bytes.
+    /// The longest time that a sync takes, excluding the time for its bytes.
     pub sync_max: Duration,
-    /// How fast syncs bring bytes onto the medium, one after the other; without a limit if none.
+    /// The write bandwidth that all syncs share. `None` is unlimited.
     pub bytes_per_second: Option<u64>,
-    /// What reading a page of 4096 bytes costs; zero: everything is in the page cache.
+    /// The time to read a page of 4096 bytes. Zero means that everything is cached.
     pub read_page: Duration,
 }
 
@@ -79,7 +77,7 @@ impl Default for DiskOptions {
 }
 
 impl DiskOptions {
-    /// A disk that never lets anyone wait.
+    /// A disk without delays.
     pub fn instant() -> Self {
         DiskOptions {
             sync_min: Duration::ZERO,
@@ -90,82 +88,72 @@ impl DiskOptions {
     }
 }
 
-/// A file as the running system sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FileInfo {
-    /// Path within the disk.
-    pub path: String,
-    /// Length in bytes.
-    pub len: u64,
-    /// Bytes of writes that no sync has brought onto the medium.
-    pub unsynced: u64,
-}
-
-/// The disk of one node. Clones are the same disk.
+/// The disk of one node, whose files `C` classifies. Clones are the same disk.
 #[derive(Clone)]
-pub struct SimDisk(Arc<Shared>);
+pub struct SimDisk<C = AnyFile>(Arc<Shared<C>>);
 
-pub(in crate::disk) struct Shared {
+struct Shared<C> {
     node: u64,
     draws: Draws,
     trace: Option<Trace>,
-    state: Mutex<State>,
+    state: Mutex<State<C>>,
 }
 
-pub(in crate::disk) struct State {
+struct State<C> {
     store: Store,
     options: DiskOptions,
-    /// Counts the ends of running systems.
+    /// The number of crashes and power losses.
     incarnation: u64,
-    /// A hook ended the process; what follows has no effect until [`SimDisk::crash`] or [`SimDisk::power_loss`].
+    /// The process is dying. Operations have no effect until [`SimDisk::crash`] or [`SimDisk::power_loss`].
     frozen: bool,
     stall: Option<Stall>,
-    /// How often stalls were lifted.
+    /// The number of calls of [`SimDisk::lift`].
     lifts: u64,
-    /// Who waits for a lift.
+    /// The stalled operations.
     waiting: Vec<Waker>,
-    /// By how much everything that takes time takes longer.
+    /// The factor applied to all delays.
     slow: f64,
-    rules: Rules,
-    hook: Option<Hook>,
+    rules: Rules<C>,
+    hook: Option<Hook<C>>,
     /// Operations so far, by class and kind.
-    counts: [[u64; Op::ALL.len()]; Class::ALL.len()],
-    /// Syncs so far, by path: a new file of an old name goes on counting.
+    counts: BTreeMap<C, [u64; Op::ALL.len()]>,
+    /// Syncs so far, by path. A new file with an old name continues the count.
     syncs: BTreeMap<String, u64>,
     effects: Effects,
-    /// Virtual time of the latest operation: losses happen where no clock may be asked.
+    /// Virtual time of the latest operation, for callers that cannot read the clock.
     now: Duration,
-    /// When the device is through with the bytes that it has to write.
+    /// When the device will have written its queued bytes.
     busy_until: Duration,
-    /// Costs of reads that nobody has waited for yet.
+    /// Read costs that no read has waited for yet.
     read_debt: Duration,
 }
 
-/// Operations do not answer before it is over.
+/// A period in which operations do not return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stall {
-    /// Virtual time; without, until it is lifted.
+    /// The end in virtual time. `None` lasts until the stall is lifted.
     until: Option<Duration>,
 }
 
-/// The time of the run; that of the last operation, where the run has ended.
-fn time(state: &State) -> Duration {
+/// The current virtual time, or that of the last operation outside a simulation.
+fn time<C>(state: &State<C>) -> Duration {
     TimeHandle::try_current().map_or(state.now, |time| time.elapsed())
 }
 
-impl SimDisk {
-    /// An empty disk of `node`. With a trace, every operation is an event of it.
-    pub fn new(node: u64, draws: Draws, trace: Option<Trace>, options: DiskOptions) -> SimDisk {
-        SimDisk::with(Store::new(), node, draws, trace, options)
+impl<C: FileClass> SimDisk<C> {
+    /// An empty disk of `node`. Every operation becomes an event of `trace`, if there is one.
+    pub fn new(node: u64, draws: Draws, trace: Option<Trace>, options: DiskOptions) -> Self {
+        SimDisk::from_image(Image::new(), node, draws, trace, options)
     }
 
-    fn with(store: Store, node: u64, draws: Draws, trace: Option<Trace>, options: DiskOptions) -> SimDisk {
+    /// Like [`SimDisk::new`], for a disk that starts with the files of `image`.
+    pub fn from_image(image: Image, node: u64, draws: Draws, trace: Option<Trace>, options: DiskOptions) -> Self {
         SimDisk(Arc::new(Shared {
             node,
             draws,
             trace,
             state: Mutex::new(State {
-                store,
+                store: image.0,
                 options,
                 incarnation: 0,
                 frozen: false,
@@ -173,9 +161,9 @@ impl SimDisk {
                 lifts: 0,
                 waiting: Vec::new(),
                 slow: 1.0,
-                rules: Rules::default(),
+                rules: Rules::new(),
                 hook: None,
-                counts: Default::default(),
+                counts: BTreeMap::new(),
                 syncs: BTreeMap::new(),
                 effects: Effects::default(),
                 now: Duration::ZERO,
@@ -185,18 +173,18 @@ impl SimDisk {
         }))
     }
 
-    /// The disk for a system that starts now. It works until the next crash or power loss.
+    /// The disk for a process that starts now. It works until the next crash or power loss.
     pub fn mount(&self) -> Arc<dyn Disk> {
         let incarnation = self.0.state().incarnation;
         Arc::new(Detached::new(Mounted::new(self.0.clone(), incarnation)))
     }
 
-    /// The process is about to end: no operation returns any more, and none has an effect.
+    /// Marks the process as dying: its operations no longer return or take effect.
     pub fn freeze(&self) {
         self.0.state().frozen = true;
     }
 
-    /// The process ended. What it wrote stays in the page cache and can be read by the next one.
+    /// Ends the process. Its writes stay in the page cache, where the next process can read them.
     pub fn crash(&self) {
         let mut state = self.0.state();
         state.end_incarnation();
@@ -204,17 +192,22 @@ impl SimDisk {
         self.0.traced(time(&state), "disk.crash", |_| {}, format_args!(""));
     }
 
-    /// The power failed: of what was not synced, what the draws say is kept.
+    /// Cuts the power. The draws select the unsynced changes that survive.
     pub fn power_loss(&self) -> Loss {
         self.power_loss_keeping(Keep::Drawn)
     }
 
-    /// The power failed, and `keep` of what was not synced is kept.
+    /// Cuts the power. `keep` selects the unsynced changes that survive.
     pub fn power_loss_keeping(&self, keep: Keep) -> Loss {
+        self.power_loss_named(keep, &(self.effects().power_losses + 1).to_string())
+    }
+
+    /// As [`SimDisk::power_loss_keeping`]. The draws depend on `name`, not on the number of earlier power losses.
+    pub fn power_loss_named(&self, keep: Keep, name: &str) -> Loss {
         let mut state = self.0.state();
         state.end_incarnation();
         state.effects.power_losses += 1;
-        let name = format!("disk/n{}/loss/{}", self.0.node, state.effects.power_losses);
+        let name = format!("disk/n{}/loss/{name}", self.0.node);
         let loss = state.store.lose(keep, &self.0.draws, &name);
         state.effects.bytes_lost += loss.bytes;
         state.effects.sectors_torn += loss.sectors_torn;
@@ -226,86 +219,90 @@ impl SimDisk {
         loss
     }
 
-    /// What a power failure would leave now, if it kept nothing unsynced: a disk of its own, without delays, to be opened
-    /// beside the run. The run does not notice.
-    pub fn power_failure_image(&self) -> SimDisk {
+    /// A [`copy`](SimDisk::copy) that holds only the synced state. Taking it does not affect the run.
+    pub fn power_failure_image(&self) -> Self {
         let copy = self.copy();
         copy.0.state().store.lose(Keep::Nothing, &copy.0.draws, "image");
         copy
     }
 
-    /// A disk of its own with everything that this one holds, cached and durable, without delays, faults and trace.
-    pub fn copy(&self) -> SimDisk {
+    /// An independent disk with the same cached and durable state, and without delays, faults or trace.
+    pub fn copy(&self) -> Self {
+        SimDisk::from_image(self.image(), self.0.node, Draws::new(self.0.draws.seed()), None, DiskOptions::instant())
+    }
+
+    /// A copy of the cached and durable state that works without a runtime. Its sectors are all readable.
+    pub fn image(&self) -> Image {
         let mut store = self.0.state().store.clone();
         store.crash();
         store.mend_sectors();
-        SimDisk::with(store, self.0.node, Draws::new(self.0.draws.seed()), None, DiskOptions::instant())
+        Image(store)
     }
 
-    /// Everything on it is gone, as if it was another disk. Says how many bytes that were. End the running system first.
+    /// Erases the disk and returns the number of bytes that were in use. End the process first.
     pub fn wipe(&self) -> u64 {
         let mut state = self.0.state();
-        let store = std::mem::replace(&mut state.store, Store::new());
+        let store = std::mem::take(&mut state.store);
         let bytes = store.used();
         self.0.traced(time(&state), "disk.wipe", |digest| digest.word(bytes), format_args!("{bytes} bytes"));
         bytes
     }
 
-    /// As [`SimDisk::wipe`], of one folder. Whether there was one.
+    /// Like [`SimDisk::wipe`], for one folder. Returns whether it existed.
     pub fn wipe_folder(&self, path: &str) -> bool {
         let mut state = self.0.state();
         self.0.traced(time(&state), "disk.wipe", |digest| digest.write(path.as_bytes()), format_args!("{path}"));
         state.store.wipe(path).is_ok()
     }
 
-    /// How often a running system ended so far.
+    /// The number of crashes and power losses so far.
     pub fn incarnation(&self) -> u64 {
         self.0.state().incarnation
     }
 
     // Faults.
 
-    /// Aims a fault.
-    pub fn arm(&self, rule: Rule) -> RuleId {
+    /// Arms a fault.
+    pub fn arm(&self, rule: Rule<C>) -> RuleId {
         self.aim(rule, None)
     }
 
-    /// Aims a fault that passes by the files that `guard` does not let it hit.
-    pub fn arm_guarded(&self, rule: Rule, guard: Guard) -> RuleId {
+    /// Arms a fault that hits only the files that `guard` accepts.
+    pub fn arm_guarded(&self, rule: Rule<C>, guard: Guard) -> RuleId {
         self.aim(rule, Some(guard))
     }
 
-    fn aim(&self, rule: Rule, guard: Option<Guard>) -> RuleId {
+    fn aim(&self, rule: Rule<C>, guard: Option<Guard>) -> RuleId {
         let class = rule.class.map_or("every file".to_string(), |class| class.to_string());
         let ops: Vec<&str> = rule.ops.iter().map(|op| op.name()).collect();
         let what = format!("{} of {class}: {:?}", ops.join(" or "), rule.effect);
         let id = self.0.state().rules.arm(rule, guard);
-        self.tell_fault("disk_fault.begins", id, &what);
+        self.trace_fault("disk_fault.begins", id, &what);
         id
     }
 
-    /// Lifts a fault that was aimed. What stalls because of it goes on stalling.
+    /// Disarms a fault. Operations that it has stalled stay stalled.
     pub fn disarm(&self, id: RuleId) {
         self.0.state().rules.disarm(id);
-        self.tell_fault("disk_fault.ends", id, "");
+        self.trace_fault("disk_fault.ends", id, "");
     }
 
-    fn tell_fault(&self, kind: &'static str, id: RuleId, what: &str) {
+    fn trace_fault(&self, kind: &'static str, id: RuleId, what: &str) {
         let now = time(&self.0.state());
         self.0.traced(now, kind, |digest| digest.write(what.as_bytes()), format_args!("{} {what}", id.0));
     }
 
-    /// How many operations a rule has changed, also after it was lifted.
+    /// The number of operations that a rule has hit. It stays available after the rule is disarmed.
     pub fn fired(&self, id: RuleId) -> u64 {
         self.0.state().rules.fired(id)
     }
 
     /// Calls `hook` at every operation from now on, before and after its effect.
-    pub fn on_op(&self, hook: Hook) {
+    pub fn on_op(&self, hook: Hook<C>) {
         self.0.state().hook = Some(hook);
     }
 
-    /// No operation answers for the time `within`, or until the stalls are lifted. Call it from a task.
+    /// Stalls all operations for the time `within`, or until [`SimDisk::lift`]. Call it from a task.
     pub fn stall(&self, within: Option<Duration>) {
         let now = TimeHandle::current().elapsed();
         self.0.state().stall = Some(Stall { until: within.map(|within| now + within) });
@@ -322,34 +319,34 @@ impl SimDisk {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Every sector can be read again.
+    /// Makes all bad sectors readable again.
     pub fn mend_sectors(&self) {
         self.0.state().store.mend_sectors();
     }
 
-    /// Everything that takes time takes `factor` times as long: from 0.001 to a million.
+    /// Multiplies all delays by `factor`, which is clamped to the range from 0.001 to a million.
     pub fn set_slow(&self, factor: f64) {
         let factor = if factor.is_finite() { factor.clamp(0.001, 1e6) } else { 1.0 };
         self.0.state().slow = factor;
     }
 
-    /// Changes how good it is, from the next operation on.
+    /// Changes the options, from the next operation on.
     pub fn set_options(&self, options: DiskOptions) {
         self.0.state().options = options;
     }
 
-    /// How good it is.
+    /// The current options.
     pub fn options(&self) -> DiskOptions {
         self.0.state().options.clone()
     }
 
-    /// Room for `bytes` in all, which may be less than is used.
+    /// Sets the capacity. It may be less than the bytes in use.
     pub fn set_capacity(&self, bytes: u64) {
         self.0.state().options.capacity = bytes;
     }
 
-    /// No faults any more: rules and hook are gone, stalls lifted, every sector can be read, the speed is normal again. Options
-    /// stay, and what was damaged.
+    /// Ends all faults: removes the rules and the hook, lifts stalls, repairs bad sectors and restores the speed. The
+    /// options and corrupted bytes stay.
     pub fn calm(&self) {
         {
             let mut state = self.0.state();
@@ -361,19 +358,19 @@ impl SimDisk {
         self.lift();
     }
 
-    // What is seen from outside.
+    // Inspection.
 
-    /// What faults did so far.
+    /// The counters of operations and faults.
     pub fn effects(&self) -> Effects {
         self.0.state().effects
     }
 
-    /// Operations of one kind on one kind of file so far.
-    pub fn count(&self, class: Class, op: Op) -> u64 {
-        self.0.state().counts[class as usize][op as usize]
+    /// The number of operations of one kind on one class of files so far.
+    pub fn count(&self, class: C, op: Op) -> u64 {
+        self.0.state().counts.get(&class).map_or(0, |counts| counts[op as usize])
     }
 
-    /// Bytes of unsynced writes, and names whose change is not synced: what a power loss could take now.
+    /// What a power loss could discard now: the unsynced bytes, and the number of unsynced name changes.
     pub fn unsynced(&self) -> (u64, u64) {
         self.0.state().store.unsynced()
     }
@@ -385,29 +382,27 @@ impl SimDisk {
 
     /// All files, by path.
     pub fn files(&self) -> Vec<FileInfo> {
-        let files = self.0.state().store.files();
-        files.into_iter().map(|(path, len, unsynced)| FileInfo { path, len, unsynced }).collect()
+        self.0.state().store.files()
     }
 
-    /// The path of every file of which bytes are others than were written.
+    /// The paths of the files that a fault has corrupted.
     pub fn rotten(&self) -> BTreeSet<String> {
         self.0.state().store.rotten()
     }
 
-    /// Whether `folder` is there, and every file in it can be read as it was written: no bytes of it are others, and no sector is
-    /// bad.
+    /// Whether `folder` exists and no file below it is corrupted or has a bad sector.
     pub fn is_sound(&self, folder: &str) -> bool {
         self.0.state().store.is_sound(folder)
     }
 
-    /// Writes all files, as the running system sees them, below `folder` of the real file system.
+    /// Writes the cached view of all files below `folder` of the real file system.
     pub fn dump(&self, folder: &Path) -> io::Result<()> {
         let store = self.0.state().store.clone();
         fs::create_dir_all(folder)?;
         for path in store.folders() {
             fs::create_dir_all(folder.join(path))?;
         }
-        for (path, len, _) in store.files() {
+        for FileInfo { path, len, .. } in store.files() {
             let len = usize::try_from(len).map_err(io::Error::other)?;
             fs::write(folder.join(&path), store.read(store.file(&path)?, 0, len))?;
         }
@@ -415,24 +410,24 @@ impl SimDisk {
     }
 }
 
-impl fmt::Debug for SimDisk {
+impl<C> fmt::Debug for SimDisk<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
-impl fmt::Debug for Shared {
+impl<C> fmt::Debug for Shared<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "SimDisk(n{})", self.node)
     }
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl<C> Shared<C> {
+    fn state(&self) -> MutexGuard<'_, State<C>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds an event to the trace, if there is one; `fill` gives its payload, `text` says it to people.
+    /// Adds an event to the trace, if there is one. `fill` hashes its payload, and `text` describes it.
     fn traced(&self, at: Duration, kind: &'static str, fill: impl FnOnce(&mut Hash128), text: fmt::Arguments<'_>) {
         if let Some(trace) = &self.trace {
             let mut digest = Hash128::default();
@@ -442,9 +437,9 @@ impl Shared {
     }
 }
 
-impl State {
+impl<C> State<C> {
     fn end_incarnation(&mut self) {
-        // Whoever waits for a lift is left alone: waking a dead task is done later, where it is harmless.
+        // Stalled operations are not woken here. The next lift wakes their dead tasks, where that is harmless.
         self.incarnation += 1;
         self.frozen = false;
         self.busy_until = Duration::ZERO;
@@ -465,7 +460,7 @@ impl State {
         }
     }
 
-    /// How long the device is busy with `bytes` more, with those before them, from `now` on.
+    /// Queues `bytes` at the device, and returns the time from `now` until they are written.
     fn transfer(&mut self, now: Duration, bytes: u64) -> Duration {
         let Some(rate) = self.options.bytes_per_second.filter(|rate| *rate > 0) else { return Duration::ZERO };
         let own = Duration::from_secs_f64(bytes as f64 / rate as f64);

@@ -1,4 +1,5 @@
-//! The disk as one incarnation of a node sees it: waiting, failing, dying at the edge; everything else is `Store`'s.
+//! The disk as one process sees it. This file adds delays, faults and the death of the process to the operations of the
+//! image.
 
 use std::fmt;
 use std::future::{pending, poll_fn};
@@ -10,44 +11,41 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use engine::disk::{Disk, File, Open};
 use madsim::time::TimeHandle;
+use seedbed_io::disk::{Disk, File, Open};
 
 use super::fault::{Failure, Fate, Met, Moment, Op, Site};
-use super::store::{Id, SECTOR, os_error};
-use super::{Class, Shared, Stall, State};
+use super::{FileClass, Shared, Stall, State};
 use crate::hash::Hash128;
-
-/// Offsets end where the operating system's do.
-const OFFSET_MAX: u64 = i64::MAX as u64;
+use crate::image::store::{Id, OFFSET_MAX, SECTOR, os_error};
 
 const PAGE: usize = 4096;
 
 #[derive(Clone)]
-pub(super) struct Mounted {
-    shared: Arc<Shared>,
+pub(super) struct Mounted<C> {
+    shared: Arc<Shared<C>>,
     incarnation: u64,
 }
 
-struct SimFile {
-    mounted: Mounted,
+struct SimFile<C> {
+    mounted: Mounted<C>,
     id: Id,
     /// The path it was opened by.
     path: String,
     writable: bool,
 }
 
-/// One operation that has begun.
-struct Call<'a> {
-    class: Class,
+/// An operation in flight.
+struct Call<'a, C> {
+    class: C,
     op: Op,
     path: &'a str,
     nth: u64,
     met: Met,
 }
 
-impl Mounted {
-    pub(super) fn new(shared: Arc<Shared>, incarnation: u64) -> Mounted {
+impl<C: FileClass> Mounted<C> {
+    pub(super) fn new(shared: Arc<Shared<C>>, incarnation: u64) -> Self {
         Mounted { shared, incarnation }
     }
 
@@ -64,15 +62,15 @@ impl Mounted {
         }
     }
 
-    /// Does something at this moment, or never returns if the incarnation is dead.
-    async fn alive<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+    /// Runs `work` now, or never returns if the incarnation is dead.
+    async fn alive<T>(&self, work: impl FnOnce(&mut State<C>) -> T) -> T {
         match self.try_alive(work) {
             Some(result) => result,
             None => pending().await,
         }
     }
 
-    fn try_alive<T>(&self, work: impl FnOnce(&mut State) -> T) -> Option<T> {
+    fn try_alive<T>(&self, work: impl FnOnce(&mut State<C>) -> T) -> Option<T> {
         let mut state = self.shared.state();
         if state.incarnation != self.incarnation || state.frozen {
             return None;
@@ -81,18 +79,18 @@ impl Mounted {
         Some(work(&mut state))
     }
 
-    /// Counts the operation, asks hook and rules about it, waits while the disk stalls.
-    async fn begin<'a>(&self, op: Op, path: &'a str) -> Call<'a> {
-        let class = Class::of(path);
+    /// Counts the operation, applies the hook and the rules, and waits while the disk is stalled.
+    async fn begin<'a>(&self, op: Op, path: &'a str) -> Call<'a, C> {
+        let class = C::of(path);
         let nth = self
             .alive(|state| {
-                let count = &mut state.counts[class as usize][op as usize];
+                let count = &mut state.counts.entry(class).or_default()[op as usize];
                 *count += 1;
                 *count
             })
             .await;
         let mut call = Call { class, op, path, nth, met: Met::default() };
-        self.ask(&call, Moment::Before).await;
+        self.call_hook(&call, Moment::Before).await;
         let guards = self.alive(|state| state.rules.guards(class, op)).await;
         let refused = guards.into_iter().filter(|(_, guard)| !guard(path)).map(|(id, _)| id).collect::<Vec<_>>();
         call.met = self.alive(|state| state.rules.meet(class, op, &refused)).await;
@@ -104,8 +102,8 @@ impl Mounted {
         call
     }
 
-    /// The hook may end the process here.
-    async fn ask(&self, call: &Call<'_>, moment: Moment) {
+    /// Calls the hook, which may end the process.
+    async fn call_hook(&self, call: &Call<'_, C>, moment: Moment) {
         let Some(hook) = self.alive(|state| state.hook.clone()).await else { return };
         let Call { class, op, path, nth, .. } = *call;
         let fate = hook(&Site { node: self.shared.node, class, op, nth, path, moment });
@@ -116,10 +114,10 @@ impl Mounted {
         }
     }
 
-    /// Waits until neither the disk stalls nor `own`, the stall of this operation.
+    /// Waits until the disk's stall and `own`, the stall of this operation, are both over.
     async fn wait_out(&self, own: Option<Stall>) {
         let lifts = self.alive(|state| state.lifts).await;
-        let (mut counted, mut told) = (false, false);
+        let (mut counted, mut traced) = (false, false);
         loop {
             let stall = self
                 .alive(|state| {
@@ -133,11 +131,11 @@ impl Mounted {
                     stall
                 })
                 .await;
-            if counted && (stall.is_none() || !told) {
+            if counted && (stall.is_none() || !traced) {
                 let now = self.alive(|state| state.now).await;
-                let kind = if told { "disk.stall.ends" } else { "disk.stall.begins" };
+                let kind = if traced { "disk.stall.ends" } else { "disk.stall.begins" };
                 self.shared.traced(now, kind, |_| {}, format_args!(""));
-                told = true;
+                traced = true;
             }
             match stall {
                 Some(stall) => self.lifted_or(stall.until).await,
@@ -167,7 +165,7 @@ impl Mounted {
         .await;
     }
 
-    /// Lets a sync of `bytes` to `path` take its time.
+    /// Waits for the duration of a sync of `bytes` to `path`.
     async fn take_time(&self, path: &str, op: Op, bytes: u64) {
         let Shared { node, draws, .. } = &*self.shared;
         let delay = self
@@ -185,12 +183,12 @@ impl Mounted {
             .await;
         if !delay.is_zero() {
             TimeHandle::current().sleep(delay).await;
-            // A stall that began meanwhile holds back what is under way.
+            // A stall that began in the meantime also holds operations in flight.
             self.wait_out(None).await;
         }
     }
 
-    /// Lets a read of `len` bytes take its time, if it costs any.
+    /// Adds the cost of reading `len` bytes, and waits if the total has reached a millisecond.
     async fn pay_for_read(&self, len: usize) {
         let due = self
             .alive(|state| {
@@ -206,8 +204,8 @@ impl Mounted {
         }
     }
 
-    /// The operation has had its effect, `result`: makes an event of it and asks the hook.
-    async fn end<T>(&self, call: Call<'_>, result: io::Result<T>, fill: impl FnOnce(&mut Hash128)) -> io::Result<T> {
+    /// Traces an operation that has taken effect, and calls the hook.
+    async fn end<T>(&self, call: Call<'_, C>, result: io::Result<T>, fill: impl FnOnce(&mut Hash128)) -> io::Result<T> {
         let now = self.alive(|state| state.now).await;
         let failed = result.as_ref().err().map(|err| err.raw_os_error().unwrap_or(-1));
         let fill = |digest: &mut Hash128| {
@@ -221,12 +219,16 @@ impl Mounted {
                 self.shared.traced(now, event(call.op), fill, format_args!("{}: error {number}", call.path));
             }
         }
-        self.ask(&call, Moment::After).await;
+        self.call_hook(&call, Moment::After).await;
         result
     }
 
-    /// A change of names: at once; where a rule lets it fail, the draws say whether it was made all the same.
-    async fn change_names<T>(&self, call: &Call<'_>, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    /// Applies a name change immediately. If a rule fails it, a draw decides whether it takes effect anyway.
+    async fn change_names<T>(
+        &self,
+        call: &Call<'_, C>,
+        work: impl FnOnce(&mut State<C>) -> io::Result<T>,
+    ) -> io::Result<T> {
         let Shared { node, draws, .. } = &*self.shared;
         self.alive(|state| {
             let Some(failure) = call.met.failure else { return work(state) };
@@ -242,7 +244,7 @@ impl Mounted {
 }
 
 #[async_trait]
-impl Disk for Mounted {
+impl<C: FileClass> Disk for Mounted<C> {
     async fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {
         let call = self.begin(if how == Open::Create { Op::Create } else { Op::Look }, path).await;
         let result = if how == Open::Create {
@@ -290,7 +292,7 @@ impl Disk for Mounted {
     }
 
     async fn sync_dir(&self, path: &str) -> io::Result<()> {
-        // What comes while it waits is not its business.
+        // The sync does not cover changes made while it waits.
         let begun = self.alive(|state| state.store.begin_sync_dir(path)).await;
         let call = self.begin(Op::SyncDir, path).await;
         let result = match begun {
@@ -338,7 +340,7 @@ impl Disk for Mounted {
 }
 
 #[async_trait]
-impl File for SimFile {
+impl<C: FileClass> File for SimFile<C> {
     async fn read_at(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         let call = self.mounted.begin(Op::Read, &self.path).await;
         self.mounted.pay_for_read(len).await;
@@ -430,9 +432,9 @@ impl File for SimFile {
     }
 }
 
-impl SimFile {
-    /// Writes what the faults and the room let through: all, or a part and an error.
-    fn write_now(&self, state: &mut State, call: &Call<'_>, offset: u64, bytes: Bytes) -> io::Result<()> {
+impl<C: FileClass> SimFile<C> {
+    /// Writes all bytes, or a part and returns an error if a fault or the capacity stops it.
+    fn write_now(&self, state: &mut State<C>, call: &Call<'_, C>, offset: u64, bytes: Bytes) -> io::Result<()> {
         if !self.writable {
             return Err(os_error(libc::EBADF));
         }
@@ -457,7 +459,7 @@ impl SimFile {
         if call.met.misdirect && written > 0 {
             let Shared { node, draws, .. } = &*self.mounted.shared;
             let Call { class, op, nth, .. } = call;
-            // Another sector of the file; behind its end there is nothing to overwrite, and the write is lost.
+            // Pick another sector of the file. If it is beyond the end, the write is lost.
             let (own, sectors) = (offset / SECTOR, (offset + written).div_ceil(SECTOR));
             let drawn = draws.range(format_args!("disk/n{node}/{class}/{op}/{nth}/place"), 0..sectors.max(2) - 1);
             let place = (drawn + u64::from(drawn >= own)) * SECTOR;
@@ -474,7 +476,7 @@ impl SimFile {
         }
     }
 
-    fn set_len_now(&self, state: &mut State, call: &Call<'_>, len: u64) -> io::Result<()> {
+    fn set_len_now(&self, state: &mut State<C>, call: &Call<'_, C>, len: u64) -> io::Result<()> {
         if !self.writable {
             return Err(os_error(libc::EINVAL));
         }
@@ -497,7 +499,7 @@ impl SimFile {
     }
 }
 
-impl Drop for SimFile {
+impl<C> Drop for SimFile<C> {
     fn drop(&mut self) {
         // No clock here: this may run under the executor's locks.
         let mut state = self.mounted.shared.state();
@@ -507,19 +509,19 @@ impl Drop for SimFile {
     }
 }
 
-impl fmt::Debug for Mounted {
+impl<C> fmt::Debug for Mounted<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} incarnation {}", self.shared, self.incarnation)
     }
 }
 
-impl fmt::Debug for SimFile {
+impl<C> fmt::Debug for SimFile<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} {}", self.mounted, self.path)
     }
 }
 
-/// The kind of event that an operation is in a trace.
+/// The trace event of an operation.
 fn event(op: Op) -> &'static str {
     match op {
         Op::Read => "disk.read",

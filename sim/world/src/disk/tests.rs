@@ -1,4 +1,4 @@
-//! The simulated disk. Here: what is seen from outside, and that a seed decides it.
+//! Tests of inspection and determinism, and the helpers of all disk tests.
 
 mod faults;
 mod survival;
@@ -8,13 +8,34 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::disk::{Disk, File, Open, read_whole};
 use madsim::time::{Instant, sleep, timeout};
+use seedbed_io::disk::{Disk, File, Open, read_whole};
 
 use super::*;
 use crate::trace::Fingerprint;
 
 const SECTOR: usize = 512;
+
+type SimDisk = super::SimDisk<Class>;
+type Rule = super::Rule<Class>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Class {
+    Log,
+    Other,
+}
+
+impl FileClass for Class {
+    fn of(path: &str) -> Class {
+        if path.starts_with("log") { Class::Log } else { Class::Other }
+    }
+}
+
+impl fmt::Display for Class {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
 
 fn instant(seed: u64) -> SimDisk {
     SimDisk::new(1, Draws::new(seed), None, DiskOptions::instant())
@@ -28,12 +49,12 @@ fn fail(op: Op, failure: Failure) -> Rule {
     Rule { class: None, ops: vec![op], nth: 1, times: 1, effect: Effect::Fail(failure) }
 }
 
-/// A file with a durable name and `content`, which is durable too.
+/// Creates a file whose name and content are durable.
 async fn durable(disk: &dyn Disk, path: &str, content: &[u8]) -> Arc<dyn File> {
     let file = disk.open(path, Open::Create).await.unwrap();
     write(&*file, 0, content).await;
     file.sync().await.unwrap();
-    disk.sync_dir(engine::disk::parent(path)).await.unwrap();
+    disk.sync_dir(seedbed_io::disk::parent(path)).await.unwrap();
     file
 }
 
@@ -83,7 +104,7 @@ async fn a_dump_holds_every_file() {
     assert!(folder.path().join("n1/a/empty").is_dir());
 }
 
-/// Some work with two files, then a power loss. `syncs` of the first file, 6 of the second.
+/// Syncs one file `syncs` times and another 6 times, then cuts the power.
 async fn two_files(draws: &Draws, syncs: u64) -> (Fingerprint, Vec<u8>) {
     let trace = Trace::new();
     let disk = SimDisk::new(1, draws.clone(), Some(trace.clone()), DiskOptions::default());

@@ -1,14 +1,14 @@
-//! The bytes of one file: sparse, in chunks that copies share until one of them writes.
+//! The bytes of one file, stored sparsely in copy-on-write chunks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const CHUNK: u64 = 32 * 1024;
 
-/// Bytes with a length. What was never written reads as zeros. A clone costs one pointer per chunk.
+/// Bytes with a length. Unwritten ranges read as zeros. A clone costs one pointer per chunk.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
-    /// By number; a chunk that is missing, or the part that a short one lacks, is zeros.
+    /// Chunks by number. A missing chunk and the missing tail of a short one read as zeros.
     chunks: BTreeMap<u64, Arc<Vec<u8>>>,
     len: u64,
 }
@@ -37,7 +37,7 @@ impl Content {
         bytes
     }
 
-    /// Puts `bytes` at `offset`; the content grows as needed.
+    /// Writes `bytes` at `offset`. The content grows as needed.
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) {
         let mut at = offset;
         let mut rest = bytes;
@@ -57,7 +57,7 @@ impl Content {
         }
     }
 
-    /// Cuts, or extends with zeros.
+    /// Truncates, or extends with zeros.
     pub(super) fn set_len(&mut self, len: u64) {
         if len < self.len {
             drop(self.chunks.split_off(&len.div_ceil(CHUNK)));

@@ -1,30 +1,29 @@
-//! The simulated network behind [`engine::net::Net`]: links with latency and bandwidth, connections that break the way
-//! real ones do, and bytes that are really encoded and decoded.
+//! The simulated network behind [`seedbed_io::net::Net`]: TCP-like byte streams over links with latency and bandwidth.
 //!
-//! [`SimNet`] is one per simulation; a process gets its handle from [`SimNet::boot`], and the handle, its listeners and
-//! its streams die with the process. Hosts are called `n1`, `n2`, ..; a client's machine is one of them too (`n0`).
+//! A simulation has one [`SimNet`]. A process gets its handle from [`SimNet::boot`]. The handle, its listeners and its
+//! streams die with the process. Hosts, including those of clients, are named `n1`, `n2` and so on.
 //!
-//! What happens on the way is decided by draws under the name of the segment (`link/n1-n3/conn4/out/segment9`), so that
-//! one connection more, or one fault less, moves nothing else.
+//! The draws for a segment are named after it (`link/n1-n3/conn4/out/segment9`), so an extra connection or a removed
+//! fault changes no other draw.
 //!
-//! | fault | what the engine sees |
+//! | fault | what a process sees |
 //! |---|---|
-//! | [`crash`](SimNet::crash) | peers get FIN or RST; connections to it are refused |
-//! | [`power_loss`](SimNet::power_loss) | silence; connecting hangs; after the restart RST at the first segment |
-//! | [`partition`](SimNet::partition), [`partition_one_way`](SimNet::partition_one_way), [`isolate`](SimNet::isolate) | bytes are held, sent again within a second after healing; after 15 s the sender gives up |
-//! | [`clog`](SimNet::clog) | bytes are held and come in one burst |
-//! | [`set_link`](SimNet::set_link), [`slow`](SimNet::slow) | a slow, narrow or lossy link (a lost packet is a late one) |
+//! | [`crash`](SimNet::crash) | peers get FIN or RST, and new connections are refused |
+//! | [`power_loss`](SimNet::power_loss) | silence, and connecting hangs; after the restart the first segment gets RST |
+//! | [`partition`](SimNet::partition), [`partition_one_way`](SimNet::partition_one_way), [`isolate`](SimNet::isolate) | bytes are held, and retransmitted within a second after healing; the sender times out after 15 s |
+//! | [`clog`](SimNet::clog) | bytes are held, and arrive in one burst |
+//! | [`set_link`](SimNet::set_link), [`slow`](SimNet::slow) | a slow, narrow or lossy link; a lost packet arrives late |
 //! | [`cut`](SimNet::cut) | both ends are reset |
-//! | [`half_open`](SimNet::half_open) | one end has forgotten the connection, the other finds out when it sends |
-//! | [`forget`](SimNet::forget) | the same, and nobody answers what the other end sends: it waits until it gives up |
-//! | [`on_frame`](SimNet::on_frame) | a certain frame is late, lost, or the last one of its connection |
+//! | [`half_open`](SimNet::half_open) | one end loses the connection, and the other gets RST when it sends |
+//! | [`forget`](SimNet::forget) | the same without RST: the sender times out |
+//! | [`on_frame`](SimNet::on_frame) | a chosen frame is late, lost, or the last one of its connection |
 //!
-//! What was written to a connection that was closed since still arrives, perhaps after what was sent on a newer one.
+//! Bytes written before a connection was closed still arrive, possibly after bytes sent on a newer connection.
 
+mod events;
+mod frames;
 mod wire;
 
-#[cfg(test)]
-mod rpc_tests;
 #[cfg(test)]
 mod tests;
 
@@ -38,22 +37,23 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use engine::net::{Listener, Net, Stream};
-use engine::server::message::Kind;
-use engine::types::NodeId;
 use madsim::time::TimeHandle;
-use serde::Serialize;
+use seedbed_io::NodeId;
+use seedbed_io::net::{Listener, Net, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+pub use self::events::{Effects, NetTrace, TraceHook, TraceWhat};
+pub use self::frames::{Frame, FrameFate, FrameHook, Framing, Header, Unframed};
+use self::wire::{EndId, ObstacleKind, Wire};
 use crate::draw::Draws;
-use wire::{EndId, ObstacleKind, Wire};
+use crate::trace::Trace;
 
-/// How the network behaves when nothing is wrong.
+/// The network without faults.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct NetConfig {
-    /// Of every link that is not set otherwise.
+    /// The default profile of all links.
     pub link: Profile,
-    /// What a direction of a connection takes before its reader reads.
+    /// The unread bytes that one direction of a connection holds before writes block.
     pub buffer_bytes: usize,
     /// A write accepts no more than this.
     pub segment_bytes: usize,
@@ -61,22 +61,22 @@ pub struct NetConfig {
     pub short_writes: f64,
     /// Probability that a read returns only a part.
     pub short_reads: f64,
-    /// A sender that hears nothing for this long gives its connection up.
+    /// A sender times out after this long without an acknowledgement.
     pub give_up: Duration,
-    /// The longest time from the end of a partition until what it held is sent again.
+    /// The longest time from the end of a partition until the held segments are retransmitted.
     pub retransmit_max: Duration,
 }
 
 /// How one direction between two hosts behaves.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Profile {
-    /// The least time that a segment is under way.
+    /// The shortest latency of a segment.
     pub latency_min: Duration,
-    /// The longest time, without waiting for others.
+    /// The longest latency of a segment, excluding queueing.
     pub latency_max: Duration,
-    /// All connections of the link share it.
+    /// The bandwidth, shared by all connections of the link.
     pub bytes_per_second: u64,
-    /// Probability that a segment is lost at first, and comes 200 to 1,000 ms later.
+    /// Probability that a segment is lost, and retransmitted 200 to 1,000 ms later.
     pub loss: f64,
 }
 
@@ -106,152 +106,31 @@ impl Default for NetConfig {
     }
 }
 
-/// What the network has done so far: a fault whose count stayed zero had no effect.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Effects {
-    /// Connections that somebody tried to make.
-    pub connections: u64,
-    /// Connections that nobody listened for.
-    pub connections_refused: u64,
-    /// Connections cut by a fault.
-    pub connections_cut: u64,
-    /// Ends that were told so because they sent to somebody who was not there any more.
-    pub resets: u64,
-    /// Ends that gave up because nothing was heard.
-    pub given_up: u64,
-    /// Segments that an obstacle has stopped (again, if it did so twice).
-    pub segments_held: u64,
-    /// Segments for a machine without power.
-    pub segments_unheard: u64,
-    /// Segments that were late because they were lost at first.
-    pub segments_lost: u64,
-    /// Segments that took longer because of a slow link.
-    pub segments_slowed: u64,
-    /// Connections that one end has forgotten.
-    pub half_open: u64,
-    /// Frames that arrive when their sender has given the connection up.
-    pub frames_late: u64,
-    /// Frames that a hook has delayed.
-    pub frames_delayed: u64,
-    /// Bytes that reached the other end.
-    pub bytes_delivered: u64,
-    /// Bytes that were accepted and never read.
-    pub bytes_dropped: u64,
-    /// Writes that accepted only a part.
-    pub short_writes: u64,
-    /// Reads that returned only a part.
-    pub short_reads: u64,
-}
-
-/// A frame whose header was handed to the network this moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Frame {
-    /// When, since the start of the simulation.
-    pub at: Duration,
-    /// On which connection: numbered in the order in which they were made.
-    pub connection: u64,
-    /// Who sends it.
-    pub from: NodeId,
-    /// To whom.
-    pub to: NodeId,
-    /// The kind of the request; also in its answer.
-    pub kind: Kind,
-    /// The call; the answer has the id of its request.
-    pub id: u64,
-    /// Whether it is an answer.
-    pub answer: bool,
-    /// Length with its header.
-    pub len: usize,
-    /// Whether all of it has left by now: see [`FrameFate::Tell`].
-    pub sent: bool,
-}
-
-/// What becomes of a frame. The sender has written it in any case.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FrameFate {
-    /// It goes its way.
-    Deliver,
-    /// So it does, and the hook is called once more when all of it has left. What it answers then does not matter.
-    Tell,
-    /// The connection is cut before it: a request is not handled, an answer is lost.
-    Cut,
-    /// It comes later, and so does all that follows on its connection.
-    Delay(Duration),
-    /// It arrives, and then the connection is cut: a request is handled, and nobody hears the answer.
-    DeliverThenCut,
-    /// Its sender loses the connection as soon as it has written it, and makes another one; it arrives so much later, maybe
-    /// after what was sent on that.
-    Strand(Duration),
-}
-
-/// By how much a link is worse than it usually is.
+/// How much worse than its profile a link is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slowness {
-    /// Each segment is under way for so much longer.
+    /// The extra latency of each segment.
     pub latency: Duration,
-    /// All connections of the link share it; none: what they usually have.
+    /// A lower bandwidth, shared by all connections of the link. `None` keeps that of the profile.
     pub bytes_per_second: Option<u64>,
-    /// So many of a hundred segments are lost at first, and come 200 to 1,000 ms later.
+    /// The percentage of segments that are lost, and retransmitted 200 to 1,000 ms later.
     pub loss_percent: u32,
 }
 
-/// Asked for the fate of each frame. May call the network, cause other faults, or end a process, also the sender's: its
-/// write then never returns.
-pub type FrameHook = Arc<dyn Fn(&Frame) -> FrameFate + Send + Sync>;
-
-/// Something that the network did.
-#[derive(Clone, Copy, Debug)]
-pub struct NetTrace<'a> {
-    /// When, since the start of the simulation.
-    pub at: Duration,
-    /// Who sent it.
-    pub from: NodeId,
-    /// To whom.
-    pub to: NodeId,
-    /// `n1-n3/conn4`: the fourth that n1 made to n3.
-    pub connection: &'a str,
-    /// What.
-    pub what: TraceWhat,
-    /// The data, if any was concerned.
-    pub bytes: &'a [u8],
-}
-
-/// What the network did. With the name of what travels: `syn`, `syn-ack`, `refuse`, `ack`, `data`, `fin`, `rst`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TraceWhat {
-    /// Handed to the network.
-    Sent(&'static str),
-    /// Arrived.
-    Delivered(&'static str),
-    /// Will not arrive, or found nobody.
-    Dropped(&'static str),
-    /// The connection was cut by a fault.
-    Cut,
-    /// The sender gave the connection up.
-    GivenUp,
-    /// From now on the obstacle of that number is between the two; what it is stands in the place of the connection.
-    Obstructed(u64),
-    /// It is gone.
-    Freed(u64),
-}
-
-/// Hears everything. Called while the network is locked: must not call back.
-pub type TraceHook = Arc<dyn Fn(&NetTrace<'_>) + Send + Sync>;
-
-/// Names a partition, a clog or a slow link, so that it can be lifted by itself.
+/// Identifies a partition, a clog or a slow link, so that it can be lifted individually.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "without it only `calm` lifts the obstacle"]
 pub struct Obstacle(u64);
 
-/// The network of one simulation. Clones are the same network.
+/// The network of one simulation, whose frames `F` parses. Clones are the same network.
 #[derive(Clone)]
-pub struct SimNet {
-    shared: Arc<Shared>,
+pub struct SimNet<F: Framing = Unframed> {
+    shared: Arc<Shared<F>>,
 }
 
-impl SimNet {
-    /// A network without hosts. Its clockwork runs on the node that calls, which must be the supervisor's.
-    pub fn new(draws: Draws, config: NetConfig) -> SimNet {
+impl<F: Framing> SimNet<F> {
+    /// A network without hosts. It spawns its delivery task on the caller's madsim node, which must never be killed.
+    pub fn new(draws: Draws, config: NetConfig) -> Self {
         let shared = Arc::new(Shared {
             wire: Mutex::new(Wire::new(draws, config)),
             hook: Mutex::default(),
@@ -261,63 +140,62 @@ impl SimNet {
         SimNet { shared }
     }
 
-    /// The process of `node` starts (on a machine that is switched on if need be). A process that still runs there is
-    /// crashed first.
+    /// Starts the process of `node`, powering the machine on if needed. A process that still runs there is crashed
+    /// first.
     pub fn boot(&self, node: NodeId) -> Arc<dyn Net> {
         let life = self.shared.with(|wire, now| wire.boot(node, now));
         Arc::new(SimNode { shared: self.shared.clone(), node, life })
     }
 
-    /// The process of `node` is gone, its machine goes on. Kill the node's tasks first.
+    /// Ends the process of `node` while its machine stays up. Kill the node's tasks first.
     pub fn crash(&self, node: NodeId) {
         self.shared.with(|wire, now| wire.crash(node, now));
     }
 
-    /// The machine of `node` is dark. Kill the node's tasks first.
+    /// Cuts the power of `node`. Kill the node's tasks first.
     pub fn power_loss(&self, node: NodeId) {
         self.shared.with(|wire, now| wire.power_loss(node, now));
     }
 
-    /// Nothing gets from `a` to `b`, nor back.
+    /// Blocks all traffic between `a` and `b`.
     pub fn partition(&self, a: &[NodeId], b: &[NodeId]) -> Obstacle {
         let ways = pairs(a, b).chain(pairs(b, a)).collect();
         self.obstruct(ObstacleKind::Partition, ways)
     }
 
-    /// Nothing gets from `from` to `to`; the other direction is open, but nothing sent there is acknowledged.
+    /// Blocks traffic from `from` to `to`. The reverse direction delivers, but gets no acknowledgements.
     pub fn partition_one_way(&self, from: &[NodeId], to: &[NodeId]) -> Obstacle {
         self.obstruct(ObstacleKind::Partition, pairs(from, to).collect())
     }
 
-    /// Nothing gets from `node` to any other host that is known now, nor back.
+    /// Blocks all traffic between `node` and every other host that exists now.
     pub fn isolate(&self, node: NodeId) -> Obstacle {
         let mut others = self.shared.with(|wire, _| wire.hosts());
         others.retain(|other| *other != node);
         self.partition(&[node], &others)
     }
 
-    /// What is sent from `from` to `to` piles up, and comes at once when the clog is lifted.
+    /// Holds traffic from `from` to `to`, and delivers it in a burst when the clog is lifted.
     pub fn clog(&self, from: &[NodeId], to: &[NodeId]) -> Obstacle {
         self.obstruct(ObstacleKind::Clog, pairs(from, to).collect())
     }
 
-    /// The links from `from` to `to` are slower, as long as the obstacle stands. Of several ones the worst counts.
+    /// Slows the links from `from` to `to` until the obstacle is lifted. If several overlap, the worst values apply.
     pub fn slow(&self, from: &[NodeId], to: &[NodeId], by: Slowness) -> Obstacle {
         self.obstruct(ObstacleKind::Slow(by), pairs(from, to).collect())
     }
 
-    /// Lifts an obstacle; others stay. Says how many segments it has held: none means that it had no effect on what was
-    /// sent.
+    /// Lifts one obstacle. Returns the number of segments that it held or slowed, so 0 means that it had no effect.
     pub fn lift(&self, obstacle: Obstacle) -> u64 {
         self.shared.with(|wire, now| wire.lift(obstacle.0, now))
     }
 
-    /// How many segments it has held, or slowed, so far.
+    /// The number of segments that the obstacle has held or slowed so far.
     pub fn held(&self, obstacle: &Obstacle) -> u64 {
         self.shared.with(|wire, _| wire.held(obstacle.0))
     }
 
-    /// Lifts every obstacle, makes every link what it usually is, and takes the hook off.
+    /// Lifts every obstacle, restores the default profile of every link, and removes the frame hook.
     pub fn calm(&self) {
         self.on_frame(None);
         self.shared.with(|wire, now| {
@@ -326,43 +204,49 @@ impl SimNet {
         });
     }
 
-    /// How the direction from `from` to `to` behaves from now on.
+    /// Sets the profile of the direction from `from` to `to`.
     pub fn set_link(&self, from: NodeId, to: NodeId, profile: Profile) {
         self.shared.with(|wire, _| wire.set_link(from, to, profile));
     }
 
-    /// Resets every connection between the two. What is under way is lost. Says how many there were.
+    /// Resets every connection between two hosts, and returns their number. Bytes in flight are lost.
     pub fn cut(&self, a: NodeId, b: NodeId) -> u64 {
         self.shared.with(|wire, now| wire.cut_all(a, b, now))
     }
 
-    /// `forgetful` loses every connection to `other`, which is not told. Says how many there were.
+    /// Makes `forgetful` lose every connection to `other`, which is not notified. Returns the number of connections.
     pub fn half_open(&self, forgetful: NodeId, other: NodeId) -> u64 {
         self.shared.with(|wire, now| wire.half_open(forgetful, other, false, now))
     }
 
-    /// As [`SimNet::half_open`], but nobody answers what `other` sends on them, as when a firewall in between has forgotten
-    /// them too: it waits until it gives up.
+    /// Like [`SimNet::half_open`], but `other` gets no RST when it sends, and times out. A firewall that lost its state
+    /// has this effect.
     pub fn forget(&self, forgetful: NodeId, other: NodeId) -> u64 {
         self.shared.with(|wire, now| wire.half_open(forgetful, other, true, now))
     }
 
-    /// Asks `hook` for the fate of each frame from now on.
-    pub fn on_frame(&self, hook: Option<FrameHook>) {
+    /// Sets the hook that decides the fate of each frame.
+    pub fn on_frame(&self, hook: Option<FrameHook<F::Kind>>) {
         *self.shared.hook.lock().unwrap_or_else(PoisonError::into_inner) = hook;
     }
 
-    /// Tells `hook` all that happens from now on.
+    /// Sets the hook that receives every network event.
     pub fn on_trace(&self, hook: Option<TraceHook>) {
         self.shared.with(|wire, _| wire.set_trace(hook));
     }
 
-    /// What was done so far.
+    /// Adds all network events to `trace` from now on, replacing the hook of [`SimNet::on_trace`]. `host_name` names the target of an
+    /// obstacle in the event's text, which is not part of the fingerprint.
+    pub fn trace_into(&self, trace: Trace, host_name: fn(NodeId) -> String) {
+        self.on_trace(Some(Arc::new(move |event| event.add_to(&trace, host_name))));
+    }
+
+    /// The counters of traffic and faults.
     pub fn effects(&self) -> Effects {
         self.shared.with(|wire, _| wire.effects())
     }
 
-    /// Connections of which somebody holds an end, or on which something is under way.
+    /// The number of connections with an open end or with segments in flight.
     pub fn connections(&self) -> usize {
         self.shared.with(|wire, _| wire.connections())
     }
@@ -372,7 +256,7 @@ impl SimNet {
     }
 }
 
-impl fmt::Debug for SimNet {
+impl<F: Framing> fmt::Debug for SimNet<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SimNet").finish_non_exhaustive()
     }
@@ -382,18 +266,18 @@ fn pairs<'a>(from: &'a [NodeId], to: &'a [NodeId]) -> impl Iterator<Item = (Node
     from.iter().flat_map(move |from| to.iter().map(move |to| (*from, *to)))
 }
 
-struct Shared {
+struct Shared<F: Framing> {
     wire: Mutex<Wire>,
-    hook: Mutex<Option<FrameHook>>,
+    hook: Mutex<Option<FrameHook<F::Kind>>>,
     time: TimeHandle,
 }
 
-impl Shared {
-    /// Acts on the wire as it is now, and wakes whom it concerns.
+impl<F: Framing> Shared<F> {
+    /// Advances the wire to the present, runs `act`, and wakes the affected tasks.
     fn with<R>(&self, act: impl FnOnce(&mut Wire, Duration) -> R) -> R {
         let now = self.time.elapsed();
         let mut wire = self.wire.lock().unwrap_or_else(PoisonError::into_inner);
-        // What was due before comes before, even if the clockwork has not had its turn yet.
+        // Earlier deliveries come first, even if the delivery task has not run yet.
         wire.settle(now);
         let result = act(&mut wire, now);
         wire.settle(now);
@@ -403,15 +287,15 @@ impl Shared {
         result
     }
 
-    fn hook(&self) -> Option<FrameHook> {
+    fn hook(&self) -> Option<FrameHook<F::Kind>> {
         self.hook.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// The clockwork: one task that sleeps until the next thing is due.
+/// The delivery task. It sleeps until the next agenda entry is due.
 ///
-/// A `Sleep` of madsim's is at least 1 ms long when it is made, but not when it is reset: this one is made once.
-async fn pump(shared: Weak<Shared>) {
+/// A new madsim `Sleep` lasts at least 1 ms, but a reset one does not. This task therefore reuses one.
+async fn pump<F: Framing>(shared: Weak<Shared<F>>) {
     let mut sleep = Box::pin(tokio::time::sleep(Duration::ZERO));
     poll_fn(|cx| {
         loop {
@@ -425,16 +309,17 @@ async fn pump(shared: Weak<Shared>) {
     .await;
 }
 
-/// The network as one process sees it, as long as it lives.
+/// The network handle of one process.
 #[derive(Clone)]
-struct SimNode {
-    shared: Arc<Shared>,
+struct SimNode<F: Framing> {
+    shared: Arc<Shared<F>>,
     node: NodeId,
     life: u64,
 }
 
-impl SimNode {
-    /// Acts if the process still lives. Its futures are dropped some time after it has died, and may act while they are.
+impl<F: Framing> SimNode<F> {
+    /// Runs `act` if the process is alive. The futures of a dead process are dropped late, and their destructors may
+    /// call this.
     fn with<R>(&self, act: impl FnOnce(&mut Wire, Duration) -> R) -> io::Result<R> {
         let alive = |wire: &Wire| wire.lives(self.node, self.life);
         let acted = self.shared.with(|wire, now| alive(wire).then(|| act(wire, now)));
@@ -442,14 +327,14 @@ impl SimNode {
     }
 }
 
-impl fmt::Debug for SimNode {
+impl<F: Framing> fmt::Debug for SimNode<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SimNode").field("node", &self.node).field("life", &self.life).finish()
     }
 }
 
 #[async_trait]
-impl Net for SimNode {
+impl<F: Framing> Net for SimNode<F> {
     async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
         let port = self.with(|wire, _| wire.listen(self.node, addr))??;
         Ok(Box::new(SimListener { node: self.clone(), port }))
@@ -457,8 +342,8 @@ impl Net for SimNode {
 
     async fn connect(&self, addr: &str) -> io::Result<Box<dyn Stream>> {
         let end = self.with(|wire, now| wire.connect(self.node, self.life, addr, now))??;
-        // From here on the connection is closed if the caller stops waiting.
-        let stream = SimStream { node: self.clone(), end };
+        // From here on, the connection is closed if the caller is dropped.
+        let stream = SimStream { node: self.clone(), end, watched: None };
         poll_fn(|cx| match self.with(|wire, _| wire.poll_connected(end, cx.waker())) {
             Ok(poll) => poll,
             Err(err) => Poll::Ready(Err(err)),
@@ -470,13 +355,13 @@ impl Net for SimNode {
 
 /// Accepts until dropped.
 #[derive(Debug)]
-struct SimListener {
-    node: SimNode,
+struct SimListener<F: Framing> {
+    node: SimNode<F>,
     port: u16,
 }
 
 #[async_trait]
-impl Listener for SimListener {
+impl<F: Framing> Listener for SimListener<F> {
     async fn accept(&mut self) -> io::Result<(Box<dyn Stream>, String)> {
         let SimListener { node, port } = self;
         let accepted = poll_fn(|cx| {
@@ -487,7 +372,7 @@ impl Listener for SimListener {
             node.with(|wire, _| accept(wire)).unwrap_or_else(|err| Poll::Ready(Err(err)))
         });
         let (end, name) = accepted.await?;
-        Ok((Box::new(SimStream { node: node.clone(), end }), name))
+        Ok((Box::new(SimStream { node: node.clone(), end, watched: None }), name))
     }
 
     fn addr(&self) -> String {
@@ -495,7 +380,7 @@ impl Listener for SimListener {
     }
 }
 
-impl Drop for SimListener {
+impl<F: Framing> Drop for SimListener<F> {
     fn drop(&mut self) {
         // A dead process has closed it already.
         let _ = self.node.with(|wire, now| wire.unlisten(self.node.node, self.port, now));
@@ -504,12 +389,14 @@ impl Drop for SimListener {
 
 /// One end of a connection.
 #[derive(Debug)]
-struct SimStream {
-    node: SimNode,
+struct SimStream<F: Framing> {
+    node: SimNode<F>,
     end: EndId,
+    /// The frame to show to the hook again when its last byte is written.
+    watched: Option<Frame<F::Kind>>,
 }
 
-impl AsyncRead for SimStream {
+impl<F: Framing> AsyncRead for SimStream<F> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if buf.remaining() == 0 {
             return Poll::Ready(Ok(()));
@@ -521,19 +408,24 @@ impl AsyncRead for SimStream {
     }
 }
 
-impl AsyncWrite for SimStream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        let prepared = self.node.with(|wire, now| wire.prepare_write(self.end, buf, now, cx.waker()))?;
+impl<F: Framing> AsyncWrite for SimStream<F> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let prepared = self.node.with(|wire, now| wire.prepare_write::<F>(self.end, buf, now, cx.waker()))?;
         let prepared = ready!(prepared)?;
         let fate = match (&prepared.frame, self.node.shared.hook()) {
             (Some(frame), Some(hook)) => hook(frame),
             _ => FrameFate::Deliver,
         };
         let bytes = &buf[..prepared.bytes];
-        // The hook may have ended this process, before or after: its call never returns.
-        let Ok(sent) = self.node.with(|wire, now| wire.write(self.end, bytes, prepared.frame, fate, now)) else {
+        // If the hook ended this process, the write never returns.
+        let Ok(is_sent) = self.node.with(|wire, now| wire.write::<F>(self.end, bytes, prepared.frame, fate, now))
+        else {
             return Poll::Pending;
         };
+        if fate == FrameFate::Tell {
+            self.watched = prepared.frame;
+        }
+        let sent = self.watched.take_if(|_| is_sent).map(|frame| Frame { sent: true, ..frame });
         if let (Some(frame), Some(hook)) = (sent, self.node.shared.hook()) {
             hook(&frame);
             if self.node.with(|_, _| ()).is_err() {
@@ -552,7 +444,7 @@ impl AsyncWrite for SimStream {
     }
 }
 
-impl Drop for SimStream {
+impl<F: Framing> Drop for SimStream<F> {
     fn drop(&mut self) {
         // A dead process has closed it already.
         let _ = self.node.with(|wire, now| wire.close(self.end, now));

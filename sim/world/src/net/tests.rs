@@ -1,5 +1,4 @@
-//! Each fault has its effect, the one that it is meant to have. The promises that hold without faults are in
-//! `tests/conformance.rs`.
+//! Each network fault has its intended effect. `sim/tests/conformance` tests the contract of `Net` without faults.
 
 use std::future::Future;
 use std::io::ErrorKind;
@@ -19,18 +18,18 @@ const N3: NodeId = NodeId(3);
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Whole writes and reads, so that a test can say when what arrives.
+/// No short writes or reads, so that a test can predict arrival times.
 fn whole() -> NetConfig {
     NetConfig { short_writes: 0.0, short_reads: 0.0, ..NetConfig::default() }
 }
 
-pub(super) fn simulate<F: Future>(seed: u64, config: NetConfig, test: impl FnOnce(SimNet) -> F) -> F::Output {
+fn simulate<F: Future>(seed: u64, config: NetConfig, test: impl FnOnce(SimNet) -> F) -> F::Output {
     let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
     runtime.set_time_limit(Duration::from_secs(3600));
     runtime.block_on(async { test(SimNet::new(Draws::new(seed), config)).await })
 }
 
-/// Two booted hosts and what connects them.
+/// Two running hosts and a connection between them.
 struct Pair {
     /// n1, the one that connects.
     client: Arc<dyn Net>,
@@ -55,7 +54,7 @@ async fn join(client: &dyn Net, listener: &mut Box<dyn Listener>) -> (Box<dyn St
     (near.unwrap(), far.unwrap().0)
 }
 
-/// How long until a byte is there.
+/// The time until a byte arrives.
 async fn arrival(stream: &mut Box<dyn Stream>) -> Duration {
     let start = Instant::now();
     stream.read_exact(&mut [0]).await.unwrap();
@@ -195,7 +194,7 @@ fn a_one_way_partition_lets_the_other_way_pass_until_acknowledgements_are_missed
         let partition = net.partition_one_way(&[N2], &[N1]);
         pair.near.write_all(b"a").await.unwrap();
         assert!(arrival(&mut pair.far).await < 10 * MS);
-        // What n2 sends is held, and n1 hears no acknowledgement: its buffer fills, and then it gives up.
+        // The segments of n2 are held, so n1 gets no acknowledgement: its buffer fills, and then it times out.
         pair.far.write_all(b"b").await.unwrap();
         let reader = tokio::spawn(async move {
             let mut all = Vec::new();
@@ -227,7 +226,7 @@ fn a_one_way_partition_that_ends_in_time_costs_nothing() {
         sleep(10 * SECOND).await;
         let _ = net.lift(partition);
         sleep(60 * SECOND).await;
-        // The whole buffer is free again, and nobody has given up.
+        // The whole buffer is free again, and no end has timed out.
         let written = timeout(SECOND, pair.near.write_all(&vec![1; NetConfig::default().buffer_bytes])).await;
         written.expect("a part of the buffer is lost").unwrap();
         assert_eq!(net.effects().given_up, 0);
@@ -306,7 +305,7 @@ fn a_forgotten_connection_hangs_until_its_sender_gives_up() {
         let mut pair = Pair::new(&net).await;
         assert_eq!(net.forget(N2, N1), 1);
         assert_eq!(ends(&mut pair.far).await, ErrorKind::ConnectionReset);
-        // Whoever only waits for an answer waits for as long as it likes.
+        // An end that only reads never times out.
         timeout(60 * SECOND, pair.near.read_exact(&mut [0])).await.expect_err("it was told");
         let start = Instant::now();
         pair.near.write_all(b"x").await.unwrap();
@@ -441,7 +440,7 @@ fn what_lost_power_cannot_send_again() {
         timeout(60 * SECOND, pair.near.read_exact(&mut [0])).await.expect_err("a dark machine has sent");
         assert_eq!(net.effects().bytes_dropped, 14);
     });
-    // What is on its way when the power fails, and only then meets the partition.
+    // A segment is in flight when the power fails, and meets the partition later.
     simulate(1, whole(), |net| async move {
         let mut pair = Pair::new(&net).await;
         pair.far.write_all(b"on its way").await.unwrap();
@@ -451,7 +450,7 @@ fn what_lost_power_cannot_send_again() {
         net.lift(partition);
         timeout(60 * SECOND, pair.near.read_exact(&mut [0])).await.expect_err("a dark machine has sent");
     });
-    // Without one it arrives.
+    // Without a partition it arrives.
     simulate(1, whole(), |net| async move {
         let mut pair = Pair::new(&net).await;
         pair.far.write_all(b"on its way").await.unwrap();
@@ -545,7 +544,7 @@ fn addresses_are_checked() {
     });
 }
 
-/// Two clients talk to one server for a while; `more` says whether a third one does something else.
+/// Two clients send to one server. With `more`, a third connection carries unrelated traffic.
 fn run(seed: u64, more: bool) -> (u128, Vec<(String, Duration)>) {
     let deliveries = Arc::new(Mutex::new((Hash128::default(), Vec::new())));
     let heard = deliveries.clone();
@@ -588,7 +587,7 @@ fn a_seed_decides_everything_and_one_connection_more_moves_nothing_else() {
     assert_eq!(run(1, false), run(1, false));
     assert_ne!(run(1, false).0, run(2, false).0);
     let of = |connection: &str, run: &[(String, Duration)]| {
-        // A poll takes madsim 50 to 100 ns, by a stream that does move.
+        // madsim adds 50 to 100 ns per poll, drawn from a stream that the extra connection does shift.
         let at = |at: &Duration| at.as_micros() / 100;
         run.iter().filter(|(of, _)| of == connection).map(|(_, when)| at(when)).collect::<Vec<_>>()
     };

@@ -1,19 +1,17 @@
-//! What the simulated network is, as a pure state machine: the time is passed in, wakers are handed out.
+//! The network as a pure state machine: the caller passes the time in and takes the wakers out.
 //!
-//! A connection is two [`End`]s and two [`Way`]s. All that happens on a connection travels as a [`Segment`] on one of
-//! its ways, in order: the handshake (SYN, SYN-ACK, ACK), data, FIN, RST. A segment gets its arrival time when it is
-//! submitted; an [`Agenda`] entry says so. A way whose segment comes due while something is in between stops and keeps
-//! all that follows, as TCP does that retransmits; when the obstacle is gone it goes on, and if that takes too long the
-//! sender gives up.
+//! A connection is two [`End`]s and two [`Way`]s, one for each direction. The handshake (SYN, SYN-ACK, ACK), data, FIN
+//! and RST all travel in order as [`Segment`]s. A segment gets its arrival time and an [`Agenda`] entry when it is
+//! sent. If an obstacle blocks a segment that is due, the way holds it and all later ones, as TCP does while it
+//! retransmits. The way resumes when the obstacle is lifted. If that takes too long, the sender times out.
 //!
-//! A host has a life, which ends with its process. An end belongs to the life that made it: what arrives for an end
-//! whose life is over is answered with RST, by a host that has power.
+//! A host has a *life*, a number that changes when its process ends. An end belongs to the life that created it. A host
+//! with power replies with RST to segments for an end of an earlier life.
 //!
-//! Not here: congestion control, packets (a segment is what one write accepted), acknowledgements as messages (what was
-//! read is free again at once, unless the way back is obstructed).
+//! Not modelled: congestion control, packets (a segment is what one write accepted), and acknowledgements as messages
+//! (a read frees buffer space immediately, unless the reverse direction is blocked).
 
 mod faults;
-mod frames;
 mod segments;
 mod streams;
 
@@ -23,20 +21,20 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::types::NodeId;
+use seedbed_io::NodeId;
 
+use super::frames::Frames;
 use super::{Effects, Frame, NetConfig, NetTrace, Profile, Slowness, TraceHook, TraceWhat};
 use crate::draw::Draws;
-use frames::Frames;
 
 /// Time since the start of the simulation.
 pub(super) type At = Duration;
 
-/// One end of a connection, as a handle names it.
+/// Identifies one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EndId {
     pub(super) connection: u64,
-    /// 0: the one that connected; 1: the one that accepted.
+    /// 0 is the connecting end, and 1 the accepting end.
     pub(super) end: usize,
 }
 
@@ -73,16 +71,16 @@ struct Listening {
     accepter: Option<Waker>,
 }
 
-/// The way from one host to another.
+/// One direction between two hosts.
 struct Link {
     profile: Profile,
-    /// When all that was submitted so far has left.
+    /// When the queued segments will have left.
     free_at: At,
-    /// Connections made from the one to the other: the number is part of the name of each.
+    /// The number of connections opened in this direction. It is part of their names.
     connections: u64,
 }
 
-/// What keeps segments from arriving, or from arriving in time.
+/// A fault that blocks or delays segments.
 struct Obstacle {
     kind: ObstacleKind,
     ways: Vec<(NodeId, NodeId)>,
@@ -91,9 +89,9 @@ struct Obstacle {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ObstacleKind {
-    /// Packets are lost: senders retransmit, and after a while give up.
+    /// Packets are lost. Senders retransmit, and eventually time out.
     Partition,
-    /// Packets are late: all of them come when it ends.
+    /// Packets are held, and all arrive when the clog ends.
     Clog,
     /// The receiver has no power.
     Power,
@@ -108,7 +106,7 @@ struct Connection {
     ends: [End; 2],
     /// Way `i` is from end `i` to the other one.
     ways: [Way; 2],
-    /// What arrives for an end that is not there is not answered.
+    /// Whether segments for a closed end get no RST.
     silent: bool,
 }
 
@@ -116,24 +114,24 @@ struct End {
     node: NodeId,
     life: u64,
     state: EndState,
-    /// The peer has reset the connection, or it was given up.
+    /// Set after a reset or a timeout.
     error: Option<io::ErrorKind>,
     inbox: VecDeque<Bytes>,
     eof: bool,
     fin_sent: bool,
     reads: u64,
     writes: u64,
-    /// Waits to be connected or to read.
+    /// The task that waits to connect or to read.
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EndState {
-    /// The handshake is not over.
+    /// The handshake is incomplete.
     Opening,
     Open,
-    /// Nobody holds it any more.
+    /// The end is closed.
     Gone,
 }
 
@@ -144,13 +142,13 @@ struct Way {
     segments: u64,
     /// Bytes accepted and not yet read by the peer.
     outstanding: usize,
-    /// Read, but the sender cannot know it yet.
+    /// Bytes that were read, but whose acknowledgement is blocked.
     read_unheard: usize,
     accepted: u64,
     delivered: u64,
-    /// The obstacle that is in front of the first segment; 0: the receiver has no power.
+    /// The obstacle that blocks the first segment. 0 means that the receiver has no power.
     held: Option<u64>,
-    /// Since when the sender waits for an acknowledgement that cannot come.
+    /// When the sender began to wait for a blocked acknowledgement.
     stalled: Option<At>,
     releases: u64,
     frames: Frames,
@@ -158,13 +156,13 @@ struct Way {
     cut_at: Option<u64>,
     /// The sender loses the connection when this many bytes were accepted.
     lost_at: Option<u64>,
-    /// When so many bytes were accepted, this frame has left, and the hook wants to know.
-    tell_at: Option<(u64, Frame)>,
+    /// The hook is called again when this many bytes were accepted.
+    tell_at: Option<u64>,
 }
 
 impl Way {
-    /// How many bytes will have been accepted when all of `frame` has, whose header is being written.
-    fn end_of(&self, frame: Frame) -> u64 {
+    /// The value of `accepted` at the end of `frame`, whose header is being written.
+    fn end_of<K>(&self, frame: Frame<K>) -> u64 {
         self.accepted + frame.len.saturating_sub(self.frames.begun()) as u64
     }
 }
@@ -184,7 +182,7 @@ enum Payload {
     Rst,
 }
 
-/// What is due when; entries of the same time in the order in which they were made.
+/// The scheduled events. Those with equal times keep their insertion order.
 #[derive(Default)]
 struct Agenda {
     entries: BTreeMap<(At, u64), Due>,
@@ -204,11 +202,11 @@ impl Agenda {
     }
 }
 
-/// What a write is about to hand over: whole by itself or a part of one frame.
-pub(super) struct Prepared {
+/// The part of a buffer that the next write accepts. It never spans two frames.
+pub(super) struct Prepared<K> {
     pub(super) bytes: usize,
-    /// The frame whose header becomes complete with it.
-    pub(super) frame: Option<Frame>,
+    /// The frame whose header this write completes.
+    pub(super) frame: Option<Frame<K>>,
 }
 
 impl Wire {
@@ -244,7 +242,7 @@ impl Wire {
 
     // Time.
 
-    /// Lets everything happen that is due at `now`.
+    /// Processes every agenda entry that is due at `now`.
     pub(super) fn settle(&mut self, now: At) {
         while let Some(entry) = self.agenda.entries.first_entry()
             && entry.key().0 <= now
@@ -256,14 +254,14 @@ impl Wire {
         }
     }
 
-    /// Remembers who waits for the next entry, and says when it is due.
+    /// Registers the delivery task, and returns when the next entry is due.
     pub(super) fn arm(&mut self, pump: &Waker) -> Option<At> {
         let next = self.agenda.entries.first_key_value().map(|((at, _), _)| *at);
         self.pump = Some((next, pump.clone()));
         next
     }
 
-    /// Everybody who has to look again; the pump is among them if something is due earlier than it knows.
+    /// Takes the wakers of the affected tasks. They include the delivery task if an entry is due before it would wake.
     pub(super) fn woken(&mut self) -> Vec<Waker> {
         let next = self.agenda.entries.first_key_value().map(|((at, _), _)| *at);
         if let Some((known, _)) = &self.pump
@@ -292,7 +290,7 @@ impl Wire {
         life
     }
 
-    /// The process of `node` ends, its machine goes on: it closes what the process had open.
+    /// Ends the process of `node`. Its machine stays up and closes the process's connections.
     pub(super) fn crash(&mut self, node: NodeId, now: At) {
         let Some(host) = self.hosts.get_mut(&node).filter(|host| host.running) else { return };
         host.end_life();
@@ -308,7 +306,7 @@ impl Wire {
         }
     }
 
-    /// The machine of `node` goes dark: nobody is told.
+    /// Cuts the power of `node`. Peers are not notified.
     pub(super) fn power_loss(&mut self, node: NodeId, now: At) {
         let Some(host) = self.hosts.get_mut(&node).filter(|host| host.power) else { return };
         host.end_life();
@@ -318,7 +316,7 @@ impl Wire {
             end.state = EndState::Gone;
             let unread: usize = end.inbox.drain(..).map(|bytes| bytes.len()).sum();
             self.effects.bytes_dropped += unread as u64;
-            // What has left is on its way; what waits to be sent again is lost with its sender.
+            // Segments in flight still arrive. Those that await retransmission are lost with their sender.
             if self.way(id).held.is_some() {
                 self.drop_flight(id, now);
             }
@@ -330,7 +328,7 @@ impl Wire {
         let mut ends = Vec::new();
         for (connection, at) in &self.connections {
             for end in 0..2 {
-                // An end that waits for its SYN is not the host's yet.
+                // An accepting end does not belong to the host until its SYN arrives.
                 let reached = at.ends[end].life > 0;
                 if at.ends[end].node == node && at.ends[end].state != EndState::Gone && reached {
                     ends.push(EndId { connection: *connection, end });
@@ -340,7 +338,7 @@ impl Wire {
         ends
     }
 
-    /// Whether the process that has this handle still runs.
+    /// Whether this life of `node` is still running.
     pub(super) fn lives(&self, node: NodeId, life: u64) -> bool {
         self.hosts.get(&node).is_some_and(|host| host.running && host.life == life)
     }
@@ -362,7 +360,7 @@ impl Wire {
         Ok(port)
     }
 
-    /// The next connection that was made to the listener.
+    /// Takes the next connection from the listener's backlog.
     pub(super) fn poll_accept(&mut self, node: NodeId, port: u16, waker: &Waker) -> Poll<io::Result<EndId>> {
         let listening = self.hosts.get_mut(&node).and_then(|host| host.listeners.get_mut(&port));
         let Some(listening) = listening else {
@@ -390,12 +388,12 @@ impl Wire {
         self.hosts.keys().copied().collect()
     }
 
-    /// Forgets a connection that nobody holds and on which nothing is under way.
+    /// Drops a connection with no open end and no segment in flight.
     fn collect(&mut self, connection: u64) {
         let Some(at) = self.connections.get(&connection) else { return };
         let quiet = at.ways.iter().all(|way| way.flight.is_empty());
         let gone = |end: &End| end.state == EndState::Gone;
-        // An accepting end that is still opening is held by nobody.
+        // No process holds an accepting end that is still opening.
         let unaccepted = at.ends[1].state == EndState::Opening;
         if quiet && gone(&at.ends[0]) && (gone(&at.ends[1]) || unaccepted) {
             self.connections.remove(&connection);
@@ -483,7 +481,7 @@ impl End {
     }
 }
 
-/// `n3:7000`.
+/// Parses an address like `n3:7000`.
 fn parse(addr: &str) -> io::Result<(NodeId, u16)> {
     let parsed = addr.rsplit_once(':').and_then(|(host, port)| {
         let node = host.strip_prefix('n')?.parse().ok()?;

@@ -1,8 +1,8 @@
-//! What fails, is damaged, takes time, or dies.
+//! Tests of errors, damage, delays and dead processes.
 
 use super::*;
 
-// What fails.
+// Errors.
 
 #[tokio::test]
 async fn a_failed_sync_loses_the_page_for_good() {
@@ -119,7 +119,7 @@ async fn a_rule_counts_its_kind_of_operation_on_its_kind_of_file() {
     assert_eq!(disk.count(Class::Log, Op::Sync), 5);
 }
 
-// What is damaged.
+// Damage.
 
 #[tokio::test]
 async fn a_bad_sector_cannot_be_read_until_it_is_written_again() {
@@ -166,7 +166,7 @@ async fn a_misdirected_write_lands_elsewhere_and_is_missing_where_it_should_be()
         places.insert(place);
     }
     assert!(places.len() > 2, "{places:?}");
-    // The only write of a file: there is nothing else that it could hit.
+    // The file has no other sector that the write could hit.
     let disk = instant(1);
     disk.arm(Rule { class: None, ops: vec![Op::Write], nth: 1, times: 1, effect: Effect::Misdirect });
     durable(&*disk.mount(), "f", b"lost").await;
@@ -219,7 +219,7 @@ async fn nothing_is_left_on_a_wiped_disk() {
     assert_eq!(read(&disk, "f").await, b"new");
 }
 
-// What takes time.
+// Delays.
 
 #[tokio::test]
 async fn syncs_take_their_time_and_nothing_else_does() {
@@ -283,7 +283,7 @@ async fn a_stalled_disk_answers_when_it_is_lifted() {
         start.elapsed()
     };
     let stalled = async {
-        // It begins while the sync is under way, and holds it back.
+        // The stall begins while the sync is in flight, and holds it.
         disk.stall(None);
         assert!(timeout(Duration::from_secs(5), mounted.list("")).await.is_err(), "everything stalls");
         disk.lift();
@@ -332,7 +332,7 @@ async fn a_rule_stalls_one_operation() {
     assert_eq!(file.read_at(0, 1).await.unwrap(), "y");
 }
 
-// What dies.
+// Dead processes.
 
 #[tokio::test]
 async fn a_dead_incarnation_changes_nothing_and_never_returns() {
@@ -378,7 +378,7 @@ async fn a_hook_ends_the_process_exactly_before_or_after_an_operation() {
         disk.on_op(Arc::new(move |site| {
             if (site.class, site.op, site.nth, site.moment) == (Class::Log, Op::Sync, 2, moment) {
                 assert_eq!((site.node, site.path), (1, "log/1"));
-                // In the one case here, in the other by whoever is told.
+                // In one case the hook cuts the power, and in the other the test does so later.
                 if moment == Moment::Before {
                     hooked.power_loss_keeping(Keep::Nothing);
                 }

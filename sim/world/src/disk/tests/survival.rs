@@ -1,4 +1,4 @@
-//! What survives a crash, and what a power loss.
+//! Tests of what survives a crash or a power loss.
 
 use super::*;
 
@@ -335,8 +335,8 @@ async fn random_histories_leave_what_was_written_once() {
     }
 }
 
-/// Random operations; then a power loss may leave of each byte only what was there at some time since its last sync, of
-/// each length likewise, and of everything that was synced just that.
+/// Runs random operations and cuts the power. Each byte and the length must have a value that they had since the last
+/// sync.
 async fn random_history(seed: u64) {
     let plan = Draws::new(seed);
     let disk = instant(seed);

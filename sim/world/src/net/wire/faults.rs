@@ -1,16 +1,16 @@
-//! What is between two hosts, and connections that are cut or forgotten.
+//! Obstacles between hosts, and cut or half-open connections.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use engine::types::NodeId;
+use seedbed_io::NodeId;
 
 use super::{At, Connection, Due, End, EndId, EndState, Host, Obstacle, ObstacleKind, Wire};
 use crate::net::{Profile, Slowness, TraceWhat};
 
 impl Wire {
-    /// Nothing that is sent on these ways arrives until the obstacle is lifted.
+    /// Places an obstacle on these directions, and returns its number.
     pub(in crate::net) fn obstruct(&mut self, kind: ObstacleKind, ways: Vec<(NodeId, NodeId)>, now: At) -> u64 {
         self.last_obstacle += 1;
         let obstacle = Obstacle { kind, ways, held: 0 };
@@ -19,7 +19,7 @@ impl Wire {
         self.last_obstacle
     }
 
-    /// Lifts an obstacle; says how many segments it has stopped.
+    /// Lifts an obstacle, and returns the number of segments that it held or slowed.
     pub(in crate::net) fn lift(&mut self, id: u64, now: At) -> u64 {
         let Some(obstacle) = self.obstacles.remove(&id) else { return 0 };
         self.note_obstacle(&obstacle, TraceWhat::Freed(id), now);
@@ -45,15 +45,15 @@ impl Wire {
         self.links.values_mut().for_each(|link| link.profile = usual);
     }
 
-    /// Both ends of each connection between the two are reset now, whatever is under way is lost.
+    /// Resets both ends of each connection between two hosts. Segments in flight are lost.
     pub(in crate::net) fn cut_all(&mut self, a: NodeId, b: NodeId, now: At) -> u64 {
         let between = self.pairs(a, b);
         between.iter().for_each(|connection| self.cut(*connection, now));
         between.len() as u64
     }
 
-    /// `forgetful` loses its side of each connection to `other`, which does not learn of it until it sends something; if it
-    /// is `silent`, not even then.
+    /// Makes `forgetful` lose its end of each connection to `other`. `other` gets RST when it sends, unless `silent` is
+    /// set.
     pub(in crate::net) fn half_open(&mut self, forgetful: NodeId, other: NodeId, silent: bool, now: At) -> u64 {
         let between = self.pairs(forgetful, other);
         for connection in &between {
@@ -96,7 +96,7 @@ impl Wire {
         self.collect(connection);
     }
 
-    /// From now on the sender waits; it will not do so for ever.
+    /// Starts the sender's timeout, unless it is running.
     pub(super) fn stall(&mut self, id: EndId, now: At) {
         let give_up = now + self.config.give_up;
         let way = self.way(id);
@@ -120,7 +120,7 @@ impl Wire {
         self.collect(connection);
     }
 
-    /// Something that was in between is not any more: what waited for it goes on.
+    /// Resumes the ways that are no longer blocked after an obstacle of `kind` is gone.
     pub(super) fn release(&mut self, kind: ObstacleKind, now: At) {
         let all: Vec<u64> = self.connections.keys().copied().collect();
         for connection in all {
@@ -134,7 +134,7 @@ impl Wire {
         }
     }
 
-    /// `clear`: nothing is in front of the way any more; `clear_back`: of the one of its acknowledgements.
+    /// `clear` means that the way is unblocked, and `clear_back` that its acknowledgements are.
     fn resume(&mut self, id: EndId, kind: ObstacleKind, clear: bool, clear_back: bool, now: At) {
         let Connection { name, ends, ways, silent, .. } =
             self.connections.get_mut(&id.connection).expect("it is in the table");
@@ -152,7 +152,8 @@ impl Wire {
         }
         way.stalled = None;
         way.releases += 1;
-        // A clogged link lets go at once; over a partition the sender has to try again, and it tries ever more rarely.
+        // A clog releases immediately. After a partition, the sender's next retransmission takes a while because of
+        // backoff.
         let again = match kind {
             ObstacleKind::Clog | ObstacleKind::Slow(_) => Duration::ZERO,
             ObstacleKind::Partition | ObstacleKind::Power => {
@@ -169,7 +170,7 @@ impl Wire {
     }
 }
 
-/// What is between the two, if anything: an obstacle that was placed (with its number), or that nobody is there.
+/// What blocks the direction, if anything: an obstacle with its number, or a receiver without power.
 pub(super) fn between(
     obstacles: &BTreeMap<u64, Obstacle>,
     hosts: &BTreeMap<NodeId, Host>,
@@ -182,7 +183,7 @@ pub(super) fn between(
     placed.map(|(id, obstacle)| (*id, obstacle.kind)).or_else(dark)
 }
 
-/// The slow links that are placed between the two, each with the count of what it has slowed.
+/// The slow-link obstacles of a direction, each with its count of slowed segments.
 pub(super) fn slow_links(
     obstacles: &mut BTreeMap<u64, Obstacle>,
     from: NodeId,
@@ -196,7 +197,7 @@ pub(super) fn slow_links(
 }
 
 impl Slowness {
-    /// The worse of each.
+    /// The worse value of each field.
     pub(super) fn and(&self, other: &Slowness) -> Slowness {
         let rates = [self.bytes_per_second, other.bytes_per_second];
         Slowness {
@@ -208,7 +209,7 @@ impl Slowness {
 }
 
 impl Profile {
-    /// Of the link while it is slower; its latency comes on top.
+    /// The profile of the slowed link. The caller adds the extra latency.
     pub(super) fn with(&self, slowness: &Slowness) -> Profile {
         Profile {
             bytes_per_second: self.bytes_per_second.min(slowness.bytes_per_second.unwrap_or(u64::MAX)),

@@ -1,10 +1,10 @@
-//! What travels: when it leaves, when it arrives, and what the end that it reaches makes of it.
+//! Segments: when they leave, when they arrive, and how the receiving end handles them.
 
 use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use engine::types::NodeId;
+use seedbed_io::NodeId;
 
 use super::faults::{between, slow_links};
 use super::{At, Connection, Due, End, EndId, EndState, ObstacleKind, Payload, Segment, Wire};
@@ -39,13 +39,13 @@ impl Wire {
         if profile.loss > 0.0
             && draws.chance(format_args!("link/{name}/{direction}/segment{number}/loss"), profile.loss)
         {
-            // TCP sends it again after a timeout, hence a lost packet is a late one.
+            // TCP retransmits after a timeout, so a lost packet arrives late.
             let name = format_args!("link/{name}/{direction}/segment{number}/again");
             latency += draws.duration(name, Duration::from_millis(200), Duration::from_millis(1000));
             self.effects.segments_lost += 1;
             is_slowed |= slowness.loss_percent > 0;
         }
-        // If it is early, it waits for what is in front of it.
+        // A segment that is due early still waits for the segments before it.
         let due = left + latency + delay;
         let what = payload.what();
         way.flight.push_back(Segment { due, payload });
@@ -57,13 +57,13 @@ impl Wire {
         }
     }
 
-    /// What all slow links between the two come to.
+    /// The combined effect of all slow-link obstacles of a direction.
     fn slowness(&mut self, from: NodeId, to: NodeId) -> Slowness {
         let all = slow_links(&mut self.obstacles, from, to).map(|(_, slowness)| slowness);
         all.reduce(|one, other| one.and(&other)).unwrap_or_default()
     }
 
-    /// Delivers what is due on a way, as long as nothing is in between.
+    /// Delivers the due segments of a way until one is blocked.
     pub(super) fn arrive(&mut self, connection: u64, way: usize, now: At) {
         let id = EndId { connection, end: way };
         loop {
@@ -71,7 +71,7 @@ impl Wire {
             let [from, to] = [at.ends[way].node, at.ends[1 - way].node];
             let way = &mut at.ways[way];
             if way.held.is_some() {
-                // By what is there now: the obstacle that was there first may be gone.
+                // Count it for the current obstacle. The original one may be gone.
                 let placed = between(&self.obstacles, &self.hosts, from, to).map_or(0, |(placed, _)| placed);
                 self.count_held(placed);
                 return;
@@ -84,7 +84,7 @@ impl Wire {
                 self.count_held(placed);
                 let sender_is_dark = self.hosts.get(&from).is_none_or(|host| !host.power);
                 if sender_is_dark {
-                    // Nobody is there to send it again.
+                    // A sender without power cannot retransmit.
                     self.drop_flight(id, now);
                     self.collect(connection);
                 } else if kind != ObstacleKind::Clog {
@@ -104,7 +104,7 @@ impl Wire {
                 obstacle.held += 1;
                 self.effects.segments_held += 1;
             }
-            // No obstacle was placed: nobody is there.
+            // There is no obstacle, so the receiver has no power.
             None => self.effects.segments_unheard += 1,
         }
     }
@@ -143,7 +143,7 @@ impl Wire {
         }
     }
 
-    /// The receiving end takes what has arrived; false: nobody is there for it.
+    /// Passes a segment to the receiving end. Returns false if that end cannot take it.
     fn receive(&mut self, id: EndId, payload: Payload, now: At) -> bool {
         let port = self.connection(id).port;
         let node = self.end(id).node;
@@ -228,7 +228,7 @@ impl Wire {
         }
     }
 
-    /// The end is of no use any more. What was delivered to it can still be read.
+    /// Fails an end. Bytes that were already delivered to it can still be read.
     pub(super) fn fail(&mut self, id: EndId, error: io::ErrorKind) {
         let end = self.end(id);
         if end.state == EndState::Gone {

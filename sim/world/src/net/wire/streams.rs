@@ -1,16 +1,15 @@
-//! Connections as processes have them: to connect, read, write and close.
+//! The operations of a process on a connection: connect, read, write and close.
 
 use std::io;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::server::rpc::Peek;
-use engine::types::NodeId;
+use seedbed_io::NodeId;
 
 use super::faults::between;
 use super::{At, Connection, End, EndId, EndState, Payload, Prepared, Way, Wire, no_host, parse};
-use crate::net::{Frame, FrameFate};
+use crate::net::{Frame, FrameFate, Framing, Header};
 
 impl Wire {
     /// Sends the first SYN of a connection.
@@ -45,12 +44,12 @@ impl Wire {
         }
     }
 
-    /// The name of the connection, for people.
+    /// The name of the connection, such as `n1-n3/conn4`.
     pub(in crate::net) fn name(&self, id: EndId) -> &str {
         &self.connection(id).name
     }
 
-    /// Up to `room` bytes; none at the end.
+    /// Reads up to `room` bytes. Returns no bytes at the end of the stream.
     pub(in crate::net) fn poll_read(&mut self, id: EndId, room: usize, waker: &Waker) -> Poll<io::Result<Bytes>> {
         let short = self.config.short_reads;
         let connection = self.connections.get_mut(&id.connection).expect("a handle's connection exists");
@@ -89,14 +88,14 @@ impl Wire {
         Poll::Ready(Ok(taken))
     }
 
-    /// How much of `bytes` the next write takes, and whether a frame starts with it.
-    pub(in crate::net) fn prepare_write(
+    /// Returns how many of `bytes` the next write accepts, and the frame whose header they complete.
+    pub(in crate::net) fn prepare_write<F: Framing>(
         &mut self,
         id: EndId,
         bytes: &[u8],
         now: At,
         waker: &Waker,
-    ) -> Poll<io::Result<Prepared>> {
+    ) -> Poll<io::Result<Prepared<F::Kind>>> {
         let config = &self.config;
         let connection = self.connections.get_mut(&id.connection).expect("a handle's connection exists");
         let Connection { name, ends, ways, .. } = connection;
@@ -121,35 +120,36 @@ impl Wire {
             len = self.draws.range(format_args!("link/{name}/{}/write{writes}/bytes", id.end), 1..most) as usize;
             self.effects.short_writes += 1;
         }
-        let (bytes, seen) = way.frames.look(&bytes[..len]);
+        let (bytes, seen) = way.frames.look::<F>(&bytes[..len]);
         let frame = seen.and_then(|seen| {
-            let Peek { kind, id: call, answer, len } = seen;
+            let Header { kind, id: call, answer, len } = seen;
             let sent = false;
             Some(Frame { at: now, connection: id.connection, from, to, kind: kind?, id: call, answer, len, sent })
         });
         Poll::Ready(Ok(Prepared { bytes, frame }))
     }
 
-    /// Takes over what [`Wire::prepare_write`] has prepared. Answers a frame of which the hook is to be told that it was sent.
-    pub(in crate::net) fn write(
+    /// Sends what [`Wire::prepare_write`] prepared. Returns whether that completes a frame with the fate
+    /// [`FrameFate::Tell`].
+    pub(in crate::net) fn write<F: Framing>(
         &mut self,
         id: EndId,
         bytes: &[u8],
-        frame: Option<Frame>,
+        frame: Option<Frame<F::Kind>>,
         fate: FrameFate,
         now: At,
-    ) -> Option<Frame> {
+    ) -> bool {
         let mut delay = Duration::ZERO;
         match fate {
             FrameFate::Deliver => {}
             FrameFate::Tell => {
                 let way = self.way(id);
-                way.tell_at = frame.map(|frame| (way.end_of(frame), frame));
+                way.tell_at = frame.map(|frame| way.end_of(frame));
             }
             FrameFate::Cut => {
                 self.effects.bytes_dropped += bytes.len() as u64;
                 self.cut(id.connection, now);
-                return None;
+                return false;
             }
             FrameFate::Delay(by) => {
                 self.effects.frames_delayed += 1;
@@ -167,27 +167,27 @@ impl Wire {
             }
         }
         let way = self.way(id);
-        way.frames.advance(bytes);
+        way.frames.advance::<F>(bytes);
         way.outstanding += bytes.len();
         way.accepted += bytes.len() as u64;
         let is_lost = way.lost_at.is_some_and(|at| way.accepted >= at);
         let accepted = way.accepted;
-        let sent = way.tell_at.take_if(|(at, _)| accepted >= *at).map(|(_, frame)| Frame { sent: true, ..frame });
+        let is_sent = way.tell_at.take_if(|at| accepted >= *at).is_some();
         self.send(id, Payload::Data(Bytes::copy_from_slice(bytes)), delay, now);
         if is_lost {
             self.strand(id, now);
         }
-        sent
+        is_sent
     }
 
-    /// The sender's end is of no use any more, and what it has written is still under way.
+    /// Fails the sender's end while its written bytes stay in flight.
     fn strand(&mut self, id: EndId, now: At) {
         self.end(id).fin_sent = true;
         self.send(id, Payload::Fin, Duration::ZERO, now);
         self.fail(id, io::ErrorKind::ConnectionReset);
     }
 
-    /// No further bytes follow.
+    /// Closes the sending direction.
     pub(in crate::net) fn shutdown(&mut self, id: EndId, now: At) -> io::Result<()> {
         let end = self.end(id);
         if let Some(error) = end.error {
@@ -199,20 +199,20 @@ impl Wire {
         Ok(())
     }
 
-    /// Nobody holds this end any more.
+    /// Closes an end that its process has dropped.
     pub(in crate::net) fn close(&mut self, id: EndId, now: At) {
         let unread = !self.end(id).inbox.is_empty();
         self.abandon(id, if unread { Payload::Rst } else { Payload::Fin }, now);
     }
 
-    /// The end's owner is gone; the machine tells the peer by `last`, behind all that was written before.
+    /// Closes an end. The machine sends `last` to the peer, after all bytes written before.
     pub(super) fn abandon(&mut self, id: EndId, last: Payload, now: At) {
         let end = self.end(id);
         let before = std::mem::replace(&mut end.state, EndState::Gone);
         let told = end.error.is_some() || (end.fin_sent && matches!(last, Payload::Fin));
         let unread: usize = end.inbox.drain(..).map(|bytes| bytes.len()).sum();
         self.effects.bytes_dropped += unread as u64;
-        // An end that is still opening has nothing to end: what arrives for it is answered with RST.
+        // An end that is still opening sends nothing. Segments that arrive for it get RST.
         if before == EndState::Open && !told {
             self.end(id).fin_sent = true;
             self.send(id, last, Duration::ZERO, now);

@@ -1,0 +1,119 @@
+//! File content: reads, writes and syncs, and damage to the medium.
+
+use bytes::Bytes;
+
+use super::{Change, Id, SECTOR, Store, sectors_of};
+
+impl Store {
+    pub(crate) fn read(&self, id: Id, offset: u64, len: usize) -> Vec<u8> {
+        self.files[&id].cache.read(offset, len)
+    }
+
+    pub(crate) fn write(&mut self, id: Id, offset: u64, bytes: Bytes) {
+        if bytes.is_empty() {
+            return;
+        }
+        self.recount(id, |file| {
+            for sector in sectors_of(offset, bytes.len()) {
+                file.unreadable.remove(&sector);
+            }
+            file.cache.write(offset, &bytes);
+            file.wait(Change::Write { offset, bytes });
+        });
+    }
+
+    pub(crate) fn set_len(&mut self, id: Id, len: u64) {
+        self.recount(id, |file| {
+            if len != file.cache.len() {
+                drop(file.unreadable.split_off(&len.div_ceil(SECTOR)));
+                file.cache.set_len(len);
+                file.wait(Change::SetLen(len));
+            }
+        });
+    }
+
+    /// Returns a mark and the number of pending bytes. A sync that starts now covers the changes before the mark.
+    pub(crate) fn begin_sync(&self, id: Id) -> (u64, u64) {
+        let file = &self.files[&id];
+        (file.changed, file.unsynced())
+    }
+
+    /// Makes the changes before `mark` durable, unless the disk was wiped during the sync.
+    pub(crate) fn sync(&mut self, id: Id, mark: u64) {
+        let Some(file) = self.files.get_mut(&id) else { return };
+        while file.pending.front().is_some_and(|pending| pending.number < mark) {
+            match file.pending.pop_front().expect("just seen").change {
+                Change::Write { offset, bytes } => file.durable.write(offset, &bytes),
+                Change::SetLen(len) => file.durable.set_len(len),
+            }
+        }
+    }
+
+    /// A failed sync on Linux: the pages count as clean, so no later sync writes them. The process still reads the new
+    /// content, but a power loss discards it.
+    pub(crate) fn fail_sync(&mut self, id: Id, mark: u64) {
+        let file = self.files.get_mut(&id).expect("it is open");
+        while file.pending.front().is_some_and(|pending| pending.number < mark) {
+            file.pending.pop_front();
+        }
+    }
+
+    // Damage.
+
+    /// Writes `bytes` at `place` instead of `offset`. The range at `offset` keeps its old content, and the file gets
+    /// the length that the correct write would give it. Returns false if the result equals that of the correct write.
+    pub(crate) fn misdirect(&mut self, id: Id, offset: u64, bytes: Bytes, place: u64) -> bool {
+        let mut before = self.read(id, offset, bytes.len());
+        before.resize(bytes.len(), 0);
+        let end = (offset + bytes.len() as u64).max(self.len(id));
+        let fits = bytes.len().min(end.saturating_sub(place) as usize);
+        if before == bytes || place == offset {
+            self.write(id, offset, bytes);
+            return false;
+        }
+        self.write(id, offset, before.into());
+        self.write(id, place, bytes.slice(..fits));
+        self.files.get_mut(&id).expect("an open file is there").rotten = true;
+        self.harmed.insert(id);
+        true
+    }
+
+    /// Makes the sector in the middle of the range unreadable. Returns false if the range has no data or the sector is
+    /// bad already.
+    pub(crate) fn spoil_sector(&mut self, id: Id, offset: u64, len: usize) -> bool {
+        let file = self.files.get_mut(&id).expect("an open file is there");
+        let end = file.cache.len().min(offset.saturating_add(len as u64));
+        self.harmed.insert(id);
+        offset < end && file.unreadable.insert((offset + (end - offset) / 2) / SECTOR)
+    }
+
+    /// Whether the range has no bad sector.
+    pub(crate) fn can_read(&self, id: Id, offset: u64, len: usize) -> bool {
+        let unreadable = &self.files[&id].unreadable;
+        unreadable.is_empty() || unreadable.range(sectors_of(offset, len)).next().is_none()
+    }
+
+    /// Makes all bad sectors readable again.
+    pub(crate) fn mend_sectors(&mut self) {
+        self.files.values_mut().for_each(|file| file.unreadable.clear());
+    }
+
+    /// Flips a bit in the middle of the range. Returns false if the range has no data.
+    pub(crate) fn rot(&mut self, id: Id, offset: u64, len: usize) -> bool {
+        let file = self.files.get_mut(&id).expect("an open file is there");
+        let end = file.cache.len().min(offset.saturating_add(len as u64));
+        if offset >= end {
+            return false;
+        }
+        file.rotten = true;
+        self.harmed.insert(id);
+        let at = offset + (end - offset) / 2;
+        for content in [&mut file.cache, &mut file.durable] {
+            if at < content.len() {
+                let byte = content.read(at, 1)[0] ^ 0x10;
+                content.write(at, &[byte]);
+            }
+        }
+        true
+    }
+}

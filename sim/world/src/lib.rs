@@ -1,0 +1,29 @@
+#![doc = include_str!("../README.md")]
+#![warn(missing_docs)]
+
+// These need no runtime.
+pub mod draw;
+pub mod hash;
+pub mod image;
+pub mod trace;
+
+// These run on madsim.
+#[cfg(madsim)]
+pub mod clock;
+#[cfg(madsim)]
+pub mod determinism;
+#[cfg(madsim)]
+pub mod disk;
+#[cfg(madsim)]
+mod machine;
+#[cfg(madsim)]
+pub mod net;
+#[cfg(madsim)]
+mod world;
+
+#[cfg(madsim)]
+pub use {
+    machine::{Io, Machine},
+    seedbed_io as io,
+    world::{Run, RunOptions, World, run},
+};
