@@ -17,9 +17,9 @@
 //!    time, in pieces that a frame can carry.
 //! 5. `Routes::region` asks whoever it takes for the region's leader, follows hints, goes through the replicas, pauses, until
 //!    there is an answer that no retry would change, or the deadline.
-//! 6. [`Router::call`](server::router::Router::call) calls its own node directly and the others by
-//!    [`Peers::call`](server::rpc::Peers::call): a checksummed frame on the connection of its [`Lane`](server::rpc::Lane).
-//!    There, [`rpc::serve`](server::rpc::serve) reads it and `node::Shared::answer` takes it to the replica.
+//! 6. [`Router::call`](rpc::router::Router::call) calls its own node directly and the others by
+//!    [`Peers::call`](rpc::Peers::call): a checksummed frame on the connection of its [`Lane`](rpc::Lane).
+//!    There, [`rpc::serve`](rpc::serve) reads it and `node::Shared::answer` takes it to the replica.
 //! 7. `Store::write` refuses it if the replica does not lead. [`Region::admit`](region::Region::admit) waits for memory (the
 //!    node's [`Buffer`](region::Buffer)) and for a place among the writes under way,
 //!    [`Region::validate`](region::Region::validate) checks the rows and makes a [`Command`](region::command::Command) of them,
@@ -55,7 +55,7 @@
 //!     manifest edit puts the outputs in the place of the inputs, which go when their last reader does.
 //!
 //! Whoever reads a byte that is not the one that was written says so by [`Region::noticed`](region::Region::noticed); then
-//! `server::mend` gets the state of another replica and puts it in the place of the damaged files (`region::damage` has the steps).
+//! `server::repair` gets the state of another replica and puts it in the place of the damaged files (`region::repair` has the steps).
 //!
 //! `SELECT .. FROM flights WHERE ..`:
 //!
@@ -87,11 +87,11 @@
 //! `CREATE MATERIALIZED VIEW delays AS SELECT carrier, avg(dep_delay) FROM flights GROUP BY carrier`, and how a row gets there:
 //!
 //! 21. [`sql::CreateView::resolve`] takes the query apart into legs and a fold, and lays out the view's rows: a view is a table
-//!     with a [`ViewDef`](meta::catalog::ViewDef), and steps 1 to 4 of its creation are a table's. The entry that makes it visible
+//!     with a [`ViewDef`](catalog::ViewDef), and steps 1 to 4 of its creation are a table's. The entry that makes it visible
 //!     starts its fill, a procedure of its own ([`meta::view`]): the view's regions hear that they are to be filled
-//!     ([`ViewChange::Begin`](region::request::ViewChange::Begin)), then the regions that it reads
-//!     ([`ViewChange::Attach`](region::request::ViewChange::Attach)).
-//! 22. From then on whoever leads such a region reads for the view (`server::fill`). It logs its term for the leg and says hello to
+//!     ([`ViewChange::Begin`](protocol::region::ViewChange::Begin)), then the regions that it reads
+//!     ([`ViewChange::Attach`](protocol::region::ViewChange::Attach)).
+//! 22. From then on whoever leads such a region reads for the view (`fill`). It logs its term for the leg and says hello to
 //!     each region of the view, through the logs of both; the answers say how far each of them is. `fill::plan::next` says what is
 //!     due: a window of sequences, for those that have not got it.
 //! 23. [`Region::leg_page`](region::Region::leg_page) reads a page of what changed in the window
@@ -100,7 +100,7 @@
 //! 24. The share arrives as [`Command::Absorb`](region::command::Command::Absorb). `Region::apply_absorb` takes it if it begins where
 //!     the region is, adds it to the state of the groups ([`view::Fold::apply`]), and writes rows and position in one entry.
 //! 25. When all have the window, the leader logs that: the next round begins, or the leg is live and follows what is written. When
-//!     all legs are, the view's regions hear that they may be read ([`ViewChange::Ready`](region::request::ViewChange::Ready)), and the
+//!     all legs are, the view's regions hear that they may be read ([`ViewChange::Ready`](protocol::region::ViewChange::Ready)), and the
 //!     catalog has the view as ready; or as failed, if a region says that it has a group which cannot be computed.
 //!
 //! `CREATE INDEX by_dest ON flights (dest)`:
@@ -132,10 +132,12 @@
 //! * [`frontend`]: statements of clients, through the regions.
 #![warn(missing_docs)]
 
+pub mod catalog;
 pub mod clock;
 pub mod disk;
 pub mod error;
 pub mod event;
+pub mod fill;
 pub mod format;
 pub mod frontend;
 pub mod log;
@@ -143,8 +145,10 @@ pub mod meta;
 pub mod metrics;
 pub mod net;
 pub mod options;
+pub mod protocol;
 pub mod raft;
 pub mod region;
+pub mod rpc;
 pub mod server;
 pub mod sql;
 pub mod storage;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arrow::array::RecordBatch;
+use engine::catalog::TableDef;
 use engine::clock::OsClock;
 use engine::disk::OsDisk;
 use engine::event::Events;
 use engine::frontend::{Output, Session};
-use engine::meta::catalog::TableDef;
-use engine::meta::request::{MetaAnswer, MetaRequest};
 use engine::net::OsNet;
 use engine::options::Options;
-use engine::server::message::{Request, Response};
+use engine::protocol::meta::{MetaAnswer, MetaRequest};
+use engine::protocol::{Request, Response};
 use engine::server::{Node, NodeConfig, Seams};
 use engine::types::{NodeId, RegionId};
 use tempfile::TempDir;

@@ -6,12 +6,12 @@ use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray}
 use bytes::Bytes;
 use divan::Bencher;
 use divan::counter::ItemsCount;
+use engine::catalog::{PartitionRule, TableDef};
 use engine::disk::OsDisk;
 use engine::event::Events;
-use engine::meta::catalog::{PartitionRule, TableDef};
 use engine::options::Options;
+use engine::protocol::region::{ScanRequest, WriteRequest};
 use engine::raft::{Change, Machine};
-use engine::region::request::{ScanRequest, WriteRequest};
 use engine::region::{BlockCache, Buffer, Region, ReplicaSpec};
 use engine::types::{
     Column, ColumnId, ColumnType, Incarnation, LogId, RegionId, ReplicaId, Schema, TableId, encode_batch,

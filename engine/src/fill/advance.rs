@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::Reader;
+use super::reader::Reader;
 use crate::region::command::Command;
 use crate::types::{LegId, Sequence};
 
@@ -27,7 +27,7 @@ impl Reader<'_> {
 
     /// Until another one leads.
     pub(super) async fn advance_all(&self) {
-        let options = self.node.options();
+        let options = self.context.options;
         let mut reached = self.reached.subscribe();
         loop {
             let again = async {
@@ -54,7 +54,7 @@ impl Reader<'_> {
             if legs.is_empty() {
                 continue;
             }
-            let command = Command::Advance { legs, at: self.node.now() };
+            let command = Command::Advance { legs, at: self.context.clock.now() };
             if let Err(err) = self.group.propose(command.encode()).await {
                 tracing::debug!(region = %self.region.region(), %err, "how far views are was not logged");
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Reader;
+use super::reader::Reader;
 use crate::error::{Error, Result};
 use crate::region::command::{Command, decode_outcome};
 use crate::region::index::Backfill;
@@ -19,7 +19,7 @@ impl Reader<'_> {
     /// Chunk by chunk, until another one leads: one index after the other, and others while one has to wait for its rate.
     pub(super) async fn backfill_all(&self) {
         let mut changes = self.region.watch_legs();
-        let mut pauses = self.node.options().pauses();
+        let mut pauses = self.context.options.pauses();
         let mut due: BTreeMap<IndexId, Instant> = BTreeMap::new();
         loop {
             changes.borrow_and_update();
@@ -42,7 +42,7 @@ impl Reader<'_> {
             match self.backfill(&index, backfill).await {
                 Ok(until) => {
                     due.insert(index.id, until);
-                    pauses = self.node.options().pauses();
+                    pauses = self.context.options.pauses();
                 }
                 Err(err) => {
                     tracing::debug!(region = %self.region.region(), %err, "a backfill was interrupted");
@@ -54,7 +54,7 @@ impl Reader<'_> {
 
     /// Logs the chunk that is due. Answers when the next one is, by the rate of the index.
     async fn backfill(&self, index: &IndexDef, backfill: Backfill) -> Result<Instant> {
-        let (options, started) = (self.node.options(), Instant::now());
+        let (options, started) = (self.context.options, Instant::now());
         // What takes longer than a second at the rate that it may have is cut: another rate, or a pause, is heard of in between.
         let rows = options.fill_chunk_rows.min(options.write_batch_rows);
         let rows = index.rate_limit.map_or(rows, |rate| rate.min(rows));

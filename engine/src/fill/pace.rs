@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::region::leg::Leg;
+use crate::region::fill::progress::Leg;
 use crate::types::Sequence;
 
 /// Rounds that may be as long as the one before.

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::region::leg::Leg;
+use crate::region::fill::progress::Leg;
 use crate::types::{FillPosition, Position, RegionId, Sequence, Timestamp};
 
 /// What is known of a destination.
@@ -134,7 +134,7 @@ pub(super) fn rows(leg: &Leg, destinations: &BTreeMap<RegionId, Destination>) ->
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::meta::catalog::{PartitionRule, TableDef};
+    use crate::catalog::{PartitionRule, TableDef};
     use crate::types::{Column, ColumnId, ColumnType, Key, ProcedureId, Schema, TableId};
 
     const S: fn(u64) -> Sequence = Sequence;

@@ -1,158 +1,49 @@
-//! Fills views: whoever leads a region that a view reads sends what its rows come to, first all of them, then what is written.
+//! The loop that a feeder's leader runs for each leg: take the epoch, fence the view's regions, then do what [`plan`] says.
 //!
-//! There is one loop, from the first row to the last one that is ever written: [`plan::next`] says what to do, this is its edge.
-//!
-//! 1. *Reign*: the leader of the feeder's region logs an epoch for the leg (its term, and which attempt it is); from then on nothing of
-//!    an earlier attempt counts here, of whatever leader.
-//! 2. *Greet*: it says hello to each region of the view, through that region's log; nothing of a leader before it counts there any
-//!    more either, however late it comes. The answer is how far that region is.
-//! 3. It sends the window that is due, from where each destination is, in batches (`send`).
-//! 4. When all destinations have the window, it logs the end of the round; of legs that are live an entry says now and then how far
-//!    all of them are (`advance`).
-//!
-//! What is different from PranaDB's method (issue 586): it switches from versions to a live feed at the end. Here the live feed is
-//! windows too, of what is new since the last one: sequences are dense, so few sequences are few rows, and no moment is unlike the
-//! others. They follow the log: each ends where a write ended, and a region of the view gets it at once, so it shows what the table's
-//! region showed at some time. Only a view that is far behind is sent all that is new in one long window, in key order and page by
-//! page: a row that was written often is sent once, and files are read once. A destination for which a stretch has nothing is sent nothing, except now and then a batch without rows, so that a leader
-//! which takes over does not read the stretch again.
-//!
-//! Indexes are filled by the same leader, in a simpler way: see `backfill`.
-//!
-//! Not here: what is due (`plan`), what a batch does (`region::absorb`), when a view may be read (`meta`).
-
-mod advance;
-mod backfill;
-mod pace;
-mod plan;
-#[cfg(test)]
-mod scripts;
-mod send;
+//! Any error ends the attempt. The next attempt takes a new epoch and asks the view's regions for their positions again, so the loop
+//! keeps nothing in memory that a new leader would need.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use self::advance::Reached;
-use self::pace::Pace;
-use self::plan::{Destination, Next};
-use super::message::{Request, Response};
-use super::node::Shared;
-use super::store::{Replica, State};
+use super::Context;
+use super::advance::Reached;
+use super::pace::Pace;
+use super::plan::{self, Destination, Next};
+use crate::catalog::TableDef;
 use crate::error::{Error, Result};
-use crate::meta::catalog::TableDef;
-use crate::meta::request::MetaRequest;
+use crate::protocol::meta::MetaRequest;
+use crate::protocol::region::Taken;
+use crate::protocol::{Request, Response};
 use crate::raft::Group;
 use crate::region::Region;
 use crate::region::command::{Command, LegAnswer, decode_answer};
-use crate::region::leg::{Leg, LegStep, next_epoch};
-use crate::region::request::Taken;
-use crate::types::{LegId, RegionId, ReplicaId, Sequence, Source, TableId};
+use crate::region::fill::progress::{Leg, LegStep, next_epoch};
+use crate::types::{LegId, RegionId, Sequence, Source};
 use crate::view::Program;
-
-/// Reads a replica for views and indexes, until it is dropped.
-struct Reading {
-    replica: Arc<Replica>,
-    task: JoinHandle<()>,
-}
-
-impl Drop for Reading {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-/// Keeps a reader for each of them, for as long as the node is there.
-pub(super) async fn work(node: Weak<Shared>) {
-    let mut readers: BTreeMap<ReplicaId, Reading> = BTreeMap::new();
-    loop {
-        let Some(strong) = node.upgrade() else { return };
-        let look_again = sleep(Duration::from_millis(strong.options().retry_max_ms));
-        let store = strong.store().ok();
-        let feeding = store.as_ref().map(|store| store.feeding()).unwrap_or_default();
-        let is_there = |replica: &Arc<Replica>| feeding.iter().any(|other| Arc::ptr_eq(other, replica));
-        readers.retain(|_, reading| is_there(&reading.replica) && !reading.task.is_finished());
-        for replica in &feeding {
-            readers.entry(replica.group.replica()).or_insert_with(|| {
-                let task = tokio::spawn(read_whenever_leading(node.clone(), replica.clone()));
-                Reading { replica: replica.clone(), task }
-            });
-        }
-        drop(strong);
-        match store {
-            None => look_again.await,
-            Some(store) => tokio::select! {
-                biased;
-                () = store.feeding_changed() => {}
-                () = look_again => {}
-            },
-        }
-    }
-}
-
-/// Waits until a view has what a region that it reads has, as far as that decides whether it may be read; not when another replica
-/// leads, and `within` at most.
-pub(super) async fn until_level(replica: &Replica, view: TableId, within: Duration) {
-    let State::Region(region) = &replica.state else { return };
-    let mut changes = region.watch_legs();
-    let level = async { while !region.is_level(view) && changes.changed().await.is_ok() {} };
-    tokio::select! {
-        biased;
-        () = replica.group.deposed() => {}
-        _ = timeout(within, level) => {}
-    }
-}
-
-async fn read_whenever_leading(node: Weak<Shared>, replica: Arc<Replica>) {
-    let State::Region(region) = &replica.state else { return };
-    loop {
-        let standing = replica.group.standing();
-        let Some(node) = node.upgrade() else { return };
-        let pause = Duration::from_millis(node.options().retry_min_ms);
-        if !standing.is_leader {
-            let soon = Duration::from_millis(node.options().retry_max_ms);
-            drop(node);
-            // (The time bounds how long a reader outlives its node.)
-            let _ = timeout(soon, replica.group.changed(&standing)).await;
-            continue;
-        }
-        let (active, reached) = (Mutex::new(Instant::now()), Reached::new(BTreeMap::new()));
-        let (group, term) = (&replica.group, standing.term);
-        let reader = Reader { node: &node, group, region, term, active: &active, reached: &reached, epoch: 0 };
-        tokio::select! {
-            biased;
-            () = replica.group.deposed() => {}
-            () = reader.read_all() => {}
-            () = reader.advance_all() => {}
-            () = reader.backfill_all() => {}
-        }
-        drop(node);
-        sleep(pause).await;
-    }
-}
 
 /// Reads for all legs and indexes of a region, while its leader leads.
 #[derive(Clone, Copy)]
-struct Reader<'a> {
-    node: &'a Shared,
-    group: &'a Group,
-    region: &'a Region,
-    term: u64,
+pub(super) struct Reader<'a> {
+    pub context: Context<'a>,
+    pub group: &'a Group,
+    pub region: &'a Region,
+    pub term: u64,
     /// When it began to; of a leg, when that got on last, or had nothing to do.
-    active: &'a Mutex<Instant>,
+    pub active: &'a Mutex<Instant>,
     /// How far the live ones are.
-    reached: &'a Reached,
+    pub reached: &'a Reached,
     /// Of the attempt at hand, see [`next_epoch`].
-    epoch: u64,
+    pub epoch: u64,
 }
 
 /// Why a leg is not read any more, for now.
-enum End {
+pub(super) enum End {
     /// Another one leads, or the leg is gone.
     Over,
     /// It cannot go on, ever.
@@ -169,7 +60,7 @@ impl From<Error> for End {
 
 impl Reader<'_> {
     /// Until another one leads.
-    async fn read_all(&self) {
+    pub(super) async fn read_all(&self) {
         let mut changes = self.region.watch_legs();
         let mut reading = FuturesUnordered::new();
         let mut known = BTreeSet::new();
@@ -204,7 +95,7 @@ impl Reader<'_> {
 
     /// Until the leg is gone, or another one leads.
     async fn read(&self, leg: LegId) {
-        let mut pauses = self.node.options().pauses();
+        let mut pauses = self.context.options.pauses();
         let active = Mutex::new(self.active());
         loop {
             let last = self.region.leg(leg).map(|leg| leg.epoch);
@@ -224,8 +115,8 @@ impl Reader<'_> {
                 return;
             }
             // What went well for long is tried again soon.
-            if begun.elapsed() > Duration::from_millis(self.node.options().retry_max_ms) {
-                pauses = self.node.options().pauses();
+            if begun.elapsed() > Duration::from_millis(self.context.options.retry_max_ms) {
+                pauses = self.context.options.pauses();
             }
             sleep(pauses.next_pause()).await;
         }
@@ -240,7 +131,7 @@ impl Reader<'_> {
     }
 
     async fn try_reign(&self, id: LegId) -> Result<std::convert::Infallible, End> {
-        let options = self.node.options();
+        let options = self.context.options;
         let first = self.log(id, LegStep::Reign).await?;
         if first.failed.is_none() {
             self.refuse_if_stale(&first)?;
@@ -289,7 +180,7 @@ impl Reader<'_> {
             match next {
                 Next::Broken(message) => return Err(End::Failed(message)),
                 Next::Round { goes_live } => {
-                    let at = self.node.now();
+                    let at = self.context.clock.now();
                     let rows = plan::rows(&leg, &destinations);
                     let now = self.log(id, LegStep::Round { done: leg.round, goes_live, rows, at }).await?;
                     if let Some(upto) = now.upto.filter(|_| now.rate_limit.is_none()) {
@@ -332,13 +223,13 @@ impl Reader<'_> {
     }
 
     /// The leg has no reason to be given up, however long its round is.
-    fn gets_on(&self) {
+    pub(super) fn gets_on(&self) {
         *self.active.lock().expect("no panic holds the lock") = Instant::now();
     }
 
     /// A view that is paused, or whose regions cannot be written, is given up in the end.
     fn refuse_if_stale(&self, leg: &Leg) -> Result<(), End> {
-        let (options, now) = (self.node.options(), self.node.now());
+        let (options, now) = (self.context.options, self.context.clock.now());
         let kept = leg.pinned().map_or(0, |pinned| self.region.bytes_since(pinned));
         let limits = (options.fill_stale_bytes, options.fill_stale_ms);
         match plan::stale(leg, kept, self.active().elapsed(), now, limits) {
@@ -361,16 +252,16 @@ impl Reader<'_> {
     }
 
     /// Asks the leader of a region of the view.
-    async fn ask(&self, view: &TableDef, region: RegionId, request: Request) -> Result<Taken> {
+    pub(super) async fn ask(&self, view: &TableDef, region: RegionId, request: Request) -> Result<Taken> {
         let def = view.regions.iter().find(|def| def.id == region).ok_or(Error::RegionNotFound { region })?;
-        let within = Duration::from_millis(self.node.options().statement_timeout_ms);
-        match self.node.frontend().ask_leader(def, &request, within).await? {
+        let within = Duration::from_millis(self.context.options.statement_timeout_ms);
+        match self.context.frontend.ask_leader(def, &request, within).await? {
             Response::Taken(taken) => Ok(taken),
             other => Err(Error::Unknown { message: format!("{other:?} is no answer to {}", request.kind().name()) }),
         }
     }
 
-    fn refused(&self, taken: Taken) -> End {
+    pub(super) fn refused(&self, taken: Taken) -> End {
         match taken {
             Taken::Failed { message } => End::Failed(message),
             Taken::Deposed { epoch } if epoch > self.epoch => End::Over,
@@ -390,8 +281,8 @@ impl Reader<'_> {
     /// Tells meta that the view has failed.
     async fn report(&self, view: &TableDef, reason: &str) -> Result<()> {
         let request = MetaRequest::FailView { view: view.id, reason: reason.to_string() };
-        let within = Duration::from_millis(self.node.options().statement_timeout_ms);
-        self.node.frontend().ask_meta(request, within).await.map(drop)
+        let within = Duration::from_millis(self.context.options.statement_timeout_ms);
+        self.context.frontend.ask_meta(request, within).await.map(drop)
     }
 
     /// Waits until the leg is detached.

@@ -20,14 +20,15 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::plan::{Destination, Window};
-use super::{End, Reader};
+use super::reader::{End, Reader};
+use crate::catalog::TableDef;
 use crate::error::Error;
 use crate::event::Event;
 use crate::frontend::split;
-use crate::meta::catalog::TableDef;
-use crate::region::leg::{Leg, LegPage, Limit};
-use crate::region::request::{Absorb, Taken};
-use crate::server::message::Request;
+use crate::protocol::Request;
+use crate::protocol::region::{Absorb, Taken};
+use crate::region::fill::progress::Leg;
+use crate::region::fill::source::{LegPage, Limit};
 use crate::types::{FillPosition, LegId, Op, Position, RegionId, Sequence, Source, encode_batch};
 use crate::view::{self, Program};
 
@@ -88,7 +89,7 @@ impl Reader<'_> {
         window: Window,
         destinations: &mut BTreeMap<RegionId, Destination>,
     ) -> Result<(), End> {
-        let options = self.node.options();
+        let options = self.context.options;
         let table = &leg.view;
         let chunk_rows = table.view.as_ref().and_then(|view| view.chunk_rows).unwrap_or(options.fill_chunk_rows);
         // What takes longer than a second at the rate that it may have is cut: another rate, or a pause, is heard of between pages.
@@ -190,7 +191,7 @@ impl Reader<'_> {
 
     /// Of a page: `chunk` rows. `at_once`: all that became of `width` rows, if that fits a message.
     fn limit(&self, chunk: usize, width: u64, at_once: bool) -> Limit {
-        let options = self.node.options();
+        let options = self.context.options;
         let frame = usize::try_from(options.rpc_frame_bytes / 4).unwrap_or(usize::MAX);
         let bytes = usize::try_from(options.fill_chunk_bytes).unwrap_or(usize::MAX).min(frame);
         // (A row that has changed is two: what it was, and what it is.)
@@ -218,7 +219,7 @@ impl Reader<'_> {
     /// Has a region of the view take a batch. As often as it takes: one that was taken already is answered like one that is.
     async fn deliver(&self, view: &TableDef, region: RegionId, batch: Absorb, mut turn: Turn) -> Result<(), End> {
         let (feeder, replica, events, rows) =
-            (self.region.region(), self.group.replica(), self.node.events(), batch.changes);
+            (self.region.region(), self.group.replica(), self.context.events, batch.changes);
         events.emit(|| Event::BatchSent {
             region: feeder,
             replica,

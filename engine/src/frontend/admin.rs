@@ -9,9 +9,9 @@ use tokio::time::sleep;
 use super::deadline::Deadline;
 use super::route::{all_answered, mismatch};
 use super::{Frontend, Output};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{RegionDef, TableDef};
-use crate::server::message::{Request, Response};
+use crate::protocol::{Request, Response};
 use crate::sql::AdminVerb;
 use crate::types::{NodeId, RegionId, ReplicaId};
 

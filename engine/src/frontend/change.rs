@@ -22,8 +22,8 @@ use super::session::Session;
 use super::snapshot::Snapshot;
 use super::view::refuse_view;
 use super::write::{Images, Written};
+use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::TableDef;
 use crate::sql::{self, Change, Statement, TARGET, Tables, for_column, invalid, is_default, suggest, to_column};
 use crate::types::{Key, MergeMode, Op, Timestamp};
 

@@ -31,11 +31,11 @@ use super::scan::RegionTable;
 use super::snapshot::Snapshot;
 use super::system::batch;
 use super::{Frontend, Output, Session};
+use crate::catalog::TableDef;
+use crate::catalog::columns::is_hidden;
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::TableDef;
-use crate::meta::catalog::columns::is_hidden;
-use crate::meta::request::ViewStatus;
-use crate::region::request::{LegStatus, PositionStatus};
+use crate::protocol::meta::ViewStatus;
+use crate::protocol::region::{LegStatus, PositionStatus};
 use crate::sql::{JobVerb, Statement, Tables, invalid, parse, show_value};
 use crate::types::{Column, ColumnType, FillPosition, RegionId, Schema, Sequence, Value};
 

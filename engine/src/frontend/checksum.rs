@@ -9,9 +9,9 @@ use futures::future::join_all;
 use super::deadline::Deadline;
 use super::system::{batch, texts};
 use super::{Frontend, Output};
+use crate::catalog::RegionDef;
 use crate::error::Result;
-use crate::meta::catalog::RegionDef;
-use crate::region::request::{Checksum, Moment};
+use crate::protocol::region::{Checksum, Moment};
 use crate::types::{NodeId, RegionId, ReplicaId};
 
 /// What a replica says, or why it does not.

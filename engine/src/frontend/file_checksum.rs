@@ -16,7 +16,7 @@ use arrow::util::display::{ArrayFormatter, FormatOptions};
 use crc32fast::Hasher;
 
 use crate::error::{Error, Invalid, Result};
-use crate::region::request::FileName;
+use crate::protocol::region::FileName;
 use crate::types::{try_encode_batch, with_one_nan};
 
 /// Rows that are converted and hashed at a time.

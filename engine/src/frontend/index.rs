@@ -1,5 +1,5 @@
 //! Statements about indexes. An index is a part of its table's schema: it comes and goes by an ALTER, and the regions' leaders
-//! backfill it by themselves (`server::fill`).
+//! backfill it by themselves (`fill`).
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use super::jobs::Job;
 use super::route::{all_answered, mismatch};
 use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
+use crate::catalog::{IndexState, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{IndexState, TableDef};
-use crate::meta::request::MetaRequest;
-use crate::region::request::{IndexCheck, IndexStatus};
-use crate::server::message::{Request, Response};
+use crate::protocol::meta::MetaRequest;
+use crate::protocol::region::{IndexCheck, IndexStatus};
+use crate::protocol::{Request, Response};
 use crate::types::{Alteration, ColumnId, Condition, IndexDef, Predicate, Schema};
 
 impl Session {

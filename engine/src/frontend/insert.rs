@@ -15,8 +15,8 @@ use super::parquet_file::parquet_reader;
 use super::session::Session;
 use super::view::refuse_view;
 use super::write::{Images, Written};
+use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::TableDef;
 use crate::sql::{Evaluator, Insert, Source, invalid, suggest, to_column};
 use crate::types::{Column, Op};
 

@@ -56,14 +56,14 @@ pub use self::parquet_file::parquet_reader;
 pub use self::partition::split;
 use self::route::Routes;
 pub use self::session::Session;
+use crate::catalog::RegionDef;
 use crate::clock::Clock;
 use crate::error::Result;
 use crate::event::Events;
-use crate::meta::catalog::RegionDef;
-use crate::meta::request::{MetaAnswer, MetaRequest};
 use crate::options::Options;
-use crate::server::message::{Request, Response};
-use crate::server::router::Router;
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::protocol::{Request, Response};
+use crate::rpc::router::Router;
 use crate::sql::Planner;
 use crate::types::NodeId;
 

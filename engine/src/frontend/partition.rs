@@ -5,8 +5,8 @@ use arrow::compute::kernels::{boolean, cmp};
 use arrow::compute::take_record_batch;
 use arrow::error::ArrowError;
 
+use crate::catalog::{CompareOp, PartitionExpr, PartitionRule, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{CompareOp, PartitionExpr, PartitionRule, TableDef};
 use crate::sql::partition::compare;
 use crate::types::{ColumnType, Condition, Key, Predicate, Schema, Value, encode_key, encode_keys};
 
@@ -220,7 +220,7 @@ mod tests {
     use arrow::datatypes::Int32Type;
 
     use super::*;
-    use crate::meta::catalog::RegionDef;
+    use crate::catalog::RegionDef;
     use crate::sql::{Planner, Statement, parse};
     use crate::types::{RegionId, TableId, Timestamp};
 

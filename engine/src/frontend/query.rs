@@ -22,8 +22,8 @@ use super::scan::{RegionScan, RegionTable};
 use super::snapshot::Snapshot;
 use super::write::another_table;
 use super::{Frontend, Output};
+use crate::catalog;
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog;
 use crate::sql::{Insert, Planner, Source, Statement, TARGET, Tables, explain_view, invalid};
 use crate::view::use_exact_sums;
 

@@ -11,17 +11,17 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::deadline::Deadline;
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, IoKind, Result};
 use crate::event::{Event, Events};
-use crate::meta::catalog::{RegionDef, TableDef};
-use crate::meta::request::{MetaAnswer, MetaRequest, ProcedureStatus, ViewStatus};
 use crate::metrics::Sample;
 use crate::options::Options;
-use crate::region::request::{
+use crate::protocol::meta::{MetaAnswer, MetaRequest, ProcedureStatus, ViewStatus};
+use crate::protocol::region::{
     Checksum, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanRequest, SstStatus,
 };
-use crate::server::message::{Request, Response};
-use crate::server::router::Router;
+use crate::protocol::{Request, Response};
+use crate::rpc::router::Router;
 use crate::sql::suggest;
 use crate::types::{NodeId, RegionId};
 

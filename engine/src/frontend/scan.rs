@@ -29,11 +29,11 @@ use super::index::choose;
 use super::partition::prune;
 use super::route::mismatch;
 use super::snapshot::Snapshot;
+use crate::catalog::columns::{self, is_hidden};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::columns::{self, is_hidden};
-use crate::meta::catalog::{RegionDef, TableDef};
-use crate::region::request::{ScanAnswer, ScanRequest};
-use crate::server::message::{Request, Response};
+use crate::protocol::region::{ScanAnswer, ScanRequest};
+use crate::protocol::{Request, Response};
 use crate::sql::to_value;
 use crate::types::{
     Column, ColumnType, Condition, IndexId, Key, Predicate, ReadOrder, Value, decode_batch, decode_key, encode_keys,

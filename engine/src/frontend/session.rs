@@ -15,7 +15,7 @@ use super::deadline::Deadline;
 use super::route::mismatch;
 use super::{Frontend, Output};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::request::{MetaAnswer, MetaRequest};
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::sql::{self, Setting, Statement};
 use crate::types::{RegionId, RequestId, SessionId};
 

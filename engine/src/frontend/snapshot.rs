@@ -14,8 +14,8 @@ use futures::future::try_join_all;
 
 use super::deadline::Deadline;
 use super::route::Routes;
+use crate::catalog::RegionDef;
 use crate::error::Result;
-use crate::meta::catalog::RegionDef;
 use crate::types::{RegionId, Sequence, TableId, Timestamp};
 
 /// See the module.

@@ -13,11 +13,11 @@ use futures::future::join_all;
 
 use super::deadline::Deadline;
 use super::{Frontend, Output};
+use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::TableDef;
-use crate::meta::request::ProcedureStatus;
 use crate::metrics::Sample;
-use crate::region::request::{PinStatus, ReplicaStatus, SstStatus};
+use crate::protocol::meta::ProcedureStatus;
+use crate::protocol::region::{PinStatus, ReplicaStatus, SstStatus};
 use crate::sql::partition::show_rule;
 use crate::sql::{invalid, suggest};
 use crate::types::{IndexId, NodeId, RegionId, ReplicaId};

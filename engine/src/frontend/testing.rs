@@ -13,19 +13,19 @@ use bytes::Bytes;
 use tokio::time::sleep;
 
 use super::{Frontend, Session};
+use crate::catalog::{CreateTable, IndexState, PartitionRule, RegionDef, TableDef};
 use crate::clock::Clock;
 use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events, Listen};
-use crate::meta::catalog::{CreateTable, IndexState, PartitionRule, RegionDef, TableDef};
-use crate::meta::request::{MetaAnswer, MetaRequest, ProcedureStatus};
 use crate::metrics::Sample;
 use crate::options::Options;
-use crate::region::request::{
+use crate::protocol::meta::{MetaAnswer, MetaRequest, ProcedureStatus};
+use crate::protocol::region::{
     Checksum, IndexCheck, IndexStatus, Moment, PinStatus, ReplicaStatus, ScanAnswer, ScanRequest, SstStatus,
     WriteAnswer, WriteRequest,
 };
-use crate::server::message::{Request, Response};
-use crate::server::router::{Remote, Router};
+use crate::protocol::{Request, Response};
+use crate::rpc::router::{Remote, Router};
 use crate::types::{
     Alteration, Column, ColumnDefault, ColumnType, Condition, IndexDef, Key, LogId, NodeId, Place, Position,
     ProcedureId, ReadOrder, RegionId, ReplicaId, RequestId, Schema, Sequence, SessionId, TableId, Timestamp, Value,

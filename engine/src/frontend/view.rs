@@ -1,6 +1,6 @@
 //! Statements about materialized views and their fills.
 //!
-//! `CREATE MATERIALIZED VIEW` is answered when the view is in the catalog: its fill goes on by itself (`server::fill`). What is
+//! `CREATE MATERIALIZED VIEW` is answered when the view is in the catalog: its fill goes on by itself (`fill`). What is
 //! shown of it here is what the logs of the regions say, so it holds whoever leads next.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,10 +15,10 @@ use super::jobs::Job;
 use super::route::mismatch;
 use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
+use crate::catalog::{CreateTable, PlanVersion, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{CreateTable, PlanVersion, TableDef};
-use crate::meta::request::{Control, MetaAnswer, MetaRequest, ViewStatus};
-use crate::region::request::{LegStatus, PositionStatus};
+use crate::protocol::meta::{Control, MetaAnswer, MetaRequest, ViewStatus};
+use crate::protocol::region::{LegStatus, PositionStatus};
 use crate::sql::{CreateView, JobVerb, redefine_view};
 use crate::types::{ProcedureId, RegionId, TableId};
 

@@ -15,10 +15,10 @@ use super::file_checksum::IngestedFile;
 use super::partition::split;
 use super::route::mismatch;
 use super::session::OpenStatement;
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{RegionDef, TableDef};
-use crate::region::request::{WriteAnswer, WriteRequest};
-use crate::server::message::{Request, Response};
+use crate::protocol::region::{WriteAnswer, WriteRequest};
+use crate::protocol::{Request, Response};
 use crate::sql::to_column;
 use crate::types::{
     Column, Key, Op, ROW_BYTES, RegionId, Sequence, Value, encode_batch, encode_keys, row_bytes, with_one_nan,

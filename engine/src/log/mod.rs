@@ -16,7 +16,7 @@
 //! - A segment is deleted with all before it, when no wanted entry stands in them, and after what else only they say
 //!   was durably said again.
 //!
-//! Not here: what an entry means, when a log is purged (a flush decides, and `server::store` when it has grown long), repair of damage (`region::damage`; of a log that
+//! Not here: what an entry means, when a log is purged (a flush decides, and `server::store` when it has grown long), repair of damage (`region::repair`; of a log that
 //! does not open, the replicas are replaced), and a guard against two processes that open one log (the node's identity file is).
 
 mod index;

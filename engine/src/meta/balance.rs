@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::region::request::ReplicaStatus;
+use crate::protocol::region::ReplicaStatus;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
 /// A leader that is to hand over.

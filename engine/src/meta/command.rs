@@ -6,12 +6,12 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::CreateTable;
-use super::request::Control;
+use crate::catalog::CreateTable;
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::format;
 use crate::options::Options;
+use crate::protocol::meta::Control;
 use crate::types::{Alteration, NodeId, ProcedureId, RegionId, ReplicaId, SessionId, TableId, Timestamp};
 
 /// Names a statement: a session, and which statement of it.

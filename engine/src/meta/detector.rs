@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::catalog::RegionDef;
 use super::procedure::{Procedure, ProcedureState};
 use super::state::MetaState;
+use crate::catalog::RegionDef;
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId};
 
 /// How long each node has been silent.
@@ -191,8 +191,8 @@ pub fn left_behind(state: &MetaState, node: NodeId, live: &BTreeSet<NodeId>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::CreateTable;
     use crate::error::{Error, Invalid};
-    use crate::meta::catalog::CreateTable;
     use crate::meta::tests::{bootstrap, create, table, view};
     use crate::meta::{Command, Progress};
     use crate::types::SessionId;

@@ -20,13 +20,11 @@
 //! make or drop a replica (`server`), and whether a table's columns and partitions make sense (`sql` checked them).
 
 mod balance;
-pub mod catalog;
 mod command;
 mod detector;
 mod machine;
 mod place;
 mod procedure;
-pub mod request;
 mod runner;
 mod service;
 mod state;
@@ -48,8 +46,12 @@ pub use service::Service;
 pub use state::{Answer, MetaState};
 
 use crate::error::Result;
-use crate::server::message::{Request, Response};
+use crate::protocol::{Request, Response};
 use crate::types::NodeId;
+
+// Former paths.
+#[doc(hidden)]
+pub use crate::{catalog, protocol::meta as request};
 
 /// The raft group that the catalog is kept in, seen from one of its replicas.
 #[async_trait]

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::catalog::RegionDef;
+use crate::catalog::RegionDef;
 use crate::types::{NodeId, RegionId, ReplicaId, TableId};
 
 /// What a node has of the tables that exist or are being created.

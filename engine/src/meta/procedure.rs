@@ -33,11 +33,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{RegionDef, TableDef};
 use super::command::{Progress, Reached, StatementId, Step};
 use super::view::{After, Doing, ViewWork};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::server::message::{ProcedureRef, Replacement, Request, Response};
+use crate::protocol::{ProcedureRef, Replacement, Request, Response};
 use crate::types::{IndexId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId};
 
 /// A procedure that has not ended.

@@ -22,7 +22,7 @@ use crate::clock::Clock;
 use crate::error::{Error, Invalid, IoKind, Result};
 use crate::event::{Event, Events};
 use crate::options::Options;
-use crate::server::message::{Request, Response};
+use crate::protocol::{Request, Response};
 use crate::types::{NodeId, ProcedureId, RegionId};
 
 /// Drives the procedures while this replica leads. Each step that it records is an [`Event::ProcedureStep`], once: here,

@@ -7,18 +7,18 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::Group;
-use super::catalog::TableDef;
 use super::command::{Command, Decision, Limits, Outcome, Reached, StatementId};
 use super::machine::Machine;
 use super::procedure::Procedure;
-use super::request::{MetaAnswer, MetaRequest, ProcedureStatus, ViewStatus};
 use super::runner::Obstacles;
 use super::state::{Answer, MetaState};
 use super::view::{View, ViewState};
+use crate::catalog::TableDef;
 use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::event::Events;
 use crate::options::Options;
+use crate::protocol::meta::{MetaAnswer, MetaRequest, ProcedureStatus, ViewStatus};
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId};
 
 /// The meta group's door on one node. Elsewhere than on the leader's everything is answered `NotLeader`.

@@ -24,10 +24,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{RegionDef, TableDef};
 use super::command::{Command, Decision, Entry, Limits, Outcome, Progress, StatementId, Step, decode, encode};
 use super::procedure::{Next, Procedure, ProcedureState};
 use super::view::{Doing, Then, View, ViewState, ViewWork};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, Schema, SessionId, TableId, Timestamp};
 

@@ -17,12 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{RegionDef, TableDef};
 use super::command::Step;
 use super::procedure::{Action, Target};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::region::request::{LegStatus, ViewChange};
-use crate::server::message::{ProcedureRef, Request, Response};
+use crate::protocol::region::{LegStatus, ViewChange};
+use crate::protocol::{ProcedureRef, Request, Response};
 use crate::types::{NodeId, ProcedureId, RegionId, TableId, Timestamp};
 
 /// A view of the catalog: how far it is, and what is wanted of it.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{CreateTable, TableDef};
+use crate::catalog::{CreateTable, TableDef};
 use crate::types::{Alteration, NodeId, ProcedureId, ReplicaId, SessionId, TableId, Timestamp};
 
 /// A request to the leader of the meta group.

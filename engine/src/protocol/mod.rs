@@ -1,18 +1,21 @@
 //! The messages between nodes. What a frame carries is [`Request`] or the `Result` of a [`Response`], by postcard.
 
+pub mod meta;
+pub mod region;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::error::Result;
-use crate::meta::catalog::TableDef;
-use crate::meta::request::{MetaAnswer, MetaRequest};
-use crate::metrics::Sample;
-use crate::region::request::{
+use self::meta::{MetaAnswer, MetaRequest};
+use self::region::{
     Absorb, Checksum, IndexCheck, IndexStatus, LegStatus, Lent, Moment, PinStatus, PositionStatus, ReplicaStatus,
     ScanAnswer, ScanRequest, SstStatus, Taken, ViewChange, WriteAnswer, WriteRequest,
 };
+use crate::catalog::TableDef;
+use crate::error::Result;
+use crate::metrics::Sample;
 use crate::types::{IndexId, LogId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, Source, TableId, Timestamp};
 
 /// What one node asks of another.

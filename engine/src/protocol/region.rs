@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::meta::catalog::TableDef;
+use crate::catalog::TableDef;
 use crate::types::{
     FillPosition, IndexId, LegId, LogId, NodeId, Position, Predicate, ReadOrder, RegionId, ReplicaId, RequestId,
     Sequence, Source, TableId, Timestamp,
@@ -139,7 +139,7 @@ pub struct ReplicaStatus {
     pub side: Option<u32>,
 }
 
-/// A pin of a region: see [`Command::Pin`](super::command::Command::Pin).
+/// A pin of a region: see [`Command::Pin`](crate::region::command::Command::Pin).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PinStatus {
     /// The region.

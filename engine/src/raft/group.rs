@@ -28,8 +28,8 @@ use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events};
 use crate::log::ReplicaLog;
 use crate::options::Options;
-use crate::server::message::{RaftVerb, Replacement};
-use crate::server::router::Router;
+use crate::protocol::{RaftVerb, Replacement};
+use crate::rpc::router::Router;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
 /// Batches of entries that a replica has to apply and cannot: it waits for its files.

@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 
 use super::types::Membership;
-use crate::server::message::Replacement;
+use crate::protocol::Replacement;
 use crate::types::{LogId, ReplicaId};
 
 /// Where a group stands on the way of a replacement.

@@ -28,8 +28,8 @@ use crate::disk::{Disk, File, Open, read_sound};
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::options::Options;
-use crate::server::message::{RaftVerb, Request, Response};
-use crate::server::rpc::Pace;
+use crate::protocol::{RaftVerb, Request, Response};
+use crate::rpc::Pace;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
 /// Makes the connections of one replica to the others.

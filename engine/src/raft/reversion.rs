@@ -51,7 +51,7 @@ use super::network::{decode, encode};
 use super::types::{Membership, Types, log_id, membership, raft_vote, vote};
 use crate::event::{Event, Events};
 use crate::log::ReplicaLog;
-use crate::server::message::{RaftVerb, Request, Response};
+use crate::protocol::{RaftVerb, Request, Response};
 use crate::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
 /// The voter with the most up-to-date log has this many times `election_max_ms` to win.

@@ -17,8 +17,8 @@ use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events, Listen};
 use crate::log::Log;
 use crate::options::Options;
-use crate::server::message::{Replacement, Request, Response};
-use crate::server::router::{Remote, Router};
+use crate::protocol::{Replacement, Request, Response};
+use crate::rpc::router::{Remote, Router};
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
 /// Remembers nothing: its state is as of no entry.

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::encode_outcome;
-use super::request::WriteAnswer;
 use super::{Region, State};
+use crate::catalog::TableDef;
 use crate::event::Event;
-use crate::meta::catalog::TableDef;
+use crate::protocol::region::WriteAnswer;
 use crate::types::{LogId, MergeMode, ProcedureId, Schema};
 
 impl Region {

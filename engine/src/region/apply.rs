@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::command::{Command, Outcome, encode_outcome};
 use super::index::Entries;
-use super::request::{ViewChange, WriteAnswer, WriteRequest};
-use super::side::Seen;
+use super::sessions::Seen;
 use super::{Region, State};
 use crate::error::{Error, Result};
 use crate::event::Event;
+use crate::protocol::region::{ViewChange, WriteAnswer, WriteRequest};
 use crate::raft::{Change, Machine, Membership, Snapshot};
 use crate::types::{Key, LogId, Op, ProcedureId, Sequence, decode_batch, encode_keys};
 

@@ -5,8 +5,8 @@
 //! reads the rows as of that sequence. All of them count: of a view those too that SELECT does not show.
 
 use super::Region;
-use super::request::{Checksum, Moment};
 use crate::error::{Error, Result};
+use crate::protocol::region::{Checksum, Moment};
 use crate::storage::scan::Scan;
 use crate::types::{LogId, Value};
 

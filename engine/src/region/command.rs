@@ -6,11 +6,11 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::fill::progress::{Leg, LegStep};
 use super::index::Chunk;
-use super::leg::{Leg, LegStep};
-use super::request::{Absorb, ViewChange, WriteAnswer, WriteRequest};
 use crate::error::Error;
 use crate::format;
+use crate::protocol::region::{Absorb, ViewChange, WriteAnswer, WriteRequest};
 use crate::types::{LegId, ProcedureId, Schema, Sequence, Source, Timestamp};
 
 /// An entry of a region's log. Everything that its effect depends on stands in it or in the replicated state, never in
@@ -132,7 +132,7 @@ pub fn encode_answer<T: Serialize>(answer: &T) -> Bytes {
     postcard::to_allocvec(answer).expect("every answer has an encoding").into()
 }
 
-/// The [`LegAnswer`], the sequences by leg, or the [`Taken`](super::request::Taken) that [`encode_answer`] wrote.
+/// The [`LegAnswer`], the sequences by leg, or the [`Taken`](crate::protocol::region::Taken) that [`encode_answer`] wrote.
 pub fn decode_answer<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Error> {
     postcard::from_bytes(bytes)
         .map_err(|err| Error::Unknown { message: format!("the outcome of an entry is damaged: {err}") })

@@ -23,10 +23,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::command::encode_outcome;
-use super::request::{IndexCheck, IndexStatus, WriteAnswer};
 use super::{Region, State};
 use crate::error::{Error, Invalid, IoKind, Result};
 use crate::event::Event;
+use crate::protocol::region::{IndexCheck, IndexStatus, WriteAnswer};
 use crate::storage::merge::Limit;
 use crate::storage::rows::Rows;
 use crate::storage::scan::Scan;

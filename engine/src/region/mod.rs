@@ -11,10 +11,9 @@
 //!
 //! Not here: who leads and what is committed (`raft`), how files look (`storage`).
 
-pub mod absorb;
 pub mod command;
-pub mod leg;
-pub mod request;
+pub mod fill;
+pub mod sessions;
 pub mod side;
 
 mod alter;
@@ -22,16 +21,15 @@ mod apply;
 mod buffer;
 mod checksum;
 mod compact;
-mod damage;
-mod ends;
 pub mod expire;
 mod files;
 mod flush;
 pub mod index;
-mod install;
 mod pin;
 mod pressure;
 mod read;
+mod repair;
+mod snapshot;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -53,22 +51,35 @@ use tokio::time::{sleep, timeout};
 pub use self::buffer::Buffer;
 use self::buffer::{Part, Place};
 use self::compact::{Compacting, Horizon};
-pub use self::damage::{Mending, Want, Wanted};
-use self::ends::Ends;
 use self::files::{FileIds, Files, Retired};
-use self::request::{ReplicaStatus, SstStatus};
+use self::fill::ends::Ends;
+pub use self::repair::{Mending, Want, Wanted};
 use self::side::Side;
+use crate::catalog::TableDef;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
-use crate::meta::catalog::TableDef;
 use crate::options::Options;
+use crate::protocol::region::{ReplicaStatus, SstStatus};
 use crate::storage::manifest::{Manifest, ManifestState, Past};
 pub use crate::storage::sst::BlockCache;
 use crate::storage::sst::{FileMeta, Sst};
 use crate::storage::version::{Flushed, Version};
 use crate::types::{Incarnation, LegId, LogId, NodeId, RegionId, ReplicaId, Sequence};
 use crate::view::Program;
+
+// Former paths.
+#[doc(hidden)]
+pub use crate::protocol::region as request;
+#[doc(hidden)]
+pub mod absorb {
+    pub use super::fill::progress::{Absorbed, FillState, Filled};
+}
+#[doc(hidden)]
+pub mod leg {
+    pub use super::fill::progress::{Leg, LegStep, next_epoch};
+    pub use super::fill::source::{LegPage, Limit};
+}
 
 /// Where and how a replica lives.
 #[derive(Clone)]

@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use super::Region;
 use super::command::encode_outcome;
-use super::leg::Leg;
-use super::request::{PinStatus, WriteAnswer};
+use super::fill::progress::Leg;
 use super::side::Pin;
+use crate::protocol::region::{PinStatus, WriteAnswer};
 use crate::types::{LegId, LogId, Sequence, Timestamp};
 
 impl Region {

@@ -5,8 +5,8 @@ use arrow::compute::concat_batches;
 use bytes::Bytes;
 
 use super::Region;
-use super::request::{ScanAnswer, ScanRequest};
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::region::{ScanAnswer, ScanRequest};
 use crate::storage::merge::{Limit, uncomputable};
 use crate::storage::rows::Rows;
 use crate::storage::scan::Scan;

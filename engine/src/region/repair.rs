@@ -32,7 +32,7 @@
 //!
 //! A damaged manifest does not say whose files there are, and up to where: such a replica is given up (`server::store::open`).
 //!
-//! Not here: whom to ask, how often, and how files travel (`server::mend`).
+//! Not here: whom to ask, how often, and how files travel (`server::repair`).
 
 use std::sync::atomic::Ordering;
 
@@ -41,12 +41,12 @@ use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
 use super::files::Files;
-use super::install::{Header, decode};
-use super::request::{ScanAnswer, ScanRequest};
 use super::side::Side;
+use super::snapshot::{Header, decode};
 use super::{Region, ReplicaSpec, decode_definition};
 use crate::error::{Error, Result};
 use crate::event::Event;
+use crate::protocol::region::{ScanAnswer, ScanRequest};
 use crate::raft::{Membership, Snapshot};
 use crate::storage::FileId;
 use crate::storage::manifest::{Action, Edit, Manifest};

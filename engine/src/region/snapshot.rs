@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::compact::Horizon;
-use super::ends::Ends;
+use super::fill::ends::Ends;
 use super::{Region, ReplicaSpec, Side, decode_definition};
 use crate::disk::{parent, remove_tree};
 use crate::error::{Error, Result};

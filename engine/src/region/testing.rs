@@ -5,10 +5,10 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 use super::{BlockCache, Buffer, Region, ReplicaSpec};
+use crate::catalog::TableDef;
 use crate::disk::memory::MemoryDisk;
 use crate::disk::{Disk, Open, read_whole};
 use crate::event::Events;
-use crate::meta::catalog::TableDef;
 use crate::options::Options;
 use crate::raft::{Machine, Snapshot, SnapshotFile};
 use crate::types::{Incarnation, NodeId, RegionId, ReplicaId};

@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::command::{Command, decode_outcome};
-use super::request::{ViewChange, WriteRequest};
 use super::testing::{open, received};
 use super::*;
+use crate::catalog::PartitionRule;
 use crate::disk::memory::{Fault, MemoryDisk};
 use crate::disk::{Open, read_whole};
-use crate::meta::catalog::PartitionRule;
+use crate::protocol::region::{ViewChange, WriteRequest};
 use crate::raft::{Change, Machine};
 use crate::storage::merge::Limit;
 use crate::types::{

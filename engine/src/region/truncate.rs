@@ -12,10 +12,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::encode_outcome;
-use super::request::WriteAnswer;
-use super::side::Ingested;
+use super::sessions::Ingested;
 use super::{Region, State};
 use crate::event::Event;
+use crate::protocol::region::WriteAnswer;
 #[cfg(doc)]
 use crate::storage::range::RangeTombstones;
 use crate::storage::version::Version;

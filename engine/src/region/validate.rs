@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::Region;
 use super::command::Command;
-use super::request::WriteRequest;
-use super::side::Seen;
+use super::sessions::Seen;
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::region::WriteRequest;
 use crate::types::{MergeMode, Op, Schema, Sequence, decode_batch, encode_keys};
 
 impl Region {

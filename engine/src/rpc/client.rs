@@ -23,7 +23,7 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use crate::net::{Net, Stream};
 use crate::options::Options;
-use crate::server::message::{Kind, Request, Response};
+use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
 /// Requests that are written together are marked as sent together: few enough that a call which only waits behind

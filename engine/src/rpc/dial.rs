@@ -72,7 +72,7 @@ mod tests {
     use crate::event::{Event, Events, Listen};
     use crate::net::Listener;
     use crate::options::Options;
-    use crate::server::message::{Request, Response};
+    use crate::protocol::{Request, Response};
     use crate::types::NodeId;
 
     const PEER: NodeId = NodeId(2);

@@ -29,7 +29,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::Lane;
 use crate::error::{Error, Invalid, Result};
-use crate::server::message::Kind;
+use crate::protocol::Kind;
 use crate::types::NodeId;
 
 /// Length of a header.
@@ -382,7 +382,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::server::message::{Request, Response};
+    use crate::protocol::{Request, Response};
     use crate::types::{RegionId, Sequence};
 
     const LIMIT: u64 = 1 << 20;

@@ -19,6 +19,7 @@ mod client;
 mod dial;
 mod frame;
 mod pace;
+pub mod router;
 mod server;
 
 use std::time::Duration;
@@ -26,8 +27,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-use super::message::{Kind, Request, Response};
 use crate::error::Result;
+use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
 pub use client::Peers;

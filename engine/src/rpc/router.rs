@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::message::{Request, Response};
-use super::rpc::{Handler, Peers};
+use super::{Handler, Peers};
 use crate::error::{Error, Result};
+use crate::protocol::{Request, Response};
 use crate::types::NodeId;
 
 /// The way to the other nodes.

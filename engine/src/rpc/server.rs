@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 use crate::event::Events;
 use crate::net::{Listener, Stream};
 use crate::options::Options;
-use crate::server::message::{Kind, Request, Response};
+use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
 /// Answers that are ready are written together, up to this size.
@@ -258,7 +258,7 @@ mod tests {
     use std::task::{Context, Wake};
 
     use super::*;
-    use crate::server::rpc::Lane;
+    use crate::rpc::Lane;
 
     struct Nobody;
 

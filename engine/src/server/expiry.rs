@@ -13,9 +13,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::message::{Request, Response};
 use super::node::Shared;
 use super::store::Store;
+use crate::protocol::{Request, Response};
 use crate::region::command::Command;
 use crate::region::expire::Expiry;
 use crate::types::{NodeId, RegionId, Timestamp};

@@ -19,12 +19,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::message::{Request, Response};
-use super::router::Router;
 use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
+use crate::protocol::{Request, Response};
 use crate::raft::Group;
+use crate::rpc::router::Router;
 use crate::types::{LogId, Timestamp};
 
 /// What a replica knows of what is committed.

@@ -13,18 +13,18 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::identity::{load, store};
-use super::message::{Request, Response};
-use super::router::Router;
 use crate::clock::Clock;
 use crate::disk::{Disk, read_whole, remove_if_there};
 use crate::error::{Error, Result};
 use crate::event::Event;
-use crate::meta::request::{MetaAnswer, MetaRequest};
 use crate::meta::{self, Machine, MetaState, Runner, Service};
 use crate::options::Options;
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::protocol::region::ReplicaStatus;
+use crate::protocol::{Request, Response};
 use crate::raft::{Change, Group, Machine as RaftMachine, Membership, Snapshot, SnapshotFile};
 use crate::region::ReplicaSpec;
-use crate::region::request::ReplicaStatus;
+use crate::rpc::router::Router;
 use crate::types::{LogId, NodeId, RegionId, Sequence};
 
 /// See the module.

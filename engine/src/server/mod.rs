@@ -5,16 +5,15 @@
 //! a whole; when it is damaged, the node joins its cluster again (`rejoin`).
 
 mod expiry;
-mod fill;
+mod fills;
 mod follower;
 mod identity;
-mod mend;
-pub mod message;
 mod meta_replica;
 mod node;
 mod rejoin;
-pub mod router;
-pub mod rpc;
+mod repair;
+#[cfg(test)]
+mod scripts;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -22,3 +21,7 @@ mod tests;
 pub use identity::stored_cluster;
 pub use meta_replica::{flushed_catalog, stored_catalog};
 pub use node::{Node, NodeConfig, Seams, Stop, print_rows};
+
+// Former paths.
+#[doc(hidden)]
+pub use crate::{protocol as message, rpc, rpc::router};

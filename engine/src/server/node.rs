@@ -19,26 +19,27 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::expiry;
-use super::fill;
+use super::fills;
 use super::identity::{Identity, check_format, next_incarnation};
-use super::message::{Request, Response, SqlAnswer};
 use super::rejoin::{announce, rejoin};
-use super::router::Router;
-use super::rpc::{Handler, Peers, serve};
-use super::store::Store;
+use super::store::{State, Store};
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::error::{Error, Invalid, IoKind, Result};
 use crate::event::{Event, Events};
+use crate::fill;
 use crate::format::STORE_FORMAT;
 use crate::frontend::{Frontend, Output, Session};
-use crate::meta::request::MetaRequest;
 use crate::metrics::{Metrics, Sample};
 use crate::net::{Listener, Net};
 use crate::options::Options;
+use crate::protocol::meta::MetaRequest;
+use crate::protocol::{Request, Response, SqlAnswer};
 use crate::raft::Surroundings;
 use crate::region::command::Command;
-use crate::types::{Incarnation, NodeId, ReplicaId, Timestamp};
+use crate::rpc::router::Router;
+use crate::rpc::{Handler, Peers, serve};
+use crate::types::{Incarnation, NodeId, ReplicaId};
 
 /// What a node is told at start.
 #[derive(Clone, Debug)]
@@ -225,7 +226,7 @@ impl Shared {
             events: self.seams.events.clone(),
         };
         let expiring = tokio::spawn(expiry::work(Arc::downgrade(&self)));
-        let filling = tokio::spawn(fill::work(Arc::downgrade(&self)));
+        let filling = tokio::spawn(fills::work(Arc::downgrade(&self)));
         let mut stopping = self.stopping.subscribe();
         let mut pauses = options.pauses();
         let mut rejoin_pauses = options.mend_pauses();
@@ -373,16 +374,9 @@ impl Shared {
         &self.router
     }
 
-    pub(super) fn frontend(&self) -> &Frontend {
-        &self.frontend
-    }
-
-    pub(super) fn events(&self) -> &Events {
-        &self.seams.events
-    }
-
-    pub(super) fn now(&self) -> Timestamp {
-        self.seams.clock.now()
+    pub(super) fn fill_context(&self) -> fill::Context<'_> {
+        let Seams { events, clock, .. } = &self.seams;
+        fill::Context { options: self.options(), frontend: &self.frontend, events, clock: clock.as_ref() }
     }
 
     pub(super) fn store(&self) -> Result<Arc<Store>> {
@@ -529,7 +523,10 @@ impl Shared {
             Request::Legs { region, level } => {
                 let store = self.store()?;
                 if let Some(view) = level {
-                    fill::until_level(&*store.of_region(region)?, view, within / 2).await;
+                    let replica = store.of_region(region)?;
+                    if let State::Region(region) = &replica.state {
+                        fill::until_level(&replica.group, region, view, within / 2).await;
+                    }
                 }
                 store.legs(region).await.map(Response::Legs)
             }

@@ -16,14 +16,14 @@
 use std::time::Duration;
 
 use super::identity::Identity;
-use super::message::Request;
 use super::node::{NodeConfig, Seams};
 use super::store::LOG;
 use crate::disk::{Disk, parent};
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::frontend::Frontend;
-use crate::meta::request::{MetaAnswer, MetaRequest};
+use crate::protocol::Request;
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::types::{NodeId, ReplicaId};
 
 /// The folder of segments that were given up, with a folder for each time. Nothing reads it.

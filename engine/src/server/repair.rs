@@ -1,5 +1,5 @@
 //! A replica with damaged files is mended: it asks the other replicas of its group, one after the other, for the state that they
-//! have in files, receives it, and puts it in the place of its own (what that means, and in which steps: `region::damage`).
+//! have in files, receives it, and puts it in the place of its own (what that means, and in which steps: `region::repair`).
 //!
 //! It asks as long as it takes, with pauses: whoever could help may come back. A replica that was mended and is damaged again waits
 //! longer each time ([`Mended`]).
@@ -15,16 +15,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::message::{Request, Response};
-use super::rpc::Pace;
 use super::store::{State, Store, to_its_end};
 use crate::disk::{Open, read_sound, remove_tree};
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::options::{Options, Pauses};
+use crate::protocol::region::Lent;
+use crate::protocol::{Request, Response};
 use crate::raft::{Group, Snapshot, Surroundings};
-use crate::region::request::Lent;
 use crate::region::{Mending, Region, Want};
+use crate::rpc::Pace;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
 /// What is lent at present.

@@ -26,7 +26,7 @@ use crate::event::Events;
 use crate::frontend::Output;
 use crate::net::{Listener, Net, Stream};
 use crate::options::Options;
-use crate::server::message::Request;
+use crate::protocol::Request;
 use crate::server::{Node, NodeConfig, Seams, Stop};
 use crate::types::{ColumnType, NodeId, RegionId};
 

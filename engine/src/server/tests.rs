@@ -11,20 +11,20 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::identity::{Identity, store_dropped};
-use super::mend::Help;
-use super::message::{Replacement, Request, Response};
-use super::router::{Remote, Router};
+use super::repair::Help;
 use super::store::{State, Store, folder};
+use crate::catalog::{PartitionRule, RegionDef, TableDef};
 use crate::clock::OsClock;
 use crate::disk::memory::{Fault, MemoryDisk};
 use crate::disk::{Disk, Open};
 use crate::error::{Error, Result};
 use crate::event::{Event, Events, Listen};
 use crate::log::Entry;
-use crate::meta::catalog::{PartitionRule, RegionDef, TableDef};
 use crate::options::Options;
+use crate::protocol::region::{ScanRequest, WriteRequest};
+use crate::protocol::{Replacement, Request, Response};
 use crate::raft::Surroundings;
-use crate::region::request::{ScanRequest, WriteRequest};
+use crate::rpc::router::{Remote, Router};
 use crate::types::{
     Column, ColumnId, ColumnType, Incarnation, LogId, NodeId, RegionId, ReplicaId, Schema, Sequence, TableId,
     encode_batch,

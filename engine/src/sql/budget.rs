@@ -17,7 +17,7 @@ use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::{Expr, LogicalPlan, Operator};
 use datafusion::sql::sqlparser::ast::{self, Visit, Visitor};
 
-use super::exact::refused;
+use super::compat::exact::refused;
 use super::parser::fold;
 use crate::error::{Error, Invalid};
 

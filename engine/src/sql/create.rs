@@ -8,8 +8,8 @@ use super::parser::text_of_expression;
 use super::partition;
 use super::planner::Evaluator;
 use super::values::for_column;
+use crate::catalog::{self, PartitionRule, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{self, PartitionRule, columns};
 use crate::types::{Column, ColumnDefault, ColumnId, ColumnType, Schema, SchemaError, TableOptions, Value};
 
 /// The length of a default at most: a batch that is read of rows without the column has it as often as there are rows.

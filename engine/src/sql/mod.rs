@@ -11,23 +11,17 @@
 //! Pure: nothing here asks a node, waits, or reads a clock; the time of a statement and its [`Budget`] are passed in. Running a statement is
 //! the [`frontend`](crate::frontend)'s.
 
-mod aggregates;
 mod alter;
-mod buckets;
 mod budget;
 mod cast;
-mod chain;
-mod checked;
+mod compat;
 mod create;
 mod error;
-mod exact;
 mod names;
-mod optimizer;
 mod parser;
 pub mod partition;
 mod planner;
 mod setting;
-mod subquery;
 mod types;
 mod values;
 mod view;
@@ -42,7 +36,7 @@ pub use alter::{AlterTable, Written};
 pub use budget::Budget;
 pub(crate) use cast::{show, show_value};
 pub use cast::{to_column, to_scalar, to_value};
-pub use checked::{checked, checked_condition};
+pub use compat::checked::{checked, checked_condition};
 pub use create::{ColumnDef, CreateTable, Partition};
 pub use error::invalid;
 pub use names::{nearest, suggest};

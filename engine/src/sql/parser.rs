@@ -7,7 +7,6 @@
 mod admin;
 mod depth;
 mod kept;
-mod refused;
 mod table;
 mod view;
 
@@ -23,12 +22,12 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
+use super::compat::refused::{self, refuse};
 use super::names::{nearest, suggest};
 use super::{Change, Insert, JobVerb, Setting, Source, Statement, Values};
 use crate::error::{Error, Invalid, Result};
 use depth::NESTING;
 pub(super) use kept::{expression, text_of_expression, text_of_query};
-use refused::refuse;
 
 /// How long a statement may be. What it is parsed to takes a hundred times the memory.
 const TEXT_BYTES: usize = 4 << 20;
@@ -106,7 +105,7 @@ fn expected(what: &str, found: &TokenWithSpan) -> Error {
     Error::invalid(Invalid::Syntax, format!("expected {what}, found: {found}{}", found.span.start))
 }
 
-fn unsupported(construct: impl std::fmt::Display, instead: &str) -> Error {
+pub(super) fn unsupported(construct: impl std::fmt::Display, instead: &str) -> Error {
     let instead = if instead.is_empty() { String::new() } else { format!("; {instead}") };
     Error::invalid(Invalid::Unsupported, format!("{construct} is not supported{instead}"))
 }

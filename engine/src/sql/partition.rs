@@ -15,8 +15,8 @@ use super::names::suggest;
 use super::parser::fold;
 use super::planner::Evaluator;
 use super::values::for_column;
+use crate::catalog::{CompareOp, PartitionExpr, PartitionRule};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{CompareOp, PartitionExpr, PartitionRule};
 use crate::types::{Column, ColumnType, Schema, Value};
 
 /// Comparisons that are made at most to find gaps and overlaps: about a second of work.

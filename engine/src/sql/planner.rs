@@ -37,18 +37,18 @@ use datafusion::sql::planner::{ParserOptions, PlannerContext, SqlToRel};
 use datafusion::sql::resolve::resolve_table_references;
 use datafusion::sql::sqlparser::ast;
 
-use super::aggregates::aggregate_functions;
-use super::buckets::widened;
 use super::budget::Budget;
 use super::cast::{repeat, to_column, to_scalar};
-use super::chain::{ChainUnions, OnePartition};
-use super::checked::CheckedArithmetic;
+use super::compat::aggregates::aggregate_functions;
+use super::compat::buckets::widened;
+use super::compat::chain::{ChainUnions, OnePartition};
+use super::compat::checked::CheckedArithmetic;
+use super::compat::exact::{exact, folded};
+use super::compat::optimizer;
 use super::error::invalid;
-use super::exact::{exact, folded};
-use super::optimizer;
 use super::parser::expression;
+use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::PlanVersion;
 use crate::types::{Column, ColumnDefault, Timestamp};
 
 /// What an UPDATE or DELETE calls its table while it reads: no table can be called so.

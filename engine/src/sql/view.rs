@@ -26,7 +26,7 @@ pub use version::{StoredPlan, stored_plan};
 /// What a view does with the rows of its feeders.
 #[derive(Clone, Debug)]
 pub struct ViewPlan {
-    /// One for each scan of a feeder, in the order of [`ViewDef::legs`](crate::meta::catalog::ViewDef::legs).
+    /// One for each scan of a feeder, in the order of [`ViewDef::legs`](crate::catalog::ViewDef::legs).
     pub legs: Vec<LegPlan>,
     /// What the outputs of the legs are folded by; none: they are the rows of the view.
     pub aggregate: Option<AggregatePlan>,

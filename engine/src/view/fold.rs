@@ -29,8 +29,8 @@ use super::expression::{Expression, cells, pick};
 use super::group::{Calls, Change, Known, Partial, State};
 use super::leg::comparator;
 use super::{Failure, PARTIAL, mismatch};
+use crate::catalog::{TableDef, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{TableDef, columns};
 use crate::sql::{AggregatePlan, ViewPlan, show_value};
 use crate::types::{ColumnType, Key, Op, Value, decode_key, encode_key, encode_keys};
 

@@ -173,7 +173,7 @@ impl Calls {
     }
 }
 
-/// The first part of a group that has values to choose from, see [`columns`](crate::meta::catalog::columns).
+/// The first part of a group that has values to choose from, see [`columns`](crate::catalog::columns).
 const FIRST_VALUES: u8 = 2;
 
 impl Call {

@@ -16,8 +16,8 @@ use datafusion::common::utils::normalize_float_zero;
 use super::expression::{Expression, cells, pick};
 use super::group::Calls;
 use super::{Failure, mismatch};
+use crate::catalog::{TableDef, columns};
 use crate::error::Result;
-use crate::meta::catalog::{TableDef, columns};
 use crate::sql::{LegPlan, ViewPlan, show};
 use crate::types::{Key, Op, Sequence, encode_keys};
 

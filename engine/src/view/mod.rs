@@ -31,8 +31,8 @@ pub use fold::{Broken, Fold, Folded, Groups, Writes};
 pub use leg::{Delta, Leg};
 pub use reference::use_exact_sums;
 
+use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::TableDef;
 use crate::sql::{self, StoredPlan, ViewPlan};
 use group::Calls;
 

@@ -27,7 +27,7 @@ use futures::executor::block_on;
 use goldenscript::{Block, Command, Context};
 
 use super::*;
-use crate::meta::catalog::columns;
+use crate::catalog::columns;
 use crate::types::{ColumnType, Key, Op, Sequence, Value, decode_batch, encode_batch, encode_key, encode_keys};
 use programs::{FEEDER, View, view};
 
@@ -138,7 +138,7 @@ impl View {
     }
 
     fn part(&self, row: &[Value]) -> u64 {
-        match self.schema.column(crate::meta::catalog::columns::PART).map(|(at, _)| &row[at]) {
+        match self.schema.column(crate::catalog::columns::PART).map(|(at, _)| &row[at]) {
             Some(Value::UInt(part)) => *part,
             _ => 0,
         }
@@ -465,7 +465,7 @@ fn a_plan_of_another_view_is_refused() {
         id: crate::types::TableId(2),
         name: "v".into(),
         schema: of.schema.clone(),
-        partition: crate::meta::catalog::PartitionRule::Hash { columns: Vec::new(), regions: 1 },
+        partition: crate::catalog::PartitionRule::Hash { columns: Vec::new(), regions: 1 },
         regions: Vec::new(),
         view: None,
         indexes: Default::default(),

@@ -1,10 +1,9 @@
-//! Who may use whom: the map of the engine's modules, held against what the sources name.
+//! Checks that no import runs upward: compares the paths that the sources name with a table of the engine's layers.
 //!
-//! The unit is a module, or a part of one that others may use without the rest: the messages between nodes are plain data,
-//! though they stand in `server`. A unit may use those above it in the table which it names, and nothing else, so there are no
-//! circles; a direction that nobody takes is taken out of the table. Tests inside the sources keep to it like all else.
+//! A unit is a top-level module. It may use only the units that its row names, and those must come earlier in the table, so there are
+//! no cycles. A row must not name a unit that it does not use. The rules also apply to unit tests and to re-exports of former paths.
 //!
-//! Not checked: what comes by a re-export of an allowed unit, by a macro, or as a type that nobody names.
+//! Not checked: items that arrive through a re-export of an allowed unit, through a macro, or as an inferred type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -38,35 +37,18 @@ const UNITS: &[Unit] = &[
     // What keeps bytes.
     unit("log", &["types", "error", "format", "event", "options", "disk"]),
     unit("storage", &["types", "error", "format", "event", "options", "disk", "testscripts"]),
-    // What is said between nodes: data, each part beside the module that answers it.
-    unit("meta::catalog", &["types", "error"]),
-    unit("meta::request", &["types", "meta::catalog"]),
-    unit("region::request", &["types", "meta::catalog"]),
-    unit("server::message", &["types", "error", "metrics", "meta::catalog", "meta::request", "region::request"]),
-    // The way between nodes. It stands in `server`, and below all that uses it: raft, meta and the frontend send by it.
-    unit("server::rpc", &["types", "error", "event", "options", "net", "server::message"]),
-    unit("server::router", &["types", "error", "server::message", "server::rpc"]),
-    // A group drives a machine, and knows nothing of regions.
-    unit(
-        "raft",
-        &[
-            "types",
-            "error",
-            "format",
-            "event",
-            "options",
-            "disk",
-            "log",
-            "server::message",
-            "server::rpc",
-            "server::router",
-        ],
-    ),
-    // What a statement means. It gives what meta is asked for.
-    unit("sql", &["types", "error", "meta::catalog", "testscripts"]),
-    // What a view does with changes: no node, no disk, no log.
-    unit("view", &["types", "error", "format", "sql", "meta::catalog", "testscripts"]),
-    // A region is such a machine.
+    // Table definitions and the messages between nodes: plain data.
+    unit("catalog", &["types", "error"]),
+    unit("protocol", &["types", "error", "metrics", "catalog"]),
+    // Carries messages between nodes.
+    unit("rpc", &["types", "error", "event", "options", "net", "protocol"]),
+    // A group drives a state machine, and knows nothing of regions.
+    unit("raft", &["types", "error", "format", "event", "options", "disk", "log", "protocol", "rpc"]),
+    // The meaning of a statement. Pure.
+    unit("sql", &["types", "error", "catalog", "testscripts"]),
+    // How a view turns changes into rows. Pure.
+    unit("view", &["types", "error", "format", "catalog", "sql", "testscripts"]),
+    // The state machine of a region.
     unit(
         "region",
         &[
@@ -77,18 +59,16 @@ const UNITS: &[Unit] = &[
             "options",
             "disk",
             "storage",
+            "catalog",
+            "protocol",
             "raft",
-            "meta::catalog",
             "view",
             "testscripts",
         ],
     ),
-    // The catalog's machine, and its procedures. It reaches its group and the nodes by traits of its own.
-    unit(
-        "meta",
-        &["types", "error", "format", "event", "options", "clock", "region::request", "server::message", "testscripts"],
-    ),
-    // Sends to regions and meta what they understand; it does not know what is behind the messages.
+    // The state machine of the catalog, and its procedures. It reaches its group and the nodes through its own traits.
+    unit("meta", &["types", "error", "format", "event", "options", "clock", "catalog", "protocol", "testscripts"]),
+    // Runs statements by sending messages. It does not know what handles them.
     unit(
         "frontend",
         &[
@@ -99,16 +79,20 @@ const UNITS: &[Unit] = &[
             "options",
             "clock",
             "metrics",
-            "meta::catalog",
-            "meta::request",
-            "region::request",
-            "server::message",
-            "server::router",
+            "catalog",
+            "protocol",
+            "rpc",
             "sql",
             "view",
+            "testscripts",
         ],
     ),
-    // The node puts all of it together, a frontend for the clients that speak SQL to it included.
+    // Reads a region that is led here and sends its changes to views. It knows nothing of the node or its store.
+    unit(
+        "fill",
+        &["types", "error", "event", "options", "clock", "catalog", "protocol", "raft", "view", "region", "frontend"],
+    ),
+    // The node assembles all of the above.
     unit(
         "server",
         &[
@@ -122,29 +106,30 @@ const UNITS: &[Unit] = &[
             "net",
             "log",
             "metrics",
-            "meta::catalog",
-            "meta::request",
-            "region::request",
+            "catalog",
+            "protocol",
+            "rpc",
             "raft",
-            "view",
             "region",
             "meta",
             "frontend",
+            "fill",
+            "testscripts",
         ],
     ),
 ];
 
 /// Libraries that only some units may name, and why.
 const LIBRARIES: &[(&str, &[&str], &str)] = &[
-    ("openraft", &["raft"], "its API is an alpha's: one module knows it"),
-    ("openraft_rt", &["raft"], "its API is an alpha's: one module knows it"),
-    ("rand", &["raft"], "only elections draw"),
-    ("datafusion", &["sql", "view", "frontend"], "regions answer scans, whoever plans them"),
-    ("parquet", &["storage", "frontend"], "how our files look is nobody else's business; clients send theirs"),
+    ("openraft", &["raft"], "its API is alpha, so only one module depends on it"),
+    ("openraft_rt", &["raft"], "its API is alpha, so only one module depends on it"),
+    ("rand", &["raft"], "only elections need randomness"),
+    ("datafusion", &["sql", "view", "frontend"], "regions answer scans and do not plan queries"),
+    ("parquet", &["storage", "frontend"], "the file format is private to storage; the frontend reads clients' files"),
     (
         "tokio",
-        &["disk", "net", "log", "server", "server::rpc", "server::router", "raft", "region", "meta", "frontend"],
-        "the others are pure, or wait for nothing but the disk",
+        &["disk", "net", "log", "rpc", "raft", "region", "meta", "frontend", "fill", "server"],
+        "the other modules are pure, or wait only for the disk",
     ),
 ];
 
@@ -188,11 +173,9 @@ fn modules_use_only_what_the_map_allows() {
                 wrong.push(format!("{at}: {path} is not on the map"));
                 continue;
             };
-            // A module may always use its parts.
-            let is_own = used.path == own.path || used.path.starts_with(&format!("{}::", own.path));
             if own.may_use.contains(&used.path) {
                 taken.insert((own.path, used.path));
-            } else if !is_own {
+            } else if used.path != own.path {
                 wrong.push(format!("{at}: {} uses {path}, it may use {:?}", own.path, own.may_use));
             }
         }
@@ -279,16 +262,11 @@ fn sources() -> Vec<Source> {
     sources
 }
 
-/// The unit that the path is in: the one with the longest name.
+/// The unit that contains the path.
 fn unit_of(path: &[String]) -> Option<&'static Unit> {
     let first = path.first()?;
     let first = ALIASES.iter().find(|(alias, _)| alias == first).map_or(first.as_str(), |(_, unit)| unit);
-    let path: Vec<&str> = std::iter::once(first).chain(path[1..].iter().map(String::as_str)).collect();
-    let is_in = |unit: &&Unit| {
-        let names: Vec<&str> = unit.path.split("::").collect();
-        path.starts_with(&names)
-    };
-    UNITS.iter().filter(is_in).max_by_key(|unit| unit.path.len())
+    UNITS.iter().find(|unit| unit.path == first)
 }
 
 /// The paths that `text`, the source of `module`, names: those that begin at the crate, and the first names of all others.

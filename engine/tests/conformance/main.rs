@@ -8,6 +8,7 @@
 mod directions;
 mod disk;
 mod net;
+mod old_paths;
 mod rpc;
 #[cfg(not(madsim))]
 mod smoke;

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use engine::Error;
 use engine::event::{Event, Events, Listen};
 use engine::options::Options;
-use engine::region::request::WriteRequest;
-use engine::server::message::{Request, Response};
+use engine::protocol::region::WriteRequest;
+use engine::protocol::{Request, Response};
 use engine::types::{NodeId, RegionId, Sequence, encode_batch};
 use futures::future::try_join_all;
 

@@ -7,8 +7,8 @@ use std::time::Instant;
 use arrow::array::AsArray;
 use arrow::datatypes::{DataType, Field, Float64Type, Schema, SchemaRef};
 use engine::event::Events;
-use engine::region::request::ScanRequest;
-use engine::server::message::{Request, Response};
+use engine::protocol::region::ScanRequest;
+use engine::protocol::{Request, Response};
 use engine::types::{Condition, NodeId, Predicate, RegionId, Value, decode_batch};
 
 use super::ingest::{BATCH, rows};

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Answer, Cluster, Lock, MetaState, Started};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid};
-use crate::meta::catalog::{RegionDef, TableDef};
 use crate::meta::command::{Decision, Outcome, StatementId};
 use crate::meta::place::{Load, emptiest};
 use crate::meta::procedure::{Move, Procedure, ProcedureState, Subject};
-use crate::server::message::Replacement;
+use crate::protocol::Replacement;
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, TableId};
 
 impl MetaState {

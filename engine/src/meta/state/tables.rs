@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::views::Dependants;
 use super::{Answer, Lock, MetaState, Started};
+use crate::catalog::{CreateTable, IndexState, LegDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{CreateTable, IndexState, LegDef, TableDef};
 use crate::meta::command::{Decision, Outcome, StatementId};
 use crate::meta::place::{Load, place};
 use crate::meta::procedure::{Move, Procedure, ProcedureState, Subject};
-use crate::meta::request::Control;
 use crate::meta::view::{Doing, Then};
+use crate::protocol::meta::Control;
 use crate::types::{Alteration, IndexId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId};
 
 impl MetaState {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Answer, Lock, MetaState, Started};
+use crate::catalog::{CreateTable, LegDef, TableDef, ViewDef};
 use crate::error::{Error, Invalid};
-use crate::meta::catalog::{CreateTable, LegDef, TableDef, ViewDef};
 use crate::meta::command::{Decision, Outcome, StatementId};
 use crate::meta::procedure::{Procedure, ProcedureState, Subject};
-use crate::meta::request::Control;
 use crate::meta::view::{After, Doing, Feeder, Then, View, ViewState, ViewWork};
+use crate::protocol::meta::Control;
 use crate::types::{ProcedureId, RegionId, Schema, TableId};
 
 impl MetaState {

@@ -14,15 +14,15 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::{bootstrap, table, view};
+use crate::catalog::TableDef;
 use crate::clock::{Clock, OsClock};
 use crate::error::{Error, Invalid, IoKind, Result};
 use crate::event::{Event, Events, Listen};
-use crate::meta::catalog::TableDef;
-use crate::meta::request::{MetaAnswer, MetaRequest};
 use crate::meta::{Command, Group, Machine, Nodes, Runner, Service};
 use crate::options::Options;
-use crate::region::request::ReplicaStatus;
-use crate::server::message::{Replacement, Request, Response};
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::protocol::region::ReplicaStatus;
+use crate::protocol::{Replacement, Request, Response};
 use crate::types::{NodeId, RegionId, ReplicaId, Sequence, SessionId, TableId, Timestamp};
 
 const LONG: Duration = Duration::from_secs(5);

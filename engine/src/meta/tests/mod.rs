@@ -4,8 +4,8 @@ mod cluster;
 mod property;
 mod script;
 
-use super::catalog::{CreateTable, LegDef, PartitionRule, TableDef, ViewDef};
 use super::{Command, Limits};
+use crate::catalog::{CreateTable, LegDef, PartitionRule, TableDef, ViewDef};
 use crate::types::{Alteration, Column, ColumnId, ColumnType, NodeId, Place, ReplicaId, Schema, SessionId, Value};
 
 /// Nodes 1 to `nodes`; up to three of them have a replica of the meta group, with the node's number.

@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::{added, bootstrap_with, table, view};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{RegionDef, TableDef};
 use crate::meta::command::FORMAT;
-use crate::meta::request::Control;
 use crate::meta::view::Doing;
 use crate::meta::{
     Command, Decision, Entry as Logged, Limits, MetaState, Outcome, Procedure, ProcedureState, Progress, Step, Target,
 };
-use crate::region::request::{LegStatus, ReplicaStatus};
-use crate::server::message::{Request, Response};
+use crate::protocol::meta::Control;
+use crate::protocol::region::{LegStatus, ReplicaStatus};
+use crate::protocol::{Request, Response};
 use crate::types::{
     Alteration, LegId, NodeId, ProcedureId, RegionId, ReplicaId, Sequence, SessionId, TableId, Timestamp,
 };

@@ -30,14 +30,14 @@ use std::fmt::Write as _;
 use goldenscript::{ArgumentConsumer, Context};
 
 use super::{added, bootstrap_with, table, view};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid};
-use crate::meta::catalog::{RegionDef, TableDef};
-use crate::meta::request::Control;
 use crate::meta::{
     Answer, Command, Decision, Entry, Limits, MetaState, Outcome, Procedure, ProcedureState, Progress, Reached, Target,
 };
-use crate::region::request::ViewChange;
-use crate::server::message::{Replacement, Request};
+use crate::protocol::meta::Control;
+use crate::protocol::region::ViewChange;
+use crate::protocol::{Replacement, Request};
 use crate::types::{
     Alteration, ColumnDefault, NodeId, ProcedureId, RegionId, ReplicaId, SessionId, TableId, Timestamp, Value,
 };

@@ -5,7 +5,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use super::super::network::{decode, encode};
 use super::super::types::{Types, raft_log_id, raft_vote};
 use super::*;
-use crate::server::message::RaftVerb;
+use crate::protocol::RaftVerb;
 use crate::types::Vote;
 
 /// A group that is stopped. One entry was committed on `leader` and `forgetful` alone, and `forgetful` has lost it.

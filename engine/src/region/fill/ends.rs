@@ -7,7 +7,7 @@ use crate::types::Sequence;
 
 /// The ends of the last entries that wrote rows, in order.
 #[derive(Debug)]
-pub(super) struct Ends {
+pub(in crate::region) struct Ends {
     ends: VecDeque<Sequence>,
     /// How many rows they reach back.
     rows: u64,

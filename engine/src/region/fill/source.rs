@@ -17,98 +17,20 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
-use super::command::{LegAnswer, encode_answer, encode_outcome};
-use super::request::{LegStatus, WriteAnswer};
-use super::{Region, State};
+use super::progress::{ATTEMPTS, Leg, LegStep};
+use crate::catalog::{TableDef, columns};
 use crate::error::Result;
 use crate::event::Event;
-use crate::meta::catalog::{TableDef, columns};
+use crate::protocol::region::{LegStatus, WriteAnswer};
+use crate::region::command::{LegAnswer, encode_answer, encode_outcome};
+use crate::region::{Region, State};
 use crate::storage::changes::ChangePage;
 pub use crate::storage::merge::Limit;
 use crate::storage::scan::Scan;
 use crate::types::{
     Condition, LegId, LogId, MergeMode, Position, Predicate, ProcedureId, Sequence, TableId, Timestamp, Value,
 };
-
-/// A leg, at a region of its feeder.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Leg {
-    /// The view that the rows are for, as it was created. Where its replicas are may have changed since.
-    pub view: Box<TableDef>,
-    /// Of the leader that reads for it, and of its attempt; 0: none did yet.
-    pub epoch: u64,
-    /// How often another leader took it over.
-    pub takeovers: u64,
-    /// How often a leader began anew after an attempt of its own.
-    pub retries: u64,
-    /// Rounds that were begun.
-    pub round: u64,
-    /// Rows that were read in the rounds that are through: of each the changes that its window had, each once.
-    pub rows: u64,
-    /// All destinations have what was visible at it; none before the end of the first round.
-    pub done: Option<Sequence>,
-    /// The end of the round under way; none before the first round, and when it is live.
-    pub upto: Option<Sequence>,
-    /// Whether it follows what is written, without rounds.
-    pub is_live: bool,
-    /// Whether it is to wait.
-    pub is_paused: bool,
-    /// Rows a second that are read until it is live; none: as fast as it goes.
-    pub rate_limit: Option<u64>,
-    /// The procedure that said these two last; 0: none did.
-    pub told_by: ProcedureId,
-    /// Why it cannot go on.
-    pub failed: Option<String>,
-    /// When `done` or `upto` was set last, by the clock of the leader of then.
-    pub at: Timestamp,
-}
-
-impl Leg {
-    /// What must stay readable, with everything behind it. Nothing is read any more for one that has failed.
-    pub fn pinned(&self) -> Option<Sequence> {
-        self.done.or(self.upto).filter(|_| self.failed.is_none())
-    }
-}
-
-/// Bits of an epoch that number the attempts of a term.
-const ATTEMPTS: u32 = 24;
-
-/// The epoch of the next attempt to read a leg whose last one was `last`, by the leader of `term`; none: a later one leads.
-///
-/// Each attempt has one of its own: a batch of the attempt before, of which nobody knows whether it will arrive, must not be taken
-/// when this one has found out how far the destinations are.
-pub fn next_epoch(last: u64, term: u64) -> Option<u64> {
-    match (last >> ATTEMPTS).cmp(&term) {
-        Ordering::Less => Some(term << ATTEMPTS),
-        Ordering::Equal => Some(last + 1),
-        Ordering::Greater => None,
-    }
-}
-
-/// What becomes of a leg that another leader does not know of yet.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LegStep {
-    /// The leader of this epoch reads for it.
-    Reign,
-    /// The round is through at all destinations (the first one needs none before it); the next one begins, or the leg goes live.
-    Round {
-        /// The round that is through; 0: none.
-        done: u64,
-        /// Whether no further round is needed.
-        goes_live: bool,
-        /// Rows that were read in it.
-        rows: u64,
-        /// By the leader's clock.
-        at: Timestamp,
-    },
-    /// It cannot go on.
-    Fail {
-        /// Why.
-        message: String,
-    },
-}
 
 /// A page of what changed, for a leg.
 pub struct LegPage {
@@ -135,7 +57,7 @@ impl Region {
         !self.state.lock().expect("no panic holds the lock").side.legs.is_empty()
     }
 
-    /// Those of `reached` (by leg an epoch and a sequence, as in [`Command::Advance`](super::command::Command::Advance)) that the log
+    /// Those of `reached` (by leg an epoch and a sequence, as in [`Command::Advance`](crate::region::command::Command::Advance)) that the log
     /// does not know of yet. `again`: those too that it knows of, where nothing was written since.
     pub fn unlogged(
         &self,
@@ -157,7 +79,7 @@ impl Region {
         state.ends.behind(since, rows).unwrap_or(state.side.sequence)
     }
 
-    /// Whether all legs of the view are level, see [`Side::is_level`](super::side::Side::is_level).
+    /// Whether all legs of the view are level, see [`Side::is_level`](crate::region::side::Side::is_level).
     pub fn is_level(&self, view: TableId) -> bool {
         let state = self.state.lock().expect("no panic holds the lock");
         state.side.legs.iter().filter(|(id, _)| id.view == view).all(|(_, leg)| state.side.is_level(leg))
@@ -219,7 +141,7 @@ impl Region {
     }
 
     /// Applies the entry `id`: a leg for each scan of the view begins, unless the view was here before.
-    pub(super) fn apply_attach(&self, id: LogId, command: Bytes, legs: Vec<u32>, view: &TableDef) -> Bytes {
+    pub(in crate::region) fn apply_attach(&self, id: LogId, command: Bytes, legs: Vec<u32>, view: &TableDef) -> Bytes {
         let outcome = self.finish(id, command, |state| {
             if !state.side.ended.contains(&view.id) {
                 let rate_limit = view.view.as_ref().and_then(|view| view.rate_limit);
@@ -249,7 +171,7 @@ impl Region {
     }
 
     /// Applies the entry `id`: the view reads here no more, and never again.
-    pub(super) fn apply_detach(&self, id: LogId, command: Bytes, view: TableId) -> Bytes {
+    pub(in crate::region) fn apply_detach(&self, id: LogId, command: Bytes, view: TableId) -> Bytes {
         let outcome = self.finish(id, command, |state| {
             state.side.ended.insert(view);
             state.side.legs.retain(|leg, _| leg.view != view);
@@ -260,7 +182,7 @@ impl Region {
     }
 
     /// Applies the entry `id`: what the user wants of the view's legs.
-    pub(super) fn apply_control(
+    pub(in crate::region) fn apply_control(
         &self,
         id: LogId,
         command: Bytes,
@@ -281,7 +203,7 @@ impl Region {
 
     /// Applies the entry `id`: how far live legs are. Of one that another attempt reads for by now it says nothing. Answers those
     /// of which it does.
-    pub(super) fn apply_advance(
+    pub(in crate::region) fn apply_advance(
         &self,
         id: LogId,
         command: Bytes,
@@ -304,7 +226,14 @@ impl Region {
     }
 
     /// Applies the entry `id`.
-    pub(super) fn apply_leg(&self, id: LogId, command: Bytes, leg: LegId, epoch: u64, step: LegStep) -> Bytes {
+    pub(in crate::region) fn apply_leg(
+        &self,
+        id: LogId,
+        command: Bytes,
+        leg: LegId,
+        epoch: u64,
+        step: LegStep,
+    ) -> Bytes {
         let mut before = None;
         let mut answer = LegAnswer::Gone;
         let outcome = self.finish(id, command, |state| {
@@ -337,7 +266,7 @@ impl Region {
     }
 
     /// Wakes whoever reads for legs and indexes of this region.
-    pub(super) fn legs_changed(&self) {
+    pub(in crate::region) fn legs_changed(&self) {
         self.legs.send_modify(|changes| *changes += 1);
         self.spec.fills.notify_one();
     }
@@ -375,19 +304,5 @@ impl State {
             LegStep::Round { .. } | LegStep::Fail { .. } => {}
         }
         LegAnswer::Leg(Box::new(leg.clone()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_attempt_has_an_epoch_of_its_own_and_a_later_leader_a_later_one() {
-        let first = next_epoch(0, 3).unwrap();
-        let second = next_epoch(first, 3).unwrap();
-        let other = next_epoch(second, 4).unwrap();
-        assert!(first < second && second < other);
-        assert_eq!(next_epoch(other, 3), None, "the leader of a later term reads");
     }
 }

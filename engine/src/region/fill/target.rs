@@ -13,64 +13,25 @@
 //! as long as it is filled such a group has no row, and may be mended by what comes. What is not mended when the view is to be read
 //! fails it then.
 
-use std::collections::BTreeMap;
-
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::concat_batches;
 use async_trait::async_trait;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
-use super::command::{Command, encode_answer, encode_outcome};
-use super::request::{Absorb, PositionStatus, Taken, ViewChange, WriteAnswer};
-use super::{Region, State};
+use super::progress::{Absorbed, FillState, Filled};
+use crate::catalog::columns;
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
-use crate::meta::catalog::columns;
+use crate::protocol::region::{Absorb, PositionStatus, Taken, ViewChange, WriteAnswer};
+use crate::region::command::{Command, encode_answer, encode_outcome};
+use crate::region::{Region, State};
 use crate::storage::merge::Merge;
 use crate::storage::scan::Scan;
 use crate::storage::version::Version;
 use crate::types::{
-    Condition, FillPosition, Key, LogId, Op, Predicate, Sequence, Source, Value, decode_batch, encode_batch,
-    encode_keys,
+    Condition, Key, LogId, Op, Predicate, Sequence, Source, Value, decode_batch, encode_batch, encode_keys,
 };
 use crate::view::{Broken, Failure, Folded, Groups, Program, Writes};
-
-/// What a region of a view knows of its fill.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Filled {
-    /// Whether it may be read.
-    pub state: FillState,
-    /// How far it is with each source.
-    pub sources: BTreeMap<Source, Absorbed>,
-    /// Groups that have no row because it cannot be computed. There are none once it may be read.
-    pub broken: u64,
-}
-
-/// Whether a view may be read.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FillState {
-    /// Not yet.
-    #[default]
-    Filling,
-    /// From this sequence on.
-    Ready(Sequence),
-    /// No more.
-    Failed(String),
-}
-
-/// How far a region of a view is with a source.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Absorbed {
-    /// The term of the leader of the feeder's region that said hello last.
-    pub epoch: u64,
-    /// What it has.
-    pub position: FillPosition,
-    /// Rows of the feeder that were read for what it has of the window it is in.
-    pub read: u64,
-    /// How many of them all regions of the view had when it took that.
-    pub settled: u64,
-}
 
 impl Absorbed {
     fn answer(&self) -> Taken {
@@ -80,7 +41,7 @@ impl Absorbed {
 
 impl Region {
     /// Whether it is a view's, and may be read. An error says why not.
-    pub(super) fn check_ready(&self) -> Result<()> {
+    pub(in crate::region) fn check_ready(&self) -> Result<()> {
         let state = self.state.lock().expect("no panic holds the lock");
         if state.table.view.is_none() {
             return Ok(());
@@ -129,7 +90,7 @@ impl Region {
     }
 
     /// Applies the entry `id`: the view begins here. It has the rows that it has before any feeder has one.
-    pub(super) fn apply_begin(&self, id: LogId, command: Bytes) -> Bytes {
+    pub(in crate::region) fn apply_begin(&self, id: LogId, command: Bytes) -> Bytes {
         let initial = self.program().and_then(|program| program.initial(Broken::Hidden).transpose());
         let mut written = Vec::new();
         let outcome = self.finish(id, command, |state| {
@@ -153,7 +114,7 @@ impl Region {
 
     /// Applies the entry `id`: the view may be read, if all its groups can be shown. If one cannot that will not be mended by
     /// the rest of a window, the view has failed, and the answer says so.
-    pub(super) async fn apply_ready(&self, id: LogId, command: Bytes) -> Result<Bytes> {
+    pub(in crate::region) async fn apply_ready(&self, id: LogId, command: Bytes) -> Result<Bytes> {
         let (broken, is_within) = {
             let state = self.state.lock().expect("no panic holds the lock");
             let filled = state.side.filled.as_ref().filter(|filled| filled.state == FillState::Filling);
@@ -176,7 +137,7 @@ impl Region {
     }
 
     /// Applies the entry `id`: the view may be read, or may not any more.
-    pub(super) fn apply_fill_state(&self, id: LogId, command: Bytes, failed: Option<String>) -> Bytes {
+    pub(in crate::region) fn apply_fill_state(&self, id: LogId, command: Bytes, failed: Option<String>) -> Bytes {
         let is_asked_to_fail =
             matches!(Command::decode(&command), Ok(Command::View { change: ViewChange::Fail { .. }, .. }));
         let mut is_new = false;
@@ -212,7 +173,7 @@ impl Region {
     }
 
     /// Applies the entry `id`: the leader of the source's region says hello.
-    pub(super) fn apply_greet(&self, id: LogId, command: Bytes, source: Source, epoch: u64) -> Bytes {
+    pub(in crate::region) fn apply_greet(&self, id: LogId, command: Bytes, source: Source, epoch: u64) -> Bytes {
         self.finish(id, command, |state| {
             let Some(filled) = &mut state.side.filled else { return encode_answer(&Taken::Gone) };
             if let FillState::Failed(reason) = &filled.state {
@@ -228,7 +189,7 @@ impl Region {
     }
 
     /// Applies the entry `id`: a batch.
-    pub(super) async fn apply_absorb(&self, id: LogId, command: Bytes, batch: Absorb) -> Result<Bytes> {
+    pub(in crate::region) async fn apply_absorb(&self, id: LogId, command: Bytes, batch: Absorb) -> Result<Bytes> {
         let (refused, broken) = {
             let state = self.state.lock().expect("no panic holds the lock");
             let is_ready = |filled: &Filled| matches!(filled.state, FillState::Ready(_));

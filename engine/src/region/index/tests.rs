@@ -8,12 +8,12 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 
 use super::*;
+use crate::catalog::{PartitionRule, TableDef};
 use crate::disk::memory::MemoryDisk;
-use crate::meta::catalog::{PartitionRule, TableDef};
 use crate::options::Options;
+use crate::protocol::region::{ScanRequest, WriteRequest};
 use crate::raft::{Change, Machine};
 use crate::region::command::Command;
-use crate::region::request::{ScanRequest, WriteRequest};
 use crate::region::testing::{self, received};
 use crate::storage::rows::sequence_field;
 use crate::types::{

@@ -4,7 +4,7 @@ use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{DataType, Field, Schema as ArrowSchema, SchemaRef};
 
 use super::*;
-use crate::region::request::{ScanAnswer, ScanRequest, WriteAnswer};
+use crate::protocol::region::{ScanAnswer, ScanRequest, WriteAnswer};
 use crate::storage::changes::SIGN_COLUMN;
 use crate::storage::rows::{op_field, sequence_field};
 use crate::storage::sst;

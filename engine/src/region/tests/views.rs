@@ -25,10 +25,10 @@ use arrow::array::{Int8Array, RecordBatch};
 use goldenscript::{ArgumentConsumer, Command as Line, Context, Runner};
 
 use super::*;
-use crate::meta::catalog::{LegDef, ViewDef, columns};
+use crate::catalog::{LegDef, ViewDef, columns};
+use crate::protocol::region::{Absorb, ScanRequest, Taken, ViewChange};
 use crate::region::command::{LegAnswer, decode_answer};
-use crate::region::leg::{Leg, LegStep};
-use crate::region::request::{Absorb, ScanRequest, Taken, ViewChange};
+use crate::region::fill::progress::{Leg, LegStep};
 use crate::types::{
     Condition, FillPosition, Key, LegId, Op, Position, Predicate, ProcedureId, Source, Timestamp, encode_key,
 };

@@ -21,25 +21,25 @@ use tokio::task::JoinHandle;
 
 use super::follower::Follower;
 use super::identity::{Identity, load_dropped, store_dropped};
+use crate::catalog::TableDef;
 use crate::clock::Clock;
 use crate::disk::remove_tree;
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
 use crate::log::Log;
-use crate::meta::catalog::TableDef;
-use crate::meta::request::{MetaAnswer, MetaRequest};
-use crate::raft::{Group, Machine, Surroundings};
-use crate::region::command::{Command, decode_answer, decode_outcome};
-use crate::region::expire::Expiry;
-use crate::region::request::{
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::protocol::region::{
     Absorb, Checksum, IndexCheck, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanAnswer,
     ScanRequest, SstStatus, Taken, WriteAnswer, WriteRequest,
 };
+use crate::raft::{Group, Machine, Surroundings};
+use crate::region::command::{Command, decode_answer, decode_outcome};
+use crate::region::expire::Expiry;
 use crate::region::{BlockCache, Buffer, Region, ReplicaSpec};
 use crate::types::{Incarnation, IndexId, LogId, NodeId, RegionId, ReplicaId, Sequence};
 
-use super::mend::{self, Ailment, Help, Loans, Mended};
 use super::meta_replica::MetaReplica;
+use super::repair::{self, Ailment, Help, Loans, Mended};
 
 pub(super) const LOG: &str = "log";
 const REPLICAS: &str = "replicas";
@@ -278,7 +278,7 @@ impl Store {
             let (around, mended) = (self.around.clone(), self.mended.clone());
             region.tended();
             tending.push(tokio::spawn(async move {
-                let (file, help) = mend::help(&around, &mended, &hosted.group, &region).await;
+                let (file, help) = repair::help(&around, &mended, &hosted.group, &region).await;
                 let (id, reason) = (hosted.group.replica(), format!("{file} is damaged"));
                 let _ = deaths.send(Death { id, replica: Some(hosted), reason, help });
             }));

@@ -29,9 +29,9 @@ use crate::log::Log;
 use crate::raft::Surroundings;
 use crate::region::Region;
 use crate::server::identity::Identity;
-use crate::server::mend::Ailment;
 use crate::server::meta_replica::MetaReplica;
 use crate::server::rejoin::ENOUGH;
+use crate::server::repair::Ailment;
 use crate::types::{LogId, RegionId, ReplicaId};
 
 /// Opens the log, and makes it the first time. An empty file beside it says that there was a first time: a log that is gone must not

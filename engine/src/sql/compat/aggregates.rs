@@ -27,7 +27,7 @@ use datafusion::logical_expr::{
 use datafusion::scalar::ScalarValue;
 
 /// All aggregates that a query may use.
-pub(super) fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
+pub(in crate::sql) fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
     let corrected = |of: Arc<AggregateUDF>| match of.name() {
         "corr" | "count" | "max" | "min" | "percentile_cont" | "sum" => Arc::new(AggregateUDF::from(Corrected { of })),
         _ => of,

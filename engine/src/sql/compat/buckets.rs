@@ -30,7 +30,7 @@ const NANOSECONDS: DataType = DataType::Timestamp(TimeUnit::Nanosecond, None);
 const MICROSECONDS: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
 /// Replaces DataFusion's `date_trunc` and `date_bin`; returns any other function as it is.
-pub(super) fn widened(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
+pub(in crate::sql) fn widened(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     if !matches!(function.name(), "date_trunc" | "date_bin") {
         return function;
     }

@@ -24,7 +24,7 @@ use futures::{StreamExt, TryStreamExt};
 
 /// Replaces every UnionExec by a [`ChainExec`]. Must be the first rule: those behind it insert what several partitions need.
 #[derive(Debug)]
-pub(super) struct ChainUnions;
+pub(in crate::sql) struct ChainUnions;
 
 impl PhysicalOptimizerRule for ChainUnions {
     fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _config: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
@@ -48,7 +48,7 @@ impl PhysicalOptimizerRule for ChainUnions {
 
 /// Refuses a plan of which any node has more than one partition. The last rule: nothing may spawn.
 #[derive(Debug)]
-pub(super) struct OnePartition;
+pub(in crate::sql) struct OnePartition;
 
 impl PhysicalOptimizerRule for OnePartition {
     fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _config: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {

@@ -37,7 +37,7 @@ use crate::types::with_one_nan;
 
 /// Applies [`checked`] to what a plan computes.
 #[derive(Debug)]
-pub(super) struct CheckedArithmetic;
+pub(in crate::sql) struct CheckedArithmetic;
 
 impl PhysicalOptimizerRule for CheckedArithmetic {
     fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _config: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {

@@ -33,17 +33,17 @@ use self::casts::{narrowed, unseen};
 use self::functions::pattern;
 pub(super) use self::times::unit;
 use self::times::{Time, compared, finer, in_unit, is_span, parsed, span_beside};
-use super::budget::Budget;
 use super::subquery::{refuse_condition, refuse_correlated, refuse_lateral};
+use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
-use crate::meta::catalog::PlanVersion;
+use crate::sql::budget::Budget;
 use crate::types::{ColumnType, widens};
 
 /// What the rows of the subquery of `a = ANY (SELECT ..)` are called.
 const COMPARED: &str = "__compared";
 
 /// `plan`, with constants as the columns beside them have them. What depends on the time is a constant if `context` knows that.
-pub(super) fn exact(
+pub(in crate::sql) fn exact(
     plan: LogicalPlan,
     context: SimplifyContext,
     version: PlanVersion,
@@ -190,7 +190,7 @@ fn lists(expr: &Expr, each: &mut dyn FnMut(&Expr)) -> Result<()> {
 }
 
 /// `expr`, which names no column, with what DataFusion would compute wrongly of its constants.
-pub(super) fn folded(expr: Expr, simplifier: &ExprSimplifier) -> Result<Expr> {
+pub(in crate::sql) fn folded(expr: Expr, simplifier: &ExprSimplifier) -> Result<Expr> {
     let schema = DFSchema::empty();
     let of = Sides { schema: &schema, simplifier, listed: Vec::new(), version: PlanVersion::CURRENT };
     expr.transform_up(|expr| match expr {
@@ -760,6 +760,6 @@ fn refuse_day_number(one: &DataType, other: &DataType) -> Result<()> {
     }
 }
 
-pub(super) fn refused(code: Invalid, message: String) -> DataFusionError {
+pub(in crate::sql) fn refused(code: Invalid, message: String) -> DataFusionError {
     DataFusionError::External(Box::new(Error::invalid(code, message)))
 }

@@ -13,13 +13,13 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 
-pub(super) use self::case::keeping_case;
-use super::budget::Budget;
+pub(in crate::sql) use self::case::keeping_case;
+use crate::sql::budget::Budget;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 
 /// The rules that queries are optimized with.
-pub(super) fn rules() -> Vec<Rule> {
+pub(in crate::sql) fn rules() -> Vec<Rule> {
     let corrected = |rule: Rule| -> Rule {
         match rule.name() {
             "simplify_expressions" => Arc::new(case::KeepCase(rule)),
@@ -31,7 +31,7 @@ pub(super) fn rules() -> Vec<Rule> {
 }
 
 /// Does what [`SessionState::optimize`] does, but stops at the deadline of `budget`.
-pub(super) fn optimize(state: &SessionState, plan: &LogicalPlan, budget: &Budget) -> Result<LogicalPlan> {
+pub(in crate::sql) fn optimize(state: &SessionState, plan: &LogicalPlan, budget: &Budget) -> Result<LogicalPlan> {
     budget.check_time()?;
     let plan = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
     let timed = |rule: &Rule| Arc::new(Timed { rule: rule.clone(), budget: budget.clone() }) as Rule;

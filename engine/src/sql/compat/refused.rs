@@ -11,14 +11,14 @@ use datafusion::sql::sqlparser::ast::{
     visit_expressions, visit_relations,
 };
 
-use super::unsupported;
 use crate::error::{Error, Invalid, Result};
+use crate::sql::parser::unsupported;
 
 /// Tables of one FROM: what walks the tree of a statement recurses over them.
 const FROM_TABLES: usize = 64;
 
 /// Looks through all of `part`: a query, or an expression with queries in it.
-pub(super) fn refuse(part: &impl Visit) -> Result<()> {
+pub(in crate::sql) fn refuse(part: &impl Visit) -> Result<()> {
     match part.visit(&mut Refused) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(err) => Err(*err),
@@ -56,7 +56,7 @@ impl Visitor for Refused {
 }
 
 /// What stands behind a query.
-pub(super) fn query(query: &ast::Query) -> Result<()> {
+pub(in crate::sql) fn query(query: &ast::Query) -> Result<()> {
     set(&query.body)?;
     if !query.locks.is_empty() {
         return Err(unsupported("SELECT .. FOR UPDATE", "an UPDATE reads and writes without losing a change"));
@@ -369,7 +369,7 @@ fn by_name(join: &JoinOperator) -> bool {
 }
 
 /// What stands behind the name of a table.
-pub(super) fn factor(factor: &TableFactor) -> Result<()> {
+pub(in crate::sql) fn factor(factor: &TableFactor) -> Result<()> {
     match factor {
         TableFactor::NestedJoin { table_with_joins, .. } => joins(table_with_joins),
         TableFactor::Table { partitions, .. } if !partitions.is_empty() => Err(unsupported(

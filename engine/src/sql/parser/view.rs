@@ -4,10 +4,10 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-use super::refused::refuse;
 use super::table::{Layout, layout, option_name, option_value};
 use super::{expected, fold, syntax, unsupported, word, words, written_table};
 use crate::error::{Error, Invalid, Result};
+use crate::sql::compat::refused::refuse;
 use crate::sql::names::suggest;
 use crate::sql::setting::duration;
 use crate::sql::view::CreateView;

@@ -8,8 +8,8 @@ use datafusion::logical_expr::Expr;
 
 use super::plan::plan;
 use super::{AggregatePlan, Call, LegPlan, ViewPlan};
+use crate::catalog::{PartitionRule, ViewDef};
 use crate::error::Result;
-use crate::meta::catalog::{PartitionRule, ViewDef};
 use crate::sql::error::invalid;
 use crate::sql::partition::show_rule;
 use crate::types::Schema;

@@ -24,10 +24,10 @@ use datafusion::sql::sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier,
 
 use super::version::stored_plan;
 use super::{AggregatePlan, Call, Function, LegPlan, ViewPlan};
+use crate::catalog::{PlanVersion, ViewDef, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{PlanVersion, ViewDef, columns};
+use crate::sql::compat::optimizer::keeping_case;
 use crate::sql::error::invalid;
-use crate::sql::optimizer::keeping_case;
 use crate::sql::{Budget, Planner, Statement, Tables, parse};
 use crate::types::{ColumnType, Schema};
 

@@ -8,8 +8,8 @@ use datafusion::sql::sqlparser::ast;
 
 use super::plan::{plan_as, read, refuse_by_name, take_apart};
 use super::{LegPlan, ViewPlan};
+use crate::catalog::{self, LegDef, PartitionExpr, PartitionRule, PlanVersion, TableDef, ViewDef, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{self, LegDef, PartitionExpr, PartitionRule, PlanVersion, TableDef, ViewDef, columns};
 use crate::sql::cast::{to_scalar, to_value};
 use crate::sql::create::{Partition, check_name};
 use crate::sql::names::suggest;

@@ -17,8 +17,8 @@ use datafusion::sql::sqlparser::ast;
 use goldenscript::{Command, Context, Runner};
 
 use super::*;
+use crate::catalog::{self, LegDef, PlanVersion, TableDef, ViewDef, columns};
 use crate::error::Result;
-use crate::meta::catalog::{self, LegDef, PlanVersion, TableDef, ViewDef, columns};
 use crate::sql::partition::show_rule;
 use crate::sql::{Budget, Planner, Statement, parse};
 use crate::types::{Schema, TableId, Timestamp};

@@ -18,8 +18,8 @@ use datafusion::logical_expr::{Expr, ExprSchemable};
 
 use super::ViewPlan;
 use super::plan::plan_as;
+use crate::catalog::{PlanVersion, ViewDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{PlanVersion, ViewDef};
 
 /// How a stored view runs.
 #[derive(Clone, Debug)]

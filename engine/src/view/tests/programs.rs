@@ -6,7 +6,7 @@ use arrow::datatypes::{Field, Schema as ArrowSchema};
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::{Expr, cast, col, lit};
 
-use crate::meta::catalog::{PartitionRule, TableDef, columns};
+use crate::catalog::{PartitionRule, TableDef, columns};
 use crate::sql::{AggregatePlan, Call, Function, LegPlan, ViewPlan};
 use crate::types::{Column, ColumnId, ColumnType, Schema, TableId};
 use crate::view::Program;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{LONG, Loss, Node, World, table_answer};
-use crate::meta::catalog::TableDef;
-use crate::meta::request::{MetaAnswer, MetaRequest};
+use crate::catalog::TableDef;
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::types::{NodeId, ReplicaId, SessionId};
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{LONG, Loss, World, create_request, drop_request, table, table_answer, view};
-use crate::meta::request::{MetaAnswer, MetaRequest};
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::types::{NodeId, SessionId, TableId};
 
 #[tokio::test]

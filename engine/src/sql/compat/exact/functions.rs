@@ -10,7 +10,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, lit};
 use datafusion::scalar::ScalarValue;
 
 use super::{Sides, are_apart, as_double, decimal_beside, parsed, unseen, unsupported};
-use crate::meta::catalog::PlanVersion;
+use crate::catalog::PlanVersion;
 
 impl Sides<'_> {
     pub(super) fn function(&self, mut call: ScalarFunction) -> Result<Transformed<Expr>> {

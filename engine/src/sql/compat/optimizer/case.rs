@@ -18,7 +18,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, lit};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
 use super::Rule;
-use crate::sql::exact::reads_rows;
+use crate::sql::compat::exact::reads_rows;
 
 /// Runs `simplify` on `expr`, whose types are coerced, and keeps each CASE that guards a branch.
 pub(in crate::sql) fn keeping_case(

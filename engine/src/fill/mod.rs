@@ -1,0 +1,116 @@
+//! Fills a materialized view from the tables that it reads, and keeps it up to date through crashes and leader changes.
+//!
+//! # Terms
+//!
+//! * A *feeder* is a table or view that the view reads. A *leg* is one scan of a feeder by the view's query.
+//! * Every row version in a region has a *sequence*. A *window* is the changes between two sequences.
+//! * A *source* is a leg and one region of its feeder. The *destinations* are the regions of the view.
+//! * An *epoch* numbers one attempt to read a source: the leader's raft term, then a counter.
+//!
+//! # The protocol
+//!
+//! The leader of each feeder region runs steps 2 to 7 for each leg ([`reader`]). Sources are independent of each other.
+//!
+//! 1. **Start.** A procedure of meta ([`meta::view`](crate::meta::view)) logs `Begin` in each region of the view, then `Attach` in each
+//!    region of the feeders. `Attach` creates the stored [`Leg`](crate::region::fill::progress::Leg).
+//! 2. **Take the epoch.** The leader logs a new epoch for the leg ([`region::fill::source`](crate::region::fill::source)). From then
+//!    on the feeder region ignores the entries of earlier attempts.
+//! 3. **Fence.** The leader logs the epoch in each destination ([`region::fill::target`](crate::region::fill::target)). From then on
+//!    the destination refuses the batches of earlier attempts, however late they arrive. It returns its stored
+//!    [`FillPosition`](crate::types::FillPosition).
+//! 4. **Plan.** A pure function chooses the next window from the leg and the positions ([`plan`]).
+//! 5. **Send.** The leader reads the window in key order, page by page. It runs the leg's part of the query
+//!    ([`view::Leg`](crate::view::Leg)) and sends each destination a batch ([`send`]). A destination *absorbs* a batch only if the
+//!    batch starts at its position. One raft entry writes the rows and the new position.
+//! 6. **Rounds.** The first window holds all rows. When every destination has a window, the leader logs the end of the *round*. The
+//!    next round covers what was written meanwhile. If rounds stop shrinking, writes to the feeder are delayed ([`pace`]).
+//! 7. **Live.** When at most `fill_live_rows` versions are left, the leg goes *live*. Windows now follow the writes and need no entry
+//!    in the feeder's log. At intervals the leader logs how far all destinations are, which releases old versions ([`advance`]).
+//! 8. **Ready.** When all legs are live and have caught up ([`until_level`]), meta logs `Ready` in the view's regions and marks the view
+//!    as ready in the catalog.
+//!
+//! # Why it survives failures
+//!
+//! * All progress is replicated state ([`region::fill::progress`](crate::region::fill::progress)). After any failure the same leader or a
+//!   new one starts again at step 2 and continues from the stored positions.
+//! * Rows and position change in one entry, so no change is lost and none counts twice.
+//! * A leg pins the versions that it still has to send, on every replica. Compaction keeps them.
+//! * A window starts only when all destinations have the previous one, so at most one window is open.
+//!
+//! # Live windows
+//!
+//! PranaDB's method (its issue 586) switches from stored versions to a live feed at the end. Here the live feed consists of windows
+//! too, so there is no switch to get wrong. Sequences are dense, so a short window has few rows.
+//!
+//! A live window ends where a write ended, and a destination gets it in one batch. The destination therefore shows a state that the
+//! feeder region once had. Only a view that is far behind gets one long window, page by page. A row that changed often is then sent
+//! once, and each file is read once.
+//!
+//! A destination gets no batch for a page that has no rows for it. An occasional empty batch moves its position, so that the next
+//! leader does not read those pages again.
+//!
+//! # Indexes
+//!
+//! The same leader backfills indexes ([`backfill`]). An index lives in its table's region, so the backfill needs no windows and no
+//! fencing of other regions.
+
+pub mod advance;
+pub mod backfill;
+pub mod pace;
+pub mod plan;
+pub mod reader;
+pub mod send;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use self::advance::Reached;
+use self::reader::Reader;
+use crate::clock::Clock;
+use crate::event::Events;
+use crate::frontend::Frontend;
+use crate::options::Options;
+use crate::raft::Group;
+use crate::region::Region;
+use crate::types::TableId;
+
+/// What a fill needs from its node.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    /// The node's options.
+    pub options: &'a Options,
+    /// Routes requests to meta and to the leaders of the view's regions.
+    pub frontend: &'a Frontend,
+    /// Receives the fill's events.
+    pub events: &'a Events,
+    /// The node's wall clock.
+    pub clock: &'a dyn Clock,
+}
+
+/// Fills all views and indexes that read `region`, as its leader in `term`. Returns when the replica no longer leads.
+pub async fn run_as_leader(context: Context<'_>, group: &Group, region: &Region, term: u64) {
+    let (active, reached) = (Mutex::new(Instant::now()), Reached::new(BTreeMap::new()));
+    let reader = Reader { context, group, region, term, active: &active, reached: &reached, epoch: 0 };
+    tokio::select! {
+        biased;
+        () = group.deposed() => {}
+        () = reader.read_all() => {}
+        () = reader.advance_all() => {}
+        () = reader.backfill_all() => {}
+    }
+}
+
+/// Waits until `view` has caught up with `region` enough to become ready ([`Region::is_level`]). Also returns after `within`, and when
+/// the replica no longer leads.
+pub async fn until_level(group: &Group, region: &Region, view: TableId, within: Duration) {
+    let mut changes = region.watch_legs();
+    let level = async { while !region.is_level(view) && changes.changed().await.is_ok() {} };
+    tokio::select! {
+        biased;
+        () = group.deposed() => {}
+        _ = timeout(within, level) => {}
+    }
+}

@@ -1,0 +1,11 @@
+//! The part of a view's fill that regions store and apply. [`crate::fill`] describes the whole protocol.
+//!
+//! * [`progress`]: the stored records.
+//! * [`source`]: the entries and reads of a feeder's region.
+//! * [`target`]: the entries of a view's region.
+//! * `ends`: where recent writes ended, so that a live window never splits a write.
+
+pub(super) mod ends;
+pub mod progress;
+pub mod source;
+pub mod target;

@@ -1,0 +1,182 @@
+//! Deduplication of writes: a region applies a resent write only once.
+//!
+//! [`Sessions`] remembers the outcome of each request until its client acknowledges it. [`Ingested`] remembers the names of ingested
+//! files. Both are part of the replicated metadata ([`Side`](super::side::Side)), so every replica recognizes the same duplicates,
+//! also after a restart or a snapshot.
+//!
+//! Not here: how requests get their ids (`frontend::session`), and where an entry is checked against these records (`apply`).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::command::Outcome;
+use crate::error::{Error, Invalid};
+use crate::protocol::region::{FileName, WriteAnswer};
+use crate::types::{RequestId, SessionId};
+
+/// What the region remembers of clients' requests, so that a resent write is answered and not applied again.
+///
+/// A session begins with its first write. Ids are given out in order and never again; a session that is unknown here is
+/// new only if it is newer than every one that was forgotten. An older one is refused: it may have been forgotten, and
+/// its writes applied already.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sessions {
+    open: BTreeMap<SessionId, Session>,
+    /// The newest session that was forgotten; 0: none was.
+    forgotten: SessionId,
+    /// Counts writes of sessions.
+    tick: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Session {
+    /// The client has the answers of all statements below.
+    acknowledged: u64,
+    /// Answers of (statement, part) from `acknowledged` on.
+    answered: BTreeMap<(u64, u32), Outcome>,
+    /// The tick of its last request.
+    used: u64,
+}
+
+/// The files whose rows were applied, so that none is applied twice, whoever sends it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ingested {
+    /// By name: how many files were before it, the checksum of its rows, and what was answered.
+    files: BTreeMap<String, (u64, u32, WriteAnswer)>,
+    count: u64,
+}
+
+impl Ingested {
+    /// What was answered when the file was applied; none: it was not, or that is forgotten.
+    pub fn look(&self, file: &FileName) -> Option<Outcome> {
+        let (_, checksum, answer) = self.files.get(&file.name)?;
+        if *checksum == file.checksum {
+            return Some(Ok(*answer));
+        }
+        let message = format!("file {:?} was ingested with other rows: give this one another name", file.name);
+        Some(Err(Error::invalid(Invalid::DuplicateFile, message)))
+    }
+
+    /// Remembers a file, and forgets the oldest ones while there are more than `limit`.
+    pub fn record(&mut self, file: FileName, answer: WriteAnswer, limit: u64) {
+        self.files.insert(file.name, (self.count, file.checksum, answer));
+        self.count += 1;
+        while self.files.len() as u64 > limit.max(1) {
+            let oldest = self.files.iter().min_by_key(|(_, (number, ..))| *number).map(|(file, _)| file.clone());
+            oldest.and_then(|oldest| self.files.remove(&oldest));
+        }
+    }
+}
+
+/// What the region knows of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Seen {
+    /// It was not applied.
+    New,
+    /// It was applied, with this outcome.
+    Answered(Outcome),
+    /// Nothing is known (any more): it must not be applied.
+    Forgotten,
+}
+
+impl Sessions {
+    /// Whether `request` was applied.
+    pub fn look(&self, request: RequestId) -> Seen {
+        match self.open.get(&request.session) {
+            Some(session) => match session.answered.get(&(request.statement, request.part)) {
+                Some(outcome) => Seen::Answered(outcome.clone()),
+                None if request.statement < session.acknowledged => Seen::Forgotten,
+                None => Seen::New,
+            },
+            None if request.session <= self.forgotten => Seen::Forgotten,
+            None => Seen::New,
+        }
+    }
+
+    /// Answers remembered for the session, of statements from `acknowledged` on: what bounds a client that never acknowledges.
+    /// The others go with the next request that is applied.
+    pub fn remembered(&self, session: SessionId, acknowledged: u64) -> u64 {
+        let needed = |session: &Session| session.answered.range((acknowledged, 0)..).count() as u64;
+        self.open.get(&session).map_or(0, needed)
+    }
+
+    /// Remembers the outcome of `request`, forgets what its client has acknowledged, and forgets the sessions that were
+    /// used least recently while there are more than `limit`.
+    pub fn record(&mut self, request: RequestId, acknowledged: u64, outcome: Outcome, limit: u64) {
+        self.tick += 1;
+        let session = self.open.entry(request.session).or_default();
+        session.used = self.tick;
+        session.acknowledged = session.acknowledged.max(acknowledged);
+        session.answered.insert((request.statement, request.part), outcome);
+        session.answered = session.answered.split_off(&(session.acknowledged, 0));
+        while self.open.len() as u64 > limit.max(1) {
+            let oldest = self.open.iter().min_by_key(|(_, session)| session.used).map(|(id, _)| *id);
+            let Some(oldest) = oldest else { return };
+            self.open.remove(&oldest);
+            self.forgotten = self.forgotten.max(oldest);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Sequence;
+
+    fn request(session: u64, statement: u64, part: u32) -> RequestId {
+        RequestId { session: SessionId(session), statement, part }
+    }
+
+    fn answer(rows: u64) -> Outcome {
+        Ok(WriteAnswer { rows, sequence: Sequence(rows) })
+    }
+
+    #[test]
+    fn a_resent_request_is_answered_until_its_client_has_the_answer() {
+        let mut sessions = Sessions::default();
+        sessions.record(request(1, 1, 0), 1, answer(10), 9);
+        sessions.record(request(1, 2, 0), 1, answer(20), 9);
+        sessions.record(request(1, 2, 1), 1, answer(21), 9);
+        assert_eq!(sessions.look(request(1, 1, 0)), Seen::Answered(answer(10)));
+        assert_eq!(sessions.look(request(1, 2, 1)), Seen::Answered(answer(21)));
+        assert_eq!(sessions.look(request(1, 2, 2)), Seen::New);
+        sessions.record(request(1, 3, 0), 2, answer(30), 9);
+        assert_eq!(sessions.look(request(1, 1, 0)), Seen::Forgotten, "a late duplicate must not be applied again");
+        assert_eq!(sessions.look(request(1, 2, 0)), Seen::Answered(answer(20)));
+        assert_eq!([0, 2, 3, 4].map(|acknowledged| sessions.remembered(SessionId(1), acknowledged)), [3, 3, 1, 0]);
+    }
+
+    #[test]
+    fn the_files_that_came_last_are_remembered() {
+        let mut ingested = Ingested::default();
+        let answer = |rows| WriteAnswer { rows, sequence: Sequence(rows) };
+        for (number, file) in ["c", "a", "b"].into_iter().enumerate() {
+            ingested.record(FileName { name: file.to_string(), checksum: 5 }, answer(number as u64), 2);
+        }
+        let look = |name: &str, checksum| ingested.look(&FileName { name: name.to_string(), checksum });
+        assert_eq!(["c", "a", "b"].map(|file| look(file, 5)), [None, Some(Ok(answer(1))), Some(Ok(answer(2)))]);
+        assert_eq!(look("a", 6).unwrap().unwrap_err().code(), "duplicate_file");
+    }
+
+    #[test]
+    fn requests_of_a_session_may_overlap() {
+        let mut sessions = Sessions::default();
+        sessions.record(request(1, 7, 0), 3, answer(7), 9);
+        assert_eq!(sessions.look(request(1, 5, 0)), Seen::New);
+        sessions.record(request(1, 5, 0), 3, answer(5), 9);
+        assert_eq!(sessions.look(request(1, 7, 0)), Seen::Answered(answer(7)));
+    }
+
+    #[test]
+    fn a_forgotten_session_is_refused_and_a_newer_one_is_not() {
+        let mut sessions = Sessions::default();
+        for session in [3, 1, 4] {
+            sessions.record(request(session, 1, 0), 1, answer(1), 2);
+        }
+        assert_eq!(sessions.look(request(3, 1, 0)), Seen::Forgotten, "3 was used least recently");
+        assert_eq!(sessions.look(request(1, 1, 0)), Seen::Answered(answer(1)));
+        assert_eq!(sessions.look(request(2, 1, 0)), Seen::Forgotten, "2 may have been forgotten, for all we know");
+        assert_eq!(sessions.look(request(5, 1, 0)), Seen::New);
+    }
+}

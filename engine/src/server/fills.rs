@@ -1,0 +1,74 @@
+//! Runs one fill task for each replica that a view or an index reads. The task works while its replica leads.
+//!
+//! Not here: what the task does ([`crate::fill`]).
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::node::Shared;
+use super::store::{Replica, State};
+use crate::fill;
+use crate::types::ReplicaId;
+
+/// Reads a replica for views and indexes, until it is dropped.
+struct Reading {
+    replica: Arc<Replica>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Reading {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Keeps a reader for each of them, for as long as the node is there.
+pub(super) async fn work(node: Weak<Shared>) {
+    let mut readers: BTreeMap<ReplicaId, Reading> = BTreeMap::new();
+    loop {
+        let Some(strong) = node.upgrade() else { return };
+        let look_again = sleep(Duration::from_millis(strong.options().retry_max_ms));
+        let store = strong.store().ok();
+        let feeding = store.as_ref().map(|store| store.feeding()).unwrap_or_default();
+        let is_there = |replica: &Arc<Replica>| feeding.iter().any(|other| Arc::ptr_eq(other, replica));
+        readers.retain(|_, reading| is_there(&reading.replica) && !reading.task.is_finished());
+        for replica in &feeding {
+            readers.entry(replica.group.replica()).or_insert_with(|| {
+                let task = tokio::spawn(read_whenever_leading(node.clone(), replica.clone()));
+                Reading { replica: replica.clone(), task }
+            });
+        }
+        drop(strong);
+        match store {
+            None => look_again.await,
+            Some(store) => tokio::select! {
+                biased;
+                () = store.feeding_changed() => {}
+                () = look_again => {}
+            },
+        }
+    }
+}
+
+async fn read_whenever_leading(node: Weak<Shared>, replica: Arc<Replica>) {
+    let State::Region(region) = &replica.state else { return };
+    loop {
+        let standing = replica.group.standing();
+        let Some(node) = node.upgrade() else { return };
+        let pause = Duration::from_millis(node.options().retry_min_ms);
+        if !standing.is_leader {
+            let soon = Duration::from_millis(node.options().retry_max_ms);
+            drop(node);
+            // (The time bounds how long a reader outlives its node.)
+            let _ = timeout(soon, replica.group.changed(&standing)).await;
+            continue;
+        }
+        fill::run_as_leader(node.fill_context(), &replica.group, region, standing.term).await;
+        drop(node);
+        sleep(pause).await;
+    }
+}

@@ -1,0 +1,24 @@
+//! Workarounds for DataFusion 55 and its parser.
+//!
+//! Each module covers cases where DataFusion gives a wrong answer, differs from PostgreSQL, or would make a run nondeterministic.
+//! A workaround either computes the right answer or refuses the query. Review this folder when you upgrade DataFusion.
+//!
+//! | module | what it works around |
+//! |---|---|
+//! | `refused` | syntax that the parser accepts and the planner silently ignores |
+//! | `exact` | type coercion that changes the meaning of a comparison or a constant |
+//! | `subquery` | subqueries that give wrong rows once they are rewritten to joins |
+//! | `optimizer` | two logical optimizer rules that change results |
+//! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit |
+//! | `aggregates` | aggregates that lose precision or mishandle NaN |
+//! | `buckets` | `date_trunc` and `date_bin` outside the years 1677 to 2262 |
+//! | `chain` | UNION ALL, which would spawn tasks |
+
+pub(super) mod aggregates;
+pub(super) mod buckets;
+pub(super) mod chain;
+pub(super) mod checked;
+pub(super) mod exact;
+pub(super) mod optimizer;
+pub(super) mod refused;
+mod subquery;
