@@ -141,6 +141,7 @@ pub mod fill;
 pub mod format;
 pub mod frontend;
 pub mod log;
+mod log_filter;
 pub mod meta;
 pub mod metrics;
 pub mod net;
@@ -158,3 +159,4 @@ pub mod types;
 pub mod view;
 
 pub use error::{Error, Result};
+pub use log_filter::log_filter;

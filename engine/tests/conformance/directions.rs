@@ -28,6 +28,7 @@ const UNITS: &[Unit] = &[
     unit("options", &["error"]),
     unit("format", &["error"]),
     unit("metrics", &["types", "event"]),
+    unit("log_filter", &[]),
     // The seams.
     unit("clock", &[]),
     unit("disk", &[]),

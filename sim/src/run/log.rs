@@ -32,7 +32,9 @@ pub fn to_stderr(filter: &str) -> Result<(), String> {
 
 /// The filter that `text` means. The nodes' spans are madsim's: they pass whatever it says.
 pub fn parse(text: &str) -> Result<EnvFilter, String> {
-    EnvFilter::builder().parse(format!("madsim=error,{text}")).map_err(|err| format!("no filter: {text}: {err}"))
+    EnvFilter::builder()
+        .parse(format!("madsim=error,{}", engine::log_filter(text)))
+        .map_err(|err| format!("no filter: {text}: {err}"))
 }
 
 /// The node that said `line`; none for a line that is not of a log.

@@ -25,6 +25,7 @@ use futures::future::join_all;
 use serde::Deserialize;
 
 use crate::args::{Args, Command};
+use tracing_subscriber::EnvFilter;
 
 /// Columns come and go by the thousand: a tenth of the time went into the system's allocator.
 #[global_allocator]
@@ -56,8 +57,10 @@ struct Config {
 }
 
 fn main() -> ExitCode {
-    // (Of openraft's warnings nearly all are of elections and restarts, which are everyday events; `RUST_LOG` shows them.)
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn,openraft=error".into());
+    // Nearly all of openraft's warnings are about elections and restarts, which are routine. `RUST_LOG` shows them.
+    let filter =
+        std::env::var_os("RUST_LOG").and_then(|text| EnvFilter::builder().parse(engine::log_filter(text.to_str()?)).ok());
+    let filter = filter.unwrap_or_else(|| "warn,openraft=error".into());
     // (A log that cannot be written must not stop the node that writes it.)
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     log.log_internal_errors(false).init();
