@@ -14,25 +14,40 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use futures::stream::{self, StreamExt};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::{Ailing, Death, LOG, Opened, REPLICAS, State, Store, to_its_end};
+use super::supervise::Death;
+use super::{Ailing, LOG, REPLICAS, Replica, State, Store, to_its_end};
 use crate::disk::Open;
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
 use crate::log::Log;
-use crate::raft::Surroundings;
+use crate::raft::{Group, Machine, Surroundings};
 use crate::region::Region;
+use crate::server::follower::Follower;
 use crate::server::identity::Identity;
 use crate::server::meta_replica::MetaReplica;
 use crate::server::rejoin::ENOUGH;
 use crate::server::repair::Ailment;
 use crate::types::{LogId, RegionId, ReplicaId};
+
+/// What became of opening a replica.
+#[must_use]
+pub(super) enum Opened {
+    /// It takes part in its group.
+    Done,
+    /// There is none: no manifest.
+    Missing,
+    /// It must be mended first. Nothing of it runs.
+    Ailing(Ailment),
+    /// It cannot be opened any more, see [`Store::lost`].
+    Lost,
+}
 
 /// Opens the log, and makes it the first time. An empty file beside it says that there was a first time: a log that is gone must not
 /// be taken for a new one, whatever else is gone with it.
@@ -273,6 +288,48 @@ impl Store {
     /// Replicas that cannot be opened any more.
     pub fn watch_lost(&self) -> watch::Receiver<BTreeSet<ReplicaId>> {
         self.lost.subscribe()
+    }
+
+    pub(super) async fn host(self: &Arc<Self>, replica: ReplicaId, region: RegionId, state: State) -> Result<Opened> {
+        let machine: Arc<dyn Machine> = match &state {
+            State::Region(region) => region.clone(),
+            State::Meta(meta) => meta.clone(),
+        };
+        let group = match Group::open(region, replica, self.log.replica(replica), machine, &self.around).await {
+            Ok(group) => Arc::new(group),
+            Err(err) => {
+                state.close().await;
+                let stuck = match &state {
+                    State::Region(region) => region.stuck(),
+                    State::Meta(_) => None,
+                };
+                return stuck.map_or(Err(err), |damage| Ok(Opened::Ailing(Ailment { damage, from: None })));
+            }
+        };
+        // Nobody could hear of it that it leads.
+        group.serve(self.is_serving.load(Ordering::Relaxed));
+        if let State::Meta(meta) = &state {
+            meta.serve(group.clone(), self.around.router.clone(), self.clock.clone());
+        }
+        let hosted = Arc::new(Replica {
+            group,
+            state,
+            follower: Follower::default(),
+            is_dead: AtomicBool::default(),
+            tending: Mutex::default(),
+        });
+        {
+            // Closing takes what stands here; who comes later closes itself.
+            let mut replicas = self.replicas.lock().expect("no panic holds the lock");
+            if !*self.closing.borrow() {
+                replicas.insert(replica, hosted.clone());
+                self.closed.lock().expect("no panic holds the lock").remove(&replica);
+                self.tend(&hosted);
+                return Ok(Opened::Done);
+            }
+        }
+        hosted.close().await;
+        Err(Error::Stopped)
     }
 
     /// Has a region whose files are open take part in its group.

@@ -1,0 +1,140 @@
+//! Creates and drops replicas. Both operations are idempotent, and both finish even if their caller stops waiting.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::sync::MutexGuard as AsyncMutexGuard;
+
+use super::open::Opened;
+use super::{REPLICAS, State, Store, folder, to_its_end};
+use crate::catalog::TableDef;
+use crate::disk::remove_tree;
+use crate::error::{Error, Invalid, Result};
+use crate::event::Event;
+use crate::region::Region;
+use crate::server::identity::store_dropped;
+use crate::server::meta_replica::MetaReplica;
+use crate::types::{RegionId, ReplicaId};
+
+impl Store {
+    /// Makes a replica. Fine if it is there; refused if it was dropped.
+    pub async fn create_replica(
+        self: &Arc<Self>,
+        region: RegionId,
+        replica: ReplicaId,
+        table: &TableDef,
+    ) -> Result<()> {
+        let (store, table) = (self.clone(), table.clone());
+        to_its_end(async move { store.make_replica(region, replica, &table).await }).await
+    }
+
+    async fn make_replica(self: &Arc<Self>, region: RegionId, replica: ReplicaId, table: &TableDef) -> Result<()> {
+        let dropped = self.dropped.lock().await;
+        if *self.closing.borrow() {
+            return Err(Error::Stopped);
+        }
+        if dropped.contains(&replica) {
+            let message =
+                format!("replica {replica} of region {region} was dropped from this node and never comes back");
+            return Err(Error::invalid(Invalid::Request, message));
+        }
+        if replica < self.identity.first {
+            let what = format!(
+                "replica {replica} of region {region} was lost with the store before this one: meta makes another one"
+            );
+            return Err(Error::Busy { what });
+        }
+        if let Ok(hosted) = self.replica(replica) {
+            let same = match &hosted.state {
+                State::Region(here) => here.is_made_for(region, table),
+                State::Meta(_) => region == RegionId::META,
+            };
+            return if same { Ok(()) } else { Err(other_definition(region, replica)) };
+        }
+        if self.ailing.lock().expect("no panic holds the lock").contains_key(&replica) {
+            return Err(Error::Busy { what: format!("replica {replica} of region {region} is opened anew") });
+        }
+        if self.lost.borrow().contains(&replica) {
+            let what = format!("replica {replica} of region {region} is damaged beyond repair: meta makes another one");
+            return Err(Error::Busy { what });
+        }
+        let opened = if region == RegionId::META {
+            let made = MetaReplica::create(self.spec(replica)).await.map_err(|err| self.given_up(replica, err))?;
+            self.host(replica, region, State::Meta(made)).await?
+        } else {
+            // It finds the files of one that was closed, and they are to be those of this region.
+            let made = Region::create(self.spec(replica), region, table).await;
+            let made = made.map_err(|err| self.given_up(replica, err))?;
+            if !made.is_made_for(region, table) {
+                made.close().await;
+                return Err(other_definition(region, replica));
+            }
+            self.host_region(replica, made).await?
+        };
+        if let Opened::Ailing(ailment) = opened {
+            self.give_to_supervisor(replica, &ailment.damage);
+            return Err(ailment.damage);
+        }
+        self.around.events.emit(|| Event::ReplicaCreated { region, replica });
+        Ok(())
+    }
+
+    /// Holds what says which replicas are dropped, unless this one is.
+    pub(in crate::server) async fn refuse_dropped(
+        &self,
+        id: ReplicaId,
+    ) -> Result<AsyncMutexGuard<'_, BTreeSet<ReplicaId>>> {
+        let dropped = self.dropped.lock().await;
+        if dropped.contains(&id) { Err(Error::Stopped) } else { Ok(dropped) }
+    }
+
+    /// Removes a replica: remembers that it must not come back (durably), stops it, makes its log obsolete, removes its
+    /// files. Fine if it is gone.
+    pub async fn drop_replica(self: &Arc<Self>, region: RegionId, replica: ReplicaId) -> Result<()> {
+        let store = self.clone();
+        to_its_end(async move { store.unmake_replica(region, replica).await }).await
+    }
+
+    async fn unmake_replica(&self, region: RegionId, replica: ReplicaId) -> Result<()> {
+        let mut dropped = self.dropped.lock().await;
+        if !dropped.contains(&replica) {
+            let mut more = dropped.clone();
+            more.insert(replica);
+            store_dropped(self.around.disk.as_ref(), &more).await?;
+            *dropped = more;
+        }
+        let hosted = self.replicas.lock().expect("no panic holds the lock").remove(&replica);
+        if let Some(hosted) = hosted {
+            hosted.close().await;
+        }
+        self.closed.lock().expect("no panic holds the lock").remove(&replica);
+        self.lost.send_if_modified(|lost| lost.remove(&replica));
+        self.finish_drop(replica, Some(region)).await
+    }
+
+    pub(super) async fn finish_drop(&self, replica: ReplicaId, region: Option<RegionId>) -> Result<()> {
+        let told = region.unwrap_or_default();
+        self.forget_log(replica, told).await?;
+        let folder = folder(replica);
+        let removed = remove_tree(self.around.disk.as_ref(), &folder).await;
+        if removed.map_err(|err| Error::io(&err, format!("remove {folder}")))? {
+            self.around.disk.sync_dir(REPLICAS).await.map_err(|err| Error::io(&err, format!("sync {REPLICAS}")))?;
+            self.around.events.emit(|| Event::ReplicaDropped { region: told, replica });
+        }
+        Ok(())
+    }
+
+    /// Makes what the log has of a replica obsolete.
+    pub(super) async fn forget_log(&self, replica: ReplicaId, region: RegionId) -> Result<()> {
+        if self.log.replicas().contains(&replica) {
+            self.around.events.emit(|| Event::ReplicaDropping { region, replica });
+            self.log.replica(replica).forget().await?;
+        }
+        Ok(())
+    }
+}
+
+fn other_definition(region: RegionId, replica: ReplicaId) -> Error {
+    let message = format!("replica {replica} exists with another definition than region {region} asks for");
+    Error::invalid(Invalid::Mismatch, message)
+}

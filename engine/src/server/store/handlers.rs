@@ -1,0 +1,296 @@
+//! Handles the requests to open replicas: writes, scans, batches of fills, and status.
+//!
+//! Not here: which request calls which method (`server::node`), and the requests that change a replica's lifecycle.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Replica, State, Store};
+use crate::clock::Clock;
+use crate::error::{Error, Result};
+use crate::event::Event;
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::protocol::region::{
+    Absorb, Checksum, IndexCheck, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanAnswer,
+    ScanRequest, SstStatus, Taken, WriteAnswer, WriteRequest,
+};
+use crate::raft::{Group, Surroundings};
+use crate::region::Region;
+use crate::region::command::{Command, decode_answer, decode_outcome};
+use crate::region::expire::Expiry;
+use crate::types::{IndexId, LogId, NodeId, RegionId, Sequence};
+
+/// A region with a TTL.
+pub struct Expiring {
+    /// The region.
+    pub id: RegionId,
+    /// How far it is.
+    pub expiry: Expiry,
+    /// The nodes of its voters.
+    pub voters: BTreeSet<NodeId>,
+}
+
+impl Store {
+    fn region(&self, id: RegionId) -> Result<(Arc<Group>, Arc<Region>)> {
+        let replica = self.of_region(id)?;
+        match &replica.state {
+            State::Region(region) => Ok((replica.group.clone(), region.clone())),
+            State::Meta(_) => Err(Error::RegionNotFound { region: id }),
+        }
+    }
+
+    /// Writes rows to a region that is led here. Answers after they are durable on a quorum and applied. Of the time `within`
+    /// which somebody waits for the answer, half may go into waiting for memory. Who stops waiting calls nothing back: what was
+    /// proposed stands in memory, and counts, until its outcome is known.
+    pub async fn write(&self, id: RegionId, write: WriteRequest, within: Duration) -> Result<WriteAnswer> {
+        let (group, region) = self.region(id)?;
+        let standing = group.standing();
+        if !standing.is_leader {
+            return Err(Error::NotLeader { region: id, hint: standing.leader });
+        }
+        let deposed = async {
+            group.deposed().await;
+            Error::NotLeader { region: id, hint: group.standing().leader }
+        };
+        // What memtables make of it is of the same order.
+        let bytes = write.rows.len() + write.ops.len() + write.expected.len() * size_of::<Sequence>();
+        let admitted = region.admit(bytes, within / 2, deposed).await?;
+        region.slow_down(within).await;
+        region.rehearse(&write).await?;
+        let (command, rows) = region.validate(write)?;
+        let (replica, events) = (group.replica(), self.around.events.clone());
+        events.emit(|| Event::WriteProposed { region: id, replica, rows, bytes: bytes as u64 });
+        let proposed = tokio::spawn(async move {
+            let answer = group.propose(command).await;
+            events.emit(|| Event::WriteAnswered { region: id, replica, rows });
+            drop(admitted);
+            answer
+        });
+        let ended = |_| Err(Error::Unknown { message: format!("replica {replica} stopped") });
+        decode_outcome(&proposed.await.unwrap_or_else(ended)?)
+    }
+
+    /// Changes a region that is led here as a whole. Answers when that is durable on a quorum and applied.
+    pub async fn change(&self, id: RegionId, command: Command) -> Result<()> {
+        let (group, _) = self.region(id)?;
+        let standing = group.standing();
+        if !standing.is_leader {
+            return Err(Error::NotLeader { region: id, hint: standing.leader });
+        }
+        let outcome = group.propose(command.encode()).await?;
+        decode_outcome(&outcome).map(drop)
+    }
+
+    /// Gives the leader that reads a source its answer, as the log of the view's region says.
+    pub async fn take(&self, id: RegionId, command: Command) -> Result<Taken> {
+        let group = self.led(id)?.group.clone();
+        decode_answer(&group.propose(command.encode()).await?)
+    }
+
+    /// Has a region of a view that is led here take a batch. It waits for memory as a write does.
+    pub async fn absorb(&self, id: RegionId, batch: Absorb, within: Duration) -> Result<Taken> {
+        let replica = self.led(id)?;
+        let State::Region(region) = &replica.state else { return Err(Error::RegionNotFound { region: id }) };
+        let deposed = async {
+            replica.group.deposed().await;
+            Error::NotLeader { region: id, hint: replica.group.standing().leader }
+        };
+        let bytes = batch.rows.len() + batch.ops.len();
+        let _admitted = region.admit(bytes, within / 2, deposed).await?;
+        region.slow_down(within).await;
+        self.take(id, Command::Absorb(batch)).await
+    }
+
+    /// How far the legs are that read a region that is led here.
+    pub async fn legs(&self, id: RegionId) -> Result<Vec<LegStatus>> {
+        let (group, region) = self.region(id)?;
+        group.read_index().await?;
+        Ok(region.leg_status())
+    }
+
+    /// How far a region of a view is that is led here.
+    pub async fn positions(&self, id: RegionId) -> Result<Vec<PositionStatus>> {
+        let (group, region) = self.region(id)?;
+        group.read_index().await?;
+        Ok(region.fill_status())
+    }
+
+    /// How far the indexes are of a region that is led here.
+    pub async fn indexes(&self, id: RegionId) -> Result<Vec<IndexStatus>> {
+        let (group, region) = self.region(id)?;
+        group.read_index().await?;
+        Ok(region.index_status())
+    }
+
+    /// An index against its rows; `here`: as this replica has them, otherwise those of now, of a region that is led here.
+    pub async fn check_index(&self, id: RegionId, index: IndexId, here: bool) -> Result<IndexCheck> {
+        let (group, region) = self.region(id)?;
+        if !here {
+            group.read_index().await?;
+        }
+        region.check_index(index).await.map_err(|err| region.noticed(err))
+    }
+
+    /// What a region that is led here has applied: all that was answered before.
+    pub async fn moment(&self, id: RegionId) -> Result<Moment> {
+        self.led(id)?;
+        let (group, region) = self.region(id)?;
+        group.read_index().await?;
+        Ok(region.moment())
+    }
+
+    /// The checksum of the replica of a region, whoever leads it, once it has applied what had been applied at that moment.
+    pub async fn checksum(&self, id: RegionId, at: Moment) -> Result<Checksum> {
+        let (group, region) = self.region(id)?;
+        if let Some(applied) = at.applied {
+            group.applied(applied).await?;
+        }
+        // Who asks what a replica has is told of its damage, not to come again.
+        region.checksum(at).await.inspect_err(|err| drop(region.noticed(err.clone())))
+    }
+
+    /// The replicas that views or indexes are filled from, whether they lead or not.
+    pub fn feeding(&self) -> Vec<Arc<Replica>> {
+        let feeds = |replica: &Arc<Replica>| match &replica.state {
+            State::Region(region) => region.has_legs() || region.has_open_indexes(),
+            State::Meta(_) => false,
+        };
+        self.all().into_iter().filter(feeds).collect()
+    }
+
+    /// Resolves when they may be others.
+    pub async fn feeding_changed(&self) {
+        self.fills.notified().await;
+    }
+
+    /// The replica of a region, which leads.
+    fn led(&self, id: RegionId) -> Result<Arc<Replica>> {
+        let replica = self.of_region(id)?;
+        let standing = replica.group.standing();
+        match standing.is_leader {
+            true => Ok(replica),
+            false => Err(Error::NotLeader { region: id, hint: standing.leader }),
+        }
+    }
+
+    /// Everything that was committed anywhere when it was called, of a region that is led here.
+    pub async fn read_index(&self, id: RegionId) -> Result<LogId> {
+        self.of_region(id)?.group.committed().await
+    }
+
+    /// Reads rows of a region that is led here; or of any other one, if they need not be those of now.
+    /// `clock` is the node's own.
+    pub async fn scan(
+        &self,
+        id: RegionId,
+        scan: ScanRequest,
+        clock: &dyn Clock,
+        within: Duration,
+    ) -> Result<ScanAnswer> {
+        let (group, region) = self.region(id)?;
+        if let (Some(bound), None, false) = (scan.stale_ms, scan.upto, group.standing().is_leader) {
+            let Surroundings { router, events, .. } = &self.around;
+            let (bound, follower) = (Duration::from_millis(bound), &self.of_region(id)?.follower);
+            follower.catch_up(&group, router, clock, events, bound, within).await?;
+            let asked = scan.schema_version;
+            return match region.scan(scan).await {
+                // The table was altered; this replica has not come to it.
+                Err(Error::SchemaChanged { version, .. }) if version < asked => {
+                    let what =
+                        format!("replica {} of region {id} has version {version} of its columns", group.replica());
+                    Err(Error::Busy { what })
+                }
+                answer => answer,
+            };
+        }
+        // A page that continues another is read as of the same sequence: any replica that has it has the same rows.
+        if scan.upto.is_none_or(|upto| region.visible() < upto) {
+            group.read_index().await?;
+        }
+        region.scan(scan).await
+    }
+
+    /// Writes the memtables of a region's replica to files.
+    pub async fn flush(&self, region: RegionId) -> Result<()> {
+        self.of_region(region)?.flush().await
+    }
+
+    /// Merges the files of a region's replica. Meta has one file.
+    pub async fn compact(&self, region: RegionId, is_strict: bool) -> Result<()> {
+        match &self.of_region(region)?.state {
+            State::Region(region) => region.compact(is_strict).await,
+            State::Meta(_) => Ok(()),
+        }
+    }
+
+    /// The regions with a TTL that are led here.
+    pub fn expiring(&self) -> Vec<Expiring> {
+        let one = |replica: Arc<Replica>| {
+            let State::Region(region) = &replica.state else { return None };
+            let expiry = region.expiry().filter(|_| replica.group.standing().is_leader)?;
+            Some(Expiring { id: region.region(), expiry, voters: region.voters() })
+        };
+        self.all().into_iter().filter_map(one).collect()
+    }
+
+    /// See [`Region::next_time`].
+    pub async fn next_time(&self, id: RegionId, from: i64, enough: i64) -> Result<Option<i64>> {
+        self.region(id)?.1.next_time(from, enough).await
+    }
+
+    /// The pins of a region that is led here.
+    pub async fn pins(&self, id: RegionId) -> Result<Vec<PinStatus>> {
+        let (group, region) = self.region(id)?;
+        group.read_index().await?;
+        Ok(region.pins())
+    }
+
+    /// The state of each replica, or of that of `region`.
+    pub fn status(&self, region: Option<RegionId>) -> Result<Vec<ReplicaStatus>> {
+        if let Some(region) = region {
+            let replica = self.of_region(region)?;
+            let mut status = self.status_of(&replica);
+            if let State::Region(region) = &replica.state {
+                (status.applied, status.side) = region.side_checksum();
+            }
+            return Ok(vec![status]);
+        }
+        Ok(self.all().iter().map(|replica| self.status_of(replica)).collect())
+    }
+
+    /// The files of all replicas.
+    pub fn files(&self) -> Vec<SstStatus> {
+        let of = |replica: &Arc<Replica>| match &replica.state {
+            State::Meta(_) => Vec::new(),
+            State::Region(region) => {
+                let files = region.ssts().into_iter();
+                files.map(|file| SstStatus { node: self.identity.node, ..file }).collect()
+            }
+        };
+        self.all().iter().flat_map(of).collect()
+    }
+
+    fn status_of(&self, replica: &Replica) -> ReplicaStatus {
+        let standing = replica.group.standing();
+        let mut status = match &replica.state {
+            State::Region(region) => region.status(),
+            State::Meta(meta) => meta.status(),
+        };
+        status.node = self.identity.node;
+        status.is_leader = standing.is_leader;
+        status.leader = standing.leader;
+        status.term = standing.term;
+        status.members = standing.membership.replicas;
+        status.voters = standing.membership.voters;
+        status
+    }
+
+    /// Answers a request to meta, if it is led here.
+    pub async fn meta(&self, request: MetaRequest, within: Duration) -> Result<MetaAnswer> {
+        match &self.of_region(RegionId::META)?.state {
+            State::Meta(meta) => meta.answer(request, within).await,
+            State::Region(_) => Err(Error::RegionNotFound { region: RegionId::META }),
+        }
+    }
+}
