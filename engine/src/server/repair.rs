@@ -191,7 +191,7 @@ impl Store {
         let spec = self.spec(id);
         let (mut want, folder) = {
             // Nothing is made for one that is gone.
-            let _dropped = self.refuse_dropped(id).await?;
+            let _changing = self.refuse_dropped(id).await?;
             (Want::of(&spec).await?, Want::folder(&spec).await?)
         };
         want.from = want.from.max(from);

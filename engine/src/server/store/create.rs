@@ -1,10 +1,10 @@
 //! Creates and drops replicas. Both operations are idempotent, and both finish even if their caller stops waiting.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::sync::MutexGuard as AsyncMutexGuard;
 
+use super::lifecycle::Lifecycle;
 use super::open::Opened;
 use super::{REPLICAS, State, Store, folder, to_its_end};
 use crate::catalog::TableDef;
@@ -29,11 +29,12 @@ impl Store {
     }
 
     async fn make_replica(self: &Arc<Self>, region: RegionId, replica: ReplicaId, table: &TableDef) -> Result<()> {
-        let dropped = self.dropped.lock().await;
+        let _changing = self.changing.lock().await;
         if *self.closing.borrow() {
             return Err(Error::Stopped);
         }
-        if dropped.contains(&replica) {
+        let state = self.replicas().get(replica).cloned();
+        if let Some(Lifecycle::Dropped) = state {
             let message =
                 format!("replica {replica} of region {region} was dropped from this node and never comes back");
             return Err(Error::invalid(Invalid::Request, message));
@@ -44,17 +45,17 @@ impl Store {
             );
             return Err(Error::Busy { what });
         }
-        if let Ok(hosted) = self.replica(replica) {
+        if let Some(Lifecycle::Open(hosted)) = &state {
             let same = match &hosted.state {
                 State::Region(here) => here.is_made_for(region, table),
                 State::Meta(_) => region == RegionId::META,
             };
             return if same { Ok(()) } else { Err(other_definition(region, replica)) };
         }
-        if self.ailing.lock().expect("no panic holds the lock").contains_key(&replica) {
+        if let Some(Lifecycle::Recovering { .. }) = state {
             return Err(Error::Busy { what: format!("replica {replica} of region {region} is opened anew") });
         }
-        if self.lost.borrow().contains(&replica) {
+        if let Some(Lifecycle::Lost { .. }) = state {
             let what = format!("replica {replica} of region {region} is damaged beyond repair: meta makes another one");
             return Err(Error::Busy { what });
         }
@@ -80,12 +81,9 @@ impl Store {
     }
 
     /// Holds what says which replicas are dropped, unless this one is.
-    pub(in crate::server) async fn refuse_dropped(
-        &self,
-        id: ReplicaId,
-    ) -> Result<AsyncMutexGuard<'_, BTreeSet<ReplicaId>>> {
-        let dropped = self.dropped.lock().await;
-        if dropped.contains(&id) { Err(Error::Stopped) } else { Ok(dropped) }
+    pub(in crate::server) async fn refuse_dropped(&self, id: ReplicaId) -> Result<AsyncMutexGuard<'_, ()>> {
+        let changing = self.changing.lock().await;
+        if self.replicas().is_dropped(id) { Err(Error::Stopped) } else { Ok(changing) }
     }
 
     /// Removes a replica: remembers that it must not come back (durably), stops it, makes its log obsolete, removes its
@@ -96,19 +94,15 @@ impl Store {
     }
 
     async fn unmake_replica(&self, region: RegionId, replica: ReplicaId) -> Result<()> {
-        let mut dropped = self.dropped.lock().await;
-        if !dropped.contains(&replica) {
-            let mut more = dropped.clone();
-            more.insert(replica);
-            store_dropped(self.around.disk.as_ref(), &more).await?;
-            *dropped = more;
+        let _changing = self.changing.lock().await;
+        let mut dropped = self.replicas().dropped();
+        if dropped.insert(replica) {
+            store_dropped(self.around.disk.as_ref(), &dropped).await?;
         }
-        let hosted = self.replicas.lock().expect("no panic holds the lock").remove(&replica);
+        let hosted = self.replicas().mark_dropped(replica);
         if let Some(hosted) = hosted {
             hosted.close().await;
         }
-        self.closed.lock().expect("no panic holds the lock").remove(&replica);
-        self.lost.send_if_modified(|lost| lost.remove(&replica));
         self.finish_drop(replica, Some(region)).await
     }
 

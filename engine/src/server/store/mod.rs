@@ -7,19 +7,20 @@
 
 mod create;
 mod handlers;
+mod lifecycle;
 mod open;
 mod supervise;
 mod trim;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore, watch};
 use tokio::task::JoinHandle;
 
+use self::lifecycle::{Lifecycle, Replicas};
 use self::supervise::Death;
 use super::follower::Follower;
 use super::identity::{Identity, load_dropped};
@@ -35,15 +36,6 @@ use crate::types::{Incarnation, RegionId, ReplicaId};
 pub(super) const LOG: &str = "log";
 const REPLICAS: &str = "replicas";
 
-/// A replica that is not open and will be.
-#[derive(Default)]
-struct Ailing {
-    /// Its region, where it was open before, or its files can be read.
-    region: Option<RegionId>,
-    /// What was told of its damage.
-    damage: Option<Error>,
-}
-
 /// See the module.
 pub struct Store {
     identity: Identity,
@@ -51,9 +43,9 @@ pub struct Store {
     pub(super) around: Surroundings,
     clock: Arc<dyn Clock>,
     pub(super) log: Arc<Log>,
-    replicas: Mutex<BTreeMap<ReplicaId, Arc<Replica>>>,
-    /// Replicas that must not come back. Held while replicas are made, opened, closed and dropped, so that no two of these overlap.
-    dropped: AsyncMutex<BTreeSet<ReplicaId>>,
+    replicas: Mutex<Replicas>,
+    /// Held while a replica is created, opened, closed or dropped, so that no two of these overlap.
+    changing: AsyncMutex<()>,
     /// A place for each compaction that may run at the same time.
     compactions: Arc<Semaphore>,
     /// Memory for writes.
@@ -66,13 +58,6 @@ pub struct Store {
     pub(super) loans: Loans,
     /// When replicas may be mended again.
     pub(super) mended: Mended,
-    /// Replicas that are not hosted and about to be opened anew, perhaps mended first.
-    ailing: Mutex<BTreeMap<ReplicaId, Ailing>>,
-    /// Replicas that cannot be opened any more: what says which files they have is damaged. Their files stay until others have been made
-    /// in their place.
-    lost: watch::Sender<BTreeSet<ReplicaId>>,
-    /// Replicas that were closed, and of which regions they are.
-    closed: Mutex<BTreeMap<ReplicaId, RegionId>>,
     /// Replicas that have died. The receiver is the supervisor's.
     deaths: UnboundedSender<Death>,
     died: AsyncMutex<UnboundedReceiver<Death>>,
@@ -125,17 +110,14 @@ impl Store {
             around: around.clone(),
             clock,
             log,
-            replicas: Mutex::default(),
-            dropped: AsyncMutex::new(dropped),
+            replicas: Mutex::new(Replicas::new(dropped)),
+            changing: AsyncMutex::default(),
             compactions: Arc::new(Semaphore::new(jobs)),
             buffer: Buffer::new(&around.options, around.events.clone()),
             blocks: BlockCache::new(around.options.block_cache_bytes),
             fills: Arc::default(),
             loans: Loans::default(),
             mended: Mended::default(),
-            ailing: Mutex::default(),
-            lost: watch::Sender::default(),
-            closed: Mutex::default(),
             deaths,
             died: AsyncMutex::new(died),
             is_serving: AtomicBool::default(),
@@ -174,12 +156,12 @@ impl Store {
     /// Stops all replicas and the log. Nothing of the store runs afterwards.
     pub async fn close(&self) {
         self.closing.send_replace(true);
-        let replicas = std::mem::take(&mut *self.replicas.lock().expect("no panic holds the lock"));
-        for replica in replicas.values() {
+        let replicas = self.replicas().take_open();
+        for replica in &replicas {
             replica.close().await;
         }
         // Whoever makes, opens, closes or drops one just now ends first: the next store has the same folders.
-        drop(self.dropped.lock().await);
+        drop(self.changing.lock().await);
         if let Err(err) = self.log.close().await {
             // It is the reason for closing, more often than not.
             tracing::debug!(node = %self.identity.node, %err, "the log was not closed cleanly");
@@ -191,35 +173,33 @@ impl Store {
         self.log.segments()
     }
 
+    fn replicas(&self) -> MutexGuard<'_, Replicas> {
+        self.replicas.lock().expect("no panic holds the lock")
+    }
+
     /// The replica of that id. Its group is not known here: the message names the meta group in its place.
     pub fn replica(&self, id: ReplicaId) -> Result<Arc<Replica>> {
-        let replicas = self.replicas.lock().expect("no panic holds the lock");
-        replicas
-            .get(&id)
-            .cloned()
-            .ok_or_else(|| Error::Busy { what: format!("replica {id} is not on this node (yet)") })
+        let open = self.replicas().get(id).and_then(Lifecycle::open).cloned();
+        open.ok_or_else(|| Error::Busy { what: format!("replica {id} is not on this node (yet)") })
     }
 
     /// All replicas. Whoever asks each of them something must not keep the others from being found meanwhile.
     fn all(&self) -> Vec<Arc<Replica>> {
-        self.replicas.lock().expect("no panic holds the lock").values().cloned().collect()
+        self.replicas().open()
     }
 
     /// The replica of `region` that lives here.
     pub fn of_region(&self, region: RegionId) -> Result<Arc<Replica>> {
-        let replicas = self.replicas.lock().expect("no panic holds the lock");
-        let of_region = replicas.values().filter(|replica| replica.group.region() == region);
+        let replicas = self.replicas();
+        let of_region = replicas.of_region(region).filter_map(Lifecycle::open);
         // Of two replicas of one region, one is on its way out. The newer one counts, unless the older one still leads: then only that
         // one can change the members.
         let hosted = of_region.reduce(|older, newer| match older.group.standing() {
             standing if standing.is_leader && standing.term >= newer.group.standing().term => older,
             _ => newer,
         });
-        let hosted = hosted.cloned();
-        drop(replicas);
-        hosted.ok_or_else(|| {
-            let ailing = self.ailing.lock().expect("no panic holds the lock");
-            match ailing.values().any(|ailing| ailing.region == Some(region)) {
+        hosted.cloned().ok_or_else(|| {
+            match replicas.of_region(region).any(|state| matches!(state, Lifecycle::Recovering { .. })) {
                 true => Error::Busy { what: format!("the replica of region {region} is opened anew") },
                 false => Error::RegionNotFound { region },
             }

@@ -21,8 +21,9 @@ use futures::stream::{self, StreamExt};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::lifecycle::Lifecycle;
 use super::supervise::Death;
-use super::{Ailing, LOG, REPLICAS, Replica, State, Store, to_its_end};
+use super::{LOG, REPLICAS, Replica, State, Store, to_its_end};
 use crate::disk::Open;
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
@@ -45,7 +46,7 @@ pub(super) enum Opened {
     Missing,
     /// It must be mended first. Nothing of it runs.
     Ailing(Ailment),
-    /// It cannot be opened any more, see [`Store::lost`].
+    /// It cannot be opened any more, see [`Lifecycle::Lost`].
     Lost,
 }
 
@@ -76,7 +77,8 @@ impl Store {
     /// an error is one that trying again would not heal.
     pub(super) async fn open_replicas(self: &Arc<Self>) -> Result<()> {
         let disk = self.around.disk.as_ref();
-        let dropped = self.dropped.lock().await;
+        let _changing = self.changing.lock().await;
+        let dropped = self.replicas().dropped();
         let meta = self.identity.meta_replica().filter(|replica| !dropped.contains(replica));
         let mut replicas: BTreeSet<ReplicaId> = meta.into_iter().collect();
         let names = disk.list(REPLICAS).await.map_err(|err| Error::io(&err, format!("list {REPLICAS}")))?;
@@ -130,8 +132,8 @@ impl Store {
         let store = self.clone();
         to_its_end(async move {
             // Who asks while others are at it waits, and finds what they did.
-            let _dropped = store.dropped.lock().await;
-            let closed = store.closed.lock().expect("no panic holds the lock").clone();
+            let _changing = store.changing.lock().await;
+            let closed = store.replicas().closed();
             let asked = closed.iter().filter(|(_, region)| regions.contains(region)).map(|(replica, _)| *replica);
             let mut failed = BTreeMap::new();
             for (replica, opened) in store.open_each(asked.collect()).await {
@@ -179,21 +181,21 @@ impl Store {
             hosted.group.stand(true);
             return Err(err);
         }
-        let _dropped = self.dropped.lock().await;
+        let _changing = self.changing.lock().await;
         let opened_anew = || Err(Error::Busy { what: format!("replica {replica} of region {region} is opened anew") });
         if is_gone() {
             // Dropped, or closed by somebody else; or it has died, and will be there again.
-            let is_ailing = self.ailing.lock().expect("no panic holds the lock").contains_key(&replica);
-            return if is_ailing || self.replica(replica).is_ok() { opened_anew() } else { Ok(()) };
+            let is_back =
+                matches!(self.replicas().get(replica), Some(Lifecycle::Recovering { .. } | Lifecycle::Open(_)));
+            return if is_back { opened_anew() } else { Ok(()) };
         }
         // Its death, should it have died, is nothing to the supervisor from here on; unless that was faster.
         if hosted.is_dead.swap(true, Ordering::Relaxed) {
             return opened_anew();
         }
-        if self.replicas.lock().expect("no panic holds the lock").remove(&replica).is_none() {
+        if !self.replicas().mark_closed(replica) {
             return Err(Error::Stopped);
         }
-        self.closed.lock().expect("no panic holds the lock").insert(replica, region);
         hosted.close().await;
         self.around.events.emit(|| Event::ReplicaClosed { region, replica });
         Ok(())
@@ -201,8 +203,7 @@ impl Store {
 
     /// Has the supervisor open a replica, as often as it takes.
     pub(super) fn give_to_supervisor(&self, id: ReplicaId, why: &Error) {
-        self.closed.lock().expect("no panic holds the lock").remove(&id);
-        self.ailing.lock().expect("no panic holds the lock").entry(id).or_default();
+        self.replicas().mark_recovering(id, None, None);
         // The store has a receiver.
         let _ = self.deaths.send(Death { id, replica: None, reason: why.to_string(), help: None });
     }
@@ -248,7 +249,7 @@ impl Store {
     /// Takes note that a replica cannot be opened any more, if that is what `err` says of its manifest.
     pub(super) fn given_up(&self, replica: ReplicaId, err: Error) -> Error {
         if let Error::Damaged { file, .. } = &err
-            && self.lost.send_if_modified(|lost| lost.insert(replica))
+            && self.replicas().mark_lost(replica)
         {
             tracing::warn!(%replica, %err, "a replica cannot be opened any more: meta makes another one if most others are whole");
             self.around.events.emit(|| Event::ReplicaLost { replica, file: file.clone() });
@@ -258,7 +259,7 @@ impl Store {
 
     /// Gives a lost replica back to the supervisor when its unreadable log entries can be read again. Runs until it is dropped.
     pub(super) async fn revive_lost(&self) -> Infallible {
-        let mut lost = self.lost.subscribe();
+        let mut lost = self.watch_lost();
         let mut pauses = self.around.options.mend_pauses();
         loop {
             let mut unreadable = lost.borrow_and_update().clone();
@@ -276,10 +277,11 @@ impl Store {
                 let Some((entry, damage)) = log.rotten() else { continue };
                 // Entries that still fail stay marked. Opening decides whether the catalog's file covers older ones.
                 let _ = log.look_again().await;
-                if log.rotten().is_none_or(|(newest, _)| newest < entry) {
+                // It may have been dropped or opened during that read.
+                let is_lost = matches!(self.replicas().get(replica), Some(Lifecycle::Lost { .. }));
+                if is_lost && log.rotten().is_none_or(|(newest, _)| newest < entry) {
                     tracing::warn!(%replica, "a replica that was given up can be read again");
                     self.give_to_supervisor(replica, &damage);
-                    self.lost.send_if_modified(|lost| lost.remove(&replica));
                 }
             }
         }
@@ -287,7 +289,7 @@ impl Store {
 
     /// Replicas that cannot be opened any more.
     pub fn watch_lost(&self) -> watch::Receiver<BTreeSet<ReplicaId>> {
-        self.lost.subscribe()
+        self.replicas().watch_lost()
     }
 
     pub(super) async fn host(self: &Arc<Self>, replica: ReplicaId, region: RegionId, state: State) -> Result<Opened> {
@@ -320,10 +322,9 @@ impl Store {
         });
         {
             // Closing takes what stands here; who comes later closes itself.
-            let mut replicas = self.replicas.lock().expect("no panic holds the lock");
+            let mut replicas = self.replicas();
             if !*self.closing.borrow() {
-                replicas.insert(replica, hosted.clone());
-                self.closed.lock().expect("no panic holds the lock").remove(&replica);
+                replicas.mark_open(hosted.clone());
                 self.tend(&hosted);
                 return Ok(Opened::Done);
             }
@@ -351,10 +352,9 @@ impl Store {
 
     /// Says what is damaged of the log, once.
     fn tell_damage(&self, region: RegionId, replica: ReplicaId, damage: &Error) {
-        let now = Ailing { region: Some(region), damage: Some(damage.clone()) };
-        let told = self.ailing.lock().expect("no panic holds the lock").insert(replica, now);
+        let told = self.replicas().mark_recovering(replica, Some(region), Some(damage.clone()));
         if let Error::Damaged { file, .. } = damage
-            && told.and_then(|told| told.damage).as_ref() != Some(damage)
+            && told.as_ref() != Some(damage)
         {
             tracing::warn!(%region, %replica, %damage, "an entry is damaged");
             self.around.events.emit(|| Event::FileDamaged { region, replica, file: file.clone() });

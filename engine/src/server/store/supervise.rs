@@ -119,7 +119,7 @@ impl Store {
         help: Option<Help>,
     ) -> Result<()> {
         let reopened = self.try_reopen(id, dead, help).await;
-        self.ailing.lock().expect("no panic holds the lock").remove(&id);
+        self.replicas().end_recovery(id);
         reopened
     }
 
@@ -131,13 +131,11 @@ impl Store {
     ) -> Result<()> {
         if let Some(dead) = dead {
             // Meanwhile it is neither dropped nor made.
-            let dropped = self.dropped.lock().await;
+            let changing = self.changing.lock().await;
             // As long as it is not hosted it is this one's to open.
-            self.ailing.lock().expect("no panic holds the lock").entry(id).or_default().region =
-                Some(dead.group.region());
-            self.replicas.lock().expect("no panic holds the lock").retain(|_, hosted| !Arc::ptr_eq(hosted, &dead));
+            self.replicas().mark_recovering(id, Some(dead.group.region()), None);
             dead.close().await;
-            drop(dropped);
+            drop(changing);
         }
         let mut closing = self.closing.subscribe();
         let mut pauses = self.around.options.pauses();
@@ -146,8 +144,8 @@ impl Store {
                 let _ = tokio::time::timeout(pauses.next_pause(), closing.wait_for(|closing| *closing)).await;
             }
             let ailment = {
-                let dropped = self.dropped.lock().await;
-                if *self.closing.borrow() || dropped.contains(&id) {
+                let _changing = self.changing.lock().await;
+                if *self.closing.borrow() || self.replicas().is_dropped(id) {
                     return Ok(());
                 }
                 if let Some(help) = help.take()
