@@ -4,19 +4,18 @@
 //! leaders and look at what was asked of whom, see [`Command`]. `UPDATE_GOLDENFILES=1` writes what comes out.
 
 use std::collections::BTreeMap;
-use std::error::Error as StdError;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use futures::future::join_all;
-use goldenscript::{Context, Runner};
 
 use super::deadline::Deadline;
 use super::testing::{Cluster, Effect, Fault};
 use super::{Output, Session};
 use crate::error::{Error, Invalid, Result};
+use crate::testscripts::Replay;
 use crate::types::{NodeId, RegionId, TableId};
 
 /// A line of a script.
@@ -56,27 +55,6 @@ enum Command {
     /// A statement.
     #[command(other)]
     Sql(goldenscript::Command),
-}
-
-/// What a command printed before, in the order of the script: [`Runner`] cannot wait, so the commands are collected, run,
-/// and printed in three passes.
-struct Replay {
-    commands: Vec<(Command, Option<String>)>,
-    outputs: Option<std::vec::IntoIter<String>>,
-}
-
-impl Runner for Replay {
-    type Command = Command;
-
-    fn run(&mut self, command: &Command, context: &Context) -> Result<String, Box<dyn StdError>> {
-        match &mut self.outputs {
-            None => {
-                self.commands.push((command.clone(), context.prefix.clone()));
-                Ok(String::new())
-            }
-            Some(outputs) => Ok(outputs.next().ok_or("more commands than before")?),
-        }
-    }
 }
 
 /// A script's cluster and sessions.
@@ -179,11 +157,7 @@ fn rows(batch: &RecordBatch) -> Vec<String> {
 }
 
 async fn script(name: &str) {
-    let path = format!("{}/testscripts/sql/{name}", env!("CARGO_MANIFEST_DIR"));
-    #[expect(clippy::disallowed_methods, reason = "a test reads its script")]
-    let text = String::from_utf8(std::fs::read(&path).unwrap()).unwrap();
-    let mut replay = Replay { commands: Vec::new(), outputs: None };
-    goldenscript::generate(&mut replay, &text).unwrap();
+    let replay = Replay::<Command>::read(format!("{}/testscripts/sql/{name}", env!("CARGO_MANIFEST_DIR")));
     let mut world = World { cluster: Cluster::new(), sessions: BTreeMap::new() };
     let mut outputs = Vec::new();
     for (command, prefix) in &replay.commands {
@@ -191,8 +165,7 @@ async fn script(name: &str) {
     }
     let unused = world.cluster.faults_left();
     assert!(unused.is_empty(), "{name}: nothing ran into {unused:?}");
-    replay.outputs = Some(outputs.into_iter());
-    goldenscript::run(&mut replay, &path).unwrap();
+    replay.check(outputs);
 }
 
 macro_rules! scripts {

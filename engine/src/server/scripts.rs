@@ -6,7 +6,6 @@
 //! - `settle` lets views catch up; `restart` stops the node and starts it again.
 //! - `store NAME` replaces the node by one on the files of `testscripts/stores/NAME`.
 
-use std::error::Error as StdError;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use std::time::Duration;
 
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use async_trait::async_trait;
-use goldenscript::{Command, Context, Runner};
+use goldenscript::Command;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -28,6 +27,7 @@ use crate::net::{Listener, Net, Stream};
 use crate::options::Options;
 use crate::protocol::Request;
 use crate::server::{Node, NodeConfig, Seams, Stop};
+use crate::testscripts::Replay;
 use crate::types::{ColumnType, NodeId, RegionId};
 
 /// A network in which the node is alone.
@@ -171,33 +171,12 @@ async fn load(root: &Path) -> MemoryDisk {
     disk
 }
 
-/// A [`Runner`] cannot await. So a first pass collects the commands, and a second one prints what they gave.
-#[derive(Default)]
-struct Replay {
-    commands: Vec<(Command, Option<String>)>,
-    outputs: Option<std::vec::IntoIter<String>>,
-}
-
-impl Runner for Replay {
-    type Command = Command;
-
-    fn run(&mut self, command: &Command, context: &Context) -> Result<String, Box<dyn StdError>> {
-        let Some(outputs) = &mut self.outputs else {
-            self.commands.push((command.clone(), context.prefix.clone()));
-            return Ok(String::new());
-        };
-        Ok(outputs.next().ok_or("more commands than before")?)
-    }
-}
-
 #[tokio::test]
-#[expect(clippy::disallowed_methods, reason = "a test reads its scripts")]
 async fn answers() {
     let mut scripts: Vec<PathBuf> = folder("answers").read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     scripts.sort();
     for script in scripts {
-        let mut replay = Replay::default();
-        goldenscript::generate(&mut replay, &std::fs::read_to_string(&script).unwrap()).unwrap();
+        let replay = Replay::<Command>::read(&script);
         let disk = MemoryDisk::default();
         Node::init(&config(), &disk).await.unwrap();
         let mut world = World::start(disk).await;
@@ -213,7 +192,6 @@ async fn answers() {
         }
         world.node.stop();
         world.running.await.unwrap().unwrap();
-        replay.outputs = Some(outputs.into_iter());
-        goldenscript::run(&mut replay, &script).unwrap();
+        replay.check(outputs);
     }
 }
