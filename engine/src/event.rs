@@ -1,9 +1,9 @@
-//! What happens inside a node, said as it happens: the product's log and metrics, and all that a harness sees of it.
+//! The events of a node. They are its debug log, the source of its metrics, and all that a test harness sees of it.
 //!
-//! A listener is called synchronously, right after the state changed. It must not block, await or call back. The node's own
-//! listener counts ([`metrics`](crate::metrics)); it gets what [`Events::emit`] says. What happens once for each entry of a log
-//! is said by [`Events::detail`] and not counted: without another listener and with logging off it costs a branch, and is not
-//! even built.
+//! A listener is called synchronously, right after the state changed. It must not block, await or call back into the
+//! engine. The node's own listener keeps the [`metrics`](crate::metrics) and receives the events of [`Events::emit`].
+//! Events that occur for each log entry go through [`Events::detail`] and are not counted. Without another listener and
+//! with logging off, such an event costs one branch and is not built.
 
 mod fields;
 
@@ -19,7 +19,7 @@ pub use fields::Fields;
 
 macro_rules! events {
     ($($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty),* $(,)? })*) => {
-        /// One transition of a node.
+        /// One state transition of a node.
         #[derive(Clone, Debug, PartialEq, Serialize)]
         pub enum Event {
             $($(#[$doc])* $name { $($(#[$field_doc])* $field: $type),* },)*
@@ -55,7 +55,7 @@ macro_rules! events {
 }
 
 impl Event {
-    /// The region that it is about, if it is about one.
+    /// The region that the event is about, if any.
     pub fn region(&self) -> Option<RegionId> {
         macro_rules! of {
             ($($name:ident),*) => {
@@ -120,7 +120,7 @@ impl Event {
     }
 }
 
-/// Ids are shown as people write them, all else as Rust does.
+/// Formats ids with `Display`, and everything else with `Debug`.
 fn shown(debug: &str, field: &dyn std::any::Any) -> String {
     if let Some(id) = field.downcast_ref::<RegionId>() {
         return id.to_string();
@@ -138,99 +138,99 @@ fn shown(debug: &str, field: &dyn std::any::Any) -> String {
 }
 
 events! {
-    /// The process opened its store and serves.
+    /// The node started and accepts connections. It opens its store next.
     NodeStarted {
-        /// How often the store was opened.
+        /// How many times the node has started on this store.
         incarnation: Incarnation,
     }
-    /// The process stops by itself: a shutdown, or damage that it must not work around.
+    /// The node stopped: it was shut down, or it found damage that it must not work around.
     NodeStopped {
-        /// Why, for people.
+        /// The reason, as text.
         reason: String,
     }
-    /// The node's log was read at start.
+    /// The node's log was read while the store was opened.
     LogOpened {
-        /// Segments found.
+        /// Number of segments found.
         segments: u64,
-        /// Bytes of the last, unfinished batch that were cut off.
+        /// Bytes of an incomplete last batch that were discarded.
         torn_bytes: u64,
-        /// Entries that were found damaged.
+        /// Number of damaged entries found.
         rotten: u64,
     }
-    /// A vote is durable.
+    /// A vote became durable.
     VoteSaved {
-        /// Who voted.
+        /// The replica that voted.
         replica: ReplicaId,
-        /// What it promised.
+        /// The term, and the replica that it voted for.
         vote: Vote,
     }
-    /// Entries stand in the replica's log and can be read; not yet durable.
+    /// Entries were appended to the replica's log. They can be read, but are not yet durable.
     Appended {
-        /// Whose log.
+        /// The replica.
         replica: ReplicaId,
-        /// Position of each entry and a digest of its payload.
+        /// The log id of each entry, and a digest of its payload.
         entries: Vec<(LogId, u64)>,
     }
-    /// Everything up to here is durable in the replica's log.
+    /// The replica's log became durable up to an entry.
     Durable {
-        /// Whose log.
+        /// The replica.
         replica: ReplicaId,
         /// The last durable entry.
         upto: LogId,
     }
-    /// A conflicting suffix was taken out of the replica's log; durable before anything that is appended later.
+    /// A conflicting suffix was removed from the replica's log. The removal becomes durable before any later append.
     Truncated {
-        /// Whose log.
+        /// The replica.
         replica: ReplicaId,
-        /// The entry that is the last one now.
+        /// The last entry that remains.
         last: Option<LogId>,
     }
-    /// The replica's log starts after this entry from now on.
+    /// A prefix of the replica's log was purged.
     Purged {
-        /// Whose log.
+        /// The replica.
         replica: ReplicaId,
-        /// The last entry that is gone.
+        /// The last entry that was purged.
         upto: LogId,
     }
-    /// The replica knows that everything up to here is committed.
+    /// The replica learned that its log is committed up to an entry.
     Committed {
-        /// Who knows.
+        /// The replica.
         replica: ReplicaId,
         /// The last committed entry.
         upto: LogId,
     }
-    /// The replica won the election of a term.
+    /// The replica won an election.
     BecameLeader {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The leader.
         replica: ReplicaId,
-        /// The term, which has no other leader.
+        /// The term that it leads.
         term: u64,
     }
-    /// A membership stands in the replica's log: it counts from now on, committed or not.
+    /// A membership entry was appended to the replica's log. It takes effect at once, before it is committed.
     MembershipEffective {
-        /// Whose log.
+        /// The replica.
         replica: ReplicaId,
-        /// Where.
+        /// The membership entry.
         log_id: LogId,
-        /// The sets of voters (two while a change is under way).
+        /// The sets of voters. There are two during a membership change.
         voters: Vec<Vec<ReplicaId>>,
     }
     /// A replica was opened from its manifest; its log is replayed next.
     ReplicaOpened {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// Everything up to here is in files.
+        /// The last flushed entry.
         flushed: Option<LogId>,
-        /// Sequence of the last row that is in files.
+        /// The sequence of the last flushed row.
         flushed_sequence: Sequence,
     }
-    /// A committed entry changed the replica's state.
+    /// The replica applied a committed entry.
     Applied {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
@@ -238,413 +238,413 @@ events! {
         incarnation: Incarnation,
         /// The entry.
         log_id: LogId,
-        /// The entry's payload (an encoded `region::Command` or `meta::Command`); empty for entries of raft's own.
+        /// The entry's payload, an encoded `region::Command` or `meta::Command`. Empty for raft's own entries.
         command: Bytes,
-        /// The encoded answer, the same on every replica.
+        /// The encoded result, which is the same on every replica.
         outcome: Bytes,
-        /// Sequence of the newest row after the entry.
+        /// The sequence of the newest row after the entry.
         sequence: Sequence,
-        /// Digest of the replica's logical content after the entry, the same on every replica.
+        /// A digest of the replica's logical content after the entry, which is the same on every replica.
         digest: u64,
     }
-    /// A flush froze the memtable.
+    /// A flush started and froze the memtable.
     FlushStarted {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
         /// The last entry that the flush covers.
         upto: LogId,
-        /// Rows (versions) that it writes.
+        /// Number of row versions to write.
         rows: u64,
     }
-    /// The flushed rows are in files, the manifest says so durably.
+    /// A flush finished. Its files and its manifest edit are durable.
     FlushFinished {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// The last entry that is in files now.
+        /// The last flushed entry.
         upto: LogId,
-        /// Sequence of the last row that is in files now.
+        /// The sequence of the last flushed row.
         sequence: Sequence,
-        /// Rows (versions) written.
+        /// Number of row versions written.
         rows: u64,
-        /// How long it took.
+        /// Duration in milliseconds.
         took_ms: u64,
     }
-    /// A flush was given up; its rows stay in memory and in the log.
+    /// A flush failed. Its rows stay in memory and in the log.
     FlushFailed {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// Why, for people.
+        /// The reason, as text.
         reason: String,
     }
     /// A compaction picked files to merge.
     CompactionStarted {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// How many files.
+        /// Number of input files.
         inputs: u64,
-        /// Rows (versions) in them.
+        /// Number of row versions in the input files.
         rows: u64,
     }
-    /// The merged files are in the place of the others, the manifest says so durably.
+    /// A compaction finished. A durable manifest edit replaced its input files with its output files.
     CompactionFinished {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// Files merged.
+        /// Number of input files.
         inputs: u64,
-        /// Files made of them.
+        /// Number of output files.
         outputs: u64,
-        /// Rows (versions) written.
+        /// Number of row versions written.
         rows: u64,
-        /// Rows (versions) that nobody can read any more and that were not written.
+        /// Number of row versions discarded because no read can see them.
         dropped: u64,
-        /// How long it took.
+        /// Duration in milliseconds.
         took_ms: u64,
     }
-    /// A compaction was given up; its files stay as they were.
+    /// A compaction failed. Its input files are unchanged.
     CompactionFailed {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// Why, for people.
+        /// The reason, as text.
         reason: String,
     }
-    /// A manifest edit is durable.
+    /// A manifest edit became durable.
     ManifestEdited {
         /// The replica.
         replica: ReplicaId,
-        /// Number of the edit.
+        /// The number of the edit.
         version: u64,
     }
-    /// A manifest checkpoint is durable and older edits are no longer needed.
+    /// A manifest checkpoint became durable. Older edits are no longer needed.
     ManifestCheckpointed {
         /// The replica.
         replica: ReplicaId,
-        /// The last edit that it contains.
+        /// The last edit that the checkpoint contains.
         version: u64,
     }
-    /// What reads see of the replica was exchanged: other memtables and files, other columns, or fewer rows.
+    /// The replica published a new version for reads, with different memtables, files, columns or rows.
     VersionSwapped {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// `open`, `flush`, `compaction`, `install`; of entries that change all rows at once `alter`, `truncate`, `expiry`.
+        /// The cause: `open`, `flush`, `compaction`, `install`, `alter`, `truncate` or `expiry`.
         why: String,
     }
-    /// A replica begins to send its state to another one.
+    /// A leader started to send a snapshot to another replica.
     SnapshotSending {
-        /// The group.
+        /// The region.
         region: RegionId,
-        /// The receiver.
+        /// The receiving replica.
         to: ReplicaId,
-        /// The last entry that it contains.
+        /// The last entry that the snapshot contains.
         last: LogId,
     }
-    /// A replica replaced its state by a leader's.
+    /// A replica replaced its state with the leader's snapshot.
     SnapshotInstalled {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// The last entry that it contains.
+        /// The last entry that the snapshot contains.
         last: LogId,
     }
-    /// A replica was made on this node.
+    /// A replica was created on this node.
     ReplicaCreated {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
     }
-    /// A replica goes from this node: it is written down that it must not come back, and its log is forgotten next.
+    /// A replica is being dropped. Its tombstone is durable, and its log is discarded next.
     ReplicaDropping {
-        /// The group; unknown when a drop is finished that was begun before a start.
+        /// The region. It is unknown, and shown as `meta`, when a drop is completed after a restart.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
     }
-    /// A replica is gone from this node, its files and its log too.
+    /// A replica was dropped from this node, with its files and its log.
     ReplicaDropped {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
     }
-    /// A file of a replica cannot be read as it was written.
+    /// A replica found that one of its files is damaged or unreadable.
     FileDamaged {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// The file.
+        /// The damaged file.
         file: String,
     }
-    /// The node has given up all its replicas, for its log is damaged: others are made in their place.
+    /// The node abandoned all its replicas because its log is damaged. They are rebuilt under new ids.
     NodeRejoined {
-        /// The file.
+        /// The damaged file.
         file: String,
-        /// The lowest id that a replica here has from now on.
+        /// The lowest id of a replica on this node from now on.
         first: ReplicaId,
     }
-    /// A replica cannot be opened any more, for what says which files it has is damaged: another one is made in its place.
+    /// A replica cannot be opened because its manifest or catalog is damaged. Meta replaces it with a new replica.
     ReplicaLost {
         /// The replica.
         replica: ReplicaId,
-        /// The file.
+        /// The damaged file.
         file: String,
     }
-    /// A replica with damaged files has the state of another one in their place.
+    /// A damaged replica was repaired with a snapshot from a peer.
     ReplicaMended {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// The node whose replica helped.
+        /// The node that sent the snapshot.
         from: NodeId,
-        /// The last entry in the files.
+        /// The last entry that the snapshot contains.
         last: LogId,
     }
-    /// A raft instance died, of a failed write or apply, and is opened anew.
+    /// A replica stopped after a failed write, a failed apply or a damaged file, and is being reopened.
     ReplicaReopening {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// Why, for people.
+        /// The reason, as text.
         reason: String,
     }
-    /// A replica was closed as somebody asked for. Nothing of it runs until it is opened again.
+    /// A replica was closed on request. It does not run until it is opened again.
     ReplicaClosed {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
     }
-    /// A leader's log does not get on: appends are not durable for longer than an election timeout. It hands over, if
-    /// there is somebody to hand over to.
+    /// A leader's appends have not become durable for longer than an election timeout. The leader transfers leadership
+    /// if another replica can take it.
     LogStalled {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The leader.
         replica: ReplicaId,
-        /// Its appends that are late.
+        /// Number of overdue appends.
         late: u64,
     }
     /// A leader found that a follower has lost entries which it had acknowledged. The leader sends them again.
     LogReverted {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The follower.
         replica: ReplicaId,
-        /// An entry that it had acknowledged and lacks now.
+        /// An entry that the follower acknowledged and no longer has.
         missing: LogId,
     }
-    /// A leader hands over.
+    /// A leader started to transfer leadership.
     TransferStarted {
-        /// The group.
+        /// The region.
         region: RegionId,
-        /// The leader until now.
+        /// The current leader.
         from: ReplicaId,
-        /// The one that is asked to stand.
+        /// The replica that is asked to start an election.
         to: ReplicaId,
     }
-    /// Memtables are to be flushed because their memory is needed.
+    /// A flush was requested to free memory.
     BufferFlush {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// What they hold.
+        /// Size of the memtables.
         bytes: u64,
-        /// Who needs it: `node`, `region`.
+        /// The budget that was exceeded: `node` or `region`.
         reason: String,
     }
-    /// A replica answers a page of a scan.
+    /// A replica returned one page of a scan.
     PageRead {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// On the page.
+        /// Number of rows on the page.
         rows: u64,
-        /// How long it read, in microseconds.
+        /// Duration of the read in microseconds.
         took_us: u64,
     }
-    /// A replica that does not lead answers a read that need not be of now.
+    /// A follower served a read that allows stale data.
     FollowerRead {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// How long ago, by its own timers, what it has applied was all that was committed.
+        /// The staleness of the data in milliseconds, by the follower's own timers.
         age_ms: u64,
     }
-    /// A replica that does not lead cannot answer a read: it does not get to know what is committed, or does not get it.
+    /// A follower refused a stale read: it could not learn the commit index, or could not catch up with it.
     FollowerReadRefused {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// Why, for people.
+        /// The reason, as text.
         reason: String,
     }
-    /// A write waits for memory.
+    /// A write started to wait for memory.
     WriteStalled {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The leader.
         replica: ReplicaId,
-        /// Bytes of it.
+        /// Size of the write.
         bytes: u64,
-        /// Whose limit it is: `node`, `region`.
+        /// The limit that was reached: `node` or `region`.
         scope: String,
     }
-    /// A write that waited for memory goes on.
+    /// A stalled write continued.
     WriteResumed {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The leader.
         replica: ReplicaId,
-        /// Bytes of it.
+        /// Size of the write.
         bytes: u64,
-        /// How long it waited.
+        /// Duration of the stall in milliseconds.
         waited_ms: u64,
     }
-    /// A write was refused for want of memory, at once or after it waited.
+    /// A write was rejected for lack of memory, at once or after a stall.
     WriteRejected {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The leader.
         replica: ReplicaId,
-        /// Bytes of it.
+        /// Size of the write.
         bytes: u64,
-        /// Why, for people.
+        /// The reason, as text.
         reason: String,
     }
-    /// Writes are made to wait so that a fill catches up, or no longer.
+    /// The delay changed that writes get so that a fill can catch up.
     WritesSlowed {
-        /// The region that is read, and written to.
+        /// The feeder region whose writes are delayed.
         region: RegionId,
         /// The leader.
         replica: ReplicaId,
-        /// How long each of them waits for it; 0: not any more.
+        /// The delay of each write in milliseconds. 0 means that writes are no longer delayed.
         delay_ms: u64,
     }
-    /// A write was proposed by the leader and is not yet answered.
+    /// The leader proposed a write. Its outcome is not yet known.
     WriteProposed {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The leader.
         replica: ReplicaId,
-        /// Rows in it.
+        /// Number of rows in the write.
         rows: u64,
-        /// Their length as they were sent.
+        /// Size of the write as it was sent.
         bytes: u64,
     }
-    /// A write that was proposed has its answer, whatever it is.
+    /// A proposed write ended, with success or with an error.
     WriteAnswered {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The leader.
         replica: ReplicaId,
-        /// Rows in it.
+        /// Number of rows in the write.
         rows: u64,
     }
-    /// A resent write was answered from what the region remembers, and not applied again.
+    /// A replica recognized a resent write. It returned the remembered result and did not apply the write again.
     WriteRepeated {
-        /// The group.
-        region: RegionId,
-        /// The replica that answered.
-        replica: ReplicaId,
-    }
-    /// A write was refused at apply because rows changed since they were read.
-    WriteConflict {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// Rows that changed.
+    }
+    /// A write was refused when it was applied, because its rows had changed since they were read.
+    WriteConflict {
+        /// The region.
+        region: RegionId,
+        /// The replica.
+        replica: ReplicaId,
+        /// Number of rows that had changed.
         rows: u64,
     }
-    /// A write was refused at apply because the table was altered since it was made.
+    /// A write was refused when it was applied, because the table had been altered since the write was prepared.
     WriteOutdated {
-        /// The group.
+        /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// The version of the columns that it was made for.
+        /// The schema version that the write was prepared for.
         version: u64,
     }
-    /// A round of a leg of a view was begun by an entry: the leader may read what it is about.
+    /// A round of a view's fill started in a feeder region.
     RoundStarted {
-        /// The region that is read.
+        /// The feeder region.
         region: RegionId,
         /// The replica that applied the entry.
         replica: ReplicaId,
         /// The view's name.
         view: String,
-        /// The scan of its query.
+        /// The number of the leg: which scan of the view's query it is, from 0.
         leg: u32,
-        /// Counts from 1.
+        /// The number of the round, from 1.
         round: u64,
-        /// Where it ends.
+        /// The sequence at which the round ends.
         upto: Sequence,
     }
-    /// A leg of a view is through with its rounds: from now on it follows what is written.
+    /// A leg finished its rounds and went live. From now on it follows the writes.
     LegLive {
-        /// The region that is read.
+        /// The feeder region.
         region: RegionId,
         /// The replica that applied the entry.
         replica: ReplicaId,
         /// The view's name.
         view: String,
-        /// The scan of its query.
+        /// The number of the leg: which scan of the view's query it is, from 0.
         leg: u32,
-        /// How many rounds it took.
+        /// Number of rounds that it took.
         rounds: u64,
     }
-    /// Another leader goes on with a leg of a view, or the same one after it was interrupted.
+    /// A leg was resumed under a new epoch, by a new leader or by the same leader after an interruption.
     FillResumed {
-        /// The region that is read.
+        /// The feeder region.
         region: RegionId,
         /// The replica that applied the entry.
         replica: ReplicaId,
         /// The view's name.
         view: String,
-        /// The scan of its query.
+        /// The number of the leg: which scan of the view's query it is, from 0.
         leg: u32,
-        /// The round that it is in.
+        /// The current round.
         round: u64,
-        /// Whether it is through with them.
+        /// Whether the leg is live.
         is_live: bool,
     }
-    /// A leg of a view cannot go on.
+    /// A leg failed permanently.
     LegFailed {
-        /// The region that is read.
+        /// The feeder region.
         region: RegionId,
         /// The replica that applied the entry.
         replica: ReplicaId,
         /// The view's name.
         view: String,
-        /// The scan of its query.
+        /// The number of the leg: which scan of the view's query it is, from 0.
         leg: u32,
-        /// Why.
+        /// The reason, as text.
         reason: String,
     }
-    /// The leader that reads for a leg sends a batch to a region of the view.
+    /// A feeder's leader sent a batch to a region of the view.
     BatchSent {
-        /// The region that is read.
+        /// The feeder region.
         region: RegionId,
         /// The leader.
         replica: ReplicaId,
@@ -652,12 +652,12 @@ events! {
         view: String,
         /// The region of the view.
         destination: RegionId,
-        /// Rows in it.
+        /// Number of rows in the batch.
         rows: u64,
     }
-    /// A region of the view has it.
+    /// A region of the view acknowledged a batch to the feeder's leader.
     BatchAcknowledged {
-        /// The region that is read.
+        /// The feeder region.
         region: RegionId,
         /// The leader.
         replica: ReplicaId,
@@ -665,23 +665,23 @@ events! {
         view: String,
         /// The region of the view.
         destination: RegionId,
-        /// Rows in it.
+        /// Number of rows in the batch.
         rows: u64,
     }
-    /// A replica of a region of a view applied a batch.
+    /// A replica of a view's region applied a batch: its rows and its position.
     BatchAbsorbed {
         /// The region of the view.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// The region that was read.
+        /// The feeder region.
         feeder: RegionId,
-        /// Rows in it.
+        /// Number of rows in the batch.
         rows: u64,
-        /// What the region has now.
+        /// The region's new position for this source.
         position: String,
     }
-    /// A replica of a region of a view wrote what an entry comes to.
+    /// A replica of a view's region wrote the rows that result from an entry.
     ViewWritten {
         /// The region of the view.
         region: RegionId,
@@ -689,41 +689,42 @@ events! {
         replica: ReplicaId,
         /// The entry.
         log_id: LogId,
-        /// Whole rows, by [`encode_batch`](crate::types::encode_batch).
+        /// The whole rows, encoded by [`encode_batch`](crate::types::encode_batch).
         rows: Bytes,
-        /// One byte a row, see [`Op`](crate::types::Op).
+        /// One byte for each row, see [`Op`](crate::types::Op).
         ops: Bytes,
-        /// The sequence of the last of them; of the last one before, if there are none.
+        /// The sequence of the region's newest row after the entry.
         sequence: Sequence,
     }
-    /// A replica of a region of a view did not take a batch.
+    /// A replica of a view's region did not apply a batch. For example, the batch was a duplicate, out of order, or
+    /// from an old epoch.
     BatchRefused {
         /// The region of the view.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// The region that was read.
+        /// The feeder region.
         feeder: RegionId,
-        /// What was answered.
+        /// The answer to the sender.
         answer: String,
     }
-    /// A region of a view may be read from now on.
+    /// A region of a view became readable.
     ViewReady {
         /// The region.
         region: RegionId,
         /// The replica that applied the entry.
         replica: ReplicaId,
     }
-    /// A region of a view may not be read any more.
+    /// A region of a view failed and can no longer be read.
     ViewFailed {
         /// The region.
         region: RegionId,
         /// The replica that applied the entry.
         replica: ReplicaId,
-        /// Why.
+        /// The reason, as text.
         reason: String,
     }
-    /// A replica applied a chunk of the backfill of an index.
+    /// A replica applied a chunk of an index backfill.
     IndexBackfilled {
         /// The region.
         region: RegionId,
@@ -731,10 +732,10 @@ events! {
         replica: ReplicaId,
         /// The index.
         index: IndexId,
-        /// Rows that were read for it.
+        /// Number of rows that were read for the chunk.
         rows: u64,
     }
-    /// The backfill of an index is through at a replica.
+    /// A replica completed the backfill of an index.
     IndexComplete {
         /// The region.
         region: RegionId,
@@ -743,7 +744,7 @@ events! {
         /// The index.
         index: IndexId,
     }
-    /// A page was read by the keys that an index found.
+    /// A replica used an index to read a page of a scan.
     IndexUsed {
         /// The region.
         region: RegionId,
@@ -751,35 +752,35 @@ events! {
         replica: ReplicaId,
         /// The index.
         index: IndexId,
-        /// How many keys.
+        /// Number of keys that the index found.
         keys: u64,
     }
-    /// A step of a table-level procedure took effect and is recorded.
+    /// A procedure of meta completed a step and logged it.
     ProcedureStep {
         /// The procedure.
         procedure: u64,
         /// `create_table`, `drop_table`, `truncate_table`, `alter_table`, `move_replica`.
         kind: String,
-        /// The step that is done.
+        /// The completed step.
         step: String,
     }
-    /// Meta's leader takes a node for dead, or what is left on a dead node changed.
+    /// Meta's leader declared a node dead, or the number of replicas on a dead node changed.
     NodeDead {
         /// The node.
         node: NodeId,
-        /// How long it has not answered.
+        /// Time since the node's last response, in milliseconds.
         silent_ms: u64,
-        /// Replicas that it still has by the catalog; those of them that can be are being made elsewhere.
+        /// Number of replicas that the catalog still places on the node. They are rebuilt elsewhere where possible.
         replicas: u64,
-        /// Those of them that no other node that is there can take.
+        /// Number of those replicas that no live node can take.
         without_place: u64,
     }
-    /// A frontend sent a statement to another place because the route had changed.
+    /// A frontend sent a request to another node because a region's route had changed.
     RouteRefreshed {
-        /// The region whose leader was not where it was thought to be.
+        /// The region whose leader had moved.
         region: RegionId,
     }
-    /// A connection to a peer was made.
+    /// A connection to a peer was established.
     PeerConnected {
         /// The peer.
         peer: NodeId,
@@ -788,12 +789,12 @@ events! {
     PeerLost {
         /// The peer.
         peer: NodeId,
-        /// Requests whose outcome is unknown because of it.
+        /// Number of requests whose outcome is now unknown.
         unanswered: u64,
     }
 }
 
-/// Hears what happens.
+/// Receives the events of nodes.
 pub trait Listen: Send + Sync + 'static {
     /// Called at the event, synchronously. Must not block, await or call back into the engine.
     fn on_event(&self, node: NodeId, event: &Event);
@@ -804,7 +805,7 @@ pub trait Listen: Send + Sync + 'static {
 pub struct Events {
     node: NodeId,
     listener: Option<Arc<dyn Listen>>,
-    /// The node's own, which counts.
+    /// The node's own listener, which keeps the metrics.
     counter: Option<Arc<dyn Listen>>,
 }
 
@@ -824,17 +825,17 @@ impl Events {
         Events { counter: Some(counter), ..self }
     }
 
-    /// The node they are of.
+    /// The node that emits the events.
     pub fn node(&self) -> NodeId {
         self.node
     }
 
-    /// Says that `event` happened. It is built only if somebody hears it.
+    /// Emits an event. It is built only if a listener or the log takes it.
     pub fn emit(&self, event: impl FnOnce() -> Event) {
         self.tell(self.counter.as_deref(), event);
     }
 
-    /// Says that `event` happened, one of those that happen for each entry of a log and are not counted.
+    /// Emits an event that occurs for each log entry. The metrics do not count it.
     pub fn detail(&self, event: impl FnOnce() -> Event) {
         self.tell(None, event);
     }

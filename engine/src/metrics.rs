@@ -1,13 +1,13 @@
-//! What a node counts: fed by its events, one registry a node.
+//! The metrics of a node. Each node has one registry, which its events feed.
 //!
-//! Counters only grow, from the start of the process on; those of a region go with its replica. Histograms have cumulative
-//! buckets, as Prometheus reads them. Gauges are not kept here: who is asked for samples adds what is so at that moment.
+//! Counters start at zero with the process and only grow. A region's counters are removed with its replica, so memory
+//! does not grow with time. Histograms have cumulative buckets, as Prometheus expects. Gauges are not kept here: the
+//! node adds their current values when it is asked for samples.
 //!
 //! The names follow Prometheus: `seedbed_` first, the unit last, `_total` for counters.
 //!
-//! Cost: nothing runs by itself. What is counted happens once a request or less often, and takes a lock that nobody holds for
-//! longer than a few map entries. What happens for each entry of a log is not counted ([`Events::detail`]), for its events are
-//! costly to build. There is a series for each region that has a replica here, so that memory does not grow with time.
+//! Cost: there is no background work. A counted event occurs at most once for each request, and holds a lock for a few
+//! map updates. Events that occur for each log entry are costly to build and are not counted ([`Events::detail`]).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -20,19 +20,19 @@ use crate::event::Events;
 use crate::event::{Event, Listen};
 use crate::types::{NodeId, RegionId};
 
-/// Upper bounds of the buckets of a histogram of times, in seconds.
+/// Upper bounds of the buckets of a histogram, in seconds.
 const BUCKETS: [f64; 7] = [0.001, 0.01, 0.1, 0.5, 1.0, 5.0, 30.0];
 
-/// A value at one moment.
+/// The value of a metric at one moment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sample {
-    /// The metric.
+    /// The name of the metric.
     pub name: String,
-    /// What it is.
+    /// The kind of the metric.
     pub kind: Kind,
-    /// The region that it is of; none: the node's.
+    /// The region that the value is about. None for a value of the whole node.
     pub region: Option<RegionId>,
-    /// Of a histogram: the upper bound of the bucket.
+    /// For a histogram: the upper bound of the bucket.
     pub le: Option<String>,
     /// The value.
     pub value: f64,
@@ -45,11 +45,11 @@ pub enum Kind {
     Counter,
     /// Goes up and down.
     Gauge,
-    /// Counts by size.
+    /// Counts observations in buckets.
     Histogram,
 }
 
-/// See the module.
+/// The registry of one node.
 #[derive(Debug, Default)]
 pub struct Metrics {
     inner: Mutex<Inner>,
@@ -65,7 +65,7 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Histogram {
-    /// How many fell into each bucket, and beyond the last.
+    /// The number of observations in each bucket, and above the last one.
     counts: [u64; BUCKETS.len() + 1],
     sum: f64,
 }
@@ -143,9 +143,9 @@ impl Listen for Metrics {
             Event::WritesSlowed { delay_ms: 1.., .. } => count("seedbed_write_slowdowns_total"),
             Event::IndexBackfilled { rows, .. } => add(&[("seedbed_index_backfilled_rows_total", *rows)]),
             Event::ProcedureStep { .. } => count("seedbed_procedure_steps_total"),
-            // Once more each time that there is less on it.
+            // Counts again whenever the number of replicas on the node changes.
             Event::NodeDead { .. } => count("seedbed_dead_nodes_told_total"),
-            // Of the node, not of the region: any node may ask any region.
+            // Counted for the node, because any node may ask any region.
             Event::RouteRefreshed { .. } => {
                 *self.inner().counters.entry((None, "seedbed_route_refreshes_total")).or_default() += 1;
             }
@@ -160,7 +160,7 @@ impl Listen for Metrics {
 }
 
 impl Metrics {
-    /// What was counted until now, by name and region.
+    /// The current values, by name and region.
     pub fn samples(&self) -> Vec<Sample> {
         let inner = self.inner();
         let counter = |((region, name), value): (&Series, &u64)| Sample {
@@ -184,7 +184,7 @@ impl Metrics {
 
 impl Inner {
     fn forget(&mut self, region: RegionId) {
-        // Its replica is never dropped: this stands for a region that is not known any more.
+        // A drop that is completed after a restart reports its unknown region as meta.
         if region != RegionId::META {
             self.counters.retain(|(of, _), _| *of != Some(region));
             self.histograms.retain(|(of, _), _| *of != Some(region));
@@ -220,14 +220,14 @@ impl Histogram {
 }
 
 impl Sample {
-    /// A value that goes up and down.
+    /// A sample of a gauge.
     pub fn gauge(name: &str, region: Option<RegionId>, value: u64) -> Sample {
         Sample { name: name.to_string(), kind: Kind::Gauge, region, le: None, value: value as f64 }
     }
 }
 
 impl Kind {
-    /// As Prometheus calls it.
+    /// The name that Prometheus uses.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Counter => "counter",

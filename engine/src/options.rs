@@ -1,4 +1,4 @@
-//! Everything that can be tuned, as plain data. No handles, no clocks; nothing of it is a constant in code.
+//! The tunable options of a node, as plain data. The engine keeps no tunable as a constant in its code.
 
 use std::time::Duration;
 
@@ -6,153 +6,163 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Invalid, Result};
 
-/// Tunables of a node, the same on all nodes of a cluster. Sizes are in bytes, times in milliseconds, as the names say.
+/// The options of a node. All nodes of a cluster use the same values. Each name ends with its unit: bytes, rows or
+/// milliseconds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// How often a leader tells its followers that it is there.
+    /// Interval between a leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// A follower that hears nothing for a time between these two bounds stands for election.
+    /// Lower bound of the election timeout. A follower that receives nothing from a leader for that long starts an
+    /// election.
     pub election_min_ms: u64,
-    /// Upper bound, see `election_min_ms`.
+    /// Upper bound of the election timeout. The timeout is random between `election_min_ms` and this value.
     pub election_max_ms: u64,
-    /// Entries that one message to a follower carries at most.
+    /// Maximum number of log entries in one message to a follower.
     pub raft_batch_entries: u64,
-    /// Entries that stay in the log behind a flush, so that a follower that lags a little needs no snapshot.
+    /// Number of flushed entries that stay in the log, so that a follower that lags a little needs no snapshot.
     pub raft_keep_entries: u64,
-    /// A log segment is closed when it is larger than this.
+    /// Size above which a log segment is closed and a new one is started.
     pub log_segment_bytes: u64,
-    /// Segments that the log of a node may have: with more of them, replicas that need the oldest ones write what they have to
-    /// files, and keep no entries there for followers that lag.
+    /// Target number of segments in a node's log. Above it, the replicas that need the oldest segments flush and purge
+    /// their entries, even those that a lagging follower needs.
     pub log_segments: u64,
-    /// Payloads of recent entries that are kept in memory, per node.
+    /// Size of a node's cache of recent log entries.
     pub log_cache_bytes: u64,
-    /// Decoded rows of files that are kept in memory for reads by key, per node; 0: none.
+    /// Size of a node's cache of decoded SST rows, which serves reads by key. 0 disables the cache.
     pub block_cache_bytes: u64,
-    /// A region flushes when its memtable holds more versions than this.
+    /// A region flushes when its memtable reaches this many row versions.
     pub memtable_rows: u64,
-    /// A region flushes when its memtable takes more memory than this.
+    /// A region flushes when its memtable reaches this size.
     pub memtable_bytes: u64,
-    /// Memory of all memtables of a node: above it the biggest ones are flushed.
+    /// Memory budget for all memtables of a node. Above it, the largest memtables are flushed.
     pub write_buffer_bytes: u64,
-    /// Memtables of a node and writes under way: above it writes wait until memory is flushed, half of their time at most.
+    /// Writes stall when a node's memtables and in-flight writes exceed this size. A write waits for at most half of
+    /// its timeout.
     pub write_buffer_stall_bytes: u64,
-    /// The same with the writes that wait: above it writes are refused at once.
+    /// Writes are rejected at once when a node's memtables, in-flight writes and stalled writes exceed this size.
     pub write_buffer_reject_bytes: u64,
-    /// As `write_buffer_stall_bytes`, of one region.
+    /// Writes to a region stall when its memtables and in-flight writes exceed this size.
     pub region_buffer_stall_bytes: u64,
-    /// As `write_buffer_reject_bytes`, of one region.
+    /// Writes to a region are rejected at once when its memtables, in-flight writes and stalled writes exceed this
+    /// size.
     pub region_buffer_reject_bytes: u64,
-    /// A region with rows or entries in memory flushes at least this often.
+    /// Maximum time between the flushes of a region that has unflushed rows or entries.
     pub flush_interval_ms: u64,
-    /// A version of a row that a newer one replaced is kept at least this long, so that a scan that takes several requests
-    /// goes on; one that takes longer begins anew.
+    /// Minimum time for which a replaced row version stays readable, so that a scan can span several requests. A scan
+    /// that takes longer restarts.
     pub version_keep_ms: u64,
-    /// Sets of overlapping files that the time window of the newest rows may have; with more of them it is compacted.
+    /// Maximum number of sorted runs in the time window of the newest rows. More runs trigger a compaction.
     pub compaction_active_runs: u64,
-    /// The same for all other time windows.
+    /// Maximum number of sorted runs in every older time window. More runs trigger a compaction.
     pub compaction_inactive_runs: u64,
-    /// So many small files side by side are put together.
+    /// Number of adjacent small files that triggers a compaction to merge them.
     pub compaction_small_files: u64,
-    /// Files that one compaction merges at most.
+    /// Maximum number of files that one compaction merges.
     pub compaction_max_inputs: u64,
-    /// Size of a file that a compaction makes, about.
+    /// Approximate size of a file that a compaction writes.
     pub compaction_output_bytes: u64,
-    /// Compactions that a node runs at the same time.
+    /// Maximum number of concurrent compactions on a node.
     pub compaction_jobs: u64,
-    /// Replicas that a node opens at the same time, when it starts or is asked to.
+    /// Maximum number of replicas that a node opens concurrently, at startup or on request.
     pub open_jobs: u64,
-    /// How often a leader looks whether rows of its tables with a TTL have expired. What was visible before the last 32 expiries cannot
-    /// be read any more, whatever `version_keep_ms` says.
+    /// Interval at which a leader checks its tables with a TTL for expired rows. Versions from before the last 32
+    /// expiries cannot be read, regardless of `version_keep_ms`.
     pub expire_interval_ms: u64,
-    /// The time up to which rows have expired goes on by this much at a time, at most.
+    /// Maximum step by which one expiry advances the time up to which rows have expired.
     pub expire_step_ms: u64,
-    /// Rows that a fill of a view reads, and sends on, at a time. Those of an index are writes to its table: their chunks have
-    /// `write_batch_rows` at most, too.
+    /// Maximum number of rows that a fill reads and sends as one page. The chunks of an index backfill are also limited
+    /// by `write_batch_rows`.
     pub fill_chunk_rows: u64,
-    /// Memory of such rows at most.
+    /// Maximum size in memory of one page of a fill.
     pub fill_chunk_bytes: u64,
-    /// Such batches that a region of a view is sent before it has answered the first one: what is sent twice after a failure.
+    /// Maximum number of unacknowledged batches that a source sends to one region of a view. It bounds how much is sent
+    /// twice after a failure.
     pub fill_window: u64,
-    /// A fill follows what is written, and needs no further round, when no more rows than that were written since its last one
-    /// began. From then on the view is sent so many new rows at once, but never a part of a write.
+    /// A leg goes live when at most this many rows were written during its last round. It is also the number of new
+    /// rows that a live leg sends at once, although a write is never split.
     pub fill_live_rows: u64,
-    /// How often the log of a region that a view reads is told how far the view is, so that older versions may go.
+    /// Interval at which a feeder region logs the progress of its live views, which releases old row versions.
     pub fill_advance_ms: u64,
-    /// So many times rows are read that are nothing to a region of the view before it is told so: a leader that takes over does
-    /// not read them again.
+    /// Number of pages without rows for a region of the view, after which that region gets an empty batch. The batch
+    /// moves its position, so that a new leader does not read those pages again.
     pub fill_silent_pages: u64,
-    /// When writes outrun a fill, or a view that is ready, they wait for this long, each; and for twice as long when that does
-    /// not help.
+    /// Initial delay of each write when writes outrun a fill or a ready view. The delay doubles while the view does not
+    /// catch up.
     pub fill_slow_min_ms: u64,
-    /// Upper bound, see `fill_slow_min_ms`.
+    /// Maximum delay of each write when writes outrun a fill or a ready view.
     pub fill_slow_max_ms: u64,
-    /// A view for which a region keeps more than these bytes, in memory and in files, has failed. 0: there is no bound.
+    /// A view fails when a feeder region retains more than this many bytes for it, in memory and in files. 0 disables
+    /// the limit.
     pub fill_stale_bytes: u64,
-    /// A view for which a region keeps versions that are older than this has failed, once the region's leader has waited for it as long.
-    /// 0: there is no bound.
+    /// A view fails when a feeder region retains versions for it that are older than this, and the region's current
+    /// leader has seen no progress for as long. 0 disables the limit.
     pub fill_stale_ms: u64,
-    /// A query looks for rows in an index if that finds no more of them in a region than these; otherwise the region is read.
+    /// Maximum number of keys that a query looks up through an index in one region. If more keys match, the query scans
+    /// the region.
     pub index_keys: u64,
-    /// A manifest is checkpointed after this many edits.
+    /// Number of manifest edits between checkpoints.
     pub manifest_checkpoint_edits: u64,
-    /// Rows of a row group of an SST: the unit of pruning.
+    /// Number of rows in a row group of an SST. The row group is the unit of pruning.
     pub sst_row_group_rows: u64,
-    /// Rows of the batches that a scan answers with.
+    /// Number of rows in each batch that a scan returns.
     pub scan_batch_rows: u64,
-    /// Largest piece of a file that a snapshot is sent in. Pieces start small and grow as far as the link allows.
+    /// Maximum size of the chunks in which a snapshot's files are sent. Chunks start small and grow as far as the link
+    /// allows.
     pub snapshot_chunk_bytes: u64,
-    /// A request to a peer that is not answered within this time has an unknown outcome.
+    /// Timeout of a request to another node. After a timeout, the outcome of the request is unknown.
     pub rpc_timeout_ms: u64,
-    /// Requests that one connection has under way at most; further ones wait.
+    /// Maximum number of requests in flight on one connection. Further requests wait.
     pub rpc_window: u64,
-    /// A frame larger than this is refused. Not to be made smaller than what the log has: an entry that does not fit stays where it is.
+    /// Maximum size of a message. Do not lower it below the largest entry in the log: an entry that does not fit cannot
+    /// be replicated.
     pub rpc_frame_bytes: u64,
-    /// A statement without a deadline of its own gives up after this time.
+    /// Timeout of a statement that has no deadline of its own.
     pub statement_timeout_ms: u64,
-    /// Memory that the operators of one query (sorts, joins, aggregates) and its result may take together. UPDATE, DELETE and
-    /// INSERT of a query read by one.
+    /// Memory limit for the operators (sorts, joins, aggregates) and the result of one query. It also applies to what
+    /// UPDATE, DELETE and INSERT .. SELECT read.
     pub query_memory_bytes: u64,
-    /// Memory that all queries which a node runs may take together.
+    /// Memory limit for all queries on a node together.
     pub queries_memory_bytes: u64,
-    /// Rows of one write to one region; a larger INSERT is cut.
+    /// Maximum number of rows in one write to one region. A larger INSERT is split.
     pub write_batch_rows: u64,
-    /// Writes that a region has proposed and not yet applied at most; further ones wait.
+    /// Maximum number of writes that a region has proposed and not yet applied. Further writes wait.
     pub write_window: u64,
-    /// A session is expired after this many other sessions wrote to the region since its last request.
+    /// Number of sessions that a region remembers for deduplication. A session expires when this many other sessions
+    /// have written to the region since its last request.
     pub session_window: u64,
-    /// Requests of one session that a region remembers at most above the mark that the client acknowledged.
+    /// Maximum number of unacknowledged requests of one session that a region remembers.
     pub session_requests: u64,
-    /// Names of ingested files that a region remembers, so that none is applied twice.
+    /// Number of ingested file names that a region remembers, so that no file is applied twice.
     pub ingested_files: u64,
-    /// Results of statements that create and drop tables which meta remembers, so that a resent one is answered and not
-    /// run again. Counts when the cluster is bootstrapped.
+    /// Number of results of CREATE and DROP statements that meta remembers, so that a resent statement does not run
+    /// twice. Fixed when the cluster is bootstrapped.
     pub meta_results: u64,
-    /// Regions of one table at most. Counts when the cluster is bootstrapped.
+    /// Maximum number of regions of one table. Fixed when the cluster is bootstrapped.
     pub table_regions: u64,
-    /// The catalog is written to its file after this many entries.
+    /// Number of log entries after which the catalog is written to its file.
     pub meta_flush_entries: u64,
-    /// A node that does not answer meta's leader for so long is dead: its replicas are made elsewhere, where there is a node
-    /// that has none of the region. 0: never.
+    /// Meta's leader declares a node dead when it has not responded for this long. Each of its replicas is then rebuilt
+    /// on a node that has no replica of that region. 0 disables this.
     pub node_dead_ms: u64,
-    /// Replicas of dead nodes that are made elsewhere at the same time.
+    /// Maximum number of replicas of dead nodes that are rebuilt concurrently.
     pub node_repairs: u64,
-    /// A step of a move that does not get on for so long is given up, as long as the new replica has no vote. It bounds how
-    /// long the new replica may take to receive its region, too.
+    /// Timeout of one step of a replica move, until the new replica is a voter. After it the move is aborted. It also
+    /// bounds how long the new replica may take to receive its region.
     pub move_patience_ms: u64,
-    /// How often meta's leader looks whether a node leads at least two regions more than another one: then leaders hand over. 0: never.
+    /// Interval at which meta's leader balances leaders. Leadership moves when one node leads at least two more regions
+    /// than another. 0 disables balancing.
     pub balance_interval_ms: u64,
-    /// Pause before the first retry of a step of a procedure; doubles up to `retry_max_ms`.
+    /// Backoff before the first retry, for example of a procedure's step. It doubles up to `retry_max_ms`.
     pub retry_min_ms: u64,
-    /// Upper bound, see `retry_min_ms`.
+    /// Maximum backoff between retries.
     pub retry_max_ms: u64,
-    /// A replica that was mended and is damaged again is mended after `retry_max_ms`, the next time after twice as long, and so
-    /// on, up to this: a disk that damages whatever it is given must not keep the others busy.
+    /// Maximum backoff between repairs of the same replica. The backoff starts at `retry_max_ms` and doubles, so that a
+    /// disk that keeps damaging files does not keep the peers busy.
     pub mend_pause_max_ms: u64,
 }
 
-/// The pauses between attempts: the first is [`Options::retry_min_ms`] long, each further one twice as long as the one
-/// before, none longer than [`Options::retry_max_ms`].
+/// An exponential backoff. It starts at [`Options::retry_min_ms`] and doubles up to [`Options::retry_max_ms`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pauses {
     next: Duration,
@@ -169,7 +179,7 @@ impl Pauses {
 }
 
 impl Default for Options {
-    /// For production: GreptimeDB's orders of magnitude.
+    /// Production defaults, of the same order of magnitude as GreptimeDB's.
     fn default() -> Self {
         Options {
             heartbeat_ms: 200,
@@ -240,30 +250,30 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The pauses of something that was not tried yet.
+    /// A new backoff for retries.
     pub fn pauses(&self) -> Pauses {
         let longest = Duration::from_millis(self.retry_max_ms);
         Pauses { next: Duration::from_millis(self.retry_min_ms).min(longest), longest }
     }
 
-    /// A live view that is no more rows behind than that is sent what is new write by write; one that is further behind all at once,
-    /// in key order.
+    /// A live view that lags by at most this many rows gets the changes write by write. A view that lags more gets them
+    /// in one window, in key order.
     pub fn fill_reach(&self) -> u64 {
         self.fill_live_rows.max(1).saturating_mul(self.fill_window)
     }
 
-    /// How long a message of so many bytes is under way at most, beside what any message may take: a second for each MB. Asked again
-    /// before that, a large one would be sent for ever and never be there.
+    /// Extra time that a message of this size may take: one second for each MB. With a shorter timeout, a large message
+    /// would be resent forever and never arrive.
     pub fn travel_time(bytes: usize) -> Duration {
         Duration::from_micros(bytes as u64)
     }
 
-    /// Bytes of a file that are sent in one message: as many as it may have.
+    /// Maximum number of bytes of a file that one message carries.
     pub fn snapshot_piece(&self) -> u64 {
         self.snapshot_chunk_bytes.min(self.rpc_frame_bytes / 4).max(1)
     }
 
-    /// The pauses before a replica is mended once more, see `mend_pause_max_ms`.
+    /// A new backoff between repairs of a replica, see `mend_pause_max_ms`.
     pub fn mend_pauses(&self) -> Pauses {
         Pauses {
             next: Duration::from_millis(self.retry_max_ms),

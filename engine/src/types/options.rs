@@ -1,22 +1,22 @@
-//! Options of a table: what its rows mean beyond their columns, and how its regions keep them.
+//! The options of a table: how its rows are merged, and how its regions store them.
 //!
-//! They are a part of the [`Schema`](super::Schema): they change with its version, by an entry of the log, on all replicas at
-//! the same place. An option that is not set leaves the choice to the options of the node.
+//! They are part of the [`Schema`](super::Schema), so a log entry changes them at the same point on all replicas. An
+//! option that is not set falls back to the node's option.
 
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// What the versions of one row come to.
+/// How the versions of one row are merged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MergeMode {
-    /// The newest one.
+    /// The newest version wins.
     #[default]
     LastRow,
-    /// Of each column the newest one that is not NULL, back to when the row was last deleted.
+    /// Each column takes its newest value that is not NULL, since the row was last deleted.
     LastNonNull,
-    /// All of them: rows are never replaced, and never deleted one by one.
+    /// All versions are kept. Rows are never replaced, and never deleted individually.
     Append,
 }
 
@@ -32,14 +32,14 @@ impl fmt::Display for MergeMode {
     }
 }
 
-/// See the module. Times are in milliseconds.
+/// The options of a table. Times are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableOptions {
-    /// What the versions of one row come to.
+    /// How the versions of one row are merged.
     pub merge_mode: MergeMode,
-    /// Rows whose time is longer ago than this expire. None: never.
+    /// Rows expire when their time is older than this. None: rows never expire.
     pub ttl_ms: Option<u64>,
-    /// Length of the time windows that files are compacted in. None: as the files suggest.
+    /// Length of the time windows in which files are compacted. None: it is inferred from the files.
     pub compaction_window_ms: Option<u64>,
     /// See [`Options::compaction_active_runs`](crate::options::Options::compaction_active_runs).
     pub compaction_active_runs: Option<u64>,
@@ -53,7 +53,7 @@ pub struct TableOptions {
     pub flush_interval_ms: Option<u64>,
 }
 
-/// Why an option cannot be set so.
+/// Why a table option cannot be set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant is explained by its message")]
 pub enum OptionError {

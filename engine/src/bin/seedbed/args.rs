@@ -6,9 +6,35 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use engine::types::{DurationError, parse_duration_ms};
 
-/// A region engine: tables in regions, each region a raft group.
+const FIRST_RUN: &str = "\
+Example: a cluster of one node, with this node1.toml:
+  cluster = \"demo\"
+  node = 1
+  data = \"data1\"
+  nodes = { 1 = \"127.0.0.1:7001\" }
+
+  seedbed init --config node1.toml
+  seedbed serve --config node1.toml &
+  seedbed bootstrap --config node1.toml
+  seedbed sql --config node1.toml 'SELECT 1'
+
+RUST_LOG sets the log level, for example RUST_LOG=engine=debug.";
+
+const EXIT_CODES: &str = "\
+Exit codes:
+  0         success
+  1         the command failed; standard error has the reason
+  2         the command line is invalid
+  130, 143  a second Ctrl-C or SIGTERM ended `serve`";
+
+/// The end of a command's help.
+fn help(example: &str) -> String {
+    format!("Example:\n  seedbed {example}\n\n{EXIT_CODES}")
+}
+
+/// A distributed table store with materialized views. Tables are split into regions, and each region is a raft group.
 #[derive(Parser)]
-#[command(name = "seedbed")]
+#[command(name = "seedbed", after_help = format!("{FIRST_RUN}\n\n{EXIT_CODES}"))]
 pub struct Args {
     #[command(subcommand)]
     pub command: Command,
@@ -16,62 +42,81 @@ pub struct Args {
 
 #[derive(Subcommand)]
 pub enum Command {
-    /// Make an empty folder the store of a node. Once in the life of the node.
+    /// Create the store of a node of a new cluster.
+    ///
+    /// Run it once for each node, before `serve`. The data folder must be empty or missing.
+    #[command(after_help = help("init --config node1.toml"))]
     Init {
-        /// The node's configuration (TOML).
+        /// The node's configuration file (TOML).
         #[arg(long)]
         config: PathBuf,
     },
-    /// Make an empty folder the store of a node whose store is lost, or of a node that the cluster does not have yet. The cluster
-    /// runs, and knows the node's address; it makes the node's replicas anew once the node runs.
+    /// Create the store of a node that joins a running cluster.
+    ///
+    /// Use it for a new node, or for a node that has lost its store. The cluster must know the node's address. Once the
+    /// node runs, the cluster rebuilds the replicas that it had.
+    #[command(after_help = help("join --config node4.toml"))]
     Join {
-        /// The node's configuration (TOML).
+        /// The node's configuration file (TOML).
         #[arg(long)]
         config: PathBuf,
     },
-    /// Run a node until it is interrupted (Ctrl-C or SIGTERM); a second time ends it at once.
+    /// Run a node until Ctrl-C or SIGTERM.
+    ///
+    /// The first signal stops the node cleanly. A second signal ends the process at once.
+    #[command(after_help = help("serve --config node1.toml"))]
     Serve {
-        /// The node's configuration (TOML).
+        /// The node's configuration file (TOML).
         #[arg(long)]
         config: PathBuf,
     },
-    /// Form the cluster: once, when all its nodes run.
+    /// Form a new cluster.
+    ///
+    /// Run it once, when all nodes are running.
+    #[command(after_help = help("bootstrap --config node1.toml"))]
     Bootstrap {
-        /// The configuration of any of the nodes (TOML).
+        /// The configuration file of the node to connect to (TOML).
         #[arg(long)]
         config: PathBuf,
     },
-    /// Print what a running node counts, in the text format of Prometheus.
+    /// Print the metrics of a running node in the Prometheus text format.
+    #[command(after_help = help("metrics --config node1.toml"))]
     Metrics {
-        /// The node's configuration (TOML).
+        /// The node's configuration file (TOML).
         #[arg(long)]
         config: PathBuf,
     },
-    /// Run statements, one an argument, and print what they give.
+    /// Run SQL statements in one session and print their results.
+    ///
+    /// The first statement that fails ends the command.
+    #[command(after_help = help("sql --config node1.toml 'CREATE TABLE t (a INT PRIMARY KEY)' 'SELECT * FROM t'"))]
     Sql {
-        /// The configuration of any of the nodes (TOML).
+        /// The configuration file of the node to connect to (TOML).
         #[arg(long)]
         config: PathBuf,
-        /// How long each statement may take: 90s, 5min, or a number of seconds. WAIT FOR .. TIMEOUT says it for itself.
+        /// Timeout of each statement: 90s, 5min, or a number of seconds. WAIT FOR .. TIMEOUT sets its own.
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = timeout)]
         timeout: Duration,
-        /// The statements.
+        /// The statements, one in each argument.
         #[arg(required = true)]
         statements: Vec<String>,
     },
-    /// Write the rows of Parquet files to a table, those of each region at once. A file of a name that was written before is
-    /// left alone.
+    /// Load Parquet files into a table.
+    ///
+    /// Each region applies its rows of a file atomically. A file that was already ingested under the same name is not
+    /// applied again.
+    #[command(after_help = help("ingest --config node1.toml --table flights january.parquet february.parquet"))]
     Ingest {
-        /// The configuration of any of the nodes (TOML).
+        /// The configuration file of the node to connect to (TOML).
         #[arg(long)]
         config: PathBuf,
-        /// The table.
+        /// The table to write to.
         #[arg(long)]
         table: String,
-        /// How long each file may take: 90s, 5min, or a number of seconds.
+        /// Timeout of each file: 90s, 5min, or a number of seconds.
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = timeout)]
         timeout: Duration,
-        /// The files; each is known again by its path as it is given here.
+        /// The Parquet files. The path, as it is written here, identifies a file for deduplication.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
