@@ -1,4 +1,6 @@
-//! The objects of the catalog as they are stored and sent.
+//! The objects of the catalog, as they are stored and sent: tables, views, regions and partition rules.
+//!
+//! Not here: the state machine that keeps the catalog ([`meta`](crate::meta)).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,7 +12,7 @@ use crate::types::{
     Column, ColumnId, ColumnType, IndexId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId, Timestamp, Value,
 };
 
-/// A table and where its rows are.
+/// The definition of a table or view, and the placement of its regions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableDef {
     /// Never reused.
@@ -23,14 +25,15 @@ pub struct TableDef {
     pub partition: PartitionRule,
     /// The regions, by number: region `i` holds partition `i`.
     pub regions: Vec<RegionDef>,
-    /// Of a materialized view: where its rows come from.
+    /// The definition of a materialized view. None for a table.
     pub view: Option<Box<ViewDef>>,
-    /// How far the indexes of its schema are.
+    /// The backfill state of each index of the schema.
     pub indexes: BTreeMap<IndexId, IndexState>,
 }
 
 impl TableDef {
-    /// Meta as moves of replicas see it: a table of one region. Nobody asks for its column.
+    /// Describes meta as a table of one region, so that its replicas can be moved like any other. The column is never
+    /// read.
     pub fn of_meta(region: RegionDef) -> TableDef {
         let (name, column_type) = ("entry".to_string(), ColumnType::Binary);
         let column = Column { id: ColumnId(1), name: name.clone(), column_type, nullable: false, default: None };
@@ -45,7 +48,8 @@ impl TableDef {
         }
     }
 
-    /// As a replica of `region` needs it: a table has up to a thousand others.
+    /// The definition with only `region` in it. A replica does not need the table's other regions, which may be a
+    /// thousand.
     pub fn of_region(&self, region: RegionId) -> TableDef {
         TableDef {
             id: self.id,
@@ -58,7 +62,7 @@ impl TableDef {
         }
     }
 
-    /// An error if it is a view: its rows and columns are what its query says.
+    /// Returns an error for a view, because only its query determines its rows and columns.
     pub fn check_own(&self) -> Result<()> {
         if self.view.is_none() {
             return Ok(());
@@ -67,36 +71,35 @@ impl TableDef {
         Err(Error::invalid(Invalid::Unsupported, message))
     }
 
-    /// Whether it is a view that reads `table` itself.
+    /// Whether this is a view that reads `table` directly.
     pub fn reads(&self, table: TableId) -> bool {
         self.view.iter().flat_map(|view| &view.legs).any(|leg| leg.feeder == table)
     }
 }
 
-/// How far an index is.
+/// The backfill state of an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexState {
-    /// Names its backfill: the procedure that watches it, or did.
+    /// The procedure that watches its backfill, or watched it.
     pub job: ProcedureId,
-    /// Whether all regions have all rows in it: queries use it from then on.
+    /// Whether the backfill is complete in all regions. Queries use the index from then on.
     pub is_ready: bool,
-    /// When it was recorded, by the clock of meta's leader of then.
+    /// When the index was recorded, by the clock of meta's leader at that time.
     pub started_at: Timestamp,
 }
 
-/// A materialized view, besides its columns and regions: what it is filled with.
+/// The query of a materialized view and the settings of its fill.
 ///
-/// Everything that runs the query makes its plan anew from this, so what it means does not change by what becomes of the
-/// feeders.
+/// The query is always planned from this definition, so later changes to the feeders do not change its meaning.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewDef {
     /// The query, after a comment that names its [`PlanVersion`]; see [`ViewDef::sql`].
     pub query: String,
-    /// The scans of the query, in the order in which they stand there.
+    /// The scans of the query, in the order in which they occur in it.
     pub legs: Vec<LegDef>,
-    /// Rows of a batch at most; none: as the node's options say.
+    /// Maximum number of rows in a batch. None: the node's option applies.
     pub chunk_rows: Option<u64>,
-    /// Rows a second at most that each region of a feeder is read with, until the view is ready; none: as fast as it goes.
+    /// Maximum rows per second that are read from each feeder region until the view is ready. None: no limit.
     pub rate_limit: Option<u64>,
 }
 
@@ -148,29 +151,29 @@ impl fmt::Display for PlanVersion {
     }
 }
 
-/// The columns of a view that are the engine's own, and how its rows are laid out.
+/// The hidden columns of a view, and the layout of its rows.
 ///
-/// A view *without aggregates* has a row for each row of its feeders that passes its condition. Its row key is the feeder's,
-/// where the query selects all columns of that by themselves; otherwise it is [`KEY`](columns::KEY).
+/// A view *without aggregates* has one row for each feeder row that passes its condition. Its row key is the feeder's
+/// key if the query selects all of that key's columns unchanged. Otherwise it is [`KEY`](columns::KEY).
 ///
-/// A view *with aggregates* has several rows for each group, which stand beside each other: the row key is the columns of GROUP
-/// BY (those that the query does not select by themselves are the engine's), then [`PART`](columns::PART) and
-/// [`VALUE`](columns::VALUE). Part 0 is the row that SELECT shows, if HAVING lets it; part 1 has the state of the group's
-/// aggregates in [`STATE`](columns::STATE); the parts from 2 on have one row for each value that MIN and MAX choose from.
+/// A view *with aggregates* has several adjacent rows for each group. The row key is the GROUP BY columns, then
+/// [`PART`](columns::PART) and [`VALUE`](columns::VALUE). GROUP BY columns that the query does not select unchanged are
+/// hidden. Part 0 is the row that SELECT shows, if it passes HAVING. Part 1 holds the state of the group's aggregates
+/// in [`STATE`](columns::STATE). Parts 2 and up have one row for each value that MIN and MAX choose from.
 pub mod columns {
-    /// BINARY: the leg (4 bytes, big endian), the feeder's row key; and the sequence (8 bytes, big endian), where rows of the
-    /// feeder are told apart by it.
+    /// BINARY: the leg (4 bytes, big endian), then the feeder's row key. For a feeder in append mode, the sequence
+    /// follows (8 bytes, big endian).
     pub const KEY: &str = "__key";
-    /// Begins the names of the columns that a query groups by and does not select: the position in GROUP BY follows.
+    /// Prefix of the columns that a query groups by and does not select. The position in GROUP BY follows it.
     pub const GROUP: &str = "__group_";
-    /// TINYINT UNSIGNED: what a row of a group is.
+    /// TINYINT UNSIGNED: which part of its group the row is.
     pub const PART: &str = "__part";
-    /// BINARY: which value it is, in the order in which the aggregate chooses; empty in the parts 0 and 1.
+    /// BINARY: the value, encoded in the order in which the aggregate chooses. Empty in parts 0 and 1.
     pub const VALUE: &str = "__value";
-    /// BINARY: the state of a group (part 1), or how often a value is there (parts from 2 on).
+    /// BINARY: the state of a group (part 1), or the number of occurrences of a value (parts 2 and up).
     pub const STATE: &str = "__state";
 
-    /// Whether a column is the engine's own.
+    /// Whether a column belongs to the engine and is hidden from users.
     pub fn is_hidden(name: &str) -> bool {
         name.starts_with("__")
     }
@@ -181,11 +184,11 @@ pub mod columns {
 pub struct LegDef {
     /// The feeder: a table or a view.
     pub feeder: TableId,
-    /// What the query calls it.
+    /// The feeder's name in the query.
     pub name: String,
-    /// Its columns as they were when the view was created.
+    /// The feeder's schema when the view was created.
     pub schema: Schema,
-    /// Those of them that the query uses: as long as the view is there they are neither dropped nor given another name or type.
+    /// The columns that the query uses. While the view exists, they cannot be dropped, renamed or given another type.
     pub uses: BTreeSet<ColumnId>,
 }
 
@@ -194,15 +197,15 @@ pub struct LegDef {
 pub struct RegionDef {
     /// Its id.
     pub id: RegionId,
-    /// The replicas and their nodes. The group is formed at the first one if it can be, which so becomes its first
-    /// leader: placement spreads the first ones over the nodes.
+    /// The replicas and their nodes. If possible, the group is initialized at the first replica, which becomes its
+    /// first leader. Placement spreads the first replicas over the nodes.
     pub replicas: BTreeMap<ReplicaId, NodeId>,
 }
 
 /// Which row belongs to which region. All columns are columns of the row key, so that a row never moves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PartitionRule {
-    /// One expression a region; exactly one holds of every row.
+    /// One expression for each region. Exactly one is true for any row.
     Expressions {
         /// The columns that they name.
         columns: Vec<String>,
@@ -219,7 +222,7 @@ pub enum PartitionRule {
 }
 
 impl PartitionRule {
-    /// The rule by the names that its columns have after an ALTER that made `is` of `was`.
+    /// The rule with the column names after an ALTER that changed the schema `was` to `is`.
     pub fn renamed(&self, was: &Schema, is: &Schema) -> PartitionRule {
         let mut rule = self.clone();
         let follow = |name: &mut String| {
@@ -238,7 +241,7 @@ impl PartitionRule {
         rule
     }
 
-    /// The columns that say which region a row is in.
+    /// The columns that determine a row's region.
     pub fn columns(&self) -> &[String] {
         match self {
             PartitionRule::Expressions { columns, .. } | PartitionRule::Hash { columns, .. } => columns,
@@ -256,8 +259,8 @@ impl PartitionRule {
 
 /// A boolean expression over the partition columns. A comparison with NULL treats NULL as less than every value.
 ///
-/// Whatever looks at it recurses. Therefore it is stored and sent as a list, and a list that would be too deep or too large
-/// a tree, whoever wrote it, is not read ([`PartitionExpr::DEPTH`], [`PartitionExpr::COMPARISONS`]).
+/// Code that walks an expression recurses. So it is stored and sent as a list, and decoding refuses a list whose tree
+/// would be too deep or too large ([`PartitionExpr::DEPTH`], [`PartitionExpr::COMPARISONS`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "Vec<Postfix>", try_from = "Vec<Postfix>")]
 #[expect(missing_docs, reason = "the names say it")]
@@ -268,9 +271,9 @@ pub enum PartitionExpr {
 }
 
 impl PartitionExpr {
-    /// The longest way from the root to a comparison. A statement's own bound is lower.
+    /// Maximum depth of the tree. The limit for a statement is lower.
     pub const DEPTH: usize = 1_000;
-    /// Comparisons in one expression at most.
+    /// Maximum number of comparisons in one expression.
     pub const COMPARISONS: usize = 10_000;
 
     /// How many comparisons it has.
@@ -292,7 +295,7 @@ impl PartitionExpr {
     }
 }
 
-/// A [`PartitionExpr`] in postfix order: operands, then what joins the last two.
+/// A [`PartitionExpr`] in postfix order: an operator follows its two operands.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Postfix {
     Compare { column: String, op: CompareOp, value: Value },
@@ -302,7 +305,7 @@ enum Postfix {
 
 impl From<PartitionExpr> for Vec<Postfix> {
     fn from(expr: PartitionExpr) -> Vec<Postfix> {
-        // From the last to the first: the root, its right side, its left side.
+        // Built in reverse: the root, its right side, its left side.
         let mut reversed = Vec::new();
         let mut todo = vec![expr];
         while let Some(expr) = todo.pop() {
@@ -329,7 +332,7 @@ impl TryFrom<Vec<Postfix>> for PartitionExpr {
         if postfix.len() >= PartitionExpr::COMPARISONS * 2 {
             return Err(format!("a partition of more than {} comparisons", PartitionExpr::COMPARISONS));
         }
-        // With the depth of each.
+        // Each operand with its depth.
         let mut operands: Vec<(PartitionExpr, usize)> = Vec::new();
         for next in postfix {
             let join = match next {
@@ -368,7 +371,7 @@ pub enum CompareOp {
     GtEq,
 }
 
-/// What a CREATE TABLE asks for; meta gives the ids and places the replicas.
+/// The request of a CREATE TABLE. Meta assigns the ids and places the replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTable {
     /// The name.
@@ -379,14 +382,14 @@ pub struct CreateTable {
     pub partition: PartitionRule,
     /// Replicas of each region; none: three, or as many as there are nodes.
     pub replicas: Option<u32>,
-    /// Whether it is fine that a table of that name exists.
+    /// Whether an existing table of that name counts as success.
     pub if_not_exists: bool,
-    /// Of a materialized view: where its rows come from.
+    /// The definition of a materialized view. None for a table.
     pub view: Option<Box<ViewDef>>,
 }
 
 impl CreateTable {
-    /// A table like `table`, with regions of its own.
+    /// The request for a table like `table`, with new regions.
     pub fn again(table: TableDef) -> CreateTable {
         CreateTable {
             name: table.name,

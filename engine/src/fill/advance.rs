@@ -1,8 +1,8 @@
-//! Tells the log of a region how far the views are that follow it: what was kept for them may go then.
+//! Logs the progress of live legs in the feeder region, which releases the versions that were retained for them.
 //!
-//! Who reads for a leg says here what all its destinations have; now and then one entry says it of all legs that got on. Where
-//! nothing is written it is said again from time to time: how old the versions are that are kept for a leg counts from there, not
-//! from the last write to a table that nobody wrote to for weeks.
+//! Each leg's reader publishes the sequence that all its destinations have. At intervals, one entry records it for all
+//! legs that made progress. The entry is repeated now and then for an idle table. The age of retained versions counts
+//! from that entry, and not from a last write that may be weeks old.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -15,17 +15,17 @@ use super::reader::Reader;
 use crate::region::command::Command;
 use crate::types::{LegId, Sequence};
 
-/// By leg: the epoch of who reads for it, and the sequence of which all destinations have what was visible.
+/// For each leg: the reader's epoch, and the sequence up to which all destinations have the changes.
 pub(super) type Reached = watch::Sender<BTreeMap<LegId, (u64, Sequence)>>;
 
 impl Reader<'_> {
-    /// All destinations of the leg have what was visible at `done`.
+    /// Records that all destinations of the leg have the changes up to `done`.
     pub(super) fn reached(&self, leg: LegId, done: Sequence) {
         let now = (self.epoch, done);
         self.reached.send_if_modified(|reached| reached.insert(leg, now) != Some(now));
     }
 
-    /// Until another one leads.
+    /// Runs until the replica no longer leads.
     pub(super) async fn advance_all(&self) {
         let options = self.context.options;
         let mut reached = self.reached.subscribe();
@@ -47,7 +47,7 @@ impl Reader<'_> {
                 () = again => true,
             };
             if !again {
-                // Meanwhile others get on too.
+                // Wait, so that one entry covers the progress of several legs.
                 sleep(Duration::from_millis(options.fill_advance_ms)).await;
             }
             let legs = self.region.unlogged(&self.reached.borrow(), again);

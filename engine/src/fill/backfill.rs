@@ -1,8 +1,8 @@
-//! Backfills indexes: whoever leads a region logs its rows, in key order, for each index that does not have them yet.
+//! Backfills indexes: the leader logs the region's existing rows, in key order, for each incomplete index.
 //!
-//! Nothing is decided here but how fast it goes. Where the backfill is, and what of a chunk counts, the log says
-//! ([`region::index`](crate::region::index)); so a chunk that is sent twice, or late, or of which nobody knows what became of it,
-//! does no harm, and a new leader needs nothing of the old one.
+//! This module only controls the speed. The log decides where the backfill is and which rows of a chunk count
+//! ([`region::index`](crate::region::index)). So a chunk that is duplicated, late, or of unknown outcome does no harm,
+//! and a new leader needs nothing from the old one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +16,11 @@ use crate::region::index::Backfill;
 use crate::types::{IndexDef, IndexId};
 
 impl Reader<'_> {
-    /// Chunk by chunk, until another one leads: one index after the other, and others while one has to wait for its rate.
+    /// Backfills one index after another, chunk by chunk. Other indexes proceed while one waits for its rate limit.
+    /// Runs until the replica no longer leads.
     pub(super) async fn backfill_all(&self) {
         let mut changes = self.region.watch_legs();
-        let mut pauses = self.context.options.pauses();
+        let mut backoff = self.context.options.pauses();
         let mut due: BTreeMap<IndexId, Instant> = BTreeMap::new();
         loop {
             changes.borrow_and_update();
@@ -33,7 +34,7 @@ impl Reader<'_> {
             };
             let wait = due.get(&index.id).map(|due| due.saturating_duration_since(Instant::now()));
             if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
-                // Meanwhile another one may come, or another rate.
+                // Wake up for a new index or a new rate limit.
                 if let Ok(Err(_)) = timeout(wait, changes.changed()).await {
                     return;
                 }
@@ -42,20 +43,20 @@ impl Reader<'_> {
             match self.backfill(&index, backfill).await {
                 Ok(until) => {
                     due.insert(index.id, until);
-                    pauses = self.context.options.pauses();
+                    backoff = self.context.options.pauses();
                 }
                 Err(err) => {
                     tracing::debug!(region = %self.region.region(), %err, "a backfill was interrupted");
-                    sleep(pauses.next_pause()).await;
+                    sleep(backoff.next_pause()).await;
                 }
             }
         }
     }
 
-    /// Logs the chunk that is due. Answers when the next one is, by the rate of the index.
+    /// Logs the next chunk. Returns when the following chunk is due under the index's rate limit.
     async fn backfill(&self, index: &IndexDef, backfill: Backfill) -> Result<Instant> {
         let (options, started) = (self.context.options, Instant::now());
-        // What takes longer than a second at the rate that it may have is cut: another rate, or a pause, is heard of in between.
+        // A chunk covers at most one second at the rate limit, so that a new limit or a pause takes effect soon.
         let rows = options.fill_chunk_rows.min(options.write_batch_rows);
         let rows = index.rate_limit.map_or(rows, |rate| rate.min(rows));
         let bytes = options.fill_chunk_bytes.min(options.rpc_frame_bytes / 4);

@@ -1,19 +1,21 @@
-//! A fill comes to its end although rows are written faster than it reads.
+//! Delays writes so that a fill finishes even when the writers are faster than it.
 //!
-//! A round sends what was written during the one before: as long as it is faster than the writers, each is shorter than the last.
-//! When three in a row are not, writes to the region are made to wait, by a little at first and by twice as much with each further
-//! round that does not shrink. They are never refused. A user who limits the rate of a fill has asked for a slow one: then nothing
-//! waits, and SHOW JOBS shows how far it falls behind. A view that is ready and falls far behind catches up in such rounds too.
+//! A round sends what was written during the previous round. While the fill is faster than the writers, each round is
+//! shorter than the last. When three rounds in a row are not, each write to the region is delayed. The delay starts
+//! small and doubles with each further round that does not shrink. Writes are never refused. A ready view that falls
+//! far behind catches up in the same way.
+//!
+//! A fill with a rate limit is meant to be slow. It delays no writes, and SHOW JOBS shows its lag.
 
 use std::time::Duration;
 
 use crate::region::fill::progress::Leg;
 use crate::types::Sequence;
 
-/// Rounds that may be as long as the one before.
-const PATIENCE: u32 = 3;
+/// Writes are delayed after this many rounds in a row that did not shrink.
+const ROUNDS_BEFORE_DELAY: u32 = 3;
 
-/// How the rounds of a leg go, under one leader.
+/// Tracks the sizes of a leg's rounds under one leader.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pace {
     last: Option<u64>,
@@ -24,22 +26,23 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// A round is begun, of what changed from `since` to `upto`. `least`: how long writes wait when they must, at first; `most`: at
-    /// most.
+    /// Records the start of a round over the changes from `since` to `upto`. `least` is the initial delay of writes,
+    /// and `most` the maximum.
     pub fn round(&mut self, since: Option<Sequence>, upto: Sequence, least: Duration, most: Duration) {
-        // The first one has all rows; it says nothing of who is faster.
+        // The first round has all rows, so it does not show whether the fill or the writers are faster.
         let Some(since) = since else { return };
         let size = upto.0.saturating_sub(since.0);
         match self.last.replace(size) {
             Some(last) if size >= last => self.not_shorter += 1,
             _ => self.not_shorter = 0,
         }
-        if self.not_shorter >= PATIENCE {
+        if self.not_shorter >= ROUNDS_BEFORE_DELAY {
             self.delay = (self.delay * 2).clamp(least, most);
         }
     }
 
-    /// A live leg is sent what changed from `since` to `upto`. One that is no longer than `reach` keeps up, and nothing waits for it.
+    /// Records a window of a live leg. A window of at most `reach` rows means that the leg keeps up, and ends the
+    /// delay.
     pub fn window(&mut self, since: Option<Sequence>, upto: Sequence, reach: u64, least: Duration, most: Duration) {
         let is_long = upto.0.saturating_sub(since.map_or(0, |since| since.0)) > reach;
         match self.window.replace(upto) == Some(upto) {
@@ -49,9 +52,9 @@ impl Pace {
         }
     }
 
-    /// How long each write waits for `leg` from now on: not for one that its user holds back.
+    /// The current delay of each write. It is zero for a leg that the user has paused or limited.
     pub fn delay(&self, leg: &Leg) -> Duration {
-        // The limit is one of the fill, not of what comes behind it.
+        // The rate limit applies only until the leg is live.
         let is_held = leg.is_paused || leg.rate_limit.is_some() && !leg.is_live;
         if is_held { Duration::ZERO } else { self.delay }
     }
@@ -89,7 +92,7 @@ mod tests {
         let mut window = |size: u64| {
             let since = Sequence(at);
             at += size;
-            // Regions of the view that are in different places are sent the window one after the other.
+            // Destinations at different positions get the same window one after another.
             (0..2).for_each(|_| pace.window(Some(since), Sequence(at), 10, ms(2), ms(10)));
             pace.delay(&live).as_millis()
         };

@@ -1,9 +1,9 @@
-//! What the leader that reads for a leg does next. Pure: the leg as its log says, what the destinations have, and what is visible
-//! go in; a step comes out.
+//! Chooses the next step for a leg. It is a pure function of the logged leg, the destinations' positions, and the
+//! newest sequence.
 //!
-//! A *window* is what changed from one sequence to another one. It is sent to the destinations that have the former and not the
-//! latter, from wherever each of them is in it, and a window begins only when all of them have the one before. So whatever is found
-//! after a failure, at most one window is open, its end stands in the positions, and it is finished as it was begun.
+//! A *window* is the changes between two sequences. It is sent to each destination that has its start and not its end,
+//! from that destination's position in it. A window starts only when all destinations have the previous one. So after
+//! any failure at most one window is open. The positions contain its end, and it is finished with the same bounds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,24 +11,24 @@ use std::time::Duration;
 use crate::region::fill::progress::Leg;
 use crate::types::{FillPosition, Position, RegionId, Sequence, Timestamp};
 
-/// What is known of a destination.
+/// The reader's knowledge of a destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Destination {
-    /// What it said it has.
+    /// The position that it reported last.
     pub position: FillPosition,
-    /// Rows of the feeder that were read for what it has of the window that it is in, or was.
+    /// Number of feeder rows read for its part of its current or last window.
     pub read: u64,
-    /// What it has, as it was sent all that there was for it.
+    /// End of the last window that was sent whole to this destination.
     pub sent: Option<Sequence>,
 }
 
 impl Destination {
-    /// It has all that was visible then.
+    /// The sequence up to which it has all changes.
     fn has(&self, leg: &Leg) -> Option<Sequence> {
         self.position.done.max(self.sent).max(leg.done)
     }
 
-    /// The window that it is in the middle of.
+    /// The window that it has only partly: its end, and the last key.
     fn open(&self, leg: &Leg) -> Option<&(Sequence, Position)> {
         self.position.within.as_ref().filter(|(upto, _)| self.has(leg) < Some(*upto))
     }
@@ -37,32 +37,32 @@ impl Destination {
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Nothing, until rows are written.
+    /// Wait until rows are written.
     Wait,
-    /// Log the end of the round, which all destinations have, and the beginning of the next one.
+    /// All destinations have the round. Log its end and the start of the next one.
     Round {
-        /// The last one need not be: what is left is little.
+        /// So few rows are left that no further round is needed.
         goes_live: bool,
     },
-    /// Send this.
+    /// Send a window.
     Send(Window),
-    /// Nothing that was sent can have led to this.
+    /// The positions are inconsistent: no correct sender can have produced them.
     Broken(String),
 }
 
-/// What to send to whom.
+/// A window and its destinations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Window {
-    /// What changed from here; none: from nothing.
+    /// The sequence after which the window starts. None: it has all rows.
     pub since: Option<Sequence>,
-    /// To here.
+    /// The sequence at which the window ends.
     pub upto: Sequence,
-    /// Who has the former and not the latter, and up to which key of the window each is.
+    /// The destinations that need the window, each with the last key that it already has.
     pub to: BTreeMap<RegionId, Option<Position>>,
 }
 
-/// The next step of `leg`. `visible`: the newest sequence that can be read; of a live leg that at which its next window ends. `live_rows`: a leg goes live when no more versions than
-/// that are left.
+/// The next step of `leg`. `visible` is the newest readable sequence, or for a live leg the end of its next window. The
+/// leg goes live when at most `live_rows` versions are left.
 pub(super) fn next(
     leg: &Leg,
     destinations: &BTreeMap<RegionId, Destination>,
@@ -77,7 +77,7 @@ pub(super) fn next(
         }
         (false, Some(upto)) => upto,
         (true, _) => {
-            // What a leader before this one began is finished first.
+            // First finish a window that an earlier attempt started.
             let begun = destinations.values().filter_map(|one| one.open(leg).map(|(upto, _)| *upto).max(one.has(leg)));
             match begun.max().filter(|begun| all_have < Some(*begun)) {
                 Some(begun) => begun,
@@ -102,15 +102,16 @@ pub(super) fn next(
     Next::Send(Window { since, upto, to })
 }
 
-/// What all destinations have: what was visible then.
+/// The sequence up to which all destinations have all changes.
 pub(super) fn reached(leg: &Leg, destinations: &BTreeMap<RegionId, Destination>) -> Option<Sequence> {
     destinations.values().map(|one| one.has(leg)).min().flatten()
 }
 
-/// Why a leg is given up for which `kept` bytes are kept; none: it is not. They would be for ever, unless it gets on.
+/// Returns why a leg that retains `kept` bytes is stale, or none. A leg without progress would retain them forever.
 ///
-/// `quiet`: for how long this leader is there for it and it does not get on. It may have lagged for as long as there was no leader, which
-/// says nothing of its view; and a wall clock may jump. `limits`: of the bytes, and of their age in milliseconds; 0: none.
+/// `quiet` is the time for which this leader has seen no progress. It caps the age, because the leg may have lagged
+/// only for lack of a leader, and a wall clock may jump. `limits` are the maximum bytes and the maximum age in
+/// milliseconds, where 0 means no limit.
 pub(super) fn stale(leg: &Leg, kept: u64, quiet: Duration, now: Timestamp, limits: (u64, u64)) -> Option<String> {
     let age_ms = u64::try_from(now.0.saturating_sub(leg.at.0)).unwrap_or(0);
     let quiet_ms = u64::try_from(quiet.as_millis()).unwrap_or(u64::MAX);
@@ -123,10 +124,11 @@ pub(super) fn stale(leg: &Leg, kept: u64, quiet: Duration, now: Timestamp, limit
     })
 }
 
-/// Rows that were read in the round that is through.
+/// Number of rows read in the round that has just completed.
 pub(super) fn rows(leg: &Leg, destinations: &BTreeMap<RegionId, Destination>) -> u64 {
     let Some(upto) = leg.upto else { return 0 };
-    // Who was told of the window's end knows all that was read; the others may have missed what was not for them.
+    // Only a destination that reached the window's end has the full count. The others may have missed pages without
+    // rows for them.
     let ends = |one: &&Destination| one.sent == Some(upto) || one.position == FillPosition::at(upto);
     destinations.values().filter(ends).map(|one| one.read).max().unwrap_or(0)
 }
@@ -211,7 +213,8 @@ pub(super) mod tests {
         let live = leg(Some(20), None, true);
         assert_eq!(step(&live, &[at(Some(9)), at(None)], 20), Next::Wait);
         assert_eq!(step(&live, &[at(Some(20)), at(None)], 25), send(Some(20), 25, &[(0, None), (1, None)]));
-        // A leader got as far as 24 in region 0, in the middle of it in region 1, and nothing was for region 2 since 20.
+        // A leader reached 24 in region 0 and the middle of that window in region 1. It had no rows for region 2 since
+        // 20.
         let found = [at(Some(24)), within(Some(22), 24, "k"), at(Some(20))];
         assert_eq!(step(&live, &found, 30), send(Some(20), 24, &[(2, None)]));
         let found = [at(Some(24)), within(Some(22), 24, "k"), at(Some(24))];
@@ -259,7 +262,7 @@ pub(super) mod tests {
             let found = found.iter().map(destination).enumerate().map(|(at, one)| (RegionId(at as u64), one));
             rows(&second, &found.collect())
         };
-        // Of a round before: 50. One was sent all that there was for it, which was nothing.
+        // The count of 50 is from an earlier round: that destination had no rows in this one.
         assert_eq!(rows(&[(at(Some(20)), None, 7), (at(Some(9)), None, 50)]), 7);
         assert_eq!(rows(&[(at(Some(9)), Some(20), 7), (within(Some(9), 20, "k"), Some(20), 7)]), 7);
         assert_eq!(rows(&[(at(Some(9)), None, 50)]), 0);

@@ -27,28 +27,28 @@ use crate::region::fill::progress::{Leg, LegStep, next_epoch};
 use crate::types::{LegId, RegionId, Sequence, Source};
 use crate::view::Program;
 
-/// Reads for all legs and indexes of a region, while its leader leads.
+/// Reads all legs and indexes of a region during one term of its leader.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a> {
     pub context: Context<'a>,
     pub group: &'a Group,
     pub region: &'a Region,
     pub term: u64,
-    /// When it began to; of a leg, when that got on last, or had nothing to do.
+    /// When the leg last made progress or was idle. Initially, when the leader started.
     pub active: &'a Mutex<Instant>,
-    /// How far the live ones are.
+    /// The progress of the live legs.
     pub reached: &'a Reached,
-    /// Of the attempt at hand, see [`next_epoch`].
+    /// The epoch of the current attempt, see [`next_epoch`].
     pub epoch: u64,
 }
 
-/// Why a leg is not read any more, for now.
+/// Why an attempt ended.
 pub(super) enum End {
-    /// Another one leads, or the leg is gone.
+    /// Another replica leads, or the leg was detached.
     Over,
-    /// It cannot go on, ever.
+    /// The leg has failed permanently.
     Failed(String),
-    /// It may go better the next time.
+    /// Another attempt may succeed.
     Interrupted(Error),
 }
 
@@ -59,7 +59,7 @@ impl From<Error> for End {
 }
 
 impl Reader<'_> {
-    /// Until another one leads.
+    /// Reads every leg until the replica no longer leads.
     pub(super) async fn read_all(&self) {
         let mut changes = self.region.watch_legs();
         let mut reading = FuturesUnordered::new();
@@ -79,7 +79,7 @@ impl Reader<'_> {
                 Some(leg) = reading.next() => {
                     known.remove(&leg);
                     self.reached.send_if_modified(|reached| reached.remove(&leg).is_some());
-                    // Whoever reads it now leads, or did.
+                    // If the leg still exists, a later leader has taken it over.
                     if self.region.leg(leg).is_some() {
                         return;
                     }
@@ -93,15 +93,15 @@ impl Reader<'_> {
         }
     }
 
-    /// Until the leg is gone, or another one leads.
+    /// Makes attempts until the leg is detached or a later leader takes it over.
     async fn read(&self, leg: LegId) {
-        let mut pauses = self.context.options.pauses();
+        let mut backoff = self.context.options.pauses();
         let active = Mutex::new(self.active());
         loop {
             let last = self.region.leg(leg).map(|leg| leg.epoch);
             let Some(epoch) = last.and_then(|last| next_epoch(last, self.term)) else { return };
             let (reader, begun) = (Reader { epoch, active: &active, ..*self }, Instant::now());
-            let reason = match reader.reign(leg).await {
+            let reason = match reader.attempt(leg).await {
                 End::Over => return,
                 End::Interrupted(err) => {
                     tracing::debug!(%leg, region = %self.region.region(), %err, "a fill was interrupted");
@@ -114,23 +114,23 @@ impl Reader<'_> {
             } else if self.region.leg(leg).is_none() {
                 return;
             }
-            // What went well for long is tried again soon.
+            // Reset the backoff after an attempt that ran for a long time.
             if begun.elapsed() > Duration::from_millis(self.context.options.retry_max_ms) {
-                pauses = self.context.options.pauses();
+                backoff = self.context.options.pauses();
             }
-            sleep(pauses.next_pause()).await;
+            sleep(backoff.next_pause()).await;
         }
     }
 
-    /// The life of a leg under one leader.
-    async fn reign(&self, id: LegId) -> End {
-        match self.try_reign(id).await {
+    /// One attempt: takes the epoch, fences the destinations, and sends windows until something ends it.
+    async fn attempt(&self, id: LegId) -> End {
+        match self.try_attempt(id).await {
             Ok(never) => match never {},
             Err(end) => end,
         }
     }
 
-    async fn try_reign(&self, id: LegId) -> Result<std::convert::Infallible, End> {
+    async fn try_attempt(&self, id: LegId) -> Result<std::convert::Infallible, End> {
         let options = self.context.options;
         let first = self.log(id, LegStep::Reign).await?;
         if first.failed.is_none() {
@@ -144,7 +144,7 @@ impl Reader<'_> {
         if let Some(reason) = program.outdated() {
             return Err(End::Failed(reason.to_string()));
         }
-        let mut destinations = self.greet(id, &first).await?;
+        let mut destinations = self.fence(id, &first).await?;
         let mut visible = self.region.watch_visible();
         let mut changes = self.region.watch_legs();
         let mut pace = Pace::default();
@@ -161,7 +161,7 @@ impl Reader<'_> {
             }
             if at != (leg.done, leg.upto) {
                 at = (leg.done, leg.upto);
-                self.gets_on();
+                self.record_progress();
             }
             self.refuse_if_stale(&leg)?;
             if let Some(done) = plan::reached(&leg, &destinations).filter(|_| leg.is_live) {
@@ -169,9 +169,11 @@ impl Reader<'_> {
                 newest = self.region.next_end(done, options.fill_live_rows);
             }
             slow.wait(pace.delay(&leg));
-            // What a view passes through while it is filled is nothing that a query over its table gives, and would be taken back.
+            // If the feeder is a view that is still filling, its rows are intermediate results that would be retracted.
+            // Wait for it.
             let is_early = leg.round == 0 && self.region.is_filling();
-            // In a live one that is paused no window begins; one that was begun is finished, so that all its regions have the same.
+            // A paused live leg starts no window. It finishes an open one, so that all destinations reach the same
+            // sequence.
             let newest = if leg.is_paused { Sequence(0) } else { newest };
             let next = match is_early || (leg.is_paused && !leg.is_live) {
                 true => Next::Wait,
@@ -200,18 +202,18 @@ impl Reader<'_> {
                 Next::Wait => {
                     tokio::select! {
                         biased;
-                        // Of one that is paused too much may be kept.
+                        // A paused leg may come to retain too many bytes.
                         changed = visible.changed(), if !leg.is_paused || options.fill_stale_bytes > 0 => {
                             if changed.is_err() {
                                 return Err(End::Over);
                             }
                         }
                         _ = changes.changed() => {}
-                        // What is kept for it may have become too much.
+                        // The retained versions may have become too old.
                         () = sleep(Duration::from_millis(options.fill_stale_ms)), if options.fill_stale_ms > 0 => {}
                     }
                     if !leg.is_paused {
-                        self.gets_on();
+                        self.record_progress();
                     }
                 }
             }
@@ -222,12 +224,12 @@ impl Reader<'_> {
         *self.active.lock().expect("no panic holds the lock")
     }
 
-    /// The leg has no reason to be given up, however long its round is.
-    pub(super) fn gets_on(&self) {
+    /// Restarts the `fill_stale_ms` timer.
+    pub(super) fn record_progress(&self) {
         *self.active.lock().expect("no panic holds the lock") = Instant::now();
     }
 
-    /// A view that is paused, or whose regions cannot be written, is given up in the end.
+    /// Fails a leg that retains too much, because its view is paused or the view's regions cannot be written.
     fn refuse_if_stale(&self, leg: &Leg) -> Result<(), End> {
         let (options, now) = (self.context.options, self.context.clock.now());
         let kept = leg.pinned().map_or(0, |pinned| self.region.bytes_since(pinned));
@@ -238,20 +240,20 @@ impl Reader<'_> {
         }
     }
 
-    /// Says hello to all regions of the view.
-    async fn greet(&self, id: LegId, leg: &Leg) -> Result<BTreeMap<RegionId, Destination>, End> {
+    /// Logs the epoch in every region of the view, which fences earlier attempts. Returns their positions.
+    async fn fence(&self, id: LegId, leg: &Leg) -> Result<BTreeMap<RegionId, Destination>, End> {
         let source = Source { leg: id.leg, feeder: self.region.region() };
-        let hello = |region: RegionId| async move {
+        let fence = |region: RegionId| async move {
             match self.ask(&leg.view, region, Request::Greet { region, source, epoch: self.epoch }).await? {
                 Taken::At(position, read) => Ok((region, Destination { position, read, sent: None })),
                 other => Err(self.refused(other)),
             }
         };
-        let answers = join_all(leg.view.regions.iter().map(|region| hello(region.id))).await;
+        let answers = join_all(leg.view.regions.iter().map(|region| fence(region.id))).await;
         answers.into_iter().collect()
     }
 
-    /// Asks the leader of a region of the view.
+    /// Sends a request to the leader of a region of the view.
     pub(super) async fn ask(&self, view: &TableDef, region: RegionId, request: Request) -> Result<Taken> {
         let def = view.regions.iter().find(|def| def.id == region).ok_or(Error::RegionNotFound { region })?;
         let within = Duration::from_millis(self.context.options.statement_timeout_ms);
@@ -269,7 +271,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Logs what becomes of the leg.
+    /// Logs a step of the leg in the feeder region. Returns the leg's new state.
     async fn log(&self, leg: LegId, step: LegStep) -> Result<Leg, End> {
         let command = Command::Leg { leg, epoch: self.epoch, step };
         match decode_answer(&self.group.propose(command.encode()).await?)? {
@@ -278,7 +280,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Tells meta that the view has failed.
+    /// Reports to meta that the view has failed.
     async fn report(&self, view: &TableDef, reason: &str) -> Result<()> {
         let request = MetaRequest::FailView { view: view.id, reason: reason.to_string() };
         let within = Duration::from_millis(self.context.options.statement_timeout_ms);

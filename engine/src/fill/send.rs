@@ -1,10 +1,12 @@
 //! Sends a window of a leg to the regions of its view, page by page.
 //!
-//! A page is changes in key order, filtered, computed, summed up by group ([`Leg::run`](crate::view::Leg::run)), and split by the
-//! view's partition rule: a batch for each region that gets something of it. While batches are under way the next pages are read
-//! and sent, up to a *window* of them: each begins where the one before it ends, and a region takes it when it is there. One that
-//! overtook another is refused and sent again; whatever else goes wrong ends the attempt, and the next one begins with what the
-//! regions say that they have. So what is sent twice after a failure is as many batches a region as the window has.
+//! A page is a run of changes in key order. It is filtered, projected and pre-aggregated
+//! ([`Leg::run`](crate::view::Leg::run)), then split by the view's partition rule into one batch for each region that
+//! gets rows.
+//!
+//! Up to `fill_window` pages are in flight while the next one is read. Each batch starts where the previous one ends. A
+//! batch that overtakes another is refused and resent. Any other error ends the attempt, and the next attempt starts
+//! from the positions that the regions report. So a failure resends at most `fill_window` batches to each region.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,17 +34,17 @@ use crate::region::fill::source::{LegPage, Limit};
 use crate::types::{FillPosition, LegId, Op, Position, RegionId, Sequence, Source, encode_batch};
 use crate::view::{self, Program};
 
-/// Pages whose batches are under way, the oldest first. Each answers its rows once all its batches are taken.
+/// The pages in flight, oldest first. Each future returns the page's row count when all its batches are acknowledged.
 struct Flight<F: Future> {
     pages: FuturesOrdered<F>,
-    /// How many were taken.
+    /// Number of acknowledged pages.
     taken: watch::Sender<u64>,
-    /// Rows of the window that all regions have.
+    /// Number of the window's rows that all destinations have acknowledged.
     settled: u64,
 }
 
 impl<F: Future<Output = Result<u64, End>>> Flight<F> {
-    /// Waits for something else. Meanwhile the pages go their way.
+    /// Awaits `other` while the pages in flight make progress.
     async fn beside<T>(&mut self, other: impl Future<Output = T>) -> Result<T, End> {
         let mut other = pin!(other);
         loop {
@@ -54,7 +56,7 @@ impl<F: Future<Output = Result<u64, End>>> Flight<F> {
         }
     }
 
-    /// Waits until no more than `most` are under way.
+    /// Waits until at most `most` pages are in flight.
     async fn until(&mut self, most: usize) -> Result<(), End> {
         while self.pages.len() > most
             && let Some(page) = self.pages.next().await
@@ -71,16 +73,16 @@ impl<F: Future<Output = Result<u64, End>>> Flight<F> {
     }
 }
 
-/// The place of a batch among those of its window.
+/// The place of a batch in the order of its window.
 struct Turn {
-    /// Pages before it.
+    /// Number of earlier pages.
     page: u64,
-    /// How many were taken.
+    /// Number of acknowledged pages.
     taken: watch::Receiver<u64>,
 }
 
 impl Reader<'_> {
-    /// Sends a window; a part of it, when what is wanted of the leg has changed.
+    /// Sends a window. Stops early if the leg fails, or if it is paused or gets another rate limit before it is live.
     pub(super) async fn send(
         &self,
         id: LegId,
@@ -92,7 +94,7 @@ impl Reader<'_> {
         let options = self.context.options;
         let table = &leg.view;
         let chunk_rows = table.view.as_ref().and_then(|view| view.chunk_rows).unwrap_or(options.fill_chunk_rows);
-        // What takes longer than a second at the rate that it may have is cut: another rate, or a pause, is heard of between pages.
+        // A page covers at most one second at the rate limit, so that a new limit or a pause takes effect soon.
         let chunk_rows = leg.rate_limit.filter(|_| !leg.is_live).map_or(chunk_rows, |rate| chunk_rows.min(rate));
         let mut chunk = usize::try_from(chunk_rows).unwrap_or(usize::MAX).max(1);
         let most = usize::try_from(options.fill_window).unwrap_or(usize::MAX).max(1);
@@ -100,9 +102,9 @@ impl Reader<'_> {
         let width = upto.0.saturating_sub(since.map_or(0, |since| since.0));
         let mut at_once = leg.is_live && width <= options.fill_reach();
         let mut after: Option<Position> = to.values().min().cloned().flatten();
-        // Pages that a destination was not sent anything of.
+        // For each destination, the number of pages since its last batch.
         let mut silent: BTreeMap<RegionId, u64> = BTreeMap::new();
-        // Rows of the window before where it begins, as whoever read them counted; and those of this attempt.
+        // `before` counts the window's rows that earlier attempts read, and `read` those of this attempt.
         let before = to.iter().filter(|(_, from)| after.is_some() && **from == after).map(|(region, _)| *region);
         let before = before.map(|region| known(destinations, region).read).max().unwrap_or(0);
         let mut read = 0;
@@ -110,7 +112,7 @@ impl Reader<'_> {
         let started = Instant::now();
         for number in 0.. {
             let wanted = self.region.leg(id).ok_or(End::Over)?;
-            // A leg that is live pauses between windows: then all that was written up to some moment is in the view, and nothing else.
+            // A live leg pauses only between windows, so that the view has exactly the writes up to some moment.
             let is_other = wanted.is_paused != leg.is_paused || wanted.rate_limit != leg.rate_limit;
             if wanted.failed.is_some() || (is_other && !leg.is_live) {
                 return flight.until(0).await;
@@ -127,7 +129,7 @@ impl Reader<'_> {
                     Err(end) => return Err(end),
                     Ok(Shares::Small(shares)) => break (rows, shares, next),
                     Ok(Shares::Large) if rows > 1 && at_once => at_once = false,
-                    // (A row that has changed is two: what it was, and what it is.)
+                    // A changed row counts as two: its old and its new value.
                     Ok(Shares::Large) if rows <= 1 || chunk == 1 => {
                         return Err(End::Failed("one row's result does not fit a frame".into()));
                     }
@@ -148,7 +150,7 @@ impl Reader<'_> {
                 let destination = known(destinations, *region);
                 let share = shares.get(region);
                 let silent = silent.entry(*region).or_default();
-                // Who is in the middle of the window hears of its end.
+                // A destination in the middle of the window must receive its end.
                 let closes = next.is_none() && destination.position.within.is_some();
                 if share.is_none() && !closes && *silent < options.fill_silent_pages {
                     *silent += 1;
@@ -156,7 +158,7 @@ impl Reader<'_> {
                 }
                 *silent = 0;
                 let share = share.cloned().unwrap_or_else(|| Share::empty(program));
-                // It will be there when it has taken this. Should it not, all are asked again.
+                // Assume that the batch is accepted. If it is not, the next attempt asks for all positions again.
                 let from = std::mem::replace(&mut destination.position, end.clone());
                 destination.read = before + read;
                 let batch = Absorb {
@@ -189,16 +191,16 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Of a page: `chunk` rows. `at_once`: all that became of `width` rows, if that fits a message.
+    /// The limit for a page of `chunk` rows. With `at_once`, for all changes of `width` rows, if they fit in a message.
     fn limit(&self, chunk: usize, width: u64, at_once: bool) -> Limit {
         let options = self.context.options;
         let frame = usize::try_from(options.rpc_frame_bytes / 4).unwrap_or(usize::MAX);
         let bytes = usize::try_from(options.fill_chunk_bytes).unwrap_or(usize::MAX).min(frame);
-        // (A row that has changed is two: what it was, and what it is.)
+        // A changed row counts as two: its old and its new value.
         let changes = usize::try_from(width.saturating_mul(2)).unwrap_or(usize::MAX);
         match at_once {
             true => Limit { rows: chunk.max(changes), bytes: frame, taken: usize::MAX },
-            // It ends too when many versions were looked at in vain.
+            // A page also ends after many versions that yielded no change.
             false => Limit { rows: chunk, bytes, taken: chunk.saturating_mul(16) },
         }
     }
@@ -216,7 +218,7 @@ impl Reader<'_> {
         Ok(self.region.leg_page(columns, since, upto, after, limit, with_keys).await?)
     }
 
-    /// Has a region of the view take a batch. As often as it takes: one that was taken already is answered like one that is.
+    /// Sends a batch until the region has it. A duplicate gets the same answer as a batch that is applied.
     async fn deliver(&self, view: &TableDef, region: RegionId, batch: Absorb, mut turn: Turn) -> Result<(), End> {
         let (feeder, replica, events, rows) =
             (self.region.region(), self.group.replica(), self.context.events, batch.changes);
@@ -230,9 +232,9 @@ impl Reader<'_> {
         loop {
             let is_next = *turn.taken.borrow() >= turn.page;
             match self.ask(view, region, Request::Absorb { region, batch: batch.clone() }).await? {
-                // Later ones may have been taken since.
+                // Later batches may have been applied since.
                 Taken::At(position, _) if position >= batch.to => {
-                    self.gets_on();
+                    self.record_progress();
                     let view = view.name.clone();
                     events.emit(|| Event::BatchAcknowledged {
                         region: feeder,
@@ -243,7 +245,7 @@ impl Reader<'_> {
                     });
                     return Ok(());
                 }
-                // It overtook one before it.
+                // The batch overtook an earlier one.
                 Taken::At(..) if !is_next => {
                     let taken = turn.taken.wait_for(|taken| *taken >= turn.page).await.map(drop);
                     taken.map_err(|_| End::Over)?;
@@ -262,7 +264,7 @@ fn known(destinations: &mut BTreeMap<RegionId, Destination>, region: RegionId) -
     destinations.get_mut(&region).expect("a window goes to the regions that were greeted")
 }
 
-/// The part of a page up to `stop`, and where the next one begins; none: that was all.
+/// Returns the part of a page up to `stop`, and where the next page starts. None: this is the last page.
 fn cut(page: LegPage, stop: Option<&Position>) -> (LegPage, Option<Position>) {
     let LegPage { mut changes, appends } = page;
     let next = changes.next.take();
@@ -280,7 +282,7 @@ fn cut(page: LegPage, stop: Option<&Position>) -> (LegPage, Option<Position>) {
     (LegPage { changes, appends }, Some(stop.clone()))
 }
 
-/// What one region of a view gets of a page.
+/// The part of a page for one region of the view.
 #[derive(Clone)]
 struct Share {
     rows: Bytes,
@@ -301,11 +303,11 @@ impl Share {
 
 enum Shares {
     Small(BTreeMap<RegionId, Share>),
-    /// One of them does not fit a frame: the page must be smaller.
+    /// A share does not fit in a frame, so the page must be smaller.
     Large,
 }
 
-/// What a page comes to, for each region of the view; each of `most` bytes at most.
+/// Runs the leg on a page and splits the result by the view's regions. Each share may have `most` bytes.
 fn shares(id: LegId, program: &Program, table: &TableDef, page: LegPage, most: u64) -> Result<Shares, End> {
     let LegPage { changes, appends } = page;
     if changes.batch.num_rows() == 0 {

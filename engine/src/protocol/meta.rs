@@ -1,4 +1,4 @@
-//! What can be asked of meta (raft group 0), and what it answers.
+//! The requests to meta (raft group 0), and their answers.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,74 +8,75 @@ use crate::types::{Alteration, NodeId, ProcedureId, ReplicaId, SessionId, TableI
 /// A request to the leader of the meta group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaRequest {
-    /// Start (or find) the procedure that creates a table, and wait until the table can be used: each region has a
-    /// majority of its replicas and has had a leader. Replicas on nodes that are down are made later. `request` names
-    /// the statement: a resent one finds the procedure of the first, or its answer.
+    /// Starts the procedure that creates a table, and waits until the table can be used: each region has a majority of
+    /// its replicas and has had a leader. Replicas on nodes that are down are created later. A resent statement gets
+    /// the procedure or the answer of the first.
     CreateTable {
         /// The table.
         table: CreateTable,
-        /// Names the statement.
+        /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
-    /// Take a table out of the catalog and start (or find) the procedure that drops its regions. Answered when the
-    /// catalog entry is gone durably; replicas are dropped in the background, however long their nodes are down.
+    /// Removes a table from the catalog and starts the procedure that drops its regions. Returns when the removal is
+    /// durable. The replicas are dropped in the background, however long their nodes are down.
     DropTable {
         /// Its name.
         name: String,
-        /// Whether it is fine that there is no such table.
+        /// Whether a missing table counts as success.
         if_exists: bool,
-        /// Whether it is to be a materialized view.
+        /// Whether the name must be that of a materialized view.
         is_view: bool,
-        /// Whether views that read it go with it.
+        /// Whether the views that read it are dropped too.
         cascade: bool,
-        /// Names the statement.
+        /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
-    /// Drop a view and create another one of the same name and query, which is filled anew.
+    /// Drops a view, and creates and fills a new one with the same name and query.
     RefillView {
         /// Its name.
         name: String,
-        /// Names the statement.
+        /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
-    /// Pause, resume, cancel the fill of a view, or limit its rate; and wait until all that it reads know.
+    /// Pauses, resumes or cancels the fill of a view, or limits its rate. Waits until all feeder regions have applied
+    /// the change.
     ControlJob {
         /// The fill.
         job: ProcedureId,
-        /// What is wanted.
+        /// The change.
         control: Control,
-        /// Names the statement.
+        /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
-    /// A view cannot be kept up to date: said by whoever fills it. Fine if it was said before.
+    /// A feeder's leader reports that a view cannot be kept up to date. Idempotent.
     FailView {
         /// The view.
         view: TableId,
-        /// Why.
+        /// The reason.
         reason: String,
     },
-    /// The views, and how far they are, linearizably.
+    /// Lists the views and their states. Linearizable.
     Views,
-    /// Start (or find) the procedure that changes the columns of a table, and wait until all its regions have them.
+    /// Starts the procedure that alters a table, and waits until all its regions have the new schema.
     AlterTable {
         /// Its name.
         name: String,
-        /// The table, and the version of its schema, that the changes are meant of: of another one nothing is changed.
+        /// The table and the schema version that the changes apply to. If either differs, nothing is changed.
         of: (TableId, u64),
         /// The changes, in order.
         alterations: Vec<Alteration>,
-        /// Names the statement.
+        /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
-    /// Start (or find) the procedure that takes all rows out of a table, and wait until all its regions have done it.
+    /// Starts the procedure that removes all rows of a table, and waits until all its regions have done so.
     TruncateTable {
         /// Its name.
         name: String,
-        /// Names the statement.
+        /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
-    /// Start (or find) the procedure that puts a replica of a region onto another node, and wait until the region's members have
-    /// changed. The old replica is dropped in the background, however long its node is down.
+    /// Starts the procedure that moves a replica to another node, and waits until the region's membership has changed.
+    /// The old replica is dropped in the background, however long its node is down.
     MoveReplica {
         /// The table's name.
         name: String,
@@ -83,56 +84,56 @@ pub enum MetaRequest {
         region: u32,
         /// The node whose replica leaves.
         from: NodeId,
-        /// The node that gets one.
+        /// The node that gets the new replica.
         to: NodeId,
-        /// Names the statement.
+        /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
-    /// A node is going to have a new store, in the place of one that is lost, or as one that the cluster did not have yet. Its replicas
-    /// are made anew.
+    /// Announces that a node starts with an empty store, because it is new or has lost its store. Its replicas are
+    /// rebuilt.
     Join {
         /// The node.
         node: NodeId,
-        /// Names the statement.
+        /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
-    /// A replica cannot be opened any more, as its node says. It is made anew.
+    /// A node reports that a replica can no longer be opened. The replica is rebuilt.
     LoseReplica {
         /// The replica.
         replica: ReplicaId,
     },
-    /// The table of that name, linearizably. None: there is none.
+    /// Looks up a table by name. Linearizable.
     Table {
         /// Its name.
         name: String,
     },
-    /// All tables, by name, linearizably.
+    /// Lists all tables, ordered by name. Linearizable.
     Tables,
-    /// The procedures that have not ended, linearizably.
+    /// Lists the unfinished procedures. Linearizable.
     Procedures,
-    /// A session id that was never given out.
+    /// Allocates a new session id.
     OpenSession,
     /// As `RefillView`, for a view of an older plan version: the new view has another definition.
     RedefineView {
-        /// The view that the definition was made of.
+        /// The view from which the new definition was derived.
         of: TableId,
         /// The new view.
         table: CreateTable,
-        /// Names the statement.
+        /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
 }
 
-/// What a user wants of a fill.
+/// A user's command to a fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Control {
-    /// It waits.
+    /// Pauses the fill.
     Pause,
-    /// It goes on.
+    /// Resumes the fill.
     Resume,
-    /// Its view is dropped, unless it is ready.
+    /// Drops the view, unless it is ready.
     Cancel,
-    /// It reads so many rows a second at most, of each region; none: as fast as it goes.
+    /// Limits the rows per second that are read from each feeder region. None: no limit.
     RateLimit(Option<u64>),
 }
 
@@ -143,17 +144,17 @@ pub struct ViewStatus {
     pub view: TableDef,
     /// Its fill.
     pub job: ProcedureId,
-    /// When that was recorded, by the clock of meta's leader of then.
+    /// When the fill was recorded, by the clock of meta's leader at that time.
     pub started_at: Timestamp,
     /// `filling`, `ready` or `failed`.
     pub state: String,
     /// Why it has failed.
     pub failed: Option<String>,
-    /// Whether its fill is to wait.
+    /// Whether its fill is paused.
     pub is_paused: bool,
-    /// Rows a second that it may read of each region.
+    /// Maximum rows per second that are read from each feeder region.
     pub rate_limit: Option<u64>,
-    /// The step that meta is at with it, if something is being done.
+    /// The current step of meta's procedure for the view, if one is running.
     pub step: Option<String>,
 }
 
@@ -167,13 +168,13 @@ pub struct ProcedureStatus {
     pub kind: String,
     /// The table's name.
     pub table: String,
-    /// The step that it is at.
+    /// The current step.
     pub step: String,
-    /// Replicas or regions that have not done it yet.
+    /// Number of replicas or regions that have not completed the step.
     pub open: u64,
-    /// Why it was given up, if it was: what it did is being taken back.
+    /// Why the procedure was aborted, if it was. Its effects are being rolled back.
     pub error: Option<String>,
-    /// What holds it up, as meta's leader was told last.
+    /// The last obstacle that meta's leader saw.
     pub waits_for: Option<String>,
 }
 
@@ -193,7 +194,8 @@ pub enum MetaAnswer {
     Lost,
     /// To `Views`, by id.
     Views(Vec<ViewStatus>),
-    /// To `Table`, and to whatever made or changed one: the table as it is now. None: there is none, or not any more.
+    /// To `Table`, and to requests that create or change a table: its current definition. None: the table does not
+    /// exist.
     Table(Option<TableDef>),
     /// To `Procedures`, by id.
     Procedures(Vec<ProcedureStatus>),

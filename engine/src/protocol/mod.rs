@@ -1,4 +1,9 @@
-//! The messages between nodes. What a frame carries is [`Request`] or the `Result` of a [`Response`], by postcard.
+//! The messages between nodes, as plain data. A frame carries a [`Request`] or the `Result` of a [`Response`], encoded
+//! by postcard.
+//!
+//! [`region`] has the payloads of requests to a region, and [`meta`] those of requests to meta.
+//!
+//! Not here: framing and connections ([`rpc`](crate::rpc)), and the handlers ([`server`](crate::server)).
 
 pub mod meta;
 pub mod region;
@@ -10,304 +15,306 @@ use serde::{Deserialize, Serialize};
 
 use self::meta::{MetaAnswer, MetaRequest};
 use self::region::{
-    Absorb, Checksum, IndexCheck, IndexStatus, LegStatus, Lent, Moment, PinStatus, PositionStatus, ReplicaStatus,
-    ScanAnswer, ScanRequest, SstStatus, Taken, ViewChange, WriteAnswer, WriteRequest,
+    Absorb, Checksum, IndexCheck, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanAnswer,
+    ScanRequest, SnapshotLease, SstStatus, Taken, ViewChange, WriteAnswer, WriteRequest,
 };
 use crate::catalog::TableDef;
 use crate::error::Result;
 use crate::metrics::Sample;
 use crate::types::{IndexId, LogId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, Source, TableId, Timestamp};
 
-/// What one node asks of another.
+/// A request from a node or a client to a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Request {
     /// A message between two replicas of a group, encoded by `raft`.
     Raft {
         /// The receiver.
         to: ReplicaId,
-        /// Which verb, so that a fault can be aimed at it.
+        /// The kind of raft message, so that a fault can target it.
         verb: RaftVerb,
         /// The message.
         message: Bytes,
     },
-    /// Rows to write: to the region's leader.
+    /// Writes rows. Sent to the region's leader.
     Write {
         /// The region.
         region: RegionId,
         /// The rows.
         write: WriteRequest,
     },
-    /// Rows to read: to the region's leader.
+    /// Reads rows. Sent to the region's leader, unless the scan allows stale data.
     Scan {
         /// The region.
         region: RegionId,
         /// Which rows.
         scan: ScanRequest,
     },
-    /// The last entry that is committed anywhere: asked of the region's leader, by a replica that is to answer reads.
+    /// Returns the commit index. A follower sends it to the leader before it serves reads.
     ReadIndex {
         /// The region.
         region: RegionId,
     },
-    /// Make a replica, or find it made already with the same definition. Refused as `Invalid` for ever if this node was
-    /// once asked to drop a replica of that id, see `DropReplica`.
+    /// Creates a replica. Succeeds if it exists with the same definition. Always refused as `Invalid` once this node
+    /// was asked to drop that id, see `DropReplica`.
     CreateReplica {
         /// The region.
         region: RegionId,
-        /// The replica, which is this node's.
+        /// The replica to create on this node.
         replica: ReplicaId,
-        /// The table that it is of.
+        /// The replica's table.
         table: Box<TableDef>,
-        /// On whose behalf.
+        /// The procedure that sends it.
         by: ProcedureRef,
     },
-    /// Form the group of these replicas, once: asked of one of them, after a lost answer perhaps of another one, always
-    /// with the same members. Fine if it is formed already.
+    /// Initializes the group of these replicas. Sent to one of them, and after a lost answer perhaps to another, always
+    /// with the same members. Succeeds if the group is initialized already.
     InitGroup {
         /// The region.
         region: RegionId,
         /// All its replicas.
         members: BTreeMap<ReplicaId, NodeId>,
     },
-    /// Remove a replica with its files and its log. Fine if it is gone, or was never there.
+    /// Removes a replica with its files and its log. Succeeds if the replica does not exist.
     ///
-    /// Late hands: a `CreateReplica` that was sent before may arrive after this. So the node first makes a tombstone
-    /// durable (the replica's id; ids are never reused), even if it never had the replica, and refuses to create what
-    /// has one.
+    /// A delayed `CreateReplica` may arrive after this request. So the node first stores a tombstone for the replica's
+    /// id, even if it never had the replica, and refuses to create that id. Ids are never reused.
     DropReplica {
         /// The region.
         region: RegionId,
         /// The replica.
         replica: ReplicaId,
-        /// On whose behalf.
+        /// The procedure that sends it.
         by: ProcedureRef,
     },
-    /// Stop the region's replica on this node, and leave its files, its log and its vote as they are. Fine if it is closed, or was
-    /// never there. It is opened again by `Open`, by `CreateReplica`, and when the node starts.
+    /// Stops the region's replica on this node, and keeps its files, log and vote. Succeeds if it is closed or does not
+    /// exist. `Open`, `CreateReplica` and a restart of the node open it again.
     Close {
         /// The region.
         region: RegionId,
-        /// Whether what it has applied is written to files first.
+        /// Whether to flush it first.
         flush: bool,
     },
-    /// Open the replicas of these regions that were closed on this node. Fine for one that is open. Each has an answer of its own.
+    /// Opens the closed replicas of these regions on this node. Succeeds for one that is open. Each region has its own
+    /// result.
     Open {
         /// The regions.
         regions: BTreeSet<RegionId>,
     },
-    /// Write the memtables of the region's replica on this node to files.
+    /// Flushes the region's replica on this node.
     Flush {
         /// The region.
         region: RegionId,
     },
-    /// Hand leadership to the replica `to`: asked of the leader.
+    /// Transfers leadership to the replica `to`. Sent to the leader.
     Transfer {
         /// The region.
         region: RegionId,
-        /// Who should lead.
+        /// The new leader.
         to: ReplicaId,
     },
-    /// The states of this node's replicas, or of the one of `region`.
+    /// Returns the status of this node's replicas.
     Status {
-        /// Which one; none: all.
+        /// Only the replica of this region. None: all replicas.
         region: Option<RegionId>,
     },
-    /// The SSTs of this node's replicas.
+    /// Lists the SSTs of this node's replicas.
     Files,
-    /// What the node counts.
+    /// Returns the node's metrics.
     Metrics,
-    /// Lend the files of the region's replica, as of this entry or later, to one that has lost some of its own.
+    /// Leases a snapshot of the region's replica to a peer that has damaged files.
     Lend {
         /// The region.
         region: RegionId,
-        /// The entry.
+        /// The snapshot must contain this entry.
         from: Option<LogId>,
     },
-    /// A piece of a file that was lent.
+    /// Reads a piece of a file of a leased snapshot.
     LentPiece {
-        /// See `Lent::number`.
+        /// The lease, see `SnapshotLease::number`.
         number: u64,
-        /// Which of the files.
+        /// The index of the file in the snapshot.
         file: u32,
         /// Where the piece begins.
         offset: u64,
     },
     /// A request to meta's leader.
     Meta(MetaRequest),
-    /// A statement of a client of the real server, in a session of the frontend on that node.
+    /// Runs a client's statement in a session of this node's frontend.
     Sql {
         /// The client's session, 0: none yet.
         session: u64,
         /// The statement.
         sql: String,
     },
-    /// The rows of a Parquet file, for a table: from a client, to any node.
+    /// Writes the rows of a Parquet file to a table. A client sends it to any node.
     Ingest {
         /// The table.
         table: String,
-        /// The name of the file, by which it is known again.
+        /// The name that identifies the file for deduplication.
         file: String,
         /// Its content.
         content: Bytes,
     },
-    /// Merge the files of the region's replica on this node.
+    /// Compacts the region's replica on this node.
     Compact {
         /// The region.
         region: RegionId,
         /// Whether files that have rows of several windows are split.
         is_strict: bool,
     },
-    /// Give a region another schema: asked of the leader. Resent, it changes nothing.
+    /// Changes the schema of a region. Sent to the leader. Idempotent.
     Alter {
         /// The region.
         region: RegionId,
-        /// On whose behalf.
+        /// The procedure that sends it.
         by: ProcedureRef,
         /// The schema.
         schema: Box<Schema>,
     },
-    /// Keep what is visible in a region now readable, under this name: asked of the leader. Resent, it changes nothing.
+    /// Keeps the region's current rows readable under a name. Sent to the leader. Idempotent.
     Pin {
         /// The region.
         region: RegionId,
         /// The name.
         name: String,
     },
-    /// Let go what is pinned under this name: asked of the leader.
+    /// Releases the pin of this name. Sent to the leader.
     Unpin {
         /// The region.
         region: RegionId,
         /// The name.
         name: String,
     },
-    /// The pins of a region: asked of the leader.
+    /// Lists the pins of a region. Sent to the leader.
     Pins {
         /// The region.
         region: RegionId,
     },
-    /// Take all rows out of a region: asked of the leader. Resent, it takes out nothing that was written since.
+    /// Removes all rows of a region. Sent to the leader. If it is resent, rows that were written since are kept.
     Truncate {
         /// The region.
         region: RegionId,
-        /// On whose behalf.
+        /// The procedure that sends it.
         by: ProcedureRef,
     },
-    /// Begin to send the log to the replica that joins, which has no vote yet: asked of the leader. Done when that is durable on
-    /// a quorum, and fine if it was done before, or if the replica votes already.
+    /// Adds the joining replica as a learner. Sent to the leader. Returns when the change is durable on a quorum.
+    /// Succeeds if the replica is a learner or a voter already.
     AddLearner {
         /// The region.
         region: RegionId,
-        /// Who joins.
+        /// The replacement.
         change: Replacement,
-        /// On whose behalf.
+        /// The procedure that sends it.
         by: ProcedureRef,
     },
-    /// Give the vote of the replica that leaves to the one that joins: asked of the leader. Refused as `Busy` as long as the
-    /// latter is behind. Done when that is durable on a quorum, and fine if it was done before.
+    /// Makes the joining replica a voter in place of the leaving one. Sent to the leader. Refused as `Busy` while the
+    /// joining replica lags. Returns when the change is durable on a quorum. Idempotent.
     ChangeMembers {
         /// The region.
         region: RegionId,
-        /// Who joins, who leaves.
+        /// The replacement.
         change: Replacement,
-        /// On whose behalf.
+        /// The procedure that sends it.
         by: ProcedureRef,
     },
-    /// Send nothing any more to the replica that was to join: asked of the leader. Refused as `Invalid` if it has a vote
-    /// already, or is about to get it: then there is no way back.
+    /// Removes the learner of an aborted move. Sent to the leader. Refused as `Invalid` if the replica is a voter or is
+    /// becoming one, because the move cannot be undone then.
     RemoveLearner {
         /// The region.
         region: RegionId,
-        /// Who does not join.
+        /// The aborted replacement.
         change: Replacement,
-        /// On whose behalf.
+        /// The procedure that sends it.
         by: ProcedureRef,
     },
-    /// Whether the node is there and its store is open, and what its clock says.
+    /// Checks that the node runs and its store is open. Returns the node's wall clock.
     Ping,
-    /// Tell a region of a feeder or of a view what becomes of the view: asked of the leader. Resent, it changes nothing.
+    /// Changes the state of a view in one of its regions or in a feeder region. Sent to the leader. Idempotent.
     View {
         /// The region.
         region: RegionId,
-        /// What.
+        /// The change.
         change: ViewChange,
-        /// On whose behalf.
+        /// The procedure that sends it.
         by: ProcedureRef,
     },
-    /// A hello of the leader that reads a source, to the leader of a region of the view.
+    /// Fences earlier attempts of a source, and returns its position. A feeder's leader sends it to the leader of a
+    /// region of the view.
     Greet {
         /// The region of the view.
         region: RegionId,
-        /// What is read.
+        /// The source.
         source: Source,
-        /// The term of the leader that reads it.
+        /// The epoch of the sender's attempt.
         epoch: u64,
     },
-    /// Changes for a region of a view: to its leader.
+    /// Sends a batch of changes to the leader of a region of a view.
     Absorb {
         /// The region of the view.
         region: RegionId,
         /// The changes.
         batch: Absorb,
     },
-    /// How far the legs of views are that read a region: asked of the leader.
+    /// Returns the progress of the legs that read a region. Sent to the leader.
     Legs {
         /// The region.
         region: RegionId,
-        /// The answer may wait, for half of the time that there is, until those of this view are level.
+        /// Waits until the legs of this view have caught up, for at most half of the timeout.
         level: Option<TableId>,
     },
-    /// How far a region of a view is with each source: asked of the leader.
+    /// Returns the position of each source in a region of a view. Sent to the leader.
     Positions {
         /// The region.
         region: RegionId,
     },
-    /// How far the indexes of a region are: asked of the leader.
+    /// Returns the progress of a region's index backfills. Sent to the leader.
     Indexes {
         /// The region.
         region: RegionId,
     },
-    /// Whether an index has an entry for each row, and no other.
+    /// Checks that an index has exactly one entry for each row.
     CheckIndex {
         /// The region.
         region: RegionId,
         /// The index.
         index: IndexId,
-        /// Of what this replica has; otherwise of what there is now, asked of the leader.
+        /// True: checks this replica's own state. False: checks the current state, and must be sent to the leader.
         here: bool,
     },
-    /// What a region has applied: asked of the leader, linearizably.
+    /// Returns what a region has applied. Sent to the leader. Linearizable.
     Moment {
         /// The region.
         region: RegionId,
     },
-    /// The checksum of the region's replica on this node, when it has come that far.
+    /// Returns the checksum of the region's replica on this node, once it has reached `at`.
     Checksum {
         /// The region.
         region: RegionId,
-        /// Of when.
+        /// The point at which the checksum is computed.
         at: Moment,
     },
 }
 
-/// One replica of a region takes the place of another one.
+/// The replacement of one replica of a region by another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
-    /// Who leaves, and its node.
+    /// The leaving replica and its node.
     pub leaves: (ReplicaId, NodeId),
-    /// Who joins, and its node. A new id: what a replica of another name has promised does not bind it.
+    /// The joining replica and its node. Its id is new, so the votes of an earlier replica do not bind it.
     pub joins: (ReplicaId, NodeId),
     /// The voters that stay.
     pub stay: BTreeSet<ReplicaId>,
 }
 
-/// Who sent a command to a region: which step of which procedure, driven by meta's leader of which term. Tells a late
-/// command from a new one in logs, and lets a node refuse the former. It decides nothing by itself: the commands are
-/// idempotent and tombstones make a drop final.
+/// The origin of a command to a region: the procedure, its step, and the term of meta's leader.
+///
+/// It distinguishes a delayed command from a new one in logs, and lets a node refuse a delayed one. Safety does not
+/// depend on it alone: the commands are idempotent, and tombstones make a drop final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ProcedureRef {
     /// The procedure.
     pub procedure: ProcedureId,
-    /// How many entries had been recorded of it when the command was sent.
+    /// Number of the procedure's entries in meta's log when the command was sent.
     pub step: u32,
     /// The term of the meta leader that sent it.
     pub term: u64,
@@ -334,17 +341,17 @@ pub enum Response {
     /// To `CreateReplica`, `InitGroup`, `DropReplica`, `Close`, `Flush`, `Compact`, `Transfer`, `Truncate`, `Alter`, `Pin`,
     /// `Unpin`, `AddLearner`, `ChangeMembers`, `RemoveLearner`, `View`.
     Done,
-    /// What came of each region.
+    /// The result for each region.
     Opened(BTreeMap<RegionId, Result<()>>),
     Pins(Vec<PinStatus>),
     /// How many rows the file has.
     Ingest(u64),
-    /// To `Ping`: what the clock says.
+    /// To `Ping`: the node's wall clock.
     Pong(Timestamp),
     Status(Vec<ReplicaStatus>),
     Files(Vec<SstStatus>),
     Metrics(Vec<Sample>),
-    Lend(Lent),
+    Lend(SnapshotLease),
     LentPiece(Bytes),
     ReadIndex(LogId),
     Meta(MetaAnswer),
@@ -360,7 +367,7 @@ pub enum Response {
     Checksum(Checksum),
 }
 
-/// What a statement of a client of the real server gave.
+/// The result of a client's statement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SqlAnswer {
     /// The session that further statements name.
@@ -371,7 +378,7 @@ pub struct SqlAnswer {
     pub rows: Option<Bytes>,
 }
 
-/// The kind of a frame: in its header, so that a fault can be aimed at it without decoding the rest.
+/// The kind of a frame. It is in the header, so that a fault can target a frame without decoding its body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
 #[expect(missing_docs, reason = "one a request; raft's by verb")]
@@ -398,7 +405,7 @@ pub enum Kind {
     Pin = 20,
     Unpin = 21,
     Pins = 22,
-    // 23 was a question for the clock alone.
+    // 23 was a request for the clock alone.
     ReadIndex = 24,
     AddLearner = 25,
     ChangeMembers = 26,
@@ -480,7 +487,7 @@ impl Kind {
 }
 
 impl Request {
-    /// The kind that stands in the frame's header.
+    /// The kind for the frame's header.
     pub fn kind(&self) -> Kind {
         match self {
             Request::Raft { verb: RaftVerb::Append, .. } => Kind::Append,
@@ -528,7 +535,7 @@ impl Request {
         }
     }
 
-    /// Whether sending it twice is no different from sending it once, so that it may be retried after a lost answer.
+    /// Whether sending it twice has the same effect as sending it once, so that it may be retried after a lost answer.
     pub fn is_idempotent(&self) -> bool {
         match self {
             Request::Write { write, .. } => write.request.is_some(),

@@ -1,4 +1,4 @@
-//! What can be asked of a region, and what it answers. The same values travel between nodes.
+//! The payloads of requests to a region, and of its answers. Local calls use the same values as remote ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,25 +14,26 @@ use crate::types::{
 /// Rows to put and delete in one region, as one entry: all of them or none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRequest {
-    /// The version of the schema that `rows` were made for.
+    /// The schema version that `rows` were encoded for.
     pub schema_version: u64,
     /// Whole rows in the order of the table's columns, by [`encode_batch`](crate::types::encode_batch). Of a row to
     /// delete only the key columns count; the others are NULL.
     pub rows: Bytes,
-    /// One byte a row, see [`Op`](crate::types::Op). Empty: all rows are put.
+    /// One byte for each row, see [`Op`](crate::types::Op). Empty: all rows are put.
     pub ops: Bytes,
-    /// One a row: the sequence of the version that the row was computed from, 0 for "there was none". Empty: the write
-    /// is unconditional. If any row has another newest version when the entry is applied, nothing is written.
+    /// For each row, the sequence of the version that it was computed from, or 0 if there was none. Empty: the write is
+    /// unconditional. If any row has a different newest version when the entry is applied, nothing is written.
     pub expected: Vec<Sequence>,
-    /// Names the request so that a resent one is applied once. Without it a resent one is applied again.
+    /// Identifies the request, so that a resent one is applied only once. Without it, a resent request is applied
+    /// again.
     pub request: Option<RequestId>,
-    /// The client has the answers of all statements of its session below this one: the region may forget them.
+    /// The client has the answers of all statements of its session below this number. The region may forget them.
     pub acknowledged: u64,
-    /// Names the rows, whoever sends them: of a name that was applied before nothing is written again.
+    /// Identifies the rows, regardless of the sender. Rows under a name that was applied before are not written again.
     pub file: Option<FileName>,
 }
 
-/// What a file that is ingested is known by.
+/// Identifies an ingested file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileName {
     /// Its name.
@@ -41,7 +42,7 @@ pub struct FileName {
     pub checksum: u32,
 }
 
-/// What a write did.
+/// The result of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteAnswer {
     /// Rows put and deleted.
@@ -53,30 +54,31 @@ pub struct WriteAnswer {
 /// Which rows to read of one region. The answer is one page; `next` of the answer continues it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanRequest {
-    /// The version of the schema that the columns are meant by.
+    /// The schema version that the column names refer to.
     pub schema_version: u64,
     /// Names of the columns to return, in this order. Empty: only the number of rows counts.
     pub columns: Vec<String>,
-    /// All must hold. May return rows for which they do not.
+    /// A conjunction of conditions. The scan may also return rows that fail them.
     pub predicates: Vec<Predicate>,
-    /// Read what changed behind this sequence: of each row that is not the same at `upto`, what it was and what it is, with the
-    /// column `__sign` (TINYINT: -1, 1) as the last one. None: what there is.
+    /// Reads the changes after this sequence. For each row that differs at `upto`, the scan returns the old and the new
+    /// value, with a last column `__sign` (TINYINT: -1, 1). None: reads the rows themselves.
     pub since: Option<Sequence>,
-    /// Read as of this sequence. None: as of now, linearizably; the answer says what that was.
+    /// Reads as of this sequence. None: a linearizable read, whose sequence is in the answer.
     pub upto: Option<Sequence>,
-    /// Only what is behind this: where the page before ended.
+    /// Reads only after this position, where the previous page ended.
     pub after: Option<Position>,
-    /// In which order. Slices of time are for reads as of `upto` without tombstones and versions only.
+    /// The order of the rows. Time slices are only for reads as of `upto` without tombstones and versions.
     pub order: ReadOrder,
-    /// Return a page of about this many rows, at most as many as fit a frame. 0: as many as options say.
+    /// Approximate number of rows on the page, limited by the frame size. 0: the node's option applies.
     pub page_rows: u64,
     /// Append the column `__sequence` (UINT64): the version that each row has.
     pub with_sequence: bool,
-    /// Return tombstones too, with the column `__op` (UINT8, behind `__sequence`).
+    /// Return tombstones too, with the column `__op` (UINT8, after `__sequence`).
     pub include_deleted: bool,
-    /// Look for the rows in this index, if it is complete there and finds few enough: otherwise as if it was not named.
+    /// Looks up the rows in this index, if it is complete in the region and matches few enough. Otherwise it is
+    /// ignored.
     pub index: Option<IndexId>,
-    /// Not as of now: what was committed so many milliseconds before the request came is enough, and any replica may answer.
+    /// Allows data that is stale by this many milliseconds when the request arrives. Any replica may then answer.
     pub stale_ms: Option<u64>,
 }
 
@@ -87,22 +89,22 @@ pub struct ScanAnswer {
     pub batches: Vec<Bytes>,
     /// Rows in them.
     pub rows: u64,
-    /// The sequence that was read at: ask further pages with it.
+    /// The sequence of the read. Further pages must use it.
     pub sequence: Sequence,
-    /// Where the next page begins; none: that was all.
+    /// Where the next page starts. None: this is the last page.
     pub next: Option<Position>,
-    /// The order to ask the next page in.
+    /// The order for the next page's request.
     pub order: ReadOrder,
 }
 
-/// What a replica says of itself.
+/// The status of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaStatus {
-    /// The group.
+    /// The region.
     pub region: RegionId,
     /// The replica.
     pub replica: ReplicaId,
-    /// Where it is.
+    /// The replica's node.
     pub node: NodeId,
     /// Whether it leads, as far as it knows.
     pub is_leader: bool,
@@ -128,14 +130,14 @@ pub struct ReplicaStatus {
     pub sst_bytes: u64,
     /// Version of the schema.
     pub schema_version: u64,
-    /// A file that it cannot read, until it can or was mended.
+    /// A file that it cannot read, until the file is readable again or the replica is repaired.
     pub damaged: Option<String>,
-    /// Who is in the group and where, by the newest membership in its log.
+    /// The members and their nodes, by the newest membership in its log.
     pub members: BTreeMap<ReplicaId, NodeId>,
-    /// Who of them has a vote. Two sets while that changes: a decision needs a majority of each.
+    /// The voters. There are two sets during a membership change, and a decision needs a majority of each.
     pub voters: Vec<BTreeSet<ReplicaId>>,
-    /// CRC-32 of all that its log made of it but rows: sessions, pins, fills. The same on each replica that has applied the same entry.
-    /// Only if one region was asked for.
+    /// CRC-32 of the replicated metadata: sessions, pins, fills. It is the same on all replicas that have applied the
+    /// same entry. Present only if a single region was requested.
     pub side: Option<u32>,
 }
 
@@ -146,152 +148,154 @@ pub struct PinStatus {
     pub region: RegionId,
     /// Its name.
     pub name: String,
-    /// What stays readable, with everything behind it.
+    /// This sequence and all later ones stay readable.
     pub sequence: Sequence,
-    /// Sequences that were given since.
+    /// Number of sequences assigned since.
     pub newer: u64,
-    /// Bytes that were written since, about: what they replaced is kept for it, and they are.
+    /// Approximate bytes written since. These versions, and those that they replaced, are retained for the pin.
     pub bytes: u64,
-    /// When it was pinned, by the clock of the leader of then.
+    /// When it was pinned, by the clock of the leader at that time.
     pub at: Timestamp,
 }
 
-/// What becomes of a view, at a region that it reads or at one of its own.
+/// A change to the state of a view, in a feeder region or in one of its own regions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ViewChange {
-    /// It begins to read this region. Fine if it does already; after `Detach` it does nothing.
+    /// The view starts to read this region. Idempotent. It has no effect after `Detach`.
     Attach {
         /// The scans of its query that read this table.
         legs: Vec<u32>,
         /// The view.
         view: Box<TableDef>,
     },
-    /// It reads this region no more, and never again.
+    /// The view stops reading this region, permanently.
     Detach {
         /// The view.
         view: TableId,
     },
-    /// Whether its legs here are to wait, and how fast they may be. What a later procedure said stays, however late this comes.
+    /// Pauses or resumes the view's legs in this region, and sets their rate limit. It does not override a later
+    /// procedure's command.
     Control {
         /// The view.
         view: TableId,
-        /// Whether they are to wait.
+        /// Whether the legs are paused.
         is_paused: bool,
-        /// Rows a second; none: as fast as it goes.
+        /// Rows per second. None: no limit.
         rate_limit: Option<u64>,
     },
-    /// At a region of its own: it is going to be filled. Fine if it is already.
+    /// In a region of the view: the fill starts. Idempotent.
     Begin,
-    /// At a region of its own: it may be read. Fine if it may already; an error if it has failed, or has groups that cannot be shown.
+    /// In a region of the view: the view becomes readable. Idempotent. An error if the view has failed, or has groups
+    /// that cannot be computed.
     Ready,
-    /// At a region of its own: it has failed.
+    /// In a region of the view: the view has failed.
     Fail {
-        /// Why.
+        /// The reason.
         reason: String,
     },
 }
 
-/// Changes for a region of a view: what some stretch of a source comes to there.
+/// A batch for a region of a view: the changes that result from one part of a source's window.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absorb {
-    /// Where they come from.
+    /// The source of the changes.
     pub source: Source,
-    /// The term of the leader that read them.
+    /// The epoch of the sender's attempt.
     pub epoch: u64,
-    /// Where they begin: what the region has.
+    /// The position at which the batch starts. It must be the region's current position.
     pub from: FillPosition,
-    /// Where they end.
+    /// The position at which the batch ends.
     pub to: FillPosition,
-    /// Rows by [`encode_batch`](crate::types::encode_batch): of a view without aggregates whole rows of the view, otherwise what
-    /// [`Leg::run`](crate::view::Leg::run) made of the changes.
+    /// Rows, encoded by [`encode_batch`](crate::types::encode_batch). For a view without aggregates they are whole rows
+    /// of the view. Otherwise they are the output of [`Leg::run`](crate::view::Leg::run).
     pub rows: Bytes,
-    /// Of a view without aggregates one byte a row, see [`Op`](crate::types::Op).
+    /// For a view without aggregates: one byte for each row, see [`Op`](crate::types::Op).
     pub ops: Bytes,
-    /// How many rows that is.
+    /// Number of rows in `rows`.
     pub changes: u64,
-    /// Rows of the feeder that were read for the window, up to where it ends.
+    /// Number of feeder rows read for the window, up to the end of this batch.
     pub read: u64,
-    /// How many of them were in batches before it: all regions of the view have what came of those.
+    /// How many of those rows all regions of the view have acknowledged.
     pub settled: u64,
 }
 
-/// What a region of a view says to a hello or a batch.
+/// The answer of a view's region to a fence or a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Taken {
-    /// This is what it has now: of a batch that it did not take, where the next one must begin. And how many rows of the feeder
-    /// were read for what it has of that window.
+    /// The region's current position, where the next batch must start, and the number of feeder rows read for that part
+    /// of the window.
     At(FillPosition, u64),
-    /// The leader of a later term sends.
+    /// The sender's epoch is not the current one.
     Deposed {
-        /// That term.
+        /// The current epoch.
         epoch: u64,
     },
     /// The view has failed.
     Failed {
-        /// Why.
+        /// The reason.
         message: String,
     },
-    /// The region is not (any more) to be filled from there.
+    /// The region does not expect batches from this source.
     Gone,
 }
 
-/// How far a leg is at a region of its feeder, as the region's log says.
+/// The progress of a leg in a feeder region, according to the region's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LegStatus {
     /// The leg.
     pub leg: LegId,
-    /// The region that is read.
+    /// The feeder region.
     pub feeder: RegionId,
-    /// The term of the leader that reads.
+    /// The epoch of the current attempt.
     pub epoch: u64,
     /// How often another leader took it over.
     pub takeovers: u64,
-    /// How often a leader began anew after an attempt of its own.
+    /// How often the same leader started a new attempt.
     pub retries: u64,
-    /// Rounds that were begun.
+    /// Number of rounds started.
     pub round: u64,
-    /// Rows that were read in the rounds that are through.
+    /// Number of rows read in completed rounds.
     pub read: u64,
-    /// All destinations have what was visible at it.
+    /// All destinations have the changes up to this sequence.
     pub done: Option<Sequence>,
-    /// The end of the round under way.
+    /// The end of the current round.
     pub upto: Option<Sequence>,
-    /// Whether it follows what is written.
+    /// Whether the leg is live.
     pub is_live: bool,
-    /// Whether the view may be read, as far as this region is concerned.
+    /// Whether the leg has caught up enough for the view to become ready.
     pub is_level: bool,
-    /// Whether it is to wait.
+    /// Whether the leg is paused.
     pub is_paused: bool,
-    /// Rows a second that it may read.
+    /// Maximum rows per second that it reads.
     pub rate_limit: Option<u64>,
-    /// Why it cannot go on.
+    /// Why the leg has failed, if it has.
     pub failed: Option<String>,
     /// The newest sequence of the region.
     pub sequence: Sequence,
-    /// Versions of rows in the region, about.
+    /// Approximate number of row versions in the region.
     pub rows: u64,
     /// When `done` or `upto` was set last.
     pub at: Timestamp,
 }
 
-/// How far a region of a view is with a source.
+/// The progress of one source in a region of a view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PositionStatus {
     /// The region of the view.
     pub region: RegionId,
-    /// Where its rows come from.
+    /// The source.
     pub source: Source,
-    /// The term of the leader that sends.
+    /// The epoch of the current sender.
     pub epoch: u64,
-    /// What it has.
+    /// The stored position.
     pub position: FillPosition,
-    /// Rows that were read for what it has of the window it is in.
+    /// Number of feeder rows read for the current window, up to the position.
     pub read: u64,
-    /// How many of them all regions of the view had when it took that.
+    /// How many of those rows all regions of the view had acknowledged when the last batch was sent.
     pub settled: u64,
 }
 
-/// How far an index is at a region, as the region's log says.
+/// The progress of an index backfill in a region, according to the region's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexStatus {
     /// The region.
@@ -302,15 +306,15 @@ pub struct IndexStatus {
     pub is_complete: bool,
     /// Rows that its backfill has read.
     pub read: u64,
-    /// How often a leader went on where another one was stopped.
+    /// How often another leader resumed the backfill.
     pub takeovers: u64,
-    /// Chunks that did not begin where the backfill was.
+    /// Number of chunks that did not start at the backfill's cursor.
     pub retries: u64,
-    /// Versions of rows in the region, about.
+    /// Approximate number of row versions in the region.
     pub rows: u64,
 }
 
-/// An index of a replica against its rows.
+/// The result of comparing a replica's index with its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexCheck {
     /// The region.
@@ -323,18 +327,21 @@ pub struct IndexCheck {
     pub extra: u64,
 }
 
-/// The state of a replica in files, lent to one that has lost some of its own.
+/// A lease on a replica's snapshot, from which a damaged peer is repaired.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lent {
-    /// Names it on its node.
+pub struct SnapshotLease {
+    /// Identifies the lease on its node.
     pub number: u64,
-    /// What the files are together with.
+    /// The snapshot's header, which describes the files.
     pub header: Bytes,
     /// Length and CRC-32 of each file.
     pub files: Vec<(u64, u32)>,
 }
 
-/// What a replica of a region has applied: of it the checksums of all replicas are.
+#[doc(hidden)]
+pub use SnapshotLease as Lent;
+
+/// A point in a region's history, at which the checksums of its replicas are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moment {
     /// The last entry.
@@ -345,33 +352,33 @@ pub struct Moment {
     pub schema_version: u64,
 }
 
-/// What a replica has.
+/// The checksum of a replica's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checksum {
     /// The replica.
     pub replica: ReplicaId,
-    /// When.
+    /// The point at which it was computed.
     pub moment: Moment,
     /// How many rows are visible then.
     pub rows: u64,
-    /// Of all their cells, in the order of their keys.
+    /// The checksum of all their cells, in key order.
     pub checksum: u64,
 }
 
 /// A file of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SstStatus {
-    /// The group.
+    /// The region.
     pub region: RegionId,
     /// The replica.
     pub replica: ReplicaId,
-    /// Where it is.
+    /// The replica's node.
     pub node: NodeId,
-    /// Its name there.
+    /// The file's name.
     pub file: String,
-    /// What is in it: entries of this index; none: rows.
+    /// The index whose entries it holds. None: it holds rows.
     pub index: Option<IndexId>,
-    /// 0: flushed; compaction gives others.
+    /// 0 for a flushed file. Compaction writes other levels.
     pub level: u8,
     /// Versions in it.
     pub rows: u64,

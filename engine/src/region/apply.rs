@@ -73,7 +73,7 @@ impl Region {
             Command::View { change, by } => return self.apply_view(id, command, change, by).await,
             Command::Leg { leg, epoch, step } => return Ok(self.apply_leg(id, command, leg, epoch, step)),
             Command::Advance { legs, at } => return Ok(self.apply_advance(id, command, legs, at)),
-            Command::Greet { source, epoch } => return Ok(self.apply_greet(id, command, source, epoch)),
+            Command::Greet { source, epoch } => return Ok(self.apply_fence(id, command, source, epoch)),
             Command::Absorb(batch) => return self.apply_absorb(id, command, batch).await,
             Command::Backfill(chunk) => return self.apply_backfill(id, command, chunk).await,
         };
@@ -161,7 +161,7 @@ impl Region {
             }
         };
         let entries = match self.entries(&rows, &keys, &ops).await {
-            Err(err) => return Err(self.until_mended(err).await),
+            Err(err) => return Err(self.until_repaired(err).await),
             Ok(entries) => entries,
         };
         Ok(Verdict::Write { rows, keys, ops, entries })
@@ -170,7 +170,7 @@ impl Region {
     /// Positions of the rows whose newest version is not the expected one.
     async fn changed(&self, keys: &[Key], expected: &[Sequence]) -> Result<Vec<u32>> {
         let newest = match self.version().newest(keys, Sequence(u64::MAX)).await {
-            Err(err) => return Err(self.until_mended(err).await),
+            Err(err) => return Err(self.until_repaired(err).await),
             Ok(newest) => newest,
         };
         // A deleted row is none: whoever read it saw none.

@@ -163,7 +163,7 @@ impl Region {
         };
         let entries = match is_next {
             true => match self.newest_of(&chunk).await {
-                Err(err) => return Err(self.until_mended(err).await),
+                Err(err) => return Err(self.until_repaired(err).await),
                 Ok(entries) => Some(entries),
             },
             false => None,

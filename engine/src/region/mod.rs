@@ -53,7 +53,7 @@ use self::buffer::{Part, Place};
 use self::compact::{Compacting, Horizon};
 use self::files::{FileIds, Files, Retired};
 use self::fill::ends::Ends;
-pub use self::repair::{Mending, Want, Wanted};
+pub use self::repair::{Repair, Want, Wanted};
 use self::side::Side;
 use crate::catalog::TableDef;
 use crate::disk::Disk;
@@ -69,6 +69,8 @@ use crate::types::{Incarnation, LegId, LogId, NodeId, RegionId, ReplicaId, Seque
 use crate::view::Program;
 
 // Former paths.
+#[doc(hidden)]
+pub use self::repair::Repair as Mending;
 #[doc(hidden)]
 pub use crate::protocol::region as request;
 #[doc(hidden)]

@@ -1,38 +1,40 @@
-//! Damaged files: who finds one says so, stops using it, and gets the state of another replica in its place.
+//! Repair of a replica with damaged files: it reports the damage, and replaces its files with a peer's snapshot.
 //!
-//! SSTs hold nothing that the replica alone promised: a file has what was committed up to the entry that is flushed, and whatever
-//! this replica acknowledged beyond it is in its log, which stays as it is, its vote included. The log itself is repaired where no
-//! more than payloads of entries are damaged, and it is known which ones those are: by a state as of the newest of them or later.
-//! What is in files has no need of them, votes are elsewhere. A log of which more is damaged does not open.
+//! This is safe because SSTs hold only committed entries. The replica's vote, and whatever it acknowledged after its
+//! last flush, are in its log, which is kept. The log itself can be repaired if only the payloads of known entries are
+//! damaged: a snapshot that contains the newest of them makes them unnecessary. A log with worse damage does not open.
 //!
-//! Until then the replica takes part in its group: it votes, stores entries, applies what needs no damaged file. It leads only as
-//! long as nobody else can, and does not stand for election while it is helped. Who reads what cannot be read is told to come
-//! again; an apply that must read it waits, for its outcome is not this replica's to choose. Compactions are off, and so are
-//! flushes while files are received: meanwhile the memtable grows by what is written to the region, up to what lets writes be refused;
-//! the rest waits in the log. The steps:
+//! Until the repair, the replica takes part in its group. It votes, stores entries, and applies those that need no
+//! damaged file. It leads only if no other replica can, and starts no election while it receives files. A read of
+//! damaged data gets a retryable error. An apply that needs such data waits, because all replicas must reach the same
+//! outcome. Compactions stop, and so do flushes while files are received. The memtable then grows up to the limit at
+//! which writes are rejected, and further entries wait in the log.
 //!
-//! 1. the state of another replica is received into a folder of its own (durable). It is as of an entry that is not older than
-//!    what is flushed here: the log reaches back no further. Nothing is flushed meanwhile;
-//! 2. the replica is closed;
-//! 3. the files get their names among the SSTs (durable);
-//! 4. one manifest edit takes all old files out and the new ones in, with the past that belongs to them (durable): sessions, pins,
-//!    legs, positions of a view;
-//! 5. what stands in its log in the place of entries that the new files have is cut off (durable);
-//! 6. the replica is opened, and its log replayed behind the new files.
+//! The steps:
 //!
-//! A crash before the edit leaves the old files, and the damage is found again; one after it leaves the new ones. A snapshot
-//! that the leader sends ends the damage too. If entries are to be replayed that must read what is damaged, or are damaged, the
-//! replica cannot be opened ([`Region::stuck`]) and is mended first, by the same steps.
+//! 1. A peer's snapshot is received into its own folder (durable). It must not be older than the local flushed entry,
+//!    because the log reaches no further back.
+//! 2. The replica is closed.
+//! 3. The files are renamed into the SST folder (durable).
+//! 4. One manifest edit replaces all old files with the new ones, together with their metadata: sessions, pins, legs
+//!    and positions (durable).
+//! 5. If the log does not contain the snapshot's last entry, it is purged up to that entry (durable).
+//! 6. The replica is opened, and replays its log after the new files.
 //!
-//! Who finds nobody to help looks at its own file again: if that is what it should be after all, for a disk may refuse to read for
-//! a while, the replica is opened anew, and nothing else happens.
+//! A crash before the edit leaves the old files, and the damage is found again. A crash after it leaves the new files.
 //!
-//! A replica that is alone can do no more than that. What can be read of it is read, the rest is an error that names the file, and so
-//! is a write that would have to read it (`rehearse`).
+//! Special cases:
 //!
-//! A damaged manifest does not say whose files there are, and up to where: such a replica is given up (`server::store::open`).
+//! * A snapshot from the leader also ends the damage.
+//! * If replay needs a damaged file or entry, the replica cannot be opened ([`Region::stuck`]). It is repaired first,
+//!   by the same steps.
+//! * If no peer can help, the replica verifies its own file again, because a read error may be transient. If the file
+//!   is sound, the replica is only reopened.
+//! * A replica without peers can only do that. It serves what it can read. Other reads fail with an error that names
+//!   the file, and so does a write that would have to read it (`rehearse`).
+//! * A replica with a damaged manifest does not know its files, so it is lost (`server::store::open`).
 //!
-//! Not here: whom to ask, how often, and how files travel (`server::repair`).
+//! Not here: which peer is asked and how often, and how the files are transferred (`server::repair`).
 
 use std::sync::atomic::Ordering;
 
@@ -54,39 +56,39 @@ use crate::storage::sst::{self, FileMeta, Sst};
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
 impl Region {
-    /// One page of rows, see `read`.
+    /// Reads one page of rows (see `read`), and reports any damage that the read finds.
     pub async fn scan(&self, request: ScanRequest) -> Result<ScanAnswer> {
         let started = Instant::now();
         let answer = self.page(request).await.map_err(|err| self.noticed(err))?;
         let (region, replica, rows) = (self.id, self.spec.replica, answer.rows);
         let took_us = started.elapsed().as_micros() as u64;
-        // Of a replica that is gone nothing is counted any more.
+        // A closed replica has no metrics.
         if !*self.closing.borrow() {
             self.spec.events.emit(|| Event::PageRead { region, replica, rows, took_us });
         }
         Ok(answer)
     }
 
-    /// Whether it was found damaged, and is to be mended.
+    /// Whether damage was found and the replica awaits repair.
     pub fn is_damaged(&self) -> bool {
         self.damaged.borrow().is_some()
     }
 
-    /// Waits until it is found damaged. Answers the file.
+    /// Waits until damage is found. Returns the file.
     pub async fn damaged(&self) -> String {
         let mut damaged = self.damaged.subscribe();
         let file = damaged.wait_for(Option::is_some).await.expect("the sender lives as long as this");
         file.clone().expect("it was waited for")
     }
 
-    /// Waits until there is a file that it cannot read and no other replica can help with. Answers the file.
+    /// Waits until a file is unreadable and there is no peer to repair from. Returns the file.
     pub async fn unread(&self) -> String {
         let mut unread = self.unread.subscribe();
         let file = unread.wait_for(Option::is_some).await.expect("the sender lives as long as this");
         file.clone().expect("it was waited for")
     }
 
-    /// Whether `file`, which could not be read, is what it should be after all, or is not needed any more.
+    /// Whether a file that was unreadable is sound after all, or is no longer needed.
     pub async fn can_read(&self, file: &str) -> bool {
         let folder = &self.spec.folder;
         let meta = {
@@ -99,9 +101,9 @@ impl Region {
         }
     }
 
-    /// What its files say, for a replica that has lost some: as of `from` or later. (An entry of a later term is later, also at a lower
-    /// index: then `from` was never committed.)
-    pub async fn lend(&self, from: Option<LogId>) -> Result<Snapshot> {
+    /// A snapshot for a damaged peer, as of `from` or later. An entry of a later term counts as later even at a lower
+    /// index, because `from` was then never committed.
+    pub async fn snapshot_for_peer(&self, from: Option<LogId>) -> Result<Snapshot> {
         self.refuse_damaged()?;
         if self.version().flushed.log_id < from {
             self.flush().await?;
@@ -114,7 +116,13 @@ impl Region {
         Ok(snapshot)
     }
 
-    /// What a damaged replica needs of another one.
+    /// The former name of [`Region::snapshot_for_peer`].
+    #[doc(hidden)]
+    pub async fn lend(&self, from: Option<LogId>) -> Result<Snapshot> {
+        self.snapshot_for_peer(from).await
+    }
+
+    /// Starts to fetch a repair for this open replica. Its files do not change while the result lives.
     pub async fn wanted(&self) -> Result<Wanted<'_>> {
         let files = self.files.lock().await;
         if *self.closing.borrow() {
@@ -123,15 +131,15 @@ impl Region {
         Ok(Wanted { region: self, files })
     }
 
-    /// Not while all files are about to be replaced.
+    /// Fails while the replica awaits repair, because all its files are about to be replaced.
     pub(super) fn refuse_damaged(&self) -> Result<()> {
         match &*self.damaged.borrow() {
             None => Ok(()),
-            Some(file) => Err(self.being_mended(file)),
+            Some(file) => Err(self.being_repaired(file)),
         }
     }
 
-    /// Takes note of what a failed read says of the files. Answers the error for whoever read.
+    /// Records the damage if `err` is about one of the replica's SSTs. Returns the error for the reader.
     pub fn noticed(&self, err: Error) -> Error {
         let file = match &err {
             Error::Damaged { file, .. } if is_sst(&self.spec.folder, file) => file.clone(),
@@ -149,22 +157,22 @@ impl Region {
             tracing::warn!(%region, %replica, %err, "a file is damaged");
             self.spec.events.emit(|| Event::FileDamaged { region, replica, file: file.clone() });
         }
-        if is_alone { err } else { self.being_mended(&file) }
+        if is_alone { err } else { self.being_repaired(&file) }
     }
 
-    /// From now on somebody waits for [`Region::damaged`] and closes the replica to mend it.
+    /// Declares that a supervisor waits for [`Region::damaged`], and will close the replica to repair it.
     pub fn tended(&self) {
         self.is_tended.store(true, Ordering::Relaxed);
     }
 
-    /// Why an entry could not be applied, if files are the reason.
+    /// The damage that stopped an entry from being applied, if any.
     pub fn stuck(&self) -> Option<Error> {
         self.stuck.lock().expect("no panic holds the lock").clone()
     }
 
-    /// Takes note of what kept an entry from being applied. If the replica is to be mended while it runs this waits until it is
-    /// closed: who waits has nothing to answer before, and raft goes on without it.
-    pub(super) async fn until_mended(&self, err: Error) -> Error {
+    /// Records the error that stopped an apply. If a supervisor will repair the replica, this waits until the replica
+    /// is closed. The apply has no outcome before then, and the group continues without this replica.
+    pub(super) async fn until_repaired(&self, err: Error) -> Error {
         let is_ours = matches!(&err, Error::Damaged { file, .. } if is_sst(&self.spec.folder, file));
         let err = self.noticed(err);
         if is_ours && self.is_damaged() && self.is_tended.load(Ordering::Relaxed) {
@@ -175,8 +183,8 @@ impl Region {
         err
     }
 
-    /// Waits while the memtables hold too much that cannot be flushed, for files are received: the log has what is not applied. An error
-    /// when they are there: who is opened with them applies it.
+    /// Holds back applies while the memtables are too large and cannot be flushed because a repair is receiving files.
+    /// The entries stay in the log. Fails when the replica is closed; the reopened replica applies them.
     pub(super) async fn hold_back(&self) -> Result<()> {
         let most = self.spec.options.region_buffer_reject_bytes;
         let mut flushed = self.watch_flushed();
@@ -193,12 +201,12 @@ impl Region {
         Ok(())
     }
 
-    fn being_mended(&self, file: &str) -> Error {
+    fn being_repaired(&self, file: &str) -> Error {
         let what = format!("replica {} of region {} is repaired: {file} is damaged", self.spec.replica, self.id);
         Error::Busy { what }
     }
 
-    /// Whether somebody else has what this replica has.
+    /// Whether the group has another replica.
     pub(super) fn has_others(&self) -> bool {
         let state = self.state.lock().expect("no panic holds the lock");
         state.side.membership.replicas.keys().any(|replica| *replica != self.spec.replica)
@@ -211,24 +219,24 @@ impl Region {
     }
 }
 
-/// What a damaged replica needs.
+/// Describes the snapshot that a damaged replica needs.
 pub struct Want {
-    /// The group.
+    /// The region.
     pub region: RegionId,
-    /// The state of the group as of this entry or later.
+    /// The snapshot must be as of this entry or later.
     pub from: Option<LogId>,
-    /// Who may have it.
+    /// The peers that may have it.
     pub others: Vec<(ReplicaId, NodeId)>,
 }
 
 impl Want {
-    /// What a replica needs that nobody has open.
+    /// The needs of a replica that is not open.
     pub async fn of(spec: &ReplicaSpec) -> Result<Want> {
         let manifest = open_manifest(spec).await?;
         let state = manifest.state();
         let mut membership = Side::decode(&state.past.side)?.membership;
         if membership.replicas.is_empty() {
-            // Nothing was flushed yet: they are those that the group was to be made of.
+            // Nothing was flushed yet, so use the group's initial members.
             let table = decode_definition(&state.past.definition)?;
             let made = table.regions.into_iter().find(|made| made.id == state.region);
             membership.replicas = made.map(|made| made.replicas).unwrap_or_default();
@@ -236,54 +244,54 @@ impl Want {
         Ok(Want { region: state.region, from: state.past.flushed, others: others(&membership, spec.replica) })
     }
 
-    /// An empty folder for such a replica to receive files into. It is removed when the replica is opened.
+    /// Creates an empty folder to receive files for a replica that is not open. Opening the replica removes it.
     pub async fn folder(spec: &ReplicaSpec) -> Result<String> {
         Region::remove_incoming(spec).await?;
         Region::make_incoming(spec, 0).await
     }
 }
 
-/// A damaged replica that is to be helped. While this lives its files are not changed: nothing is flushed.
+/// An open replica that is fetching a repair. While this value lives, the replica does not flush or change its files.
 pub struct Wanted<'a> {
     region: &'a Region,
     files: MutexGuard<'a, Files>,
 }
 
 impl Wanted<'_> {
-    /// What it needs.
+    /// The snapshot that the replica needs.
     pub fn want(&self) -> Want {
         let (region, others) = (self.region.id, self.region.others());
         Want { region, from: self.files.manifest.state().past.flushed, others }
     }
 
-    /// An empty folder to receive files into. If it stays, it is removed when the replica is opened the next time.
+    /// Creates an empty folder to receive files. If it is left over, the next open of the replica removes it.
     pub async fn folder(&self) -> Result<String> {
         self.region.new_incoming().await
     }
 
-    /// It came: nothing changes the replica's files any more, and it is to be closed.
+    /// The snapshot has arrived. The replica's files no longer change, and the caller must close it.
     pub fn seal(self) {
         self.region.closing.send_replace(true);
     }
 }
 
-/// A damaged replica that is closed: nothing of it is open but its manifest.
-pub struct Mending {
+/// The repair of a closed replica. Only its manifest is open.
+pub struct Repair {
     spec: ReplicaSpec,
     manifest: Manifest,
     header: Header,
     last: LogId,
 }
 
-impl Mending {
-    /// Opens the manifest. `header` is that of what was received. Refused if that is older than what was flushed here: the log
-    /// does not reach back any further, and whoever has seen the newer state must not see an older one.
-    pub async fn open(spec: ReplicaSpec, header: &Bytes) -> Result<Mending> {
+impl Repair {
+    /// Opens the manifest. `header` belongs to the received snapshot. A snapshot that is older than the local flushed
+    /// state is refused: the log reaches no further back, and readers must not see the state go back.
+    pub async fn open(spec: ReplicaSpec, header: &Bytes) -> Result<Repair> {
         let manifest = open_manifest(&spec).await?;
         let header: Header = decode(header)?;
         let flushed = manifest.state().past.flushed;
         match header.past.flushed {
-            Some(last) if index(Some(last)) >= index(flushed) => Ok(Mending { spec, manifest, header, last }),
+            Some(last) if index(Some(last)) >= index(flushed) => Ok(Repair { spec, manifest, header, last }),
             last => {
                 let what = format!("the state of another replica is as of {last:?}, older than {flushed:?}");
                 Err(Error::Busy { what })
@@ -291,18 +299,17 @@ impl Mending {
         }
     }
 
-    /// The group.
+    /// The region.
     pub fn region(&self) -> RegionId {
         self.manifest.state().region
     }
 
-    /// The last entry in what was received. It is committed.
+    /// The last entry in the received snapshot. It is committed.
     pub fn last(&self) -> LogId {
         self.last
     }
 
-    /// Puts the state of the other replica, whose files were received as `files` and are durable there, in the place of what
-    /// the manifest says.
+    /// Replaces the replica's state with the snapshot. `files` are the paths of the received files, which are durable.
     pub async fn install(mut self, files: &[String]) -> Result<()> {
         if self.header.files.len() != files.len() {
             return Err(Error::Unknown { message: "the state of another replica came without its files".into() });
@@ -318,7 +325,7 @@ impl Mending {
         }
         let names = sst::folder(folder);
         disk.sync_dir(&names).await.map_err(|err| Error::io(&err, format!("sync {names}")))?;
-        // They are what they should be, or nothing is exchanged: no better than what was here.
+        // Open the files first, so that nothing is replaced if one is damaged.
         for meta in &add {
             Sst::open(disk, folder, meta.clone(), &self.spec.blocks).await?;
         }

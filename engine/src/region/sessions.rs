@@ -15,23 +15,23 @@ use crate::error::{Error, Invalid};
 use crate::protocol::region::{FileName, WriteAnswer};
 use crate::types::{RequestId, SessionId};
 
-/// What the region remembers of clients' requests, so that a resent write is answered and not applied again.
+/// The outcomes of clients' requests, so that a resent write is answered and not applied again.
 ///
-/// A session begins with its first write. Ids are given out in order and never again; a session that is unknown here is
-/// new only if it is newer than every one that was forgotten. An older one is refused: it may have been forgotten, and
-/// its writes applied already.
+/// A session starts with its first write. Session ids are assigned in order and never reused. An unknown session counts
+/// as new only if it is newer than every forgotten one. An older one is refused, because it may have been forgotten
+/// after its writes were applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sessions {
     open: BTreeMap<SessionId, Session>,
-    /// The newest session that was forgotten; 0: none was.
+    /// The newest forgotten session, or 0.
     forgotten: SessionId,
-    /// Counts writes of sessions.
+    /// Counts the writes of all sessions.
     tick: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Session {
-    /// The client has the answers of all statements below.
+    /// The client has the answers of all statements below this number.
     acknowledged: u64,
     /// Answers of (statement, part) from `acknowledged` on.
     answered: BTreeMap<(u64, u32), Outcome>,
@@ -39,16 +39,16 @@ struct Session {
     used: u64,
 }
 
-/// The files whose rows were applied, so that none is applied twice, whoever sends it.
+/// The ingested files, so that no file is applied twice, regardless of its sender.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ingested {
-    /// By name: how many files were before it, the checksum of its rows, and what was answered.
+    /// For each name: the number of earlier files, the checksum of its rows, and the answer.
     files: BTreeMap<String, (u64, u32, WriteAnswer)>,
     count: u64,
 }
 
 impl Ingested {
-    /// What was answered when the file was applied; none: it was not, or that is forgotten.
+    /// The outcome for a file name that was applied before. None: it was not applied, or has been forgotten.
     pub fn look(&self, file: &FileName) -> Option<Outcome> {
         let (_, checksum, answer) = self.files.get(&file.name)?;
         if *checksum == file.checksum {
@@ -76,7 +76,7 @@ pub enum Seen {
     New,
     /// It was applied, with this outcome.
     Answered(Outcome),
-    /// Nothing is known (any more): it must not be applied.
+    /// The outcome is no longer known, so the request must not be applied.
     Forgotten,
 }
 
@@ -94,8 +94,8 @@ impl Sessions {
         }
     }
 
-    /// Answers remembered for the session, of statements from `acknowledged` on: what bounds a client that never acknowledges.
-    /// The others go with the next request that is applied.
+    /// Number of answers that are remembered for the session's statements from `acknowledged` on. A limit on it bounds
+    /// a client that never acknowledges. Older answers are removed when the next request is applied.
     pub fn remembered(&self, session: SessionId, acknowledged: u64) -> u64 {
         let needed = |session: &Session| session.answered.range((acknowledged, 0)..).count() as u64;
         self.open.get(&session).map_or(0, needed)

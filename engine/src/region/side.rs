@@ -1,5 +1,5 @@
-//! The side state of a region: everything replicated that is not rows. It is stored with each manifest edit *as of the
-//! flushed index*, travels in snapshots, and is rebuilt by replaying the log from there.
+//! The replicated metadata of a region: all replicated state that is not rows. Each manifest edit stores it *as of the
+//! flushed index*. It travels in snapshots, and is rebuilt by replaying the log from that index.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::types::{IndexId, LegId, LogId, ProcedureId, Schema, Sequence, TableId
 #[doc(hidden)]
 pub use super::sessions::{Ingested, Seen, Sessions};
 
-/// See the module. Cloned when a flush freezes the memtable.
+/// The replicated metadata. It is cloned when a flush freezes the memtable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Side {
     /// The last entry whose effect is in this state.
@@ -32,29 +32,29 @@ pub struct Side {
     pub sequence: Sequence,
     /// Rolling digest of all entries with an effect and of their outcomes.
     pub digest: u64,
-    /// What was answered to whom.
+    /// The outcomes of clients' requests, for deduplication.
     pub sessions: Sessions,
-    /// What was ingested.
+    /// The ingested files, for deduplication.
     pub ingested: Ingested,
-    /// The last procedure that changed the region as a whole. There is one of them at a time, and their ids only grow.
+    /// The last procedure that changed the whole region. Only one runs at a time, and their ids only grow.
     pub procedure: Option<ProcedureId>,
-    /// What hides many rows at once.
+    /// The range tombstones, which hide many rows at once.
     pub ranges: RangeTombstones,
     /// See [`Rules::appends_after`].
     pub appends_after: Sequence,
-    /// What must stay readable, by name.
+    /// The pins, by name.
     pub pins: BTreeMap<String, Pin>,
     /// The scans of views that read this region.
     pub legs: BTreeMap<LegId, Leg>,
-    /// Views that read this region and never will again: whoever says otherwise comes late.
+    /// The views that were detached from this region. A delayed `Attach` of one of them is ignored.
     pub ended: BTreeSet<TableId>,
-    /// Of a region of a view: what it has of its feeders; none before it is begun to be filled.
+    /// In a region of a view: the progress of its fill. None before the fill starts.
     pub filled: Option<Filled>,
-    /// How far the backfills of its indexes are.
+    /// The progress of each index backfill.
     pub indexes: BTreeMap<IndexId, Backfill>,
 }
 
-/// A sequence that stays readable, with everything behind it, on every replica.
+/// A sequence that stays readable on every replica, as do all later ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
     /// The newest one when the pin was applied.
@@ -70,8 +70,8 @@ impl Side {
         self.pins.values().map(|pin| pin.sequence).chain(legs).min()
     }
 
-    /// Whether the view of `leg` may be read as far as this region is concerned: it follows what is written here; and where this is
-    /// a region of a view itself, that may be read, and the leg has what it had then.
+    /// Whether `leg` has caught up enough for its view to become ready. The leg must be live. If this region belongs to
+    /// a view itself, that view must be ready, and the leg must have sent the rows that it had then.
     pub fn is_level(&self, leg: &Leg) -> bool {
         let needed = match self.filled.as_ref().map(|filled| &filled.state) {
             None => Sequence(0),
@@ -81,17 +81,17 @@ impl Side {
         leg.is_live && leg.done >= Some(needed)
     }
 
-    /// What the versions of rows of `schema` come to.
+    /// The rules for merging the row versions of `schema`.
     pub fn rules(&self, schema: &Arc<Schema>) -> Rules {
         Rules { schema: schema.clone(), ranges: self.ranges.clone(), appends_after: self.appends_after }
     }
 
-    /// The state as it stands in a manifest.
+    /// Encodes the state for a manifest.
     pub fn encode(&self) -> Bytes {
         postcard::to_allocvec(self).expect("the side state has an encoding").into()
     }
 
-    /// The state that [`Side::encode`] wrote; that of a region without entries for no bytes at all.
+    /// Decodes the output of [`Side::encode`]. Empty input gives the state of a region without entries.
     pub fn decode(bytes: &Bytes) -> Result<Side, Error> {
         if bytes.is_empty() {
             return Ok(Side::default());

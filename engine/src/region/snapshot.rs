@@ -1,9 +1,13 @@
-//! Snapshots: what a replica's files and manifest say, sent to another replica and put in the place of its state.
+//! Builds and installs raft snapshots. A snapshot is a replica's flushed state: its SSTs and what its manifest records.
 //!
-//! Install: the files are complete and durable in a folder of their own; they get their names among the SSTs (durable);
-//! one manifest edit takes all old files out and the new ones in, with the past that belongs to them (durable); the
-//! version is exchanged; old files are deleted when nobody reads them. A crash before the edit leaves the old state and
-//! orphans, one after it the new state.
+//! The steps of an install:
+//!
+//! 1. The files are received into their own folder (durable).
+//! 2. They are renamed into the SST folder (durable).
+//! 3. One manifest edit replaces all old files with the new ones, together with their metadata (durable).
+//! 4. The new version is published. Old files are deleted when their last reader ends.
+//!
+//! A crash before the edit leaves the old state and some orphan files. A crash after it leaves the new state.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,14 +28,14 @@ use crate::storage::sst::{self, FileMeta, Sst};
 use crate::storage::version::{Flushed, Version};
 use crate::types::Sequence;
 
-/// How the folders begin that snapshots are received into.
+/// Prefix of the folders into which snapshots are received.
 const INCOMING: &str = "incoming-";
 
 /// What the receiver needs besides the files.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Header {
     pub past: Past,
-    /// The oldest sequence that can be read of them.
+    /// The oldest sequence that can be read from the files.
     pub oldest: Sequence,
     /// See `ManifestState::window`.
     pub window: Option<i64>,
@@ -40,8 +44,8 @@ pub(super) struct Header {
 }
 
 impl Region {
-    /// What the manifest says; its files stay while the snapshot lives. Raft asks between two entries that it applies, again and
-    /// again while a replica is away: a flush that is under way is not waited for.
+    /// A snapshot of the flushed state. Its files are kept while it lives. It does not wait for a running flush,
+    /// because raft calls it between two applies, and repeatedly while a replica is down.
     pub(super) async fn build_snapshot(&self) -> Result<Snapshot> {
         if self.version().flushed.log_id.is_none() {
             self.flush().await?;
@@ -51,7 +55,7 @@ impl Region {
         }
         let (state, pin) = {
             let state = self.state.lock().expect("no panic holds the lock");
-            // What a truncation hid is a part of the past that is sent.
+            // The manifest still names the files that a truncation hid, so they are sent too.
             let files = state.version.files().chain(&state.truncated);
             (state.manifest.clone(), files.cloned().collect::<Vec<Arc<Sst>>>())
         };
@@ -77,7 +81,8 @@ impl Region {
         })
     }
 
-    /// A folder that a snapshot is received into. Each has its own: an older one may be complete and about to be installed.
+    /// Creates a folder to receive a snapshot. Each snapshot has its own, because an older one may be about to be
+    /// installed.
     pub(super) async fn new_incoming(&self) -> Result<String> {
         Region::make_incoming(&self.spec, self.incoming.fetch_add(1, Ordering::Relaxed)).await
     }
@@ -88,7 +93,7 @@ impl Region {
         Ok(folder)
     }
 
-    /// Removes what was received and never installed. Nobody may be receiving.
+    /// Removes snapshots that were received and never installed. No snapshot may be in transfer.
     pub(super) async fn remove_incoming(spec: &ReplicaSpec) -> Result<()> {
         let (disk, folder) = (spec.disk.as_ref(), &spec.folder);
         for name in disk.list(folder).await.map_err(|err| Error::io(&err, format!("list {folder}")))? {
@@ -118,7 +123,7 @@ impl Region {
         }
         let folder = sst::folder(&self.spec.folder);
         disk.sync_dir(&folder).await.map_err(|err| Error::io(&err, format!("sync {folder}")))?;
-        // They are what they should be, or nothing is exchanged.
+        // Open the files first, so that nothing is replaced if one is damaged.
         let mut ssts = Vec::with_capacity(add.len());
         for meta in &add {
             ssts.push(Sst::open(disk, &self.spec.folder, meta.clone(), &self.spec.blocks).await?);
@@ -128,7 +133,7 @@ impl Region {
             Edit { add, remove, past: Some(header.past.clone()), oldest: Some(header.oldest), window: header.window };
         files.commit(&Action::Edit(edit)).await?;
         if let Some(received) = snapshot.files.first() {
-            // It is empty now; if it stays, it is removed when the replica is opened the next time.
+            // The folder is empty now. If this fails, the next open of the replica removes it.
             let _ = disk.remove_dir(parent(&received.path)).await;
         }
         let (flushed, sequence) = (header.past.flushed, header.past.sequence);
@@ -149,7 +154,7 @@ impl Region {
         });
         self.visible.send_replace(sequence);
         self.flushed.send_replace(flushed);
-        // All files are others.
+        // All files were replaced, including any damaged one.
         self.damaged.send_replace(None);
         let (region, replica, last) = (self.id, self.spec.replica, snapshot.last.unwrap_or_default());
         self.spec.events.emit(|| Event::SnapshotInstalled { region, replica, last });

@@ -646,7 +646,7 @@ async fn a_damaged_file_is_reported_and_the_state_of_another_replica_takes_its_p
         region.apply(LogId { term: 1, index: 1 }, change).await.unwrap();
     }
     other.flush().await.unwrap();
-    let older = other.lend(None).await.unwrap();
+    let older = other.snapshot_for_peer(None).await.unwrap();
     for region in [&one, &other] {
         put(region, 2, &[1, 2]).await;
         region.flush().await.unwrap();
@@ -658,16 +658,16 @@ async fn a_damaged_file_is_reported_and_the_state_of_another_replica_takes_its_p
     let err = scan(&one, 2).await.unwrap_err();
     assert_eq!((err.code(), err.to_string().contains(&path)), ("busy", true), "{err}");
     assert_eq!((one.is_damaged(), one.damaged().await), (true, path));
-    assert_eq!(one.lend(None).await.map(drop).unwrap_err().code(), "busy", "nobody gets it from here");
+    assert_eq!(one.snapshot_for_peer(None).await.map(drop).unwrap_err().code(), "busy", "nobody gets it from here");
 
     // As of an entry that it has not come to, it helps nobody.
     let ahead = Some(LogId { term: 1, index: 9 });
-    assert_eq!(other.lend(ahead).await.map(drop).unwrap_err().code(), "busy");
+    assert_eq!(other.snapshot_for_peer(ahead).await.map(drop).unwrap_err().code(), "busy");
     // One that a leader of before sent and that was never committed is no such entry.
-    other.lend(Some(LogId { term: 0, index: 9 })).await.unwrap();
+    other.snapshot_for_peer(Some(LogId { term: 0, index: 9 })).await.unwrap();
     let wanted = one.wanted().await.unwrap();
     assert_eq!(wanted.want().others, [(ReplicaId(2), NodeId(2))]);
-    let snapshot = other.lend(wanted.want().from).await.unwrap();
+    let snapshot = other.snapshot_for_peer(wanted.want().from).await.unwrap();
     let folder = wanted.folder().await.unwrap();
     let mut received = Vec::new();
     for (number, file) in snapshot.files.iter().enumerate() {
@@ -679,11 +679,11 @@ async fn a_damaged_file_is_reported_and_the_state_of_another_replica_takes_its_p
     wanted.seal();
     assert_eq!(one.flush().await.unwrap_err().code(), "stopped");
     one.close().await;
-    assert_eq!(Mending::open(one.spec.clone(), &older.header).await.map(drop).unwrap_err().code(), "busy");
-    let mending = Mending::open(one.spec.clone(), &snapshot.header).await.unwrap();
-    let last = mending.last();
+    assert_eq!(Repair::open(one.spec.clone(), &older.header).await.map(drop).unwrap_err().code(), "busy");
+    let repair = Repair::open(one.spec.clone(), &snapshot.header).await.unwrap();
+    let last = repair.last();
     assert_eq!(Some(last), snapshot.last);
-    mending.install(&received).await.unwrap();
+    repair.install(&received).await.unwrap();
     let one = Region::open(one.spec.clone()).await.unwrap().unwrap();
     assert_eq!(one.status().flushed, Some(last));
     let sequence = one.visible().0;

@@ -1,9 +1,9 @@
-//! Calling peers: one [`Link`] per peer and lane, with at most one connection and one task that drives it.
+//! Calls to peers. Each peer and lane has one [`Link`], with at most one connection and one task that drives it.
 //!
-//! A call lies in the link's table from the moment it is made until its caller has an answer or is gone. The driver
-//! takes it from the queue, and *before* the first byte is handed to the socket the call is marked as sent: a call
-//! that is not marked was surely not applied, one that is marked may have been. A connection that is lost takes the
-//! marked calls with it (`Unknown`); the others wait for the next one.
+//! A call is in the link's table from its start until its caller has an answer or is gone. The driver takes it from the
+//! queue, and marks it as sent *before* it writes the first byte. An unmarked call was certainly not applied, and a
+//! marked one may have been. When a connection is lost, the marked calls fail as `Unknown`. The others wait for the
+//! next connection.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -26,14 +26,14 @@ use crate::options::Options;
 use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
-/// Requests that are written together are marked as sent together: few enough that a call which only waits behind
-/// others is still known not to have been sent.
+/// Requests that are written together are marked as sent together. The limit is small, so that a call that only waits
+/// in the queue is still known to be unsent.
 const WRITE_BYTES: usize = 16 << 10;
 
-/// The longest wait that a frame can tell its receiver.
+/// The longest timeout that a frame can carry.
 const WITHIN_MAX: Duration = Duration::from_millis(u32::MAX as u64);
 
-/// The other nodes, as one node or client reaches them.
+/// The connections of a node or a client to the nodes of a cluster.
 pub struct Peers {
     node: NodeId,
     options: Arc<Options>,
@@ -41,7 +41,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Peers of `node` (0: a client) of `cluster` at `addrs`. Connects when there is something to send.
+    /// The peers of `node` (0 for a client) in `cluster`, at `addrs`. Connects when there is something to send.
     pub fn new(
         cluster: &str,
         node: NodeId,
@@ -74,10 +74,11 @@ impl Peers {
         Arc::new(Peers { node, options: options.clone(), links })
     }
 
-    /// Sends `request` to `to` and waits for the answer, `within` in all: for a place in the window, a connection, the
-    /// answer. Dropping the future gives the call up.
+    /// Sends `request` to `to` and waits for the answer. `within` covers the wait for a slot in the window, for a
+    /// connection, and for the answer. Dropping the future cancels the call.
     ///
-    /// `Busy`, `Deadline`, `Invalid`: surely not sent. `Unknown`: sent, no answer. Every other error is the peer's.
+    /// `Busy`, `Deadline` and `Invalid` mean that it was not sent. `Unknown` means that it was sent and not answered.
+    /// Any other error comes from the peer.
     pub async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response> {
         let body = encode(&request, self.options.rpc_frame_bytes)?;
         let Some(link) = self.links.get(&(to, Lane::of(request.kind(), body.len()))) else {
@@ -103,7 +104,7 @@ impl fmt::Debug for Peers {
     }
 }
 
-/// The way to one peer in one lane.
+/// The connection to one peer in one lane, and its calls.
 struct Link {
     cluster: String,
     node: NodeId,
@@ -113,38 +114,38 @@ struct Link {
     net: Arc<dyn Net>,
     options: Arc<Options>,
     events: Events,
-    /// Places for calls under way.
+    /// Limits the calls in flight.
     window: Semaphore,
-    /// There is something in the queue.
+    /// Notified when a call is queued.
     queued: Notify,
-    /// `State::given_up` was set.
+    /// Notified when `State::is_dead` is set.
     silent: Notify,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Never used twice, over all connections: an answer that comes late meets nobody else's call.
+    /// Ids are never reused, even across connections, so a late answer cannot match another call.
     last_id: u64,
-    /// Every call that somebody waits for.
+    /// The calls whose callers are waiting.
     calls: BTreeMap<u64, Call>,
-    /// Calls that were not sent yet, in order; those whose caller is gone are skipped.
+    /// The unsent calls, in order. Those whose caller is gone are skipped.
     queue: VecDeque<u64>,
     /// The task that connects, writes and reads; none while there is nothing to do.
     driver: Option<JoinHandle<()>>,
     /// No attempt to connect before this.
     not_before: Option<Instant>,
-    /// Length of the last pause between attempts; zero once the peer has answered.
-    pause: Duration,
+    /// The last backoff between connection attempts. Zero once the peer has answered.
+    backoff: Duration,
     /// Connections that were lost without an answer. Each moves the next attempt on to another address of the peer.
     unanswered_connections: usize,
-    /// Since when something was sent on the connection and nothing at all was heard.
+    /// Start of the time in which a request was outstanding and nothing was received.
     unheard_since: Option<Instant>,
-    /// The connection was silent for too long and is to be given up.
-    given_up: bool,
+    /// The connection was silent for too long and must be closed.
+    is_dead: bool,
 }
 
-/// A call that somebody waits for.
+/// A call whose caller is waiting.
 struct Call {
     kind: Kind,
     deadline: Instant,
@@ -174,7 +175,7 @@ impl Link {
         }
     }
 
-    /// Puts the call into the queue and sees to it that somebody serves the queue.
+    /// Queues the call, and starts the driver if it is not running.
     fn enqueue(
         self: &Arc<Self>,
         kind: Kind,
@@ -194,11 +195,11 @@ impl Link {
         (Ticket { link: self, id }, receiver)
     }
 
-    /// Connects and converses until there is nothing left to send.
+    /// Connects and exchanges frames until there is nothing left to send.
     async fn drive(self: Arc<Self>) {
         loop {
-            let pause = self.state().not_before;
-            if let Some(until) = pause {
+            let backoff = self.state().not_before;
+            if let Some(until) = backoff {
                 sleep_until(until).await;
             }
             if !self.has_work() {
@@ -215,7 +216,7 @@ impl Link {
         }
     }
 
-    /// Whether somebody waits for a call that was not sent. If not, the driver has resigned.
+    /// Whether a caller waits for an unsent call. If not, this unregisters the driver, which must then end.
     fn has_work(&self) -> bool {
         let mut state = self.state();
         let State { calls, queue, driver, .. } = &mut *state;
@@ -232,17 +233,17 @@ impl Link {
         dial(self.net.as_ref(), &self.addr, skip, within).await
     }
 
-    /// Writes requests and reads answers until the connection is lost. Says why it was.
+    /// Writes requests and reads answers until the connection is lost. Returns the reason.
     async fn converse(&self, stream: Box<dyn Stream>) -> Broken {
         {
             let mut state = self.state();
             state.unheard_since = None;
-            state.given_up = false;
+            state.is_dead = false;
         }
         let (read, write) = tokio::io::split(stream);
         tokio::select! {
             biased;
-            // First: a call that is made right after the one that found the peer silent belongs on the next connection.
+            // This branch is first: once a call has found the peer silent, the next call must use a new connection.
             lost = self.silence() => lost,
             lost = self.read_answers(read) => lost,
             lost = self.write_requests(write) => lost,
@@ -252,7 +253,7 @@ impl Link {
     async fn read_answers(&self, stream: impl AsyncRead + Unpin) -> Broken {
         let mut frames = FrameReader::new(stream, self.options.rpc_frame_bytes);
         let heard = || {
-            // A large answer may be under way for long.
+            // A large answer may take long to arrive.
             let mut state = self.state();
             state.unheard_since = state.unheard_since.map(|_| Instant::now());
         };
@@ -273,13 +274,13 @@ impl Link {
     fn take_answer(&self, kind: Kind, id: u64, body: &[u8]) -> Result<(), Malformed> {
         let call = {
             let mut state = self.state();
-            state.pause = Duration::ZERO;
+            state.backoff = Duration::ZERO;
             let call = state.calls.remove(&id);
             let waiting = state.calls.values().any(|call| call.unsent.is_none());
             state.unheard_since = waiting.then(Instant::now);
             call
         };
-        // Without a call its caller gave up: the answer comes too late.
+        // The call is missing if its caller stopped waiting.
         let Some(call) = call else { return Ok(()) };
         let answer = if call.kind != kind || call.unsent.is_some() {
             Err(Malformed::Protocol(format!("call {id} is a {}, the answer is to a {}", call.kind.name(), kind.name())))
@@ -290,7 +291,7 @@ impl Link {
             Ok(answer) => (answer, Ok(())),
             Err(malformed) => (Err(self.unknown(&malformed)), Err(malformed)),
         };
-        // The caller may have gone this moment.
+        // The caller may just have stopped waiting.
         let _ = call.answer.send(answer);
         taken
     }
@@ -310,7 +311,8 @@ impl Link {
                 let begun = Instant::now();
                 match stream.write_buf(&mut buffer).await {
                     Ok(0) => return Broken::Io(std::io::ErrorKind::WriteZero.into()),
-                    // There was no room and there is again: the peer takes bytes, though what it is to answer is still on its way.
+                    // The socket was full and has room again. So the peer is alive, although it has not yet received
+                    // the whole request.
                     Ok(_) if begun.elapsed() >= Duration::from_millis(1) => {
                         self.state().unheard_since = Some(Instant::now());
                     }
@@ -336,7 +338,7 @@ impl Link {
             let Some(call) = state.calls.get_mut(&id) else { continue };
             let within = call.deadline.saturating_duration_since(now);
             if within.is_zero() {
-                // Its caller is about to learn that it was not sent.
+                // Its caller is about to time out, and will learn that it was not sent.
                 continue;
             }
             let Some(body) = call.unsent.take() else { continue };
@@ -352,17 +354,17 @@ impl Link {
     async fn silence(&self) -> Broken {
         loop {
             self.silent.notified().await;
-            if self.state().given_up {
+            if self.state().is_dead {
                 let message = format!("nothing was heard for {} ms", self.options.rpc_timeout_ms);
                 return Broken::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, message));
             }
         }
     }
 
-    /// No connection could be made: the calls that wait for one fail, nothing of them was sent.
+    /// Fails the queued calls after a failed connection attempt. None of them was sent.
     fn fail(&self, reason: &str) {
         let mut state = self.state();
-        self.pause(&mut state);
+        self.backoff(&mut state);
         let State { calls, queue, .. } = &mut *state;
         let failed: Vec<_> = queue.drain(..).filter_map(|id| calls.remove(&id)).collect();
         drop(state);
@@ -373,11 +375,11 @@ impl Link {
         }
     }
 
-    /// The connection is gone: nobody will ever know what became of the calls that were sent.
+    /// Fails the sent calls after the connection was lost. Their outcome is unknown.
     fn lose(&self, why: &Broken) {
         let mut state = self.state();
-        state.unanswered_connections += usize::from(!state.pause.is_zero());
-        self.pause(&mut state);
+        state.unanswered_connections += usize::from(!state.backoff.is_zero());
+        self.backoff(&mut state);
         let lost: Vec<_> = state.calls.extract_if(.., |_, call| call.unsent.is_none()).collect();
         drop(state);
         let (node, peer, lane) = (self.node.0, self.peer.0, self.lane);
@@ -393,12 +395,12 @@ impl Link {
         }
     }
 
-    /// Each attempt in a row waits twice as long as the one before.
-    fn pause(&self, state: &mut State) {
+    /// Doubles the backoff before the next connection attempt.
+    fn backoff(&self, state: &mut State) {
         let least = Duration::from_millis(self.options.retry_min_ms);
         let most = Duration::from_millis(self.options.retry_max_ms);
-        state.pause = (state.pause * 2).clamp(least, most.max(least));
-        state.not_before = Some(Instant::now() + state.pause);
+        state.backoff = (state.backoff * 2).clamp(least, most.max(least));
+        state.not_before = Some(Instant::now() + state.backoff);
     }
 
     fn unknown(&self, why: &impl fmt::Display) -> Error {
@@ -412,14 +414,14 @@ impl Link {
     }
 }
 
-/// A caller's hold on its call: dropped, the call is given up.
+/// A caller's handle to its call. Dropping it cancels the call.
 struct Ticket<'a> {
     link: &'a Link,
     id: u64,
 }
 
 impl Ticket<'_> {
-    /// The deadline has passed. Whether something was sent decides what the caller may assume.
+    /// The error for a call whose deadline has passed. It depends on whether the call was sent.
     fn expire(self, within: Duration) -> Error {
         let link = self.link;
         let mut state = link.state();
@@ -438,14 +440,14 @@ impl Drop for Ticket<'_> {
         let Ticket { link, id } = self;
         let mut state = link.state();
         state.calls.remove(id);
-        // A call may be slow; a connection on which nothing at all comes back is dead, though it may never say so. Who gives up by
-        // himself has waited too.
-        let patience = Duration::from_millis(link.options.rpc_timeout_ms);
-        let Some(since) = state.unheard_since.filter(|since| since.elapsed() >= patience) else { return };
-        // Bulk data that explains the silence keeps the connection until its own deadline. Later calls do not: they could keep a
-        // dead connection for ever.
-        if !state.calls.values().any(|call| call.bulk_sent.is_some_and(|sent| sent < since + patience)) {
-            state.given_up = true;
+        // One call may be slow, but a connection that returns nothing at all is dead, even without an error. A
+        // cancelled call counts here as well.
+        let rpc_timeout = Duration::from_millis(link.options.rpc_timeout_ms);
+        let Some(since) = state.unheard_since.filter(|since| since.elapsed() >= rpc_timeout) else { return };
+        // Bulk data that explains the silence keeps the connection until its own deadline. Later calls do not, because
+        // they could keep a dead connection forever.
+        if !state.calls.values().any(|call| call.bulk_sent.is_some_and(|sent| sent < since + rpc_timeout)) {
+            state.is_dead = true;
             link.silent.notify_one();
         }
     }

@@ -1,7 +1,7 @@
-//! The frame: a header of fixed length with a checksum of its own, then a body with another one.
+//! The frame: a header of fixed length, then a body. Each has its own checksum.
 //!
 //! ```text
-//!  0  version   u8    protocol and version in one: a stranger is recognized by its first byte
+//!  0  version   u8    protocol and version in one: the first byte identifies another protocol
 //!  1  flags     u8    1 answer, 2 hello, 0 request
 //!  2  kind      u8    of the request, also in its answer; 0 in a hello
 //!  3  lane      u8    in a hello; else 0
@@ -10,12 +10,12 @@
 //! 16  len       u32   of the body
 //! 20  crc       u32   of the body
 //! 24  crc       u32   of the 24 bytes before
-//! 28  body            postcard of `Request`, or of `Result<Response, Error>`; in a hello of the cluster's name and the node that is meant
+//! 28  body            postcard of `Request`, or of `Result<Response, Error>`; in a hello of the cluster's name and the intended node
 //! ```
 //!
-//! Numbers are little-endian. The first frame of a connection is the hello of the node that made it. Who is not meant by it answers
-//! with a hello of its own. No bytes whatever
-//! make the decoder panic, allocate out of proportion to what was received, or recurse without bound.
+//! Numbers are little-endian. The first frame of a connection is a handshake (`Hello`) from the node that opened it. A node
+//! that is not the intended receiver replies with its own `Hello`. No input makes the decoder panic, allocate out of
+//! proportion to the received bytes, or recurse without bound.
 
 use std::fmt;
 use std::io;
@@ -35,22 +35,22 @@ use crate::types::NodeId;
 /// Length of a header.
 pub const HEADER_BYTES: usize = 28;
 
-/// The upper half is the protocol, the lower one its version.
+/// The upper four bits identify the protocol, and the lower four its version.
 const VERSION: u8 = 0xd2;
 const ANSWER: u8 = 1;
 const HELLO: u8 = 2;
 
-/// How much is asked of the socket at once, and how far a buffer grows ahead of what was received.
+/// Size of one read from the socket. The buffer grows at most this far ahead of the received bytes.
 const READ_BYTES: usize = 64 << 10;
 
-/// Room that a connection keeps from one message to the next; that of a larger one is given back.
+/// Buffer capacity that a connection keeps between messages. A larger buffer is freed.
 pub(super) const KEPT_BUFFER: usize = 1 << 20;
 
-/// Stack that a message may take while it is decoded. Messages have recursive parts; a hostile one nests as deep as it
-/// is long. An honest one takes a tenth of this.
+/// Stack limit for decoding a message. Messages have recursive parts, and a hostile one nests as deep as it is long. A
+/// legitimate one needs a tenth of this.
 const DECODE_STACK_BYTES: usize = 256 << 10;
 
-/// What a header tells to somebody who only watches.
+/// The fields of a header that an observer of the stream needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peek {
     /// The kind of the request, also of its answer; none for the hello that opens a connection.
@@ -70,23 +70,23 @@ pub fn peek(header: &[u8]) -> Option<Peek> {
     Some(Peek { kind: header.kind, id: header.id, answer: header.flags == ANSWER, len })
 }
 
-/// What travels.
+/// The unit that is sent on a connection.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Frame {
-    /// Opens a connection, or says that it leads to somebody else.
+    /// Opens a connection. As a reply, it reports that the connection reached another node than intended.
     Hello {
-        /// The cluster, as its configuration calls it.
+        /// The name of the cluster.
         cluster: String,
-        /// Who says so; 0: a client.
+        /// The sender, or 0 for a client.
         node: NodeId,
-        /// Who is meant.
+        /// The intended receiver.
         to: NodeId,
-        /// What the connection is for.
+        /// The lane of the connection.
         lane: Lane,
     },
-    /// Asks.
+    /// A request.
     Request {
-        /// What is asked, as in the body.
+        /// The kind of the request in the body.
         kind: Kind,
         /// The call.
         id: u64,
@@ -95,9 +95,9 @@ pub(super) enum Frame {
         /// An encoded `Request`.
         body: Bytes,
     },
-    /// Answers.
+    /// An answer.
     Answer {
-        /// What was asked.
+        /// The kind of the request.
         kind: Kind,
         /// The call.
         id: u64,
@@ -106,7 +106,7 @@ pub(super) enum Frame {
     },
 }
 
-/// Why bytes are not a frame. The stream that they came from is of no use any more.
+/// Why bytes are not a frame. The stream cannot be used any further.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Malformed {
     #[error("its first byte is {0:#04x}, this node speaks {VERSION:#04x}")]
@@ -126,13 +126,13 @@ pub(super) enum Malformed {
 }
 
 impl Malformed {
-    /// A good frame at the wrong place.
+    /// A valid frame that the protocol does not allow at this point.
     pub(super) fn unexpected(found: &Frame, expected: &str) -> Malformed {
         Malformed::Protocol(format!("expected {expected}, found {found}"))
     }
 }
 
-/// Why no further frame comes.
+/// Why a connection delivers no more frames.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Broken {
     #[error("the stream is malformed: {0}")]
@@ -189,7 +189,7 @@ impl Header {
 }
 
 impl Frame {
-    /// Appends the frame to `to`. Its body must have passed [`encode`], which keeps the limit.
+    /// Appends the frame to `to`. Its body must come from [`encode`], which enforces the size limit.
     pub(super) fn put(&self, to: &mut BytesMut) {
         let hello;
         let (flags, kind, lane, id, within, body) = match self {
@@ -200,7 +200,7 @@ impl Frame {
             Frame::Request { kind, id, within, body } => (0, *kind as u8, 0, *id, *within, body),
             Frame::Answer { kind, id, body } => (ANSWER, *kind as u8, 0, *id, Duration::ZERO, body),
         };
-        // Rounded up: a caller that waits another half of a millisecond does wait.
+        // Round up, so that a remaining half millisecond does not become a timeout of zero.
         let within_ms = within.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u32::MAX);
         to.reserve(HEADER_BYTES + body.len());
         let start = to.len();
@@ -221,7 +221,7 @@ impl Frame {
     pub(super) fn take(from: &mut BytesMut, limit: u64) -> Result<Option<Frame>, Malformed> {
         match from.first() {
             None => return Ok(None),
-            // Said at the first byte: a stranger may never send as many as a header has.
+            // Fail at the first byte: a peer with another protocol may never send a whole header.
             Some(&version) if version != VERSION => return Err(Malformed::Version(version)),
             Some(_) if from.len() < HEADER_BYTES => return Ok(None),
             Some(_) => {}
@@ -267,7 +267,7 @@ impl fmt::Display for Frame {
     }
 }
 
-/// A body. An error if the frame around it would be larger than `limit` allows.
+/// Encodes a body. Fails if its frame would be larger than `limit`.
 pub(super) fn encode(message: &impl Serialize, limit: u64) -> Result<Bytes> {
     let body = postcard::to_stdvec(message)
         .map_err(|err| Error::invalid(Invalid::Request, format!("the message cannot be encoded: {err}")))?;
@@ -279,7 +279,7 @@ pub(super) fn encode(message: &impl Serialize, limit: u64) -> Result<Bytes> {
     Ok(body.into())
 }
 
-/// The message in a body.
+/// Decodes a body.
 pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Malformed> {
     let malformed = |reason: String| Malformed::Body { len: body.len(), reason };
     let base = stack_position();
@@ -292,11 +292,11 @@ pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Malformed> {
     Ok(message)
 }
 
-/// Frames out of a stream.
+/// Reads frames from a stream.
 pub(super) struct FrameReader<R> {
     stream: R,
     received: BytesMut,
-    /// The most that `received` had at a time.
+    /// The largest size that `received` has reached.
     most: usize,
     limit: u64,
 }
@@ -311,7 +311,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.next_heard(|| {}).await
     }
 
-    /// The same; `heard` is told whenever some bytes come.
+    /// As `next`, and calls `heard` whenever bytes arrive.
     pub(super) async fn next_heard(&mut self, heard: impl Fn()) -> Result<Option<Frame>, Broken> {
         loop {
             if let Some(frame) = Frame::take(&mut self.received, self.limit)? {
@@ -334,10 +334,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
-/// A source of bytes that refuses to go on when the decoder has gone too deep.
+/// A source of bytes that fails when the decoder has recursed too deep.
 struct Shallow<'a> {
     rest: &'a [u8],
-    /// Where the stack was at the start.
+    /// The stack position at the start.
     base: usize,
 }
 
@@ -346,7 +346,7 @@ impl<'a> Flavor<'a> for Shallow<'a> {
     type Source = &'a [u8];
 
     fn pop(&mut self) -> postcard::Result<u8> {
-        // Each level of nesting reads at least the byte that says that there is another one.
+        // Each level of nesting reads at least one byte, so this check sees every level.
         if stack_position().abs_diff(self.base) > DECODE_STACK_BYTES {
             return Err(postcard::Error::DeserializeBadEncoding);
         }
@@ -370,7 +370,7 @@ impl<'a> Flavor<'a> for Shallow<'a> {
     }
 }
 
-/// An address in the present stack frame. Only differences of two are of use, and only roughly.
+/// An address in the current stack frame. Only the rough difference of two addresses has a meaning.
 #[inline(never)]
 fn stack_position() -> usize {
     let here = 0u8;
@@ -522,7 +522,7 @@ mod tests {
                     prop_assert_eq!(peek(&again), seen);
                     prop_assert!(bytes.is_empty());
                 }
-                // A watcher does not look into the body; of a hello it is part of the frame.
+                // `peek` ignores the body, but the body of a hello is decoded with the frame.
                 Err(err) => prop_assert_eq!(seen.is_some(), matches!(err, Malformed::Body { .. })),
             }
         }

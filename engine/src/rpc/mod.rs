@@ -1,19 +1,20 @@
-//! Requests and answers between nodes, as checksummed frames over the seam [`Net`](crate::net::Net).
+//! Requests and answers between nodes, as checksummed frames over [`Net`](crate::net::Net).
 //!
-//! A caller has [`Peers`], a node runs [`serve`]. One connection per peer and [`Lane`] carries many calls at once;
-//! answers come in any order and find their call by id. What the caller learns is what it may do next:
+//! A caller uses [`Peers`], or a [`Router`](router::Router) that also reaches its own node. A node runs [`serve`]. One
+//! connection for each peer and [`Lane`] carries many calls at once. Answers arrive in any order and are matched by id.
 //!
-//! - an answer: the result of the peer's [`Handler`], as it was there;
-//! - `Busy`, `Deadline`: nothing was handed to the network, hence nothing was applied;
-//! - `Unknown`: the request was handed to the network and no answer came (in time): it may have been applied, and it
-//!   may still be, for an abandoned connection can deliver late.
+//! The result of a call tells the caller what it may do next:
 //!
-//! Nothing is ever sent twice by this module: who may repeat a request is for the caller to know
-//! ([`Request::is_idempotent`]).
+//! - An answer is the result of the peer's [`Handler`].
+//! - `Busy` or `Deadline`: the request was not sent, so it was not applied.
+//! - `Unknown`: the request was sent and no answer arrived in time. It may have been applied. It may also be applied
+//!   later, because an abandoned connection can still deliver it.
 //!
-//! Not here: finding the leader, retries, encryption, and keeping idle connections alive (a peer that lost power is
-//! noticed by the first request that it does not answer; its old connections at the server end with the first byte
-//! that is sent on them, or after an hour of silence).
+//! This module never sends a request twice. The caller decides whether to retry ([`Request::is_idempotent`]).
+//!
+//! Not here: finding the leader, retries, encryption, and keepalives. A peer that lost power is noticed at the first
+//! request that it does not answer. A server closes that peer's old connections when it next writes to them, or after
+//! an hour of silence.
 
 mod client;
 mod dial;
@@ -36,37 +37,37 @@ pub use frame::{HEADER_BYTES, Peek, peek};
 pub(crate) use pace::Pace;
 pub use server::serve;
 
-/// Answers requests: the node behind the network.
+/// Handles the requests that a node receives.
 #[async_trait]
 pub trait Handler: Send + Sync + 'static {
-    /// Answers `request` of `from` (node 0: a client). The peer stops waiting after `within`. Runs to its end even if
-    /// the connection is lost meanwhile: a half done request would be worse than an answer that nobody hears.
+    /// Handles `request` from the node `from` (0 for a client). The peer stops waiting after `within`. The handler runs
+    /// to completion even if the connection is lost, so that no request is left half done.
     async fn handle(&self, from: NodeId, request: Request, within: Duration) -> Result<Response>;
 }
 
-/// What shares a connection. Bytes of one lane never wait behind those of another, so that neither a snapshot nor a
-/// large write delays a heartbeat.
+/// A class of traffic with its own connection. Lanes never wait for each other, so neither a snapshot nor a large write
+/// delays a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Lane {
     /// The small and urgent messages of raft.
     Raft = 1,
-    /// Writes, questions to meta, administration.
+    /// Writes, requests to meta, and administration.
     Request = 2,
     /// Snapshots and scans.
     Bulk = 3,
-    /// Entries of raft that are large: a heartbeat must not wait for them, and nobody must take their connection for dead.
+    /// Large appends of raft. They must not delay heartbeats, or make the heartbeats' connection look dead.
     Entries = 4,
 }
 
-/// Appends of more bytes than these have a lane of their own.
+/// Appends larger than this use their own lane.
 const LARGE: usize = 256 << 10;
 
 impl Lane {
     /// Every lane.
     pub const ALL: [Lane; 4] = [Lane::Raft, Lane::Request, Lane::Bulk, Lane::Entries];
 
-    /// The lane of requests of this kind and of so many bytes, and of their answers.
+    /// The lane for a request of this kind and size, and for its answer.
     pub fn of(kind: Kind, bytes: usize) -> Lane {
         match kind {
             Kind::Append if bytes > LARGE => Lane::Entries,

@@ -1,4 +1,4 @@
-//! The way to every node, this one included.
+//! Routes a request to any node: directly to this one, and over the network to the others.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -11,11 +11,11 @@ use crate::error::{Error, Result};
 use crate::protocol::{Request, Response};
 use crate::types::NodeId;
 
-/// The way to the other nodes.
+/// Sends requests to other nodes.
 #[async_trait]
 pub trait Remote: Send + Sync + 'static {
-    /// What `to` answers to `request`. An answer that does not come within `within` is an `Unknown` outcome; a request that
-    /// surely was not sent is an error that says so (`Busy`).
+    /// Returns the answer of `to`. A sent request without an answer after `within` fails as `Unknown`. A request that
+    /// was certainly not sent fails with another error, such as `Busy`.
     async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response>;
 }
 
@@ -26,7 +26,7 @@ impl Remote for Peers {
     }
 }
 
-/// Takes a request to the node that it is for.
+/// Delivers a request to its node.
 pub struct Router {
     node: NodeId,
     local: Option<Weak<dyn Handler>>,
@@ -34,22 +34,22 @@ pub struct Router {
 }
 
 impl Router {
-    /// The ways from `node`, which answers its own requests by `local`. (Weak: the node holds the router.)
+    /// The router of `node`, whose own requests go to `local`. The reference is weak because the node holds the router.
     pub fn new(node: NodeId, local: Weak<dyn Handler>, remote: Arc<dyn Remote>) -> Router {
         Router { node, local: Some(local), remote }
     }
 
-    /// The ways from a client that is no node.
+    /// The router of a client.
     pub fn of_client(remote: Arc<dyn Remote>) -> Router {
         Router { node: NodeId::default(), local: None, remote }
     }
 
-    /// The node that it stands on; none for a client that is no node.
+    /// The local node. None for a client.
     pub fn node(&self) -> Option<NodeId> {
         self.local.as_ref().map(|_| self.node)
     }
 
-    /// What `to` answers to `request`, given up after `within`: then the outcome is `Unknown`.
+    /// Returns the answer of `to`. After `within` the call ends, and its outcome is `Unknown`.
     pub async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response> {
         let Some(local) = self.local.as_ref().filter(|_| to == self.node) else {
             return self.remote.call(to, request, within).await;

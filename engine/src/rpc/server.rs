@@ -1,7 +1,8 @@
-//! Serving peers: one task per connection reads, decodes and writes, each request is handled in a task of its own.
+//! Serves peers. One task for each connection reads, decodes and writes. Each request is handled in its own task.
 //!
-//! A connection has at most `rpc_window` requests whose answer is not yet written; when it has, one more is read and
-//! then none, and the peer feels it. Answers are written in the order in which they are ready.
+//! A connection has at most `rpc_window` requests whose answers are not yet written. At that limit the server reads one
+//! more request and then stops reading, which applies backpressure. Answers are written in the order in which they
+//! become ready.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -28,8 +29,8 @@ use crate::types::NodeId;
 /// Answers that are ready are written together, up to this size.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// Accepts connections to this node of `cluster` and answers their requests by `handler`, until dropped: then every connection is
-/// closed. Requests that are being handled at that moment run to their end, unheard.
+/// Accepts connections to this node of `cluster`, and answers their requests with `handler`. Dropping the future closes
+/// every connection. Requests that are being handled then run to completion, and their answers are discarded.
 pub async fn serve(
     cluster: &str,
     mut listener: Box<dyn Listener>,
@@ -39,11 +40,11 @@ pub async fn serve(
 ) -> Infallible {
     let clients = Arc::new(Semaphore::new(CLIENTS));
     let mut connections: Vec<Connection> = Vec::new();
-    let mut pause = Duration::ZERO;
+    let mut backoff = Duration::ZERO;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                pause = Duration::ZERO;
+                backoff = Duration::ZERO;
                 connections.retain(|connection| !connection.0.is_finished());
                 let session = Session {
                     cluster: cluster.to_owned(),
@@ -56,33 +57,34 @@ pub async fn serve(
                 };
                 connections.push(Connection(tokio::spawn(session.run(stream))));
             }
-            // The system is short of something (file descriptors), or a peer was gone before it was accepted.
+            // The system lacks a resource such as file descriptors, or the peer disconnected before it was accepted.
             Err(err) => {
-                pause = (pause * 2)
+                backoff = (backoff * 2)
                     .max(Duration::from_millis(options.retry_min_ms))
                     .min(Duration::from_millis(options.retry_max_ms));
                 tracing::warn!(node = events.node().0, %err, "cannot accept a connection");
-                sleep(pause).await;
+                sleep(backoff).await;
             }
         }
     }
 }
 
-/// Connections of clients, who are no nodes. Each is an open file, and the log needs some of these too.
+/// Maximum number of connections from clients. Each takes a file descriptor, and the log needs descriptors too.
 const CLIENTS: usize = 1_000;
 
-/// A connection by which nothing comes for so long, and on which nobody waits for an answer, is closed: a peer that lost power says
-/// nothing, and its connections would stay for ever. One that is there connects anew.
+/// An idle connection without pending requests is closed after this time. Otherwise the connections of a peer that lost
+/// power would stay forever. A live peer reconnects.
 const SILENCE: Duration = Duration::from_secs(3_600);
 
-/// A peer that takes no byte of its answers for so long reads them no more: they would stand in memory for ever.
+/// A connection is closed when its peer reads no byte of its answers for this long. Otherwise they would stay in memory
+/// forever.
 const STUCK: Duration = Duration::from_secs(60);
 
 fn window(options: &Options) -> usize {
     usize::try_from(options.rpc_window).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
 }
 
-/// The task of a connection: ends with its owner.
+/// The task of a connection. Dropping it aborts the task.
 struct Connection(JoinHandle<()>);
 
 impl Drop for Connection {
@@ -91,19 +93,19 @@ impl Drop for Connection {
     }
 }
 
-/// One connection, as long as it lasts.
+/// The state of one connection.
 struct Session {
     cluster: String,
     node: NodeId,
     peer: String,
     handler: Arc<dyn Handler>,
-    /// Places for clients.
+    /// Limits the connections from clients.
     clients: Arc<Semaphore>,
     window: Arc<Semaphore>,
     options: Arc<Options>,
 }
 
-/// An encoded answer, and the place in the window that it has until it is written.
+/// An encoded answer, and the slot in the window that it holds until it is written.
 type Outgoing = (Frame, OwnedSemaphorePermit);
 
 impl Session {
@@ -129,18 +131,18 @@ impl Session {
         answers: UnboundedSender<Outgoing>,
     ) -> Result<(), Broken> {
         let mut frames = FrameReader::new(stream, self.options.rpc_frame_bytes);
-        let patience = Duration::from_millis(self.options.rpc_timeout_ms);
-        let from = match timeout(patience, frames.next()).await {
+        let rpc_timeout = Duration::from_millis(self.options.rpc_timeout_ms);
+        let from = match timeout(rpc_timeout, frames.next()).await {
             Ok(Ok(Some(Frame::Hello { cluster, node, to, .. }))) if (&cluster, to) == (&self.cluster, self.node) => {
                 node
             }
             Ok(Ok(Some(Frame::Hello { cluster, node, to, lane }))) => {
-                // Nobody closes the window.
+                // The window is never closed.
                 let Ok(place) = self.window.clone().acquire_owned().await else { return Ok(()) };
                 let hello = Frame::Hello { cluster: self.cluster.clone(), node: self.node, to: node, lane };
                 let _ = answers.send((hello, place));
-                // Nothing of what it asks for is done; it hangs up when it has read that.
-                let _ = timeout(patience, async { while let Ok(Some(_)) = frames.next().await {} }).await;
+                // Discard the peer's requests. It disconnects when it has read the reply.
+                let _ = timeout(rpc_timeout, async { while let Ok(Some(_)) = frames.next().await {} }).await;
                 return Err(Malformed::Protocol(format!("{node} of cluster {cluster:?} means {to} of it")).into());
             }
             Ok(Ok(Some(frame))) => return Err(Malformed::unexpected(&frame, "a hello").into()),
@@ -155,7 +157,8 @@ impl Session {
                 Err(_) => return Err(Malformed::Protocol(format!("there are {CLIENTS} other clients")).into()),
             },
         };
-        // In a set it is polled when it is due, not with each frame: a simulated timer is set anew by each poll, and all of them stay.
+        // In a `FuturesUnordered` the timer is polled only when it is due. Each poll of a simulated timer registers
+        // another timer, and they accumulate.
         let mut look = FuturesUnordered::from_iter([sleep(SILENCE)]);
         let mut is_silent = true;
         loop {
@@ -186,7 +189,7 @@ impl Session {
                 return Err(Malformed::Protocol(format!("a frame of kind {said} has a request of kind {is}")).into());
             }
             let deadline = Instant::now() + within;
-            // Nobody closes the window.
+            // The window is never closed.
             let Ok(place) = self.window.clone().acquire_owned().await else { return Ok(()) };
             let work = Work { handler: self.handler.clone(), from, kind, id, request, deadline };
             tokio::spawn(work.run(self.options.rpc_frame_bytes, answers.clone(), place));
@@ -226,7 +229,7 @@ impl Session {
     }
 }
 
-/// A request that has its place.
+/// A request that has a slot in the window.
 struct Work {
     handler: Arc<dyn Handler>,
     from: NodeId,
@@ -240,15 +243,15 @@ impl Work {
     async fn run(self, limit: u64, answers: UnboundedSender<Outgoing>, place: OwnedSemaphorePermit) {
         let within = self.deadline.saturating_duration_since(Instant::now());
         let answer: Result<Response> = if within.is_zero() {
-            // Nobody waits for it any more; to do it now would only surprise.
+            // The caller has timed out. Running the request now would only surprise it.
             Err(Error::Deadline { waiting_for: "its turn at the peer".into() })
         } else {
             self.handler.handle(self.from, self.request, within).await
         };
         let body = encode(&answer, limit).or_else(|err| encode(&Err::<Response, _>(err), limit));
-        // An error always fits: the least legal rpc_frame_bytes leaves room for any message of ours.
+        // An error always fits, even with the smallest valid `rpc_frame_bytes`.
         let Ok(body) = body else { return };
-        // The connection may be lost: then nobody hears the answer.
+        // If the connection is lost, the answer is discarded.
         let _ = answers.send((Frame::Answer { kind: self.kind, id: self.id, body }, place));
     }
 }
@@ -299,7 +302,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_silent_connection_is_closed_by_one_timer_however_often_it_is_polled() {
-        /// Whoever means to wake the connection holds it.
+        /// Each waker of the connection's task holds a reference to it.
         struct Held;
         impl Wake for Held {
             fn wake(self: Arc<Self>) {}

@@ -14,7 +14,7 @@ use super::store::{Replica, State};
 use crate::fill;
 use crate::types::ReplicaId;
 
-/// Reads a replica for views and indexes, until it is dropped.
+/// The fill task of a replica. Dropping it aborts the task.
 struct Reading {
     replica: Arc<Replica>,
     task: JoinHandle<()>,
@@ -26,7 +26,7 @@ impl Drop for Reading {
     }
 }
 
-/// Keeps a reader for each of them, for as long as the node is there.
+/// Starts and stops the fill tasks, for as long as the node exists.
 pub(super) async fn work(node: Weak<Shared>) {
     let mut readers: BTreeMap<ReplicaId, Reading> = BTreeMap::new();
     loop {
@@ -57,17 +57,17 @@ pub(super) async fn work(node: Weak<Shared>) {
 async fn read_whenever_leading(node: Weak<Shared>, replica: Arc<Replica>) {
     let State::Region(region) = &replica.state else { return };
     loop {
-        let standing = replica.group.standing();
+        let raft = replica.group.standing();
         let Some(node) = node.upgrade() else { return };
         let pause = Duration::from_millis(node.options().retry_min_ms);
-        if !standing.is_leader {
+        if !raft.is_leader {
             let soon = Duration::from_millis(node.options().retry_max_ms);
             drop(node);
-            // (The time bounds how long a reader outlives its node.)
-            let _ = timeout(soon, replica.group.changed(&standing)).await;
+            // The timeout bounds how long the task outlives its node.
+            let _ = timeout(soon, replica.group.changed(&raft)).await;
             continue;
         }
-        fill::run_as_leader(node.fill_context(), &replica.group, region, standing.term).await;
+        fill::run_as_leader(node.fill_context(), &replica.group, region, raft.term).await;
         drop(node);
         sleep(pause).await;
     }

@@ -1,8 +1,14 @@
-//! One node: hosts replicas and meta, serves its peers and its clients.
+//! One node: it hosts replicas of regions and of meta, and serves its peers and clients.
 //!
-//! [`Node::run`] opens the store (identity, log, replicas) and serves requests; what arrives is answered in
-//! `node.rs`, by the replica that it is for. A replica that dies is opened anew; when the log has failed, the store is, as
-//! a whole; when it is damaged, the node joins its cluster again (`rejoin`).
+//! [`Node::run`] opens the store (identity, log, replicas) and serves requests. `node` dispatches each request to a
+//! handler of the `store`. `fills` and `expiry` run the background work of leaders.
+//!
+//! Recovery depends on what failed:
+//!
+//! * A replica that stops is reopened (`store::supervise`).
+//! * A replica with damaged files is repaired from a peer (`repair`).
+//! * After a failed write to the log, the whole store is reopened (`node`).
+//! * With a damaged log, the node joins its cluster again under new replica ids (`rejoin`).
 
 mod expiry;
 mod fills;

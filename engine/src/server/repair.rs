@@ -1,12 +1,12 @@
-//! A replica with damaged files is mended: it asks the other replicas of its group, one after the other, for the state that they
-//! have in files, receives it, and puts it in the place of its own (what that means, and in which steps: `region::repair`).
+//! Fetches a peer's snapshot to repair a replica with damaged files. `region::repair` has the steps and explains why
+//! they are safe.
 //!
-//! It asks as long as it takes, with pauses: whoever could help may come back. A replica that was mended and is damaged again waits
-//! longer each time ([`Mended`]).
+//! The replica asks its peers one after another. It retries with backoff for as long as it takes, because a peer may
+//! come back. A replica that is damaged again after a repair waits longer each time ([`RepairBackoff`]).
 //!
-//! The replica that lends keeps the files while they are asked for; a loan that nobody used for a while is over. It sends them
-//! as they are: whoever receives them compares the checksums, and so does who sends, for a file that arrives as another one than
-//! it should be is damaged there as well.
+//! The peer grants a *lease* on its snapshot, which keeps the files until the lease has been idle for a while. It sends
+//! the files unchanged. The receiver verifies their checksums. The sender does too, because a mismatch may mean that
+//! its own copy is damaged.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -20,105 +20,105 @@ use crate::disk::{Open, read_sound, remove_tree};
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::options::{Options, Pauses};
-use crate::protocol::region::Lent;
+use crate::protocol::region::SnapshotLease;
 use crate::protocol::{Request, Response};
 use crate::raft::{Group, Snapshot, Surroundings};
-use crate::region::{Mending, Region, Want};
+use crate::region::{Region, Repair, Want};
 use crate::rpc::Pace;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
-/// What is lent at present.
+/// The snapshots that are currently leased to peers.
 #[derive(Clone, Default)]
-pub(super) struct Loans {
+pub(super) struct Leases {
     inner: Arc<Mutex<Inner>>,
 }
 
 #[derive(Default)]
 struct Inner {
     last: u64,
-    loans: BTreeMap<u64, Loan>,
+    leases: BTreeMap<u64, Lease>,
 }
 
-struct Loan {
+struct Lease {
     snapshot: Snapshot,
-    /// Whose files they are.
+    /// The region that owns the files.
     region: Weak<Region>,
     used: Instant,
-    /// The file that is being read from its beginning on: which, up to where, and what its checksum is so far.
+    /// The file that is being sent in order: its index, the next offset, and its checksum so far.
     sent: (u32, u64, crc32fast::Hasher),
-    /// Sizes the pieces, so that each crosses a slow link before the borrower's timeout.
+    /// Sizes the pieces, so that each crosses a slow link before the receiver's timeout.
     pace: Pace,
     /// Bytes of the piece that was sent last. The next request acknowledges it.
     last_piece: usize,
 }
 
-impl Loans {
-    /// Keeps the files of `snapshot` until the loan is over.
-    fn lend(&self, region: &Arc<Region>, snapshot: Snapshot, pace: Pace) -> u64 {
+impl Leases {
+    /// Grants a lease, which keeps the files of `snapshot`. Returns its number.
+    fn grant(&self, region: &Arc<Region>, snapshot: Snapshot, pace: Pace) -> u64 {
         let mut inner = self.inner.lock().expect("no panic holds the lock");
         inner.last += 1;
         let number = inner.last;
         let (region, sent) = (Arc::downgrade(region), (0, 0, crc32fast::Hasher::new()));
-        inner.loans.insert(number, Loan { snapshot, region, used: Instant::now(), sent, pace, last_piece: 0 });
+        inner.leases.insert(number, Lease { snapshot, region, used: Instant::now(), sent, pace, last_piece: 0 });
         number
     }
 
     fn has(&self, number: u64) -> bool {
-        self.inner.lock().expect("no panic holds the lock").loans.contains_key(&number)
+        self.inner.lock().expect("no panic holds the lock").leases.contains_key(&number)
     }
 
-    /// Ends the loans that nobody used for so long.
-    fn end(&self, patience: Duration) {
+    /// Ends the leases that have been idle for `timeout`.
+    fn end(&self, timeout: Duration) {
         let mut inner = self.inner.lock().expect("no panic holds the lock");
-        inner.loans.retain(|_, loan| loan.used.elapsed() < patience);
+        inner.leases.retain(|_, lease| lease.used.elapsed() < timeout);
     }
 
     /// The path of a file, and the length of its piece at `offset`.
     fn piece(&self, number: u64, file: u32, offset: u64) -> Result<(String, usize)> {
         let mut inner = self.inner.lock().expect("no panic holds the lock");
-        let over = || Error::Busy { what: format!("loan {number} is over") };
-        let loan = inner.loans.get_mut(&number).ok_or_else(over)?;
-        loan.pace.record_answer(loan.last_piece, loan.used.elapsed());
-        loan.used = Instant::now();
-        let file = loan.snapshot.files.get(file as usize).ok_or_else(over)?;
-        loan.last_piece = file.len.saturating_sub(offset).min(loan.pace.size() as u64) as usize;
-        Ok((file.path.clone(), loan.last_piece))
+        let over = || Error::Busy { what: format!("snapshot lease {number} has expired") };
+        let lease = inner.leases.get_mut(&number).ok_or_else(over)?;
+        lease.pace.record_answer(lease.last_piece, lease.used.elapsed());
+        lease.used = Instant::now();
+        let file = lease.snapshot.files.get(file as usize).ok_or_else(over)?;
+        lease.last_piece = file.len.saturating_sub(offset).min(lease.pace.size() as u64) as usize;
+        Ok((file.path.clone(), lease.last_piece))
     }
 
-    /// A piece of a file was read to be sent. Answers whose file it is, if the file is not what it should be.
+    /// Adds a piece that was read to the file's checksum. Returns the region if the file is damaged.
     fn read(&self, number: u64, file: u32, offset: u64, bytes: &Bytes) -> Option<Arc<Region>> {
         let mut inner = self.inner.lock().expect("no panic holds the lock");
-        let loan = inner.loans.get_mut(&number)?;
-        let meta = loan.snapshot.files.get(file as usize)?;
+        let lease = inner.leases.get_mut(&number)?;
+        let meta = lease.snapshot.files.get(file as usize)?;
         if offset == 0 {
-            loan.sent = (file, 0, crc32fast::Hasher::new());
+            lease.sent = (file, 0, crc32fast::Hasher::new());
         }
-        let (sending, next, hasher) = &mut loan.sent;
-        // Whoever asks for pieces in another order is not followed.
+        let (sending, next, hasher) = &mut lease.sent;
+        // The checksum only follows pieces that are requested in order.
         if (*sending, *next) == (file, offset) {
             hasher.update(bytes);
             *next += bytes.len() as u64;
         }
         let is_short = bytes.is_empty() && offset < meta.len;
         let is_other = (*sending, *next) == (file, meta.len) && hasher.clone().finalize() != meta.checksum;
-        if is_short || is_other { loan.region.upgrade() } else { None }
+        if is_short || is_other { lease.region.upgrade() } else { None }
     }
 }
 
-/// When replicas may be mended again. Known while the node runs.
+/// The earliest time of each replica's next repair. It is kept in memory only.
 #[derive(Clone, Default)]
-pub(super) struct Mended {
+pub(super) struct RepairBackoff {
     inner: Arc<Mutex<BTreeMap<ReplicaId, (Pauses, Instant)>>>,
 }
 
-impl Mended {
+impl RepairBackoff {
     fn note(&self, replica: ReplicaId, options: &Options) {
         let mut inner = self.inner.lock().expect("no panic holds the lock");
-        let (pauses, again) = inner.entry(replica).or_insert_with(|| (options.mend_pauses(), Instant::now()));
-        *again = Instant::now() + pauses.next_pause();
+        let (backoff, again) = inner.entry(replica).or_insert_with(|| (options.mend_pauses(), Instant::now()));
+        *again = Instant::now() + backoff.next_pause();
     }
 
-    /// Waits until it may be mended.
+    /// Waits until the replica may be repaired.
     async fn wait(&self, replica: ReplicaId) {
         let again = self.inner.lock().expect("no panic holds the lock").get(&replica).map(|(_, again)| *again);
         if let Some(again) = again {
@@ -127,45 +127,45 @@ impl Mended {
     }
 }
 
-/// Why a replica cannot be opened before it is mended.
-pub(super) struct Ailment {
-    /// What is damaged.
+/// Why a replica cannot be opened before it is repaired.
+pub(super) struct RepairNeed {
+    /// The damage.
     pub(super) damage: Error,
-    /// The state of its group is needed as of this entry or later.
+    /// The snapshot must be as of this entry or later.
     pub(super) from: Option<LogId>,
 }
 
 impl Store {
-    /// Lends what the region's replica has in files, as of `from` or later.
-    pub async fn lend(&self, region: RegionId, from: Option<LogId>) -> Result<Lent> {
+    /// Leases a snapshot of the region's replica, as of `from` or later.
+    pub async fn lease_snapshot(&self, region: RegionId, from: Option<LogId>) -> Result<SnapshotLease> {
         let replica = self.of_region(region)?;
         let State::Region(region) = &replica.state else { return Err(Error::RegionNotFound { region }) };
         // It may flush, and the request may time out meanwhile.
-        let lender = region.clone();
-        let snapshot = to_its_end(async move { lender.lend(from).await }).await?;
+        let owner = region.clone();
+        let snapshot = to_its_end(async move { owner.snapshot_for_peer(from).await }).await?;
         let header = snapshot.header.clone();
         let files = snapshot.files.iter().map(|file| (file.len, file.checksum)).collect();
-        let number = self.loans.lend(region, snapshot, Pace::of_files(&self.around.options));
-        // Files that were lent are not deleted: a loan that is not used must end by itself.
-        let (loans, patience) = (self.loans.clone(), self.patience());
+        let number = self.leases.grant(region, snapshot, Pace::of_files(&self.context.options));
+        // Leased files cannot be deleted, so an idle lease must expire.
+        let (leases, timeout) = (self.leases.clone(), lease_timeout(&self.context));
         tokio::spawn(async move {
-            while loans.has(number) {
-                sleep(patience).await;
-                loans.end(patience);
+            while leases.has(number) {
+                sleep(timeout).await;
+                leases.end(timeout);
             }
         });
-        Ok(Lent { number, header, files })
+        Ok(SnapshotLease { number, header, files })
     }
 
-    /// A piece of a file that was lent.
-    pub async fn lent_piece(&self, number: u64, file: u32, offset: u64) -> Result<Bytes> {
-        let (path, piece) = self.loans.piece(number, file, offset)?;
+    /// Reads a piece of a leased file.
+    pub async fn leased_piece(&self, number: u64, file: u32, offset: u64) -> Result<Bytes> {
+        let (path, piece) = self.leases.piece(number, file, offset)?;
         let read = async {
-            let file = self.around.disk.open(&path, Open::Read).await?;
+            let file = self.context.disk.open(&path, Open::Read).await?;
             read_sound(&*file, offset, piece).await
         };
         let bytes = read.await.map_err(|err| Error::io(&err, format!("read {path}")))?;
-        match self.loans.read(number, file, offset, &bytes) {
+        match self.leases.read(number, file, offset, &bytes) {
             None => Ok(bytes),
             Some(region) => {
                 let message = "it was lent and is not as it was written".into();
@@ -174,161 +174,169 @@ impl Store {
         }
     }
 
-    /// The state of another replica for one that cannot be opened without it; none if it did not come.
-    pub(super) async fn help_closed(&self, id: ReplicaId, ailment: Ailment) -> Option<Help> {
-        self.mended.wait(id).await;
-        match self.ask_for_closed(id, ailment.from).await {
-            Ok(help) => Some(help),
+    /// Fetches a snapshot for a replica that cannot be opened without one. None: no peer sent one.
+    pub(super) async fn fetch_for_closed(&self, id: ReplicaId, need: RepairNeed) -> Option<Fetched> {
+        self.repair_backoff.wait(id).await;
+        match self.ask_for_closed(id, need.from).await {
+            Ok(fetched) => Some(fetched),
             Err(err) => {
-                let damage = &ailment.damage;
+                let damage = &need.damage;
                 tracing::warn!(replica = %id, %damage, %err, "a replica cannot be opened before it is mended");
                 None
             }
         }
     }
 
-    async fn ask_for_closed(&self, id: ReplicaId, from: Option<LogId>) -> Result<Help> {
+    async fn ask_for_closed(&self, id: ReplicaId, from: Option<LogId>) -> Result<Fetched> {
         let spec = self.spec(id);
         let (mut want, folder) = {
-            // Nothing is made for one that is gone.
+            // Create no folder for a dropped replica.
             let _changing = self.refuse_dropped(id).await?;
             (Want::of(&spec).await?, Want::folder(&spec).await?)
         };
         want.from = want.from.max(from);
-        ask(&self.around, &want, &folder).await
+        ask(&self.context, &want, &folder).await
     }
 
-    /// Puts what came from another replica in the place of the files of `id`, which is closed.
-    pub(super) async fn put_in_place(&self, id: ReplicaId, help: Help) -> Result<()> {
-        let mending = Mending::open(self.spec(id), &help.header).await?;
-        let (region, last) = (mending.region(), mending.last());
-        mending.install(&help.files).await?;
-        self.mended.note(id, &self.around.options);
-        self.around.events.emit(|| Event::ReplicaMended { region, replica: id, from: help.from, last });
+    /// Replaces the files of the closed replica `id` with a peer's snapshot.
+    pub(super) async fn install_repair(&self, id: ReplicaId, fetched: Fetched) -> Result<()> {
+        let repair = Repair::open(self.spec(id), &fetched.header).await?;
+        let (region, last) = (repair.region(), repair.last());
+        repair.install(&fetched.files).await?;
+        self.repair_backoff.note(id, &self.context.options);
+        self.context.events.emit(|| Event::ReplicaMended { region, replica: id, from: fetched.from, last });
         Ok(())
-    }
-
-    /// How long the other side of a loan is waited for.
-    fn patience(&self) -> Duration {
-        patience(&self.around)
     }
 }
 
-/// The state of another replica, in files here.
-pub(super) struct Help {
-    /// Who helps.
+/// A peer's snapshot, received into local files.
+pub(super) struct Fetched {
+    /// The peer's node.
     pub(super) from: NodeId,
-    /// See `Lent::header`.
+    /// See `SnapshotLease::header`.
     pub(super) header: Bytes,
-    /// Durable.
+    /// The paths of the files, which are durable.
     pub(super) files: Vec<String>,
 }
 
-/// How a replica that is damaged gets on.
-enum Way {
-    /// Another one has helped.
-    Helped(Help),
-    /// Its own file can be read after all: it is to be opened anew.
+/// How the damage of an open replica was resolved.
+enum Resolution {
+    /// A peer sent its snapshot.
+    Fetched(Fetched),
+    /// The file is readable after all, so the replica only needs to be reopened.
     Readable,
-    /// It is not damaged any more, for the leader has sent a snapshot meanwhile.
+    /// The leader sent a snapshot meanwhile, which replaced the damaged file.
     Replaced,
 }
 
-/// Waits until a file of the replica is found damaged, and then until another one has helped; none: until the file can be read
-/// again. Nothing changes the replica's files after help has come.
-pub(super) async fn help(
-    around: &Surroundings,
-    mended: &Mended,
+/// Waits until a file of the replica is found damaged, and then until a peer has sent its snapshot. Returns the file
+/// and the snapshot, or no snapshot if the file became readable again. The replica's files do not change after a
+/// snapshot has arrived.
+pub(super) async fn wait_for_repair(
+    context: &Surroundings,
+    repair_backoff: &RepairBackoff,
     group: &Group,
     region: &Region,
-) -> (String, Option<Help>) {
+) -> (String, Option<Fetched>) {
     loop {
         let file = tokio::select! {
             biased;
             file = region.damaged() => file,
-            file = read_again(around, mended, group.replica(), region) => return (file, None),
+            file = read_again(context, repair_backoff, group.replica(), region) => return (file, None),
         };
-        let helped = tokio::select! {
+        let outcome = tokio::select! {
             biased;
-            // Who leads must answer what it may be unable to read.
+            // A damaged replica should not lead, because it may be unable to serve reads.
             never = group.keep_handing_over() => match never {},
-            helped = ask_until_helped(around, mended, group, region, &file) => helped,
+            outcome = ask_until_resolved(context, repair_backoff, group, region, &file) => outcome,
         };
-        match helped {
-            Way::Helped(help) => return (file, Some(help)),
-            Way::Readable => return (file, None),
-            Way::Replaced => group.stand(true),
+        match outcome {
+            Resolution::Fetched(fetched) => return (file, Some(fetched)),
+            Resolution::Readable => return (file, None),
+            Resolution::Replaced => group.stand(true),
         }
     }
 }
 
-/// For a replica that is alone: waits until there is a file that it cannot read, and then until it can.
-async fn read_again(around: &Surroundings, mended: &Mended, replica: ReplicaId, region: &Region) -> String {
+/// For a replica without peers: waits until a file is unreadable, and then until it is readable again.
+async fn read_again(
+    context: &Surroundings,
+    repair_backoff: &RepairBackoff,
+    replica: ReplicaId,
+    region: &Region,
+) -> String {
     let file = region.unread().await;
-    mended.wait(replica).await;
-    // Each look reads the whole file, and mostly in vain: they become rare.
-    let mut pauses = around.options.mend_pauses();
+    repair_backoff.wait(replica).await;
+    // Each check reads the whole file and mostly fails, so the backoff is long.
+    let mut backoff = context.options.mend_pauses();
     while !region.can_read(&file).await {
-        sleep(pauses.next_pause()).await;
+        sleep(backoff.next_pause()).await;
     }
-    mended.note(replica, &around.options);
+    repair_backoff.note(replica, &context.options);
     file
 }
 
-async fn ask_until_helped(around: &Surroundings, mended: &Mended, group: &Group, region: &Region, file: &str) -> Way {
-    mended.wait(group.replica()).await;
-    let mut pauses = around.options.pauses();
+async fn ask_until_resolved(
+    context: &Surroundings,
+    repair_backoff: &RepairBackoff,
+    group: &Group,
+    region: &Region,
+    file: &str,
+) -> Resolution {
+    repair_backoff.wait(group.replica()).await;
+    let mut backoff = context.options.pauses();
     while region.is_damaged() {
-        // It is about to be closed: somebody else should lead by then.
+        // The replica is about to be closed, so another one should lead by then.
         group.stand(false);
         group.hand_over().await;
-        match ask_for_open(around, region).await {
-            Ok(help) => return Way::Helped(help),
+        match ask_for_open(context, region).await {
+            Ok(fetched) => return Resolution::Fetched(fetched),
             Err(err) => {
                 tracing::warn!(region = %group.region(), replica = %group.replica(), %err, "a replica is not mended yet");
             }
         }
-        // Whoever could lead instead may need its help just as well.
+        // The other candidates may be damaged too and need this replica.
         group.stand(true);
-        // What a disk could not read it may read later; else two replicas that met that at the same time would wait for each other.
+        // A read error may be transient. Without this check, two replicas that had one at the same time would wait for
+        // each other.
         if region.can_read(file).await {
-            // If it is found damaged again, it is something that its checksum does not show.
-            mended.note(group.replica(), &around.options);
-            return Way::Readable;
+            // Back off, in case the damage is of a kind that the checksum does not show.
+            repair_backoff.note(group.replica(), &context.options);
+            return Resolution::Readable;
         }
-        sleep(pauses.next_pause()).await;
+        sleep(backoff.next_pause()).await;
     }
-    Way::Replaced
+    Resolution::Replaced
 }
 
-async fn ask_for_open(around: &Surroundings, region: &Region) -> Result<Help> {
+async fn ask_for_open(context: &Surroundings, region: &Region) -> Result<Fetched> {
     let wanted = region.wanted().await?;
     let folder = wanted.folder().await?;
-    let helped = ask(around, &wanted.want(), &folder).await;
-    match &helped {
+    let outcome = ask(context, &wanted.want(), &folder).await;
+    match &outcome {
         Ok(_) => wanted.seal(),
-        // What is left of it goes when the replica is opened the next time.
-        Err(_) => drop(remove_tree(around.disk.as_ref(), &folder).await),
+        // If this fails, the next open of the replica removes the rest.
+        Err(_) => drop(remove_tree(context.disk.as_ref(), &folder).await),
     }
-    helped
+    outcome
 }
 
-/// Asks the others, one after the other, and receives files into `folder`.
+/// Asks the peers one after another, and receives files into `folder`.
 ///
-/// Who they are is known from the state that is damaged here, or from one before it. A replica that came later may be the only whole
-/// one by now, so the other nodes are asked too.
-async fn ask(around: &Surroundings, want: &Want, folder: &str) -> Result<Help> {
+/// The known peers come from the local state, which may be old. A replica that joined later may now be the only sound
+/// one, so all other nodes are asked too.
+async fn ask(context: &Surroundings, want: &Want, folder: &str) -> Result<Fetched> {
     let mut failed = Error::Busy { what: format!("region {} has no other replica", want.region) };
     let known: Vec<NodeId> = want.others.iter().map(|(_, node)| *node).collect();
-    let is_other = |node: &NodeId| Some(*node) != around.router.node() && !known.contains(node);
-    let nodes = known.iter().copied().chain(around.nodes.iter().copied().filter(is_other));
+    let is_other = |node: &NodeId| Some(*node) != context.router.node() && !known.contains(node);
+    let nodes = known.iter().copied().chain(context.nodes.iter().copied().filter(is_other));
     for (attempt, node) in nodes.enumerate() {
         let names = format!("{folder}/{attempt}-");
-        match fetch(around, want, node, &names).await {
+        match fetch(context, want, node, &names).await {
             Ok((header, files)) => {
-                let disk = around.disk.as_ref();
+                let disk = context.disk.as_ref();
                 disk.sync_dir(folder).await.map_err(|err| Error::io(&err, folder))?;
-                return Ok(Help { from: node, header, files });
+                return Ok(Fetched { from: node, header, files });
             }
             Err(Error::RegionNotFound { .. }) if is_other(&node) => {}
             Err(err) => failed = err,
@@ -337,22 +345,22 @@ async fn ask(around: &Surroundings, want: &Want, folder: &str) -> Result<Help> {
     Err(failed)
 }
 
-/// The state of the replica on `node`, in files whose paths begin with `names`.
-async fn fetch(around: &Surroundings, want: &Want, node: NodeId, names: &str) -> Result<(Bytes, Vec<String>)> {
-    let (disk, router, patience) = (around.disk.as_ref(), &around.router, patience(around));
+/// Receives the snapshot of the replica on `node`, into files whose paths start with `names`.
+async fn fetch(context: &Surroundings, want: &Want, node: NodeId, names: &str) -> Result<(Bytes, Vec<String>)> {
+    let (disk, router, timeout) = (context.disk.as_ref(), &context.router, lease_timeout(context));
     let other = || Error::Unknown { message: format!("{node} answers something else than it was asked") };
-    let lend = Request::Lend { region: want.region, from: want.from };
-    let Response::Lend(lent) = router.call(node, lend, patience).await? else {
+    let lease_snapshot = Request::Lend { region: want.region, from: want.from };
+    let Response::Lend(lease) = router.call(node, lease_snapshot, timeout).await? else {
         return Err(other());
     };
-    let mut files = Vec::with_capacity(lent.files.len());
-    for (number, (len, checksum)) in (0..).zip(&lent.files) {
+    let mut files = Vec::with_capacity(lease.files.len());
+    for (number, (len, checksum)) in (0..).zip(&lease.files) {
         let path = format!("{names}{number}");
         let file = disk.open(&path, Open::Create).await.map_err(|err| Error::io(&err, &path))?;
         let (mut offset, mut hasher) = (0, crc32fast::Hasher::new());
         while offset < *len {
-            let ask = Request::LentPiece { number: lent.number, file: number, offset };
-            let Response::LentPiece(bytes) = router.call(node, ask, patience).await? else {
+            let ask = Request::LentPiece { number: lease.number, file: number, offset };
+            let Response::LentPiece(bytes) = router.call(node, ask, timeout).await? else {
                 return Err(other());
             };
             if bytes.is_empty() || offset + bytes.len() as u64 > *len {
@@ -369,9 +377,10 @@ async fn fetch(around: &Surroundings, want: &Want, node: NodeId, names: &str) ->
         file.sync().await.map_err(|err| Error::io(&err, &path))?;
         files.push(path);
     }
-    Ok((lent.header, files))
+    Ok((lease.header, files))
 }
 
-fn patience(around: &Surroundings) -> Duration {
-    Duration::from_millis(around.options.rpc_timeout_ms) * 10
+/// How long either side of a lease waits for the other.
+fn lease_timeout(context: &Surroundings) -> Duration {
+    Duration::from_millis(context.options.rpc_timeout_ms) * 10
 }

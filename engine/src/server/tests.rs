@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::identity::{Identity, store_dropped};
-use super::repair::Help;
+use super::repair::Fetched;
 use super::store::{State, Store, folder};
 use crate::catalog::{PartitionRule, RegionDef, TableDef};
 use crate::clock::OsClock;
@@ -44,9 +44,9 @@ impl Remote for World {
     async fn call(&self, _: NodeId, request: Request, _: Duration) -> Result<Response> {
         let lender = self.lender.lock().unwrap().clone().ok_or(Error::Stopped)?;
         match request {
-            Request::Lend { region, from } => lender.lend(region, from).await.map(Response::Lend),
+            Request::Lend { region, from } => lender.lease_snapshot(region, from).await.map(Response::Lend),
             Request::LentPiece { number, file, offset } => {
-                lender.lent_piece(number, file, offset).await.map(Response::LentPiece)
+                lender.leased_piece(number, file, offset).await.map(Response::LentPiece)
             }
             _ => Err(Error::Stopped),
         }
@@ -394,7 +394,7 @@ async fn a_drop_is_finished_after_a_crash_and_final() {
 async fn what_was_lent_takes_the_place_of_files_and_of_entries_that_were_never_committed() {
     let (world, disk) = (Arc::new(World::default()), MemoryDisk::default());
     let lender = filled(&world, &disk).await;
-    let lent = lender.lend(region(0), None).await.unwrap();
+    let lent = lender.lease_snapshot(region(0), None).await.unwrap();
     let here = MemoryDisk::default();
     let store = open(&world, &here).await;
     store.create_replica(region(0), replica(0), &table()).await.unwrap();
@@ -408,7 +408,7 @@ async fn what_was_lent_takes_the_place_of_files_and_of_entries_that_were_never_c
     let mut files = Vec::new();
     for (number, (len, _)) in (0..).zip(&lent.files) {
         let path = format!("{incoming}/{number}");
-        let bytes = lender.lent_piece(lent.number, number, 0).await.unwrap();
+        let bytes = lender.leased_piece(lent.number, number, 0).await.unwrap();
         assert_eq!(bytes.len() as u64, *len);
         let file = here.open(&path, Open::Create).await.unwrap();
         file.write_at(0, bytes).await.unwrap();
@@ -416,7 +416,7 @@ async fn what_was_lent_takes_the_place_of_files_and_of_entries_that_were_never_c
         files.push(path);
     }
     here.sync_dir(&incoming).await.unwrap();
-    let help = Help { from: NodeId(2), header: lent.header, files };
+    let help = Fetched { from: NodeId(2), header: lent.header, files };
     // Somebody asks for the replica meanwhile, again: who comes before it is there is told to come later.
     let (table, making) = (table(), store.clone());
     let making = making.create_replica(region(0), replica(0), &table);
@@ -582,15 +582,19 @@ async fn who_is_alone_reads_again_what_the_disk_refused_for_a_while() {
 async fn who_lends_a_damaged_file_hears_of_it() {
     let (world, disk) = (Arc::new(World::default()), MemoryDisk::default());
     let lender = filled_with_a_learner(&world, &disk).await;
-    let lent = lender.lend(region(0), None).await.unwrap();
+    let lent = lender.lease_snapshot(region(0), None).await.unwrap();
     let hosted = lender.replica(replica(0)).unwrap();
     let State::Region(here) = &hosted.state else { unreachable!("it is a region's") };
-    lender.lent_piece(lent.number, 0, 0).await.unwrap();
+    lender.leased_piece(lent.number, 0, 0).await.unwrap();
     assert!(!here.is_damaged());
     damage_ssts(&disk, 0);
-    assert_eq!(lender.lent_piece(lent.number, 0, 0).await.unwrap_err().code(), "busy");
+    assert_eq!(lender.leased_piece(lent.number, 0, 0).await.unwrap_err().code(), "busy");
     assert!(here.is_damaged());
-    assert_eq!(lender.lend(region(0), None).await.unwrap_err().code(), "busy", "nobody gets it from here any more");
+    assert_eq!(
+        lender.lease_snapshot(region(0), None).await.unwrap_err().code(),
+        "busy",
+        "nobody gets it from here any more"
+    );
     lender.close().await;
 }
 

@@ -21,6 +21,11 @@ mod imports {
     use engine::sql::{checked, checked_condition};
 }
 
+#[expect(dead_code, reason = "compiling it is the test")]
+async fn former_methods(region: &engine::region::Region) {
+    let _ = region.lend(None).await;
+}
+
 #[test]
 fn former_paths_name_the_same_types() {
     use std::any::TypeId;
@@ -31,5 +36,6 @@ fn former_paths_name_the_same_types() {
     assert_eq!(TypeId::of::<server::message::Request>(), TypeId::of::<protocol::Request>());
     assert_eq!(TypeId::of::<server::router::Router>(), TypeId::of::<rpc::router::Router>());
     assert_eq!(TypeId::of::<region::leg::Leg>(), TypeId::of::<region::fill::progress::Leg>());
+    assert_eq!(TypeId::of::<region::Mending>(), TypeId::of::<region::Repair>());
     assert_eq!(TypeId::of::<region::side::Sessions>(), TypeId::of::<region::sessions::Sessions>());
 }

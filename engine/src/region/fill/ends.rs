@@ -1,5 +1,5 @@
-//! Where entries ended, of late. What is new goes to a live view up to such an end: so a region of it shows what the table's region
-//! showed at some time, and never a part of a write.
+//! The sequences at which recent entries ended. A live window ends at one of them, so a view never shows part of a
+//! write. Each of its regions shows a state that the feeder region once had.
 
 use std::collections::VecDeque;
 
@@ -14,13 +14,13 @@ pub(in crate::region) struct Ends {
 }
 
 impl Ends {
-    /// Those of a region whose newest row is `last`: none is known before it.
+    /// For a region whose newest row is `last`. No earlier end is known.
     pub fn new(last: Sequence, rows: u64) -> Ends {
         Ends { ends: VecDeque::from([last]), rows }
     }
 
-    /// An entry has ended; without a row of its own where the one before did. As long as no view reads the region only the last end is
-    /// kept.
+    /// Records the end of an entry. An entry without rows has the same end as the previous one. While no view reads the
+    /// region, only the last end is kept.
     pub fn note(&mut self, end: Sequence, is_read: bool) {
         if !is_read {
             self.ends.clear();
@@ -28,14 +28,14 @@ impl Ends {
         if self.ends.back().is_none_or(|last| *last < end) {
             self.ends.push_back(end);
         }
-        // The last one that is too far back stays: what follows it is known.
+        // Keep the newest end that is out of reach, so that all ends after it are known.
         while self.ends.get(1).is_some_and(|second| second.0.saturating_add(self.rows) <= end.0) {
             self.ends.pop_front();
         }
     }
 
-    /// The last end no more than `rows` behind the end `since`; that of the next entry, if it is longer. None: there is nothing
-    /// behind it, or it is too long ago.
+    /// The last end at most `rows` after the end `since`, or the end of the next entry if that is longer. None: there
+    /// is no later end, or `since` is too old.
     pub fn behind(&self, since: Sequence, rows: u64) -> Option<Sequence> {
         let known = self.ends.partition_point(|end| *end <= since);
         let near = self.ends.partition_point(|end| end.0 <= since.0.saturating_add(rows));

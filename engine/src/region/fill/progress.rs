@@ -14,41 +14,41 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::TableDef;
 use crate::types::{FillPosition, ProcedureId, Sequence, Source, Timestamp};
 
-/// A leg, at a region of its feeder.
+/// The progress of a leg in one feeder region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leg {
-    /// The view that the rows are for, as it was created. Where its replicas are may have changed since.
+    /// The view's definition when it was created. Its replicas may have moved since.
     pub view: Box<TableDef>,
-    /// Of the leader that reads for it, and of its attempt; 0: none did yet.
+    /// The epoch of the current attempt, or 0 before the first.
     pub epoch: u64,
     /// How often another leader took it over.
     pub takeovers: u64,
-    /// How often a leader began anew after an attempt of its own.
+    /// How often the same leader started a new attempt.
     pub retries: u64,
-    /// Rounds that were begun.
+    /// Number of rounds started.
     pub round: u64,
-    /// Rows that were read in the rounds that are through: of each the changes that its window had, each once.
+    /// Number of rows read in completed rounds. Each change of a window counts once.
     pub rows: u64,
-    /// All destinations have what was visible at it; none before the end of the first round.
+    /// All destinations have the changes up to this sequence. None before the first round ends.
     pub done: Option<Sequence>,
-    /// The end of the round under way; none before the first round, and when it is live.
+    /// The end of the current round. None before the first round, and once the leg is live.
     pub upto: Option<Sequence>,
-    /// Whether it follows what is written, without rounds.
+    /// Whether the leg follows the writes without rounds.
     pub is_live: bool,
-    /// Whether it is to wait.
+    /// Whether the leg is paused.
     pub is_paused: bool,
-    /// Rows a second that are read until it is live; none: as fast as it goes.
+    /// Maximum rows per second that are read until the leg is live. None: no limit.
     pub rate_limit: Option<u64>,
-    /// The procedure that said these two last; 0: none did.
+    /// The procedure that last set `is_paused` and `rate_limit`, or 0.
     pub told_by: ProcedureId,
-    /// Why it cannot go on.
+    /// Why the leg has failed, if it has.
     pub failed: Option<String>,
-    /// When `done` or `upto` was set last, by the clock of the leader of then.
+    /// When `done` or `upto` was last set, by the clock of the leader at that time.
     pub at: Timestamp,
 }
 
 impl Leg {
-    /// What must stay readable, with everything behind it. Nothing is read any more for one that has failed.
+    /// The oldest sequence that must stay readable for the leg. A failed leg pins nothing.
     pub fn pinned(&self) -> Option<Sequence> {
         self.done.or(self.upto).filter(|_| self.failed.is_none())
     }
@@ -57,10 +57,10 @@ impl Leg {
 /// Bits of an epoch that number the attempts of a term.
 pub(super) const ATTEMPTS: u32 = 24;
 
-/// The epoch of the next attempt to read a leg whose last one was `last`, by the leader of `term`; none: a later one leads.
+/// The epoch that follows `last` for the leader of `term`. None: a leader of a later term has taken the leg over.
 ///
-/// Each attempt has one of its own: a batch of the attempt before, of which nobody knows whether it will arrive, must not be taken
-/// when this one has found out how far the destinations are.
+/// Each attempt needs its own epoch. A batch of the previous attempt may still be in flight, and it must not be applied
+/// after this attempt has read the destinations' positions.
 pub fn next_epoch(last: u64, term: u64) -> Option<u64> {
     match (last >> ATTEMPTS).cmp(&term) {
         Ordering::Less => Some(term << ATTEMPTS),
@@ -69,62 +69,63 @@ pub fn next_epoch(last: u64, term: u64) -> Option<u64> {
     }
 }
 
-/// What becomes of a leg that another leader does not know of yet.
+/// A change that the leader logs for a leg, so that later leaders know it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LegStep {
-    /// The leader of this epoch reads for it.
+    /// Takes the epoch: entries of earlier attempts are ignored from now on.
     Reign,
-    /// The round is through at all destinations (the first one needs none before it); the next one begins, or the leg goes live.
+    /// All destinations have the round. The next round starts, or the leg goes live. This step also starts the first
+    /// round.
     Round {
-        /// The round that is through; 0: none.
+        /// The completed round, or 0 before the first.
         done: u64,
         /// Whether no further round is needed.
         goes_live: bool,
-        /// Rows that were read in it.
+        /// Number of rows read in the round.
         rows: u64,
-        /// By the leader's clock.
+        /// The time by the leader's clock.
         at: Timestamp,
     },
-    /// It cannot go on.
+    /// The leg fails permanently.
     Fail {
-        /// Why.
+        /// The reason.
         message: String,
     },
 }
 
-/// What a region of a view knows of its fill.
+/// The progress of a fill in one region of the view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filled {
-    /// Whether it may be read.
+    /// Whether the view can be read.
     pub state: FillState,
-    /// How far it is with each source.
+    /// The progress of each source.
     pub sources: BTreeMap<Source, Absorbed>,
-    /// Groups that have no row because it cannot be computed. There are none once it may be read.
+    /// Number of groups that have no row because it cannot be computed. It is zero once the view is ready.
     pub broken: u64,
 }
 
 /// Whether a view may be read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FillState {
-    /// Not yet.
+    /// The view is still being filled.
     #[default]
     Filling,
-    /// From this sequence on.
+    /// The view can be read from this sequence on.
     Ready(Sequence),
-    /// No more.
+    /// The view has failed, for this reason.
     Failed(String),
 }
 
-/// How far a region of a view is with a source.
+/// The progress of one source in a region of a view.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absorbed {
-    /// The term of the leader of the feeder's region that said hello last.
+    /// The epoch of the newest attempt that fenced this region.
     pub epoch: u64,
-    /// What it has.
+    /// The position at which the next batch must start.
     pub position: FillPosition,
-    /// Rows of the feeder that were read for what it has of the window it is in.
+    /// Number of feeder rows read for the current window, up to the position.
     pub read: u64,
-    /// How many of them all regions of the view had when it took that.
+    /// How many of those rows all regions of the view had acknowledged when the last batch was sent.
     pub settled: u64,
 }
 

@@ -1,17 +1,17 @@
-//! The feeder's side of a view: how far each leg of a view is with this region.
+//! The feeder's side of a fill: the entries that change a [`Leg`], and the reads of its changes.
 //!
-//! A leg is replicated state, so that whoever leads next goes on where the one before was stopped (PranaDB issue 586). Its rows are
-//! read in *rounds*. A round ends at the sequence that was the newest when its entry was applied; never at one that a proposer
-//! chose, who does not know what will be visible by then. What was visible at the end of the round before, and everything behind
-//! it, stays readable on every replica until the next round ends.
+//! A leg is replicated state, so the next leader continues where the previous one stopped (PranaDB issue 586). Its rows
+//! are read in *rounds*. A round ends at the sequence that was newest when its entry was applied. The proposer cannot
+//! choose that sequence, because it does not know what will be visible by then. The end of the previous round and all
+//! later sequences stay readable on every replica until the round ends.
 //!
-//! After a round that found little the leg is *live*: from then on the leader sends what is new in windows that no entry begins;
-//! a window's end stands in the positions of the destinations. Now and then an entry says, of all live legs of the region, up to
-//! where their destinations have everything, and lets go what was kept behind that.
+//! After a small round the leg is *live*. The leader then sends new changes in windows that need no entry here, because
+//! the destinations' positions record each window's end. At intervals one entry records the progress of all live legs
+//! and releases older versions.
 //!
-//! Whoever leads takes a leg over by an entry with an epoch: its term, and which attempt it is. Entries of an earlier one do nothing
-//! from then on. What is shown of a fill (how often it was taken over, how many rows were read for it) is counted by these entries
-//! too, so it is the same whoever is asked.
+//! A leader takes a leg over by logging an epoch: its term and the number of its attempt. Entries with an earlier epoch
+//! have no effect from then on. The same entries count takeovers and rows, so every replica reports the same
+//! statistics.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ use crate::types::{
 pub struct LegPage {
     /// The changes.
     pub changes: ChangePage,
-    /// Whether rows of the feeder are told apart by their sequences.
+    /// Whether the feeder is in append mode, where sequences distinguish rows with the same key.
     pub appends: bool,
 }
 
@@ -47,18 +47,19 @@ impl Region {
         state.side.legs.iter().map(|(id, leg)| (*id, leg.clone())).collect()
     }
 
-    /// One of them; none: the view does not read this region (any more).
+    /// One leg. None: the view does not read this region.
     pub fn leg(&self, id: LegId) -> Option<Leg> {
         self.state.lock().expect("no panic holds the lock").side.legs.get(&id).cloned()
     }
 
-    /// Whether there are any.
+    /// Whether any view reads this region.
     pub fn has_legs(&self) -> bool {
         !self.state.lock().expect("no panic holds the lock").side.legs.is_empty()
     }
 
-    /// Those of `reached` (by leg an epoch and a sequence, as in [`Command::Advance`](crate::region::command::Command::Advance)) that the log
-    /// does not know of yet. `again`: those too that it knows of, where nothing was written since.
+    /// The entries of `reached` that the log does not have yet. Each is a leg with an epoch and a sequence, as in
+    /// [`Command::Advance`](crate::region::command::Command::Advance). With `again`, also logged entries after which
+    /// nothing was written.
     pub fn unlogged(
         &self,
         reached: &BTreeMap<LegId, (u64, Sequence)>,
@@ -72,20 +73,21 @@ impl Region {
         reached.iter().filter(is_new).map(|(id, reached)| (*id, *reached)).collect()
     }
 
-    /// Up to where what is new behind `since` goes to a live view at once: so many rows at most, but never a part of a write; all that
-    /// there is, if the view is far behind ([`Options::fill_reach`](crate::options::Options::fill_reach)).
+    /// The end of a live leg's next window after `since`. The window has at most `rows` rows, but never splits a write.
+    /// If the view is far behind ([`Options::fill_reach`](crate::options::Options::fill_reach)), it reaches to the
+    /// newest sequence.
     pub fn next_end(&self, since: Sequence, rows: u64) -> Sequence {
         let state = self.state.lock().expect("no panic holds the lock");
         state.ends.behind(since, rows).unwrap_or(state.side.sequence)
     }
 
-    /// Whether all legs of the view are level, see [`Side::is_level`](crate::region::side::Side::is_level).
+    /// Whether all legs of the view have caught up, see [`Side::is_level`](crate::region::side::Side::is_level).
     pub fn is_level(&self, view: TableId) -> bool {
         let state = self.state.lock().expect("no panic holds the lock");
         state.side.legs.iter().filter(|(id, _)| id.view == view).all(|(_, leg)| state.side.is_level(leg))
     }
 
-    /// How far the legs are.
+    /// The progress of each leg.
     pub fn leg_status(&self) -> Vec<LegStatus> {
         let state = self.state.lock().expect("no panic holds the lock");
         let rows =
@@ -112,8 +114,8 @@ impl Region {
         state.side.legs.iter().map(status).collect()
     }
 
-    /// What became of rows from `since` (none: from nothing) to `upto`, behind `after`, in key order: about `limit` at most.
-    /// `with_keys`: with their keys and sequences; what came from nothing is read much faster without.
+    /// Reads a page of the changes from `since` to `upto`, in key order after `after`, up to about `limit`. Without
+    /// `since` it reads all rows. `with_keys` adds keys and sequences; reading all rows is much faster without them.
     pub async fn leg_page(
         &self,
         columns: Vec<String>,
@@ -125,12 +127,12 @@ impl Region {
     ) -> Result<LegPage> {
         let version = self.version();
         let schema = version.schema();
-        // Of a view with aggregates those rows that SELECT shows.
+        // If the feeder is a view with aggregates, read only the rows that SELECT shows.
         let shown = Predicate { column: columns::PART.into(), condition: Condition::Eq(Value::UInt(0)) };
         let predicates = schema.column(columns::PART).map(|_| shown).into_iter().collect();
         let scan = Scan { columns, predicates, upto, after, ..Scan::default() };
         let appends = version.rules.mode() == MergeMode::Append;
-        // (What is read beyond the last row that fits is read again: no more than a batch.)
+        // Rows that are read beyond the limit are read again for the next page. They are at most one batch.
         let batch_rows = limit.rows.min(usize::try_from(self.spec.options.scan_batch_rows).unwrap_or(usize::MAX));
         let changes = match since {
             None if !with_keys => version.came(&scan, limit, batch_rows).await,
@@ -140,7 +142,7 @@ impl Region {
         Ok(LegPage { changes, appends })
     }
 
-    /// Applies the entry `id`: a leg for each scan of the view begins, unless the view was here before.
+    /// Applies `Attach`: creates a leg for each scan of the view, unless the view was attached before.
     pub(in crate::region) fn apply_attach(&self, id: LogId, command: Bytes, legs: Vec<u32>, view: &TableDef) -> Bytes {
         let outcome = self.finish(id, command, |state| {
             if !state.side.ended.contains(&view.id) {
@@ -170,7 +172,7 @@ impl Region {
         outcome
     }
 
-    /// Applies the entry `id`: the view reads here no more, and never again.
+    /// Applies `Detach`: removes the view's legs permanently.
     pub(in crate::region) fn apply_detach(&self, id: LogId, command: Bytes, view: TableId) -> Bytes {
         let outcome = self.finish(id, command, |state| {
             state.side.ended.insert(view);
@@ -181,7 +183,7 @@ impl Region {
         outcome
     }
 
-    /// Applies the entry `id`: what the user wants of the view's legs.
+    /// Applies `Control`: pauses or resumes the view's legs, and sets their rate limit.
     pub(in crate::region) fn apply_control(
         &self,
         id: LogId,
@@ -201,8 +203,8 @@ impl Region {
         outcome
     }
 
-    /// Applies the entry `id`: how far live legs are. Of one that another attempt reads for by now it says nothing. Answers those
-    /// of which it does.
+    /// Applies `Advance`: records the progress of live legs. It skips a leg whose epoch has changed, and returns the
+    /// others.
     pub(in crate::region) fn apply_advance(
         &self,
         id: LogId,
@@ -211,21 +213,21 @@ impl Region {
         at: Timestamp,
     ) -> Bytes {
         let outcome = self.finish(id, command, |state| {
-            let mut told = BTreeMap::new();
+            let mut advanced = BTreeMap::new();
             for (id, (epoch, done)) in legs {
                 let leg = state.side.legs.get_mut(&id).filter(|leg| leg.epoch == epoch && leg.is_live);
                 if let Some(leg) = leg.filter(|leg| Some(done) >= leg.done) {
                     (leg.done, leg.at) = (Some(done), at);
-                    told.insert(id, done);
+                    advanced.insert(id, done);
                 }
             }
-            encode_answer(&told)
+            encode_answer(&advanced)
         });
         self.legs_changed();
         outcome
     }
 
-    /// Applies the entry `id`.
+    /// Applies a [`LegStep`].
     pub(in crate::region) fn apply_leg(
         &self,
         id: LogId,
@@ -242,13 +244,13 @@ impl Region {
             encode_answer(&answer)
         });
         if let (Some(before), LegAnswer::Leg(now)) = (before, answer) {
-            self.tell(leg, &before, &now);
+            self.emit_step(leg, &before, &now);
         }
         self.legs_changed();
         outcome
     }
 
-    fn tell(&self, leg: LegId, before: &Leg, now: &Leg) {
+    fn emit_step(&self, leg: LegId, before: &Leg, now: &Leg) {
         let (region, replica, events) = (self.id, self.spec.replica, &self.spec.events);
         let view = now.view.name.clone();
         if now.epoch != before.epoch && before.round > 0 {
@@ -265,7 +267,7 @@ impl Region {
         }
     }
 
-    /// Wakes whoever reads for legs and indexes of this region.
+    /// Wakes the readers of this region's legs and indexes.
     pub(in crate::region) fn legs_changed(&self) {
         self.legs.send_modify(|changes| *changes += 1);
         self.spec.fills.notify_one();
@@ -282,7 +284,7 @@ impl State {
         match step {
             LegStep::Reign => {
                 match (leg.epoch, (epoch >> ATTEMPTS).cmp(&(leg.epoch >> ATTEMPTS))) {
-                    // The first one of all, or one that is resent.
+                    // The first attempt is neither a retry nor a takeover.
                     (0, _) => {}
                     (last, Ordering::Equal) => leg.retries += u64::from(epoch > last),
                     _ => leg.takeovers += 1,
@@ -300,7 +302,7 @@ impl State {
                 leg.at = at;
             }
             LegStep::Fail { message } if leg.failed.is_none() => leg.failed = Some(message),
-            // It came late, or twice.
+            // The step is late or a duplicate.
             LegStep::Round { .. } | LegStep::Fail { .. } => {}
         }
         LegAnswer::Leg(Box::new(leg.clone()))

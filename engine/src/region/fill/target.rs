@@ -1,17 +1,17 @@
-//! The view's side of a fill: a region of a view takes what regions of its feeders send.
+//! The view's side of a fill: a region of the view applies the batches of its sources.
 //!
-//! For each source (a leg, and a region of its feeder) it remembers how far it is: the *position*, which stands in the same entry
-//! as the rows that it covers. A batch is taken if it begins exactly there; one that ends there or before is answered and changes
-//! nothing, and whoever sends anything else is told where to begin. So a sender may cut its batches as it likes, begin anew
-//! wherever it was stopped, and send twice what it is not sure of: no change of a feeder's row is missed, none counts twice.
+//! For each source (a leg and one feeder region), the region stores a *position*. The position changes in the same
+//! entry as the rows that it covers. A batch is applied only if it starts exactly at the position. Any other batch
+//! changes nothing, and its sender gets the current position. So a sender may cut batches freely, restart anywhere, and
+//! resend when in doubt: no change is lost, and none counts twice.
 //!
-//! A source is read by one leader at a time. It says hello, with the epoch of its attempt, by an entry of this region's log: from then
-//! on nothing is taken of an earlier one, of its own either, however late it arrives.
+//! One attempt reads a source at a time. It first logs its epoch in this region. That fences all earlier attempts,
+//! including those of the same leader, however late their batches arrive.
 //!
-//! What rows come to is computed here where the view has aggregates ([`Fold`](crate::view::Fold)): state and position meet in one
-//! order. When that cannot be done (a sum that does not fit), the view fails by the entry that shows it, on every replica alike; but
-//! as long as it is filled such a group has no row, and may be mended by what comes. What is not mended when the view is to be read
-//! fails it then.
+//! Aggregates are updated here ([`Fold`](crate::view::Fold)), so their state and the position change in one order. If a
+//! group cannot be computed, for example because a sum overflows, that entry fails the view on every replica. During
+//! the fill such a group only has no row, because later changes may correct it. If it is still broken when the view
+//! should become ready, the view fails then.
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::concat_batches;
@@ -40,7 +40,7 @@ impl Absorbed {
 }
 
 impl Region {
-    /// Whether it is a view's, and may be read. An error says why not.
+    /// Returns an error if this is a region of a view that cannot be read.
     pub(in crate::region) fn check_ready(&self) -> Result<()> {
         let state = self.state.lock().expect("no panic holds the lock");
         if state.table.view.is_none() {
@@ -67,14 +67,14 @@ impl Region {
         }
     }
 
-    /// Whether it is a view's that is being filled, or is going to be.
+    /// Whether this is a region of a view whose fill has not finished.
     pub fn is_filling(&self) -> bool {
         let state = self.state.lock().expect("no panic holds the lock");
         let filled = state.side.filled.as_ref().map(|filled| &filled.state);
         state.table.view.is_some() && matches!(filled, None | Some(FillState::Filling))
     }
 
-    /// How far it is with each source, and the state of the view here; nothing of a table.
+    /// The progress of each source. Empty for a region of a table.
     pub fn fill_status(&self) -> Vec<PositionStatus> {
         let state = self.state.lock().expect("no panic holds the lock");
         let sources = state.side.filled.iter().flat_map(|filled| &filled.sources);
@@ -89,7 +89,7 @@ impl Region {
         sources.map(status).collect()
     }
 
-    /// Applies the entry `id`: the view begins here. It has the rows that it has before any feeder has one.
+    /// Applies `Begin`: starts the fill, and writes the rows that the view has over empty feeders.
     pub(in crate::region) fn apply_begin(&self, id: LogId, command: Bytes) -> Bytes {
         let initial = self.program().and_then(|program| program.initial(Broken::Hidden).transpose());
         let mut written = Vec::new();
@@ -108,12 +108,12 @@ impl Region {
             }
             encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: state.side.sequence }))
         });
-        self.tell_written(id, written);
+        self.emit_written(id, written);
         outcome
     }
 
-    /// Applies the entry `id`: the view may be read, if all its groups can be shown. If one cannot that will not be mended by
-    /// the rest of a window, the view has failed, and the answer says so.
+    /// Applies `Ready`: the view becomes readable if all its groups can be computed. If a group is broken and no open
+    /// window can still correct it, the view fails and the answer is an error.
     pub(in crate::region) async fn apply_ready(&self, id: LogId, command: Bytes) -> Result<Bytes> {
         let (broken, is_within) = {
             let state = self.state.lock().expect("no panic holds the lock");
@@ -129,14 +129,14 @@ impl Region {
             return Ok(self.finish(id, command, |_| encode_outcome(&Err(Error::Busy { what }))));
         }
         let message = match self.broken_group().await {
-            Err(err) => return Err(self.until_mended(err).await),
+            Err(err) => return Err(self.until_repaired(err).await),
             Ok(message) => message,
         };
         let reason = if broken == 1 { message } else { format!("{message}; so it is with {broken} groups") };
         Ok(self.apply_fill_state(id, command, Some(reason)))
     }
 
-    /// Applies the entry `id`: the view may be read, or may not any more.
+    /// Applies an entry that makes the view ready, or that fails it.
     pub(in crate::region) fn apply_fill_state(&self, id: LogId, command: Bytes, failed: Option<String>) -> Bytes {
         let is_asked_to_fail =
             matches!(Command::decode(&command), Ok(Command::View { change: ViewChange::Fail { .. }, .. }));
@@ -161,7 +161,7 @@ impl Region {
             })
         });
         if is_new {
-            // Whether views that read it may be read too depends on it.
+            // Views that read this view wait for this state.
             self.legs_changed();
             let (region, replica) = (self.id, self.spec.replica);
             match reason {
@@ -172,8 +172,8 @@ impl Region {
         outcome
     }
 
-    /// Applies the entry `id`: the leader of the source's region says hello.
-    pub(in crate::region) fn apply_greet(&self, id: LogId, command: Bytes, source: Source, epoch: u64) -> Bytes {
+    /// Applies a fence: records the epoch of the source's new attempt, and returns the source's position.
+    pub(in crate::region) fn apply_fence(&self, id: LogId, command: Bytes, source: Source, epoch: u64) -> Bytes {
         self.finish(id, command, |state| {
             let Some(filled) = &mut state.side.filled else { return encode_answer(&Taken::Gone) };
             if let FillState::Failed(reason) = &filled.state {
@@ -188,7 +188,7 @@ impl Region {
         })
     }
 
-    /// Applies the entry `id`: a batch.
+    /// Applies a batch: its rows and its position, in one step.
     pub(in crate::region) async fn apply_absorb(&self, id: LogId, command: Bytes, batch: Absorb) -> Result<Bytes> {
         let (refused, broken) = {
             let state = self.state.lock().expect("no panic holds the lock");
@@ -204,7 +204,7 @@ impl Region {
         }
         let rows = batch.changes;
         let folded = match self.absorbed(&batch, broken).await {
-            Err(err) => return Err(self.until_mended(err).await),
+            Err(err) => return Err(self.until_repaired(err).await),
             Ok(folded) => folded,
         };
         let (mut position, mut failed, mut written, mut broken) = (None, None, Vec::new(), 0);
@@ -234,7 +234,7 @@ impl Region {
             }
             encode_answer(&answer)
         });
-        self.tell_written(id, written);
+        self.emit_written(id, written);
         let (region, replica, feeder) = (self.id, self.spec.replica, source.feeder);
         if let Some(reason) = failed {
             self.spec.events.emit(|| Event::ViewFailed { region, replica, reason });
@@ -246,7 +246,7 @@ impl Region {
         Ok(outcome)
     }
 
-    /// What a batch comes to in the rows that are there.
+    /// The writes that result from applying a batch to the stored rows.
     async fn absorbed(&self, batch: &Absorb, broken: Broken) -> Result<Result<Folded, Failure>> {
         let damaged = |message: String| Error::Damaged { file: "log".into(), message };
         let Some(program) = self.program() else { return Err(damaged("a batch for a region of a table".into())) };
@@ -267,7 +267,7 @@ impl Region {
         }
     }
 
-    /// Why a group cannot be shown: the first in the order of their keys.
+    /// Why the first broken group, in key order, cannot be computed.
     async fn broken_group(&self) -> Result<String> {
         let unknown = || Error::Damaged {
             file: "side state".into(),
@@ -287,8 +287,8 @@ impl Region {
         Err(unknown())
     }
 
-    /// Says what was written, row by row.
-    fn tell_written(&self, id: LogId, written: Vec<Writes>) {
+    /// Emits the written rows as an event.
+    fn emit_written(&self, id: LogId, written: Vec<Writes>) {
         let (region, replica, sequence) = (self.id, self.spec.replica, self.visible());
         let Some(first) = written.first() else { return };
         self.spec.events.detail(|| {
@@ -305,7 +305,7 @@ impl Region {
 }
 
 impl State {
-    /// Why a batch is not taken; none: it is.
+    /// The answer to a batch that must not be applied. None: it is the next batch.
     fn refusal(&self, batch: &Absorb) -> Option<Taken> {
         let Some(filled) = &self.side.filled else { return Some(Taken::Gone) };
         if let FillState::Failed(reason) = &filled.state {
@@ -319,7 +319,7 @@ impl State {
         (!is_next).then(|| absorbed.answer())
     }
 
-    /// Writes rows, each as a version of its own; hands them back for whoever wants to see them.
+    /// Writes each row as a new version. Returns the writes, for the event.
     fn put(&mut self, writes: Vec<Writes>) -> Vec<Writes> {
         for Writes { rows, ops } in &writes {
             let keys = encode_keys(rows, &self.version.schema().key());
@@ -331,12 +331,12 @@ impl State {
     }
 }
 
-/// So many groups more are broken.
+/// Changes the number of broken groups.
 fn more(broken: u64, by: i64) -> u64 {
     broken.saturating_add_signed(by)
 }
 
-/// The groups of a view as its region has them.
+/// Reads the groups of a view from its region.
 struct Stored<'a> {
     version: &'a Version,
 }

@@ -17,7 +17,7 @@ use crate::server::meta_replica::MetaReplica;
 use crate::types::{RegionId, ReplicaId};
 
 impl Store {
-    /// Makes a replica. Fine if it is there; refused if it was dropped.
+    /// Creates a replica. Succeeds if it exists, and fails if it was dropped.
     pub async fn create_replica(
         self: &Arc<Self>,
         region: RegionId,
@@ -60,34 +60,35 @@ impl Store {
             return Err(Error::Busy { what });
         }
         let opened = if region == RegionId::META {
-            let made = MetaReplica::create(self.spec(replica)).await.map_err(|err| self.given_up(replica, err))?;
+            let made =
+                MetaReplica::create(self.spec(replica)).await.map_err(|err| self.mark_lost_if_damaged(replica, err))?;
             self.host(replica, region, State::Meta(made)).await?
         } else {
-            // It finds the files of one that was closed, and they are to be those of this region.
+            // This finds the files of a closed replica, which must belong to this region.
             let made = Region::create(self.spec(replica), region, table).await;
-            let made = made.map_err(|err| self.given_up(replica, err))?;
+            let made = made.map_err(|err| self.mark_lost_if_damaged(replica, err))?;
             if !made.is_made_for(region, table) {
                 made.close().await;
                 return Err(other_definition(region, replica));
             }
             self.host_region(replica, made).await?
         };
-        if let Opened::Ailing(ailment) = opened {
-            self.give_to_supervisor(replica, &ailment.damage);
-            return Err(ailment.damage);
+        if let Opened::NeedsRepair(need) = opened {
+            self.give_to_supervisor(replica, &need.damage);
+            return Err(need.damage);
         }
-        self.around.events.emit(|| Event::ReplicaCreated { region, replica });
+        self.context.events.emit(|| Event::ReplicaCreated { region, replica });
         Ok(())
     }
 
-    /// Holds what says which replicas are dropped, unless this one is.
+    /// Takes the lock `changing`. Fails if the replica was dropped.
     pub(in crate::server) async fn refuse_dropped(&self, id: ReplicaId) -> Result<AsyncMutexGuard<'_, ()>> {
         let changing = self.changing.lock().await;
         if self.replicas().is_dropped(id) { Err(Error::Stopped) } else { Ok(changing) }
     }
 
-    /// Removes a replica: remembers that it must not come back (durably), stops it, makes its log obsolete, removes its
-    /// files. Fine if it is gone.
+    /// Drops a replica: stores its tombstone, stops it, discards its log, and removes its files. Succeeds if it does
+    /// not exist.
     pub async fn drop_replica(self: &Arc<Self>, region: RegionId, replica: ReplicaId) -> Result<()> {
         let store = self.clone();
         to_its_end(async move { store.unmake_replica(region, replica).await }).await
@@ -97,7 +98,7 @@ impl Store {
         let _changing = self.changing.lock().await;
         let mut dropped = self.replicas().dropped();
         if dropped.insert(replica) {
-            store_dropped(self.around.disk.as_ref(), &dropped).await?;
+            store_dropped(self.context.disk.as_ref(), &dropped).await?;
         }
         let hosted = self.replicas().mark_dropped(replica);
         if let Some(hosted) = hosted {
@@ -110,18 +111,18 @@ impl Store {
         let told = region.unwrap_or_default();
         self.forget_log(replica, told).await?;
         let folder = folder(replica);
-        let removed = remove_tree(self.around.disk.as_ref(), &folder).await;
+        let removed = remove_tree(self.context.disk.as_ref(), &folder).await;
         if removed.map_err(|err| Error::io(&err, format!("remove {folder}")))? {
-            self.around.disk.sync_dir(REPLICAS).await.map_err(|err| Error::io(&err, format!("sync {REPLICAS}")))?;
-            self.around.events.emit(|| Event::ReplicaDropped { region: told, replica });
+            self.context.disk.sync_dir(REPLICAS).await.map_err(|err| Error::io(&err, format!("sync {REPLICAS}")))?;
+            self.context.events.emit(|| Event::ReplicaDropped { region: told, replica });
         }
         Ok(())
     }
 
-    /// Makes what the log has of a replica obsolete.
+    /// Marks the replica's records in the log as obsolete.
     pub(super) async fn forget_log(&self, replica: ReplicaId, region: RegionId) -> Result<()> {
         if self.log.replicas().contains(&replica) {
-            self.around.events.emit(|| Event::ReplicaDropping { region, replica });
+            self.context.events.emit(|| Event::ReplicaDropping { region, replica });
             self.log.replica(replica).forget().await?;
         }
         Ok(())

@@ -25,7 +25,7 @@ use crate::types::{IndexId, LogId, NodeId, RegionId, Sequence};
 pub struct Expiring {
     /// The region.
     pub id: RegionId,
-    /// How far it is.
+    /// The state of its expiry.
     pub expiry: Expiry,
     /// The nodes of its voters.
     pub voters: BTreeSet<NodeId>,
@@ -40,26 +40,26 @@ impl Store {
         }
     }
 
-    /// Writes rows to a region that is led here. Answers after they are durable on a quorum and applied. Of the time `within`
-    /// which somebody waits for the answer, half may go into waiting for memory. Who stops waiting calls nothing back: what was
-    /// proposed stands in memory, and counts, until its outcome is known.
+    /// Writes rows to a region that is led here. Returns when they are durable on a quorum and applied. The write may
+    /// wait for memory for half of `within`. If the caller stops waiting, a proposed write continues, and its memory
+    /// counts until its outcome is known.
     pub async fn write(&self, id: RegionId, write: WriteRequest, within: Duration) -> Result<WriteAnswer> {
         let (group, region) = self.region(id)?;
-        let standing = group.standing();
-        if !standing.is_leader {
-            return Err(Error::NotLeader { region: id, hint: standing.leader });
+        let raft = group.standing();
+        if !raft.is_leader {
+            return Err(Error::NotLeader { region: id, hint: raft.leader });
         }
         let deposed = async {
             group.deposed().await;
             Error::NotLeader { region: id, hint: group.standing().leader }
         };
-        // What memtables make of it is of the same order.
+        // The rows take about as much memory in a memtable.
         let bytes = write.rows.len() + write.ops.len() + write.expected.len() * size_of::<Sequence>();
         let admitted = region.admit(bytes, within / 2, deposed).await?;
         region.slow_down(within).await;
         region.rehearse(&write).await?;
         let (command, rows) = region.validate(write)?;
-        let (replica, events) = (group.replica(), self.around.events.clone());
+        let (replica, events) = (group.replica(), self.context.events.clone());
         events.emit(|| Event::WriteProposed { region: id, replica, rows, bytes: bytes as u64 });
         let proposed = tokio::spawn(async move {
             let answer = group.propose(command).await;
@@ -71,24 +71,25 @@ impl Store {
         decode_outcome(&proposed.await.unwrap_or_else(ended)?)
     }
 
-    /// Changes a region that is led here as a whole. Answers when that is durable on a quorum and applied.
+    /// Proposes a command that changes a whole region that is led here. Returns when it is durable on a quorum and
+    /// applied.
     pub async fn change(&self, id: RegionId, command: Command) -> Result<()> {
         let (group, _) = self.region(id)?;
-        let standing = group.standing();
-        if !standing.is_leader {
-            return Err(Error::NotLeader { region: id, hint: standing.leader });
+        let raft = group.standing();
+        if !raft.is_leader {
+            return Err(Error::NotLeader { region: id, hint: raft.leader });
         }
         let outcome = group.propose(command.encode()).await?;
         decode_outcome(&outcome).map(drop)
     }
 
-    /// Gives the leader that reads a source its answer, as the log of the view's region says.
+    /// Proposes a fence or a batch in a region of a view, and returns the region's answer.
     pub async fn take(&self, id: RegionId, command: Command) -> Result<Taken> {
         let group = self.led(id)?.group.clone();
         decode_answer(&group.propose(command.encode()).await?)
     }
 
-    /// Has a region of a view that is led here take a batch. It waits for memory as a write does.
+    /// Proposes a batch in a region of a view that is led here. It waits for memory as a write does.
     pub async fn absorb(&self, id: RegionId, batch: Absorb, within: Duration) -> Result<Taken> {
         let replica = self.led(id)?;
         let State::Region(region) = &replica.state else { return Err(Error::RegionNotFound { region: id }) };
@@ -102,28 +103,29 @@ impl Store {
         self.take(id, Command::Absorb(batch)).await
     }
 
-    /// How far the legs are that read a region that is led here.
+    /// The progress of the legs that read a region that is led here.
     pub async fn legs(&self, id: RegionId) -> Result<Vec<LegStatus>> {
         let (group, region) = self.region(id)?;
         group.read_index().await?;
         Ok(region.leg_status())
     }
 
-    /// How far a region of a view is that is led here.
+    /// The positions of a view's region that is led here.
     pub async fn positions(&self, id: RegionId) -> Result<Vec<PositionStatus>> {
         let (group, region) = self.region(id)?;
         group.read_index().await?;
         Ok(region.fill_status())
     }
 
-    /// How far the indexes are of a region that is led here.
+    /// The progress of the indexes of a region that is led here.
     pub async fn indexes(&self, id: RegionId) -> Result<Vec<IndexStatus>> {
         let (group, region) = self.region(id)?;
         group.read_index().await?;
         Ok(region.index_status())
     }
 
-    /// An index against its rows; `here`: as this replica has them, otherwise those of now, of a region that is led here.
+    /// Compares an index with its rows. With `here`, it checks this replica's own state. Otherwise the region must be
+    /// led here, and the check is linearizable.
     pub async fn check_index(&self, id: RegionId, index: IndexId, here: bool) -> Result<IndexCheck> {
         let (group, region) = self.region(id)?;
         if !here {
@@ -132,7 +134,7 @@ impl Store {
         region.check_index(index).await.map_err(|err| region.noticed(err))
     }
 
-    /// What a region that is led here has applied: all that was answered before.
+    /// The applied state of a region that is led here. It includes every acknowledged write.
     pub async fn moment(&self, id: RegionId) -> Result<Moment> {
         self.led(id)?;
         let (group, region) = self.region(id)?;
@@ -140,17 +142,17 @@ impl Store {
         Ok(region.moment())
     }
 
-    /// The checksum of the replica of a region, whoever leads it, once it has applied what had been applied at that moment.
+    /// The checksum of the local replica, leader or not, once it has reached `at`.
     pub async fn checksum(&self, id: RegionId, at: Moment) -> Result<Checksum> {
         let (group, region) = self.region(id)?;
         if let Some(applied) = at.applied {
             group.applied(applied).await?;
         }
-        // Who asks what a replica has is told of its damage, not to come again.
+        // Return the damage itself, and not the retryable error that a reader gets.
         region.checksum(at).await.inspect_err(|err| drop(region.noticed(err.clone())))
     }
 
-    /// The replicas that views or indexes are filled from, whether they lead or not.
+    /// The replicas that a view or an index backfill reads, whether they lead or not.
     pub fn feeding(&self) -> Vec<Arc<Replica>> {
         let feeds = |replica: &Arc<Replica>| match &replica.state {
             State::Region(region) => region.has_legs() || region.has_open_indexes(),
@@ -159,28 +161,28 @@ impl Store {
         self.all().into_iter().filter(feeds).collect()
     }
 
-    /// Resolves when they may be others.
+    /// Resolves when the result of [`Store::feeding`] may have changed.
     pub async fn feeding_changed(&self) {
         self.fills.notified().await;
     }
 
-    /// The replica of a region, which leads.
+    /// The replica of a region. Fails unless it leads.
     fn led(&self, id: RegionId) -> Result<Arc<Replica>> {
         let replica = self.of_region(id)?;
-        let standing = replica.group.standing();
-        match standing.is_leader {
+        let raft = replica.group.standing();
+        match raft.is_leader {
             true => Ok(replica),
-            false => Err(Error::NotLeader { region: id, hint: standing.leader }),
+            false => Err(Error::NotLeader { region: id, hint: raft.leader }),
         }
     }
 
-    /// Everything that was committed anywhere when it was called, of a region that is led here.
+    /// The commit index of a region that is led here, as of the call or later.
     pub async fn read_index(&self, id: RegionId) -> Result<LogId> {
         self.of_region(id)?.group.committed().await
     }
 
-    /// Reads rows of a region that is led here; or of any other one, if they need not be those of now.
-    /// `clock` is the node's own.
+    /// Reads rows of a region that is led here. A follower serves the scan if it allows stale data. `clock` is the
+    /// node's own.
     pub async fn scan(
         &self,
         id: RegionId,
@@ -190,12 +192,12 @@ impl Store {
     ) -> Result<ScanAnswer> {
         let (group, region) = self.region(id)?;
         if let (Some(bound), None, false) = (scan.stale_ms, scan.upto, group.standing().is_leader) {
-            let Surroundings { router, events, .. } = &self.around;
+            let Surroundings { router, events, .. } = &self.context;
             let (bound, follower) = (Duration::from_millis(bound), &self.of_region(id)?.follower);
             follower.catch_up(&group, router, clock, events, bound, within).await?;
             let asked = scan.schema_version;
             return match region.scan(scan).await {
-                // The table was altered; this replica has not come to it.
+                // The table was altered, and this replica has not applied that yet.
                 Err(Error::SchemaChanged { version, .. }) if version < asked => {
                     let what =
                         format!("replica {} of region {id} has version {version} of its columns", group.replica());
@@ -204,7 +206,8 @@ impl Store {
                 answer => answer,
             };
         }
-        // A page that continues another is read as of the same sequence: any replica that has it has the same rows.
+        // A later page is read at the sequence of the first. Every replica that has reached that sequence has the same
+        // rows.
         if scan.upto.is_none_or(|upto| region.visible() < upto) {
             group.read_index().await?;
         }
@@ -216,7 +219,7 @@ impl Store {
         self.of_region(region)?.flush().await
     }
 
-    /// Merges the files of a region's replica. Meta has one file.
+    /// Compacts a region's replica. Meta has only one file.
     pub async fn compact(&self, region: RegionId, is_strict: bool) -> Result<()> {
         match &self.of_region(region)?.state {
             State::Region(region) => region.compact(is_strict).await,
@@ -272,17 +275,17 @@ impl Store {
     }
 
     fn status_of(&self, replica: &Replica) -> ReplicaStatus {
-        let standing = replica.group.standing();
+        let raft = replica.group.standing();
         let mut status = match &replica.state {
             State::Region(region) => region.status(),
             State::Meta(meta) => meta.status(),
         };
         status.node = self.identity.node;
-        status.is_leader = standing.is_leader;
-        status.leader = standing.leader;
-        status.term = standing.term;
-        status.members = standing.membership.replicas;
-        status.voters = standing.membership.voters;
+        status.is_leader = raft.is_leader;
+        status.leader = raft.leader;
+        status.term = raft.term;
+        status.members = raft.membership.replicas;
+        status.voters = raft.membership.voters;
         status
     }
 

@@ -1,9 +1,10 @@
-//! An open store: the node's log and the replicas that live on it.
+//! An open store: the node's log and the replicas that use it.
 //!
-//! What dies is opened anew by [`Store::supervise`]: a replica alone while the log is sound, for the others have nothing to do
-//! with its files; the store as a whole when the log has failed, for what it holds in memory may then be ahead of the disk and
-//! nothing is trusted until it was read again. (The node does that: it drops this store and opens another.)
-//! Which replicas are open is told in `open`.
+//! * `lifecycle`: the state of each replica.
+//! * `open` and `create`: open, close, create and drop replicas.
+//! * `supervise`: reopens replicas that have failed.
+//! * `handlers`: the requests to open replicas.
+//! * `trim`: keeps the log short.
 
 mod create;
 mod handlers;
@@ -25,7 +26,7 @@ use self::supervise::Death;
 use super::follower::Follower;
 use super::identity::{Identity, load_dropped};
 use super::meta_replica::MetaReplica;
-use super::repair::{Loans, Mended};
+use super::repair::{Leases, RepairBackoff};
 use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::log::Log;
@@ -36,45 +37,45 @@ use crate::types::{Incarnation, RegionId, ReplicaId};
 pub(super) const LOG: &str = "log";
 const REPLICAS: &str = "replicas";
 
-/// See the module.
+/// The log and the replicas of a node.
 pub struct Store {
     identity: Identity,
     incarnation: Incarnation,
-    pub(super) around: Surroundings,
+    pub(super) context: Surroundings,
     clock: Arc<dyn Clock>,
     pub(super) log: Arc<Log>,
     replicas: Mutex<Replicas>,
     /// Held while a replica is created, opened, closed or dropped, so that no two of these overlap.
     changing: AsyncMutex<()>,
-    /// A place for each compaction that may run at the same time.
+    /// Limits concurrent compactions.
     compactions: Arc<Semaphore>,
     /// Memory for writes.
     buffer: Arc<Buffer>,
-    /// What is decoded of files.
+    /// The cache of decoded SST rows.
     blocks: Arc<BlockCache>,
     /// Notified when a leg of a view begins, ends or changes.
     fills: Arc<Notify>,
-    /// Files that others are mended with.
-    pub(super) loans: Loans,
-    /// When replicas may be mended again.
-    pub(super) mended: Mended,
-    /// Replicas that have died. The receiver is the supervisor's.
+    /// The snapshots that are leased to damaged peers.
+    pub(super) leases: Leases,
+    /// The backoff between repairs of each replica.
+    pub(super) repair_backoff: RepairBackoff,
+    /// Reports failed replicas to the supervisor, which holds the receiver.
     deaths: UnboundedSender<Death>,
     died: AsyncMutex<UnboundedReceiver<Death>>,
-    /// Requests find it.
+    /// Set once requests can reach the store.
     is_serving: AtomicBool,
-    /// Nothing is opened any more.
+    /// Set when the store starts to close. No replica is opened afterwards.
     closing: watch::Sender<bool>,
 }
 
-/// A replica that lives on this node.
+/// An open replica.
 pub struct Replica {
-    /// Its membership in its group.
+    /// Its raft instance.
     pub group: Arc<Group>,
-    /// What the group drives.
+    /// The state machine that raft drives.
     pub state: State,
     follower: Follower,
-    /// The supervisor has heard of its death.
+    /// Set by the first of the supervisor and a request to close it, which then owns its shutdown.
     is_dead: AtomicBool,
     tending: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -92,32 +93,32 @@ impl Store {
     pub async fn open(
         identity: &Identity,
         incarnation: Incarnation,
-        around: &Surroundings,
+        context: &Surroundings,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Store>> {
-        let disk = around.disk.as_ref();
+        let disk = context.disk.as_ref();
         for folder in [LOG, REPLICAS] {
             disk.create_dir(folder).await.map_err(|err| Error::io(&err, format!("make {folder}")))?;
         }
         disk.sync_dir("").await.map_err(|err| Error::io(&err, "sync the store"))?;
-        let log = open::open_log(identity, around).await?;
+        let log = open::open_log(identity, context).await?;
         let dropped = load_dropped(disk).await?;
         let (deaths, died) = unbounded_channel();
-        let jobs = usize::try_from(around.options.compaction_jobs).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
+        let jobs = usize::try_from(context.options.compaction_jobs).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
         let store = Arc::new(Store {
             identity: identity.clone(),
             incarnation,
-            around: around.clone(),
+            context: context.clone(),
             clock,
             log,
             replicas: Mutex::new(Replicas::new(dropped)),
             changing: AsyncMutex::default(),
             compactions: Arc::new(Semaphore::new(jobs)),
-            buffer: Buffer::new(&around.options, around.events.clone()),
-            blocks: BlockCache::new(around.options.block_cache_bytes),
+            buffer: Buffer::new(&context.options, context.events.clone()),
+            blocks: BlockCache::new(context.options.block_cache_bytes),
             fills: Arc::default(),
-            loans: Loans::default(),
-            mended: Mended::default(),
+            leases: Leases::default(),
+            repair_backoff: RepairBackoff::default(),
             deaths,
             died: AsyncMutex::new(died),
             is_serving: AtomicBool::default(),
@@ -132,7 +133,7 @@ impl Store {
         }
     }
 
-    /// From now on requests find the store: its replicas may lead.
+    /// Declares that requests reach the store from now on, so its replicas may lead.
     pub fn serve(&self) {
         self.is_serving.store(true, Ordering::Relaxed);
         self.all().iter().for_each(|replica| replica.group.serve(true));
@@ -143,9 +144,9 @@ impl Store {
             replica,
             folder: folder(replica),
             incarnation: self.incarnation,
-            disk: self.around.disk.clone(),
-            options: self.around.options.clone(),
-            events: self.around.events.clone(),
+            disk: self.context.disk.clone(),
+            options: self.context.options.clone(),
+            events: self.context.events.clone(),
             compactions: self.compactions.clone(),
             buffer: self.buffer.clone(),
             blocks: self.blocks.clone(),
@@ -160,10 +161,10 @@ impl Store {
         for replica in &replicas {
             replica.close().await;
         }
-        // Whoever makes, opens, closes or drops one just now ends first: the next store has the same folders.
+        // Wait for a running create, open, close or drop, because the next store uses the same folders.
         drop(self.changing.lock().await);
         if let Err(err) = self.log.close().await {
-            // It is the reason for closing, more often than not.
+            // This error is usually the reason for closing.
             tracing::debug!(node = %self.identity.node, %err, "the log was not closed cleanly");
         }
     }
@@ -177,25 +178,25 @@ impl Store {
         self.replicas.lock().expect("no panic holds the lock")
     }
 
-    /// The replica of that id. Its group is not known here: the message names the meta group in its place.
+    /// The open replica with this id.
     pub fn replica(&self, id: ReplicaId) -> Result<Arc<Replica>> {
         let open = self.replicas().get(id).and_then(Lifecycle::open).cloned();
         open.ok_or_else(|| Error::Busy { what: format!("replica {id} is not on this node (yet)") })
     }
 
-    /// All replicas. Whoever asks each of them something must not keep the others from being found meanwhile.
+    /// A copy of the list of open replicas, so that the caller does not hold the lock while it uses them.
     fn all(&self) -> Vec<Arc<Replica>> {
         self.replicas().open()
     }
 
-    /// The replica of `region` that lives here.
+    /// The open replica of `region` on this node.
     pub fn of_region(&self, region: RegionId) -> Result<Arc<Replica>> {
         let replicas = self.replicas();
         let of_region = replicas.of_region(region).filter_map(Lifecycle::open);
-        // Of two replicas of one region, one is on its way out. The newer one counts, unless the older one still leads: then only that
-        // one can change the members.
+        // If there are two, the older one is being removed. Use the newer one, unless the older one still leads,
+        // because only the leader can change the membership.
         let hosted = of_region.reduce(|older, newer| match older.group.standing() {
-            standing if standing.is_leader && standing.term >= newer.group.standing().term => older,
+            raft if raft.is_leader && raft.term >= newer.group.standing().term => older,
             _ => newer,
         });
         hosted.cloned().ok_or_else(|| {
@@ -238,12 +239,12 @@ impl State {
     }
 }
 
-/// Carries out what must not be given up half-way, also if whoever asked for it does not wait any longer.
+/// Runs work in its own task, so that it completes even if the caller stops waiting.
 pub(super) async fn to_its_end<T: Send + 'static>(work: impl Future<Output = Result<T>> + Send + 'static) -> Result<T> {
     tokio::spawn(work).await.unwrap_or(Err(Error::Stopped))
 }
 
-/// Where a replica lives.
+/// The folder of a replica.
 pub(super) fn folder(replica: ReplicaId) -> String {
     format!("{REPLICAS}/{}", replica.0)
 }

@@ -1,16 +1,16 @@
-//! Which replicas run: all that the disk has, but for those that were closed since the store was opened.
+//! Opens and closes replicas. Every replica on the disk runs, unless it was closed since the store was opened.
 //!
-//! Of a closed replica nothing runs. Its files, its log and its vote stay as they are, its group takes it for one whose node is away,
-//! and it comes back as who it was: when it is asked for, when it is to be made, or with the store.
+//! A closed replica keeps its files, log and vote, and its group treats it like a replica on a node that is down. It
+//! returns with the same identity when a request opens or creates it, or when the store is reopened.
 //!
-//! Many are opened side by side, [`Options::open_jobs`](crate::options::Options::open_jobs) at a time, and begun in the order of their
-//! ids. One that cannot be opened keeps no other one from it. If it never will be, for its manifest or catalog is damaged, meta is told and has
-//! another one made in its place (`meta::detector`): what it has voted is lost as if its store was, so nobody may speak for it again.
-//! Its files stay until there is another one.
+//! Up to [`Options::open_jobs`](crate::options::Options::open_jobs) replicas are opened concurrently, starting in the
+//! order of their ids. One that fails does not block the others. A replica whose manifest or catalog is damaged is
+//! *lost*. Its votes can no longer be trusted, so it never acts under its id again. The node reports it to meta, which
+//! replaces it (`meta::detector`). Its files stay until then.
 //!
-//! A replica of meta is also given up when the disk cannot read one of its log entries. That may pass, and meta may have no majority to
-//! replace the replica meanwhile. So the entries are read again at intervals, and the replica returns when they are sound. Its votes were
-//! never in doubt.
+//! A replica of meta is also lost when the disk cannot read one of its log entries. That error may be transient, and
+//! meta may have no majority to replace the replica meanwhile. So the entries are read again at intervals, and the
+//! replica returns when they are sound. Its votes were never in doubt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -34,26 +34,26 @@ use crate::server::follower::Follower;
 use crate::server::identity::Identity;
 use crate::server::meta_replica::MetaReplica;
 use crate::server::rejoin::ENOUGH;
-use crate::server::repair::Ailment;
+use crate::server::repair::RepairNeed;
 use crate::types::{LogId, RegionId, ReplicaId};
 
-/// What became of opening a replica.
+/// The result of opening a replica.
 #[must_use]
 pub(super) enum Opened {
     /// It takes part in its group.
     Done,
-    /// There is none: no manifest.
+    /// It has no manifest, so it does not exist.
     Missing,
-    /// It must be mended first. Nothing of it runs.
-    Ailing(Ailment),
+    /// It must be repaired first, and is not running.
+    NeedsRepair(RepairNeed),
     /// It cannot be opened any more, see [`Lifecycle::Lost`].
     Lost,
 }
 
-/// Opens the log, and makes it the first time. An empty file beside it says that there was a first time: a log that is gone must not
-/// be taken for a new one, whatever else is gone with it.
-pub(super) async fn open_log(identity: &Identity, around: &Surroundings) -> Result<Arc<Log>> {
-    let disk = around.disk.as_ref();
+/// Opens the log, or creates it on the first start. An empty marker file records that the log was created, so that a
+/// missing log is never mistaken for a new one, even if the replicas are missing too.
+pub(super) async fn open_log(identity: &Identity, context: &Surroundings) -> Result<Arc<Log>> {
+    let disk = context.disk.as_ref();
     let marker = format!("opened-{}", identity.first.0);
     let unlisted = |err| Error::io(&err, "list the store");
     let is_marked = disk.list("").await.map_err(unlisted)?.contains(&marker);
@@ -63,7 +63,7 @@ pub(super) async fn open_log(identity: &Identity, around: &Surroundings) -> Resu
         let message = "it has no segment: gone is what replicas have promised and acknowledged";
         return Err(Error::Damaged { file: LOG.into(), message: message.into() });
     }
-    let log = Log::open(around.disk.clone(), LOG, &around.options, around.events.clone()).await?;
+    let log = Log::open(context.disk.clone(), LOG, &context.options, context.events.clone()).await?;
     if !is_marked {
         let unmade = |err| Error::io(&err, format!("make {marker}"));
         disk.open(&marker, Open::Create).await.map_err(unmade)?.sync().await.map_err(unmade)?;
@@ -73,10 +73,10 @@ pub(super) async fn open_log(identity: &Identity, around: &Surroundings) -> Resu
 }
 
 impl Store {
-    /// Opens what the disk has, and finishes what was to be dropped. A replica for which the disk has no time now is the supervisor's;
-    /// an error is one that trying again would not heal.
+    /// Opens the replicas on the disk, and completes interrupted drops. A replica with a transient error goes to the
+    /// supervisor. An error from this function is one that a retry of that replica would not fix.
     pub(super) async fn open_replicas(self: &Arc<Self>) -> Result<()> {
-        let disk = self.around.disk.as_ref();
+        let disk = self.context.disk.as_ref();
         let _changing = self.changing.lock().await;
         let dropped = self.replicas().dropped();
         let meta = self.identity.meta_replica().filter(|replica| !dropped.contains(replica));
@@ -93,18 +93,18 @@ impl Store {
                 replicas.insert(replica);
             }
         }
-        // Of each the log has something, there was a manifest.
+        // Every replica with records in the log once had a manifest.
         replicas.extend(self.log.replicas().into_iter().filter(|replica| !dropped.contains(replica)));
-        // Of those that were given up only the files wait to be dropped.
+        // Replicas from before a rejoin keep only their files, until they are dropped.
         for replica in self.log.replicas().into_iter().filter(|replica| *replica < self.identity.first) {
             self.forget_log(replica, RegionId::default()).await?;
         }
         replicas.retain(|replica| *replica >= self.identity.first);
         for (replica, opened) in self.open_each(replicas).await {
             match opened {
-                // One without a manifest was being made when the node stopped: whoever asked for it asks again.
+                // A replica without a manifest was being created when the node stopped. Meta repeats that request.
                 Ok(Opened::Done | Opened::Missing | Opened::Lost) => {}
-                Ok(Opened::Ailing(ailment)) => self.give_to_supervisor(replica, &ailment.damage),
+                Ok(Opened::NeedsRepair(need)) => self.give_to_supervisor(replica, &need.damage),
                 Err(err @ (Error::Damaged { .. } | Error::Invalid { .. })) => return Err(err),
                 Err(err) => {
                     self.log.error().map_or(Ok(()), Err)?;
@@ -116,22 +116,23 @@ impl Store {
         Ok(())
     }
 
-    /// Opens these, which nobody else may open, make or drop meanwhile. What came of each.
+    /// Opens these replicas, and returns the result for each. The caller holds the lock `changing`.
     async fn open_each(self: &Arc<Self>, replicas: BTreeSet<ReplicaId>) -> BTreeMap<ReplicaId, Result<Opened>> {
         let open = |replica| {
             let store = self.clone();
             async move { (replica, store.open_replica(replica).await) }
         };
-        let jobs = usize::try_from(self.around.options.open_jobs).unwrap_or(usize::MAX);
-        // One task has them all, so that they begin in their order.
+        let jobs = usize::try_from(self.context.options.open_jobs).unwrap_or(usize::MAX);
+        // They share one task, so that they start in order.
         stream::iter(replicas).map(open).buffer_unordered(jobs).collect().await
     }
 
-    /// Opens the replicas of these regions that were closed. What came of each; fine if it is open.
+    /// Opens the closed replicas of these regions. Returns the result for each region, which is success if it is open
+    /// already.
     pub async fn open_regions(self: &Arc<Self>, regions: BTreeSet<RegionId>) -> Result<BTreeMap<RegionId, Result<()>>> {
         let store = self.clone();
         to_its_end(async move {
-            // Who asks while others are at it waits, and finds what they did.
+            // A concurrent request waits here, and then sees the result of this one.
             let _changing = store.changing.lock().await;
             let closed = store.replicas().closed();
             let asked = closed.iter().filter(|(_, region)| regions.contains(region)).map(|(replica, _)| *replica);
@@ -140,9 +141,9 @@ impl Store {
                 let err = match opened {
                     Ok(Opened::Done) => continue,
                     Ok(Opened::Missing | Opened::Lost) => Error::RegionNotFound { region: closed[&replica] },
-                    Ok(Opened::Ailing(ailment)) => {
-                        store.give_to_supervisor(replica, &ailment.damage);
-                        ailment.damage
+                    Ok(Opened::NeedsRepair(need)) => {
+                        store.give_to_supervisor(replica, &need.damage);
+                        need.damage
                     }
                     Err(err) => err,
                 };
@@ -157,8 +158,8 @@ impl Store {
         .await
     }
 
-    /// Closes the region's replica. Fine if it is closed, or was never here. If it leads it hands over first. `flush`: what it has
-    /// applied by now is in files afterwards; if that fails, it stays open.
+    /// Closes the region's replica, after a leadership transfer if it leads. Succeeds if it is closed or does not
+    /// exist. With `flush` it is flushed first, and stays open if that fails.
     pub async fn close_region(self: &Arc<Self>, region: RegionId, flush: bool) -> Result<()> {
         if region == RegionId::META {
             return Err(Error::invalid(Invalid::Request, "meta is closed with its node, not alone"));
@@ -184,12 +185,12 @@ impl Store {
         let _changing = self.changing.lock().await;
         let opened_anew = || Err(Error::Busy { what: format!("replica {replica} of region {region} is opened anew") });
         if is_gone() {
-            // Dropped, or closed by somebody else; or it has died, and will be there again.
+            // Another request dropped or closed it, or it failed and is being reopened.
             let is_back =
                 matches!(self.replicas().get(replica), Some(Lifecycle::Recovering { .. } | Lifecycle::Open(_)));
             return if is_back { opened_anew() } else { Ok(()) };
         }
-        // Its death, should it have died, is nothing to the supervisor from here on; unless that was faster.
+        // From here on the supervisor ignores its failure, unless the supervisor has claimed it first.
         if hosted.is_dead.swap(true, Ordering::Relaxed) {
             return opened_anew();
         }
@@ -197,26 +198,26 @@ impl Store {
             return Err(Error::Stopped);
         }
         hosted.close().await;
-        self.around.events.emit(|| Event::ReplicaClosed { region, replica });
+        self.context.events.emit(|| Event::ReplicaClosed { region, replica });
         Ok(())
     }
 
-    /// Has the supervisor open a replica, as often as it takes.
+    /// Hands a replica to the supervisor, which retries opening it.
     pub(super) fn give_to_supervisor(&self, id: ReplicaId, why: &Error) {
         self.replicas().mark_recovering(id, None, None);
-        // The store has a receiver.
-        let _ = self.deaths.send(Death { id, replica: None, reason: why.to_string(), help: None });
+        // The store holds the receiver.
+        let _ = self.deaths.send(Death { id, replica: None, reason: why.to_string(), fetched: None });
     }
 
-    /// Opens a replica that was made before.
+    /// Opens an existing replica.
     pub(super) async fn open_replica(self: &Arc<Self>, replica: ReplicaId) -> Result<Opened> {
         let spec = self.spec(replica);
         if Some(replica) == self.identity.meta_replica() || MetaReplica::is_at(spec.disk.as_ref(), &spec.folder).await?
         {
             return match self.open_meta(replica).await {
-                // Nobody lends a catalog.
-                Err(damage @ Error::Damaged { .. }) if self.around.nodes.len() >= ENOUGH => {
-                    self.given_up(replica, damage);
+                // A catalog cannot be repaired from a peer.
+                Err(damage @ Error::Damaged { .. }) if self.context.nodes.len() >= ENOUGH => {
+                    self.mark_lost_if_damaged(replica, damage);
                     Ok(Opened::Lost)
                 }
                 opened => opened,
@@ -231,7 +232,7 @@ impl Store {
             }
             Err(err) => err,
         };
-        match self.given_up(replica, damage) {
+        match self.mark_lost_if_damaged(replica, damage) {
             Error::Damaged { .. } => Ok(Opened::Lost),
             err => Err(err),
         }
@@ -240,19 +241,19 @@ impl Store {
     async fn open_meta(self: &Arc<Self>, replica: ReplicaId) -> Result<Opened> {
         let meta = MetaReplica::open(self.spec(replica)).await?;
         meta.reaches(self.log.replica(replica).state().purged)?;
-        if let Some(ailment) = self.pass_over_rotten(replica, meta.status().flushed).await? {
-            return Err(ailment.damage);
+        if let Some(need) = self.pass_over_rotten(replica, meta.status().flushed).await? {
+            return Err(need.damage);
         }
         self.host(replica, RegionId::META, State::Meta(meta)).await
     }
 
-    /// Takes note that a replica cannot be opened any more, if that is what `err` says of its manifest.
-    pub(super) fn given_up(&self, replica: ReplicaId, err: Error) -> Error {
+    /// Marks the replica as lost if `err` reports damage. Returns `err`.
+    pub(super) fn mark_lost_if_damaged(&self, replica: ReplicaId, err: Error) -> Error {
         if let Error::Damaged { file, .. } = &err
             && self.replicas().mark_lost(replica)
         {
             tracing::warn!(%replica, %err, "a replica cannot be opened any more: meta makes another one if most others are whole");
-            self.around.events.emit(|| Event::ReplicaLost { replica, file: file.clone() });
+            self.context.events.emit(|| Event::ReplicaLost { replica, file: file.clone() });
         }
         err
     }
@@ -260,16 +261,16 @@ impl Store {
     /// Gives a lost replica back to the supervisor when its unreadable log entries can be read again. Runs until it is dropped.
     pub(super) async fn revive_lost(&self) -> Infallible {
         let mut lost = self.watch_lost();
-        let mut pauses = self.around.options.mend_pauses();
+        let mut backoff = self.context.options.mend_pauses();
         loop {
             let mut unreadable = lost.borrow_and_update().clone();
             unreadable.retain(|replica| self.log.replica(*replica).rotten().is_some());
             let changed = match unreadable.is_empty() {
                 true => Ok(lost.changed().await),
-                false => timeout(pauses.next_pause(), lost.changed()).await,
+                false => timeout(backoff.next_pause(), lost.changed()).await,
             };
             if changed.is_ok() {
-                pauses = self.around.options.mend_pauses();
+                backoff = self.context.options.mend_pauses();
                 continue;
             }
             for replica in unreadable {
@@ -287,7 +288,7 @@ impl Store {
         }
     }
 
-    /// Replicas that cannot be opened any more.
+    /// Watches the set of lost replicas.
     pub fn watch_lost(&self) -> watch::Receiver<BTreeSet<ReplicaId>> {
         self.replicas().watch_lost()
     }
@@ -297,7 +298,7 @@ impl Store {
             State::Region(region) => region.clone(),
             State::Meta(meta) => meta.clone(),
         };
-        let group = match Group::open(region, replica, self.log.replica(replica), machine, &self.around).await {
+        let group = match Group::open(region, replica, self.log.replica(replica), machine, &self.context).await {
             Ok(group) => Arc::new(group),
             Err(err) => {
                 state.close().await;
@@ -305,13 +306,13 @@ impl Store {
                     State::Region(region) => region.stuck(),
                     State::Meta(_) => None,
                 };
-                return stuck.map_or(Err(err), |damage| Ok(Opened::Ailing(Ailment { damage, from: None })));
+                return stuck.map_or(Err(err), |damage| Ok(Opened::NeedsRepair(RepairNeed { damage, from: None })));
             }
         };
-        // Nobody could hear of it that it leads.
+        // It must not lead before requests can reach the store.
         group.serve(self.is_serving.load(Ordering::Relaxed));
         if let State::Meta(meta) = &state {
-            meta.serve(group.clone(), self.around.router.clone(), self.clock.clone());
+            meta.serve(group.clone(), self.context.router.clone(), self.clock.clone());
         }
         let hosted = Arc::new(Replica {
             group,
@@ -321,7 +322,7 @@ impl Store {
             tending: Mutex::default(),
         });
         {
-            // Closing takes what stands here; who comes later closes itself.
+            // `close` takes the replicas that are in the map. One that arrives later must close itself.
             let mut replicas = self.replicas();
             if !*self.closing.borrow() {
                 replicas.mark_open(hosted.clone());
@@ -333,15 +334,15 @@ impl Store {
         Err(Error::Stopped)
     }
 
-    /// Has a region whose files are open take part in its group.
+    /// Starts the raft instance of a region whose files are open.
     pub(super) async fn host_region(self: &Arc<Self>, replica: ReplicaId, region: Arc<Region>) -> Result<Opened> {
         let id = region.region();
         match self.prepare_log(replica, region.status().flushed).await {
             Ok(None) => self.host(replica, id, State::Region(region)).await,
-            Ok(Some(ailment)) => {
+            Ok(Some(need)) => {
                 region.close().await;
-                self.tell_damage(id, replica, &ailment.damage);
-                Ok(Opened::Ailing(ailment))
+                self.report_damage(id, replica, &need.damage);
+                Ok(Opened::NeedsRepair(need))
             }
             Err(err) => {
                 region.close().await;
@@ -350,26 +351,26 @@ impl Store {
         }
     }
 
-    /// Says what is damaged of the log, once.
-    fn tell_damage(&self, region: RegionId, replica: ReplicaId, damage: &Error) {
+    /// Reports damage in the replica's log, once.
+    fn report_damage(&self, region: RegionId, replica: ReplicaId, damage: &Error) {
         let told = self.replicas().mark_recovering(replica, Some(region), Some(damage.clone()));
         if let Error::Damaged { file, .. } = damage
             && told.as_ref() != Some(damage)
         {
             tracing::warn!(%region, %replica, %damage, "an entry is damaged");
-            self.around.events.emit(|| Event::FileDamaged { region, replica, file: file.clone() });
+            self.context.events.emit(|| Event::FileDamaged { region, replica, file: file.clone() });
         }
     }
 
-    /// Before raft reads the log. Answers why it must not.
-    async fn prepare_log(&self, replica: ReplicaId, flushed: Option<LogId>) -> Result<Option<Ailment>> {
+    /// Prepares the log for raft. Returns the damage if the replica must be repaired first.
+    async fn prepare_log(&self, replica: ReplicaId, flushed: Option<LogId>) -> Result<Option<RepairNeed>> {
         self.cut_off(replica, flushed).await?;
         self.pass_over_rotten(replica, flushed).await
     }
 
-    /// Files that came from another replica may have an entry that does not stand in the log: it is shorter, or another one stands
-    /// in its place, that a leader of an older term sent and never committed. The log begins behind that entry then: what stood
-    /// before it is in the files, and what stood behind another one was of no use.
+    /// After a repair, the log may not contain the flushed entry: it is too short, or has an uncommitted entry of an
+    /// older term at that index. The log is then purged up to the flushed entry. The files cover the earlier entries,
+    /// and entries after a conflicting one were never committed.
     async fn cut_off(&self, replica: ReplicaId, flushed: Option<LogId>) -> Result<()> {
         let log = self.log.replica(replica);
         let (Some(flushed), purged) = (flushed, log.state().purged) else { return Ok(()) };
@@ -379,14 +380,14 @@ impl Store {
         log.purge(flushed).await
     }
 
-    /// Entries of the log that are damaged and that files have go, with those before them. Answers what is damaged otherwise.
-    async fn pass_over_rotten(&self, replica: ReplicaId, flushed: Option<LogId>) -> Result<Option<Ailment>> {
+    /// Purges the log if all its damaged entries are flushed. Otherwise returns the damage.
+    async fn pass_over_rotten(&self, replica: ReplicaId, flushed: Option<LogId>) -> Result<Option<RepairNeed>> {
         let log = self.log.replica(replica);
         log.look_again().await?;
         let Some((entry, damage)) = log.rotten() else { return Ok(None) };
         match flushed.filter(|flushed| flushed.index >= entry.index) {
             Some(flushed) => log.purge(flushed).await.map(|()| None),
-            None => Ok(Some(Ailment { damage, from: Some(entry) })),
+            None => Ok(Some(RepairNeed { damage, from: Some(entry) })),
         }
     }
 }

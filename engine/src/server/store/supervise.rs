@@ -14,21 +14,22 @@ use super::open::Opened;
 use super::{Replica, State, Store};
 use crate::error::{Error, Result};
 use crate::event::Event;
-use crate::server::repair::{self, Help};
+use crate::server::repair::{self, Fetched};
 use crate::types::ReplicaId;
 
-/// A replica is to be opened anew.
+/// Asks the supervisor to reopen a replica.
 pub(super) struct Death {
     pub id: ReplicaId,
-    /// None: it could not be opened, and is to be mended first.
+    /// The failed replica. None: it could not be opened.
     pub replica: Option<Arc<Replica>>,
     pub reason: String,
-    /// What is to be in its place then, if it had damaged files.
-    pub help: Option<Help>,
+    /// A peer's snapshot, if the replica had damaged files.
+    pub fetched: Option<Fetched>,
 }
 
 impl Store {
-    /// What a replica needs while it lives: raft hears of flushes, a stalled log is noticed, the supervisor hears of its death.
+    /// Starts the background tasks of an open replica. They report flushes to raft, transfer leadership when the log
+    /// stalls, and report a failure or damage to the supervisor.
     pub(super) fn tend(&self, replica: &Arc<Replica>) {
         let mut flushed = match &replica.state {
             State::Region(region) => region.watch_flushed(),
@@ -42,25 +43,25 @@ impl Store {
         let (deaths, hosted) = (self.deaths.clone(), replica.clone());
         let watching = tokio::spawn(async move {
             let reason = hosted.group.died().await;
-            // Nobody hears of it when the store is closed, with all replicas.
-            let _ = deaths.send(Death { id: hosted.group.replica(), replica: Some(hosted), reason, help: None });
+            // The send fails only when the store and all its replicas are closed.
+            let _ = deaths.send(Death { id: hosted.group.replica(), replica: Some(hosted), reason, fetched: None });
         });
         let mut tending = vec![purging, yielding, watching];
         if let State::Region(region) = &replica.state {
             let (deaths, hosted, region) = (self.deaths.clone(), replica.clone(), region.clone());
-            let (around, mended) = (self.around.clone(), self.mended.clone());
+            let (context, repair_backoff) = (self.context.clone(), self.repair_backoff.clone());
             region.tended();
             tending.push(tokio::spawn(async move {
-                let (file, help) = repair::help(&around, &mended, &hosted.group, &region).await;
+                let (file, fetched) = repair::wait_for_repair(&context, &repair_backoff, &hosted.group, &region).await;
                 let (id, reason) = (hosted.group.replica(), format!("{file} is damaged"));
-                let _ = deaths.send(Death { id, replica: Some(hosted), reason, help });
+                let _ = deaths.send(Death { id, replica: Some(hosted), reason, fetched });
             }));
         }
         replica.tending.lock().expect("no panic holds the lock").extend(tending);
     }
 
-    /// Opens anew what dies, until told to `stop` (none), or until the store must be opened anew as a whole, and then says why:
-    /// the log has failed, or a replica cannot be opened.
+    /// Reopens replicas that fail. Returns none when `stop` is set. Returns a reason when the whole store must be
+    /// reopened, because the log has failed or a replica cannot be opened.
     pub async fn supervise(self: &Arc<Self>, stop: &mut watch::Receiver<bool>) -> Option<String> {
         let mut died = self.died.lock().await;
         let mut reopening = FuturesUnordered::new();
@@ -69,56 +70,58 @@ impl Store {
             tokio::select! {
                 biased;
                 _ = stop.wait_for(|stop| *stop) => break None,
-                // A branch that does not match is not polled again before the next death: this takes whatever ends.
+                // `select!` disables a branch whose pattern fails until the next death, so this pattern accepts every
+                // result.
                 Some(reopened) = reopening.next() => {
                     let reopened: Result<()> = reopened;
                     if let Err(err) = reopened {
                         break Some(err.to_string());
                     }
                 }
-                // The store has a sender, so this is a death.
-                Some(Death { id, replica, reason, help }) = died.recv() => {
+                // The store holds a sender, so the channel is never closed.
+                Some(Death { id, replica, reason, fetched }) = died.recv() => {
                     if let Some(replica) = &replica {
-                        // It may have died of what it was to be closed for.
+                        // A replica can be reported twice, or fail while a request closes it.
                         if replica.is_dead.swap(true, Ordering::Relaxed) {
                             continue;
                         }
                         let (region, why) = (replica.group.region(), reason.clone());
-                        self.around.events.emit(|| Event::ReplicaReopening { region, replica: id, reason: why });
+                        self.context.events.emit(|| Event::ReplicaReopening { region, replica: id, reason: why });
                     }
-                    // Who dies of the log hears of its failure after it is noted there.
+                    // The log records its failure before any replica can fail because of it.
                     if self.log.error().is_some() {
                         break Some(reason);
                     }
-                    reopening.push(self.reopen(id, replica, help));
+                    reopening.push(self.reopen(id, replica, fetched));
                 }
                 err = self.log_failed_unnoticed() => break Some(err.to_string()),
                 never = &mut reviving => match never {},
             }
         };
-        // None of them is dropped half way: what it has opened by then would go on and nobody would stop it.
+        // Let each reopening finish. One that was dropped halfway would leave running tasks without an owner.
         self.closing.send_replace(true);
         while reopening.next().await.is_some() {}
         reason
     }
 
-    /// Waits until the log has failed, and whoever dies of that had the time to say so. Nobody does where a replica was just taken away,
-    /// or old segments are deleted, and the others write nothing.
+    /// Waits until the log has failed, and a replica has had time to report that. No replica reports it if the failed
+    /// write belonged to a dropped replica or to the deletion of segments, and the others are idle.
     async fn log_failed_unnoticed(&self) -> Error {
         let err = self.log.failed().await;
-        tokio::time::sleep(Duration::from_millis(self.around.options.retry_max_ms)).await;
+        tokio::time::sleep(Duration::from_millis(self.context.options.retry_max_ms)).await;
         err
     }
 
-    /// Opens a replica anew that has died (or could not be opened), as often as it takes; with the files that came to its help, or
-    /// that it needs to be opened at all. An error: the log has failed, or opening it once more would not help.
+    /// Reopens a replica that failed or could not be opened, and retries until it succeeds. It installs `fetched`
+    /// first, and fetches a snapshot itself if the replica needs one. An error means that the log has failed, or that a
+    /// retry would not help.
     pub(in crate::server) async fn reopen(
         self: &Arc<Self>,
         id: ReplicaId,
         dead: Option<Arc<Replica>>,
-        help: Option<Help>,
+        fetched: Option<Fetched>,
     ) -> Result<()> {
-        let reopened = self.try_reopen(id, dead, help).await;
+        let reopened = self.try_reopen(id, dead, fetched).await;
         self.replicas().end_recovery(id);
         reopened
     }
@@ -127,38 +130,38 @@ impl Store {
         self: &Arc<Self>,
         id: ReplicaId,
         dead: Option<Arc<Replica>>,
-        mut help: Option<Help>,
+        mut fetched: Option<Fetched>,
     ) -> Result<()> {
         if let Some(dead) = dead {
-            // Meanwhile it is neither dropped nor made.
+            // The lock keeps it from being dropped or created meanwhile.
             let changing = self.changing.lock().await;
-            // As long as it is not hosted it is this one's to open.
+            // While it is recovering, only this task may open it.
             self.replicas().mark_recovering(id, Some(dead.group.region()), None);
             dead.close().await;
             drop(changing);
         }
         let mut closing = self.closing.subscribe();
-        let mut pauses = self.around.options.pauses();
+        let mut backoff = self.context.options.pauses();
         loop {
-            if help.is_none() {
-                let _ = tokio::time::timeout(pauses.next_pause(), closing.wait_for(|closing| *closing)).await;
+            if fetched.is_none() {
+                let _ = tokio::time::timeout(backoff.next_pause(), closing.wait_for(|closing| *closing)).await;
             }
-            let ailment = {
+            let need = {
                 let _changing = self.changing.lock().await;
                 if *self.closing.borrow() || self.replicas().is_dropped(id) {
                     return Ok(());
                 }
-                if let Some(help) = help.take()
-                    && let Err(err) = self.put_in_place(id, help).await
+                if let Some(fetched) = fetched.take()
+                    && let Err(err) = self.install_repair(id, fetched).await
                 {
                     self.log.error().map_or(Ok(()), Err)?;
-                    // As long as the damage is there it is found again.
+                    // If the damage remains, it is found again.
                     tracing::warn!(replica = %id, %err, "a replica was not mended");
                 }
                 match self.open_replica(id).await {
                     Ok(Opened::Done | Opened::Missing | Opened::Lost) => return Ok(()),
-                    Ok(Opened::Ailing(ailment)) => ailment,
-                    // Damage does not heal: it is the node's matter, as it would have been at its start.
+                    Ok(Opened::NeedsRepair(need)) => need,
+                    // A retry does not fix damage. The node handles it, as it would at startup.
                     Err(err @ (Error::Damaged { .. } | Error::Invalid { .. })) => return Err(err),
                     Err(err) => {
                         self.log.error().map_or(Ok(()), Err)?;
@@ -170,7 +173,7 @@ impl Store {
             tokio::select! {
                 biased;
                 _ = closing.wait_for(|closing| *closing) => return Ok(()),
-                helped = self.help_closed(id, ailment) => help = helped,
+                outcome = self.fetch_for_closed(id, need) => fetched = outcome,
             }
         }
     }

@@ -1,14 +1,15 @@
-//! Keeps the log of the node short.
+//! Keeps the node's log short.
 //!
-//! A segment goes when no entry in it or before it is needed: one is that is not in files yet, or is kept for followers that lag
-//! ([`Options::raft_keep_entries`](crate::options::Options::raft_keep_entries)). So a replica to which little is written keeps all
-//! that the others have written since. When there are more segments than
-//! [`Options::log_segments`](crate::options::Options::log_segments), the replicas that need the oldest ones write what they have to
-//! files and let go of their entries there; a follower that lags behind so much gets a snapshot. Entries that are not committed, and may
-//! never be, for their group has no majority any more, are written once more behind the others; so are those that a follower needs
-//! behind a snapshot that is being sent to it.
+//! A segment is deleted when no entry in it or before it is needed. An entry is needed until it is flushed, and then
+//! for lagging followers ([`Options::raft_keep_entries`](crate::options::Options::raft_keep_entries)). So one rarely
+//! written replica retains everything that the others have written since.
 //!
-//! Not here: replicas that are closed or wait to be mended. They keep what they have.
+//! When there are more segments than [`Options::log_segments`](crate::options::Options::log_segments), the replicas
+//! that need the oldest ones flush and purge those entries. A follower that lags that far gets a snapshot. Two kinds of
+//! entries cannot be purged and are rewritten at the end of the log: uncommitted entries of a group without a majority,
+//! and entries that a follower needs after a snapshot in transfer.
+//!
+//! Not here: replicas that are closed or await repair. They keep their entries.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -21,14 +22,14 @@ use super::{State, Store};
 use crate::error::{Error, Result};
 use crate::types::ReplicaId;
 
-/// After so long it is tried again to let go of what could not go.
+/// Interval between retries for entries that could not be released.
 const AGAIN: Duration = Duration::from_secs(30);
 
 impl Store {
-    /// Looks whenever the log has a new segment. What fails is tried again with the next one.
+    /// Trims whenever the log has a new segment. Failures are retried later.
     pub async fn trim_log(&self) -> Infallible {
         let mut segments = self.log.watch_segments();
-        let options = &self.around.options;
+        let options = &self.context.options;
         let jobs = usize::try_from(options.open_jobs).unwrap_or(usize::MAX);
         let one_at_a_time = Mutex::new(());
         loop {
@@ -41,9 +42,9 @@ impl Store {
                 kept.is_err()
             });
             let kept: Vec<bool> = letting_go.buffer_unordered(jobs).collect().await;
-            // Those that were made by what was written again are no reason to look again.
+            // Segments that the rewrites created do not trigger another pass.
             segments.mark_unchanged();
-            // What is needed now may not be later.
+            // Entries that are needed now may be released later.
             let changed = match kept.contains(&true) {
                 true => timeout(AGAIN, segments.changed()).await.unwrap_or(Ok(())),
                 false => segments.changed().await,
@@ -56,10 +57,10 @@ impl Store {
 
     async fn let_go(&self, id: ReplicaId, upto: u64, one_at_a_time: &Mutex<()>) -> Result<()> {
         let replica = self.replica(id)?;
-        let options = &self.around.options;
+        let options = &self.context.options;
         let letting_go = async {
             match &replica.state {
-                // Its files may stand still until all of another replica's are here: nobody is to wait for that.
+                // Its flush may block until a repair has received all files. Do not wait for that.
                 State::Region(region) if region.is_damaged() => {
                     return Err(Error::Busy { what: format!("replica {id} is repaired") });
                 }
@@ -69,13 +70,13 @@ impl Store {
         };
         let most = match letting_go.await {
             Ok(true) => return Ok(()),
-            // No more than may be under way in a region.
+            // Rewrite at most as much as a region may have in flight.
             Ok(false) => options.region_buffer_reject_bytes.max(options.log_segment_bytes),
-            // Who is sent a snapshot needs what follows it, wherever it stands, and that may be much.
+            // A follower that receives a snapshot needs all entries after it, which may be many.
             Err(Error::Busy { .. }) => options.log_segment_bytes,
             Err(err) => return Err(err),
         };
-        // All that are written again at a time are one batch, and everybody waits for it.
+        // Concurrent rewrites would form one large batch that delays every other write.
         let _one = one_at_a_time.lock().await;
         self.log.replica(id).write_again(most).await
     }

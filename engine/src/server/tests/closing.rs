@@ -285,7 +285,7 @@ async fn closing_waits_for_a_flush_whose_caller_was_dropped() {
         let applied = store.status(Some(region(0))).unwrap()[0].applied;
         disk.begin("replicas/10/sst", Fault::Hang);
         match caller {
-            "lend" => assert!(timeout(SOON, store.lend(region(0), applied)).await.is_err()),
+            "lend" => assert!(timeout(SOON, store.lease_snapshot(region(0), applied)).await.is_err()),
             _ => assert!(timeout(SOON, store.trim_log()).await.is_err()),
         }
         let closing = store.clone();
