@@ -1,135 +1,146 @@
-//! Seedbed: a region engine; each region is a raft group with an LSM tree of its own; and materialized views that are filled and
-//! kept up to date through every failure.
+//! Seedbed's engine: tables are split into regions, and each region is a raft group with its own LSM tree. Materialized views are
+//! filled from the tables and kept up to date through failures.
 //!
-//! # The life of a statement
+//! This page follows five statements through the code. Names without a link are private to their module. The protocol that fills
+//! a view has its own page: [`fill`].
 //!
-//! `INSERT INTO flights VALUES (..)`, from the client to the files. Names without a link are private to their module.
+//! # A write
 //!
-//! 1. [`Session::execute`](frontend::Session::execute) gives the statement its deadline, [`sql::parse`] makes a
-//!    [`sql::Statement`] of the text, `Session::run` chooses what to do. Should a table turn out to be another one than it
-//!    was thought to be, `Session::again_if_changed` begins anew, as long as nothing is written.
-//! 2. `Session::insert_statement` finds the table by `Routes::table`: in the cache, or at the leader of meta, which answers
-//!    in [`meta::Service::handle`] after a ReadIndex.
-//! 3. [`sql::Values::column`] computes the cells and casts them, `insert::complete` adds the defaults
-//!    ([`sql::Evaluator::default`]) and refuses NULL where the table does. Now there are whole rows.
-//! 4. `Session::begin` numbers the statement within its session: a resent part of it will be told from a new one.
-//!    `partition::split` gives each row to its region, `Frontend::write` sends each region's rows, all regions at the same
-//!    time, in pieces that a frame can carry.
-//! 5. `Routes::region` asks whoever it takes for the region's leader, follows hints, goes through the replicas, pauses, until
-//!    there is an answer that no retry would change, or the deadline.
-//! 6. [`Router::call`](rpc::router::Router::call) calls its own node directly and the others by
-//!    [`Peers::call`](rpc::Peers::call): a checksummed frame on the connection of its [`Lane`](rpc::Lane).
-//!    There, [`rpc::serve`](rpc::serve) reads it and `node::Shared::answer` takes it to the replica.
-//! 7. `Store::write` refuses it if the replica does not lead. [`Region::admit`](region::Region::admit) waits for memory (the
-//!    node's [`Buffer`](region::Buffer)) and for a place among the writes under way,
-//!    [`Region::validate`](region::Region::validate) checks the rows and makes a [`Command`](region::command::Command) of them,
-//!    [`Group::propose`](raft::Group::propose) gives it to raft.
-//! 8. openraft appends the entry by `raft::store::Store::append`. [`ReplicaLog::append`](log::ReplicaLog::append) finds its
-//!    place in the node's one log, where it can be read at once; `log::writer::write` writes what has gathered meanwhile, of
-//!    all groups, as one batch with one fsync; then [`Flushed`](log::Flushed) resolves and raft hears of it.
-//! 9. At the same time `raft::network::Link::append_entries` sends the entry to the other replicas, where
-//!    [`Group::answer`](raft::Group::answer) takes it and answers when it is durable. With a majority it is committed;
-//!    [`ReplicaLog::save_committed`](log::ReplicaLog::save_committed) notes that, without an fsync of its own. A leader whose
-//!    own log does not get on hands over ([`Group::hand_over_when_stalled`](raft::Group::hand_over_when_stalled)).
-//! 10. `raft::machine::Driver::apply`, on each replica and in the order of the log, calls
-//!     [`Machine::apply`](raft::Machine::apply) of the [`Region`](region::Region). `Region::judge` answers a repeated
-//!     request from memory and refuses one for another schema or whose rows changed since they were read.
-//! 11. `Region::finish` does the rest in one step of the state: `State::write` gives each row its
-//!     [`Sequence`](types::Sequence) and puts it into the [`Memtable`](storage::memtable::Memtable::write), the session's
-//!     request gets its answer, the entry is noted. Then it publishes the sequence (from now on the rows are read) and says so
-//!     by [`Event::Applied`](event::Event::Applied). Raft hands the outcome to `Group::propose`, and the answer goes back the
-//!     way that the request came.
+//! `INSERT INTO flights VALUES (..)`, from the client to the files.
 //!
-//! Later, on each replica by itself:
+//! 1. [`Session::execute`](frontend::Session::execute) sets the deadline, [`sql::parse`] turns the text into a
+//!    [`sql::Statement`], and `Session::run` dispatches it. If a cached table definition turns out to be stale,
+//!    `Session::again_if_changed` restarts the statement, provided that it has written nothing.
+//! 2. `Session::insert_statement` looks up the table with `Routes::table`. On a cache miss it asks the leader of meta, which
+//!    answers in [`meta::Service::handle`] after a ReadIndex.
+//! 3. [`sql::Values::column`] evaluates and casts the values. `insert::complete` adds the defaults
+//!    ([`sql::Evaluator::default`]) and checks NOT NULL.
+//! 4. `Session::begin` numbers the statement within its session, so that regions can recognize a resent write.
+//!    `partition::split` assigns each row to its region. `Frontend::write` sends to all regions concurrently, in pieces that
+//!    fit in a frame.
+//! 5. `Routes::region` sends each piece to the region's last known leader. It follows hints, tries the other replicas and backs
+//!    off, until it has a final answer or the deadline passes.
+//! 6. [`Router::call`](rpc::router::Router::call) calls its own node directly. For another node,
+//!    [`Peers::call`](rpc::Peers::call) sends a checksummed frame on the connection of the request's [`Lane`](rpc::Lane).
+//!    There [`rpc::serve`] reads the [`Request`](protocol::Request), and `node::Shared::answer` dispatches it.
+//! 7. `Store::write` (in `server::store::handlers`) refuses the write unless the replica leads.
+//!    [`Region::admit`](region::Region::admit) waits for memory in the node's [`Buffer`](region::Buffer) and for a slot among
+//!    the writes in flight. [`Region::validate`](region::Region::validate) checks the rows and builds a
+//!    [`Command`](region::command::Command). [`Group::propose`](raft::Group::propose) gives it to raft.
+//! 8. openraft appends the entry through `raft::store::Store::append`. [`ReplicaLog::append`](log::ReplicaLog::append) adds it
+//!    to the node's shared log, where it is readable at once. `log::writer::write` writes the pending records of all groups as
+//!    one batch with one fsync. Then [`Flushed`](log::Flushed) resolves and notifies raft.
+//! 9. Meanwhile `raft::network::Link::append_entries` sends the entry to the followers.
+//!    [`Group::answer`](raft::Group::answer) acknowledges it when it is durable there, and a majority commits it.
+//!    [`ReplicaLog::save_committed`](log::ReplicaLog::save_committed) records the commit without an extra fsync. A leader whose
+//!    own log stalls transfers leadership ([`Group::hand_over_when_stalled`](raft::Group::hand_over_when_stalled)).
+//! 10. On each replica, `raft::machine::Driver::apply` calls [`Machine::apply`](raft::Machine::apply) of the
+//!     [`Region`](region::Region) in log order. `Region::judge` answers a duplicate from [`region::sessions`]. It refuses a
+//!     write for another schema version, and one whose rows have changed since they were read.
+//! 11. `Region::finish` makes all changes in one step. `State::write` gives each row a [`Sequence`](types::Sequence) and adds it
+//!     to the [`Memtable`](storage::memtable::Memtable::write), and the session records the outcome. Then the region publishes
+//!     the sequence, which makes the rows visible, and emits [`Event::Applied`](event::Event::Applied). Raft returns the outcome
+//!     to `Group::propose`, and the answer travels back to the client.
 //!
-//! 12. `region::flush::work` wakes when the memtable is full or the interval is over. [`Region::flush`](region::Region::flush)
-//!     freezes the memtable together with the side state as of that entry, and writes the rows to a Parquet file by
-//!     [`sst::write`](storage::sst::write): durable, but nobody knows of it.
-//! 13. [`Manifest::commit`](storage::manifest::Manifest::commit) makes the file, the entry and the side state durable in one
-//!     edit. `Region::publish` exchanges the [`Version`](storage::version::Version) that reads see.
-//! 14. `server::store` hears of it ([`Region::watch_flushed`](region::Region::watch_flushed)) and tells raft
-//!     ([`Group::flushed`](raft::Group::flushed)): a flush is raft's snapshot. openraft purges the log behind it
-//!     ([`ReplicaLog::purge`](log::ReplicaLog::purge)), and `log::writer::delete` removes the segments that nobody needs.
-//! 15. `region::compact::work` wakes too. [`compaction::pick`](storage::compaction::pick) chooses files,
-//!     [`Merge::retained`](storage::merge::Merge::retained) leaves out the versions that no read can see any more, and one
-//!     manifest edit puts the outputs in the place of the inputs, which go when their last reader does.
+//! Later, independently on each replica:
 //!
-//! Whoever reads a byte that is not the one that was written says so by [`Region::noticed`](region::Region::noticed); then
-//! `server::repair` gets the state of another replica and puts it in the place of the damaged files (`region::repair` has the steps).
+//! 12. `region::flush::work` wakes when the memtable is full or the flush interval has passed.
+//!     [`Region::flush`](region::Region::flush) freezes the memtable together with the replicated metadata
+//!     ([`region::side`]). [`sst::write`](storage::sst::write) writes the rows to a Parquet file, which nothing refers to yet.
+//! 13. [`Manifest::commit`](storage::manifest::Manifest::commit) records the file, the flushed entry and the metadata in one
+//!     durable edit. `Region::publish` swaps the [`Version`](storage::version::Version) that reads see.
+//! 14. `server::store::supervise` watches for flushes ([`Region::watch_flushed`](region::Region::watch_flushed)) and reports
+//!     them to raft ([`Group::flushed`](raft::Group::flushed)). The flushed state is raft's snapshot (`region::snapshot`).
+//!     openraft purges the flushed entries ([`ReplicaLog::purge`](log::ReplicaLog::purge)), and `log::writer::delete` removes
+//!     the segments that no replica needs.
+//! 15. `region::compact::work` wakes too. [`compaction::pick`](storage::compaction::pick) chooses files, and
+//!     [`Merge::retained`](storage::merge::Merge::retained) drops the versions that no read can see. One manifest edit replaces
+//!     the inputs with the outputs. An input is deleted when its last reader ends.
 //!
-//! `SELECT .. FROM flights WHERE ..`:
+//! A reader that finds damaged bytes calls [`Region::noticed`](region::Region::noticed). `server::repair` then fetches a peer's
+//! snapshot, and `region::repair` installs it in place of the damaged files.
 //!
-//! 16. `Frontend::query` plans it by [`Planner::plan`](sql::Planner::plan) and [`Planner::physical`](sql::Planner::physical);
-//!     `RegionTable::scan` keeps the conditions that regions understand and leaves out the regions that cannot match;
-//!     `RegionScan::page` asks for the first page of each region, the way of steps 5 and 6.
-//! 17. `server::store::Store::scan` makes sure by [`Group::read_index`](raft::Group::read_index) that the replica has applied
-//!     all that was answered before. [`Region::scan`](region::Region::scan) takes the visible sequence and then the version,
-//!     and reads one page through [`Version::columns`](storage::version::Version::columns): where a file has rows for itself, only
-//!     the columns that are asked for; elsewhere a [`Merge`](storage::merge::Merge) of memtables and files that lets the newest
-//!     version at or below the sequence through. Further pages of the region are read at the same sequence; DataFusion filters
-//!     again, joins, sorts and aggregates at the frontend.
-//!     A session that said `SET read_staleness` asks the nearest replica instead: one that does not lead answers by what it
-//!     heard of the leader not longer ago than that (`server::follower`).
+//! # A query
 //!
-//! `ADMIN MOVE REPLICA OF TABLE flights REGION 0 FROM NODE 2 TO NODE 4`, and likewise, without a statement, whatever is on a node
-//! that has been dead for long (`meta::detector`):
+//! `SELECT .. FROM flights WHERE ..`
 //!
-//! 18. [`meta::MetaState`] gives out a replica id that never was and starts a [`meta::Procedure`] of kind `move_replica`. Its
-//!     steps are states in the log; [`meta::Runner`] asks the nodes for each.
-//! 19. The new replica is made (`Store::create_replica`), and the region's leader sends it the log, or a snapshot where the log
-//!     does not reach back ([`Group::add_learner`](raft::Group::add_learner)). When it is as good as caught up, it gets the vote
-//!     of the old one, by way of a membership in which both have a say
-//!     ([`Group::change_members`](raft::Group::change_members)).
-//! 20. Now, and not before, the catalog has the new replica, and the statement is answered. Frontends that still ask the old
-//!     one find out by `Routes::places`. The old replica is dropped (`Store::drop_replica`) when its node is there: its id has a
-//!     tombstone and votes nowhere.
+//! 16. `Frontend::query` plans it with [`Planner::plan`](sql::Planner::plan) and [`Planner::physical`](sql::Planner::physical).
+//!     `RegionTable::scan` pushes down the conditions that regions understand, and skips the regions that cannot match.
+//!     `RegionScan::page` requests the first page of each region, as in steps 5 and 6.
+//! 17. `Store::scan` waits with [`Group::read_index`](raft::Group::read_index) until the replica has applied every acknowledged
+//!     write. [`Region::scan`](region::Region::scan) takes the visible sequence, then the version, and reads one page through
+//!     [`Version::columns`](storage::version::Version::columns). Where a file overlaps no other data, it reads only the requested
+//!     columns. Elsewhere a [`Merge`](storage::merge::Merge) of memtables and files yields each row's newest version at or below
+//!     the sequence. Later pages use the same sequence. At the frontend, DataFusion filters again, joins, sorts and aggregates.
+//!     After `SET read_staleness`, a session reads from the nearest replica, which may be a follower (`server::follower`).
 //!
-//! `CREATE MATERIALIZED VIEW delays AS SELECT carrier, avg(dep_delay) FROM flights GROUP BY carrier`, and how a row gets there:
+//! # A replica move
 //!
-//! 21. [`sql::CreateView::resolve`] takes the query apart into legs and a fold, and lays out the view's rows: a view is a table
-//!     with a [`ViewDef`](catalog::ViewDef), and steps 1 to 4 of its creation are a table's. The entry that makes it visible
-//!     starts its fill, a procedure of its own ([`meta::view`]): the view's regions hear that they are to be filled
-//!     ([`ViewChange::Begin`](protocol::region::ViewChange::Begin)), then the regions that it reads
-//!     ([`ViewChange::Attach`](protocol::region::ViewChange::Attach)).
-//! 22. From then on whoever leads such a region reads for the view (`fill`). It logs its term for the leg and says hello to
-//!     each region of the view, through the logs of both; the answers say how far each of them is. `fill::plan::next` says what is
-//!     due: a window of sequences, for those that have not got it.
-//! 23. [`Region::leg_page`](region::Region::leg_page) reads a page of what changed in the window
-//!     ([`Version::changes`](storage::version::Version::changes)), [`view::Leg::run`] filters, computes and sums up by group,
-//!     [`frontend::split`] gives each region of the view its share.
-//! 24. The share arrives as [`Command::Absorb`](region::command::Command::Absorb). `Region::apply_absorb` takes it if it begins where
-//!     the region is, adds it to the state of the groups ([`view::Fold::apply`]), and writes rows and position in one entry.
-//! 25. When all have the window, the leader logs that: the next round begins, or the leg is live and follows what is written. When
-//!     all legs are, the view's regions hear that they may be read ([`ViewChange::Ready`](protocol::region::ViewChange::Ready)), and the
-//!     catalog has the view as ready; or as failed, if a region says that it has a group which cannot be computed.
+//! `ADMIN MOVE REPLICA OF TABLE flights REGION 0 FROM NODE 2 TO NODE 4`. The replicas of a dead node move in the same way, without
+//! a statement (`meta::detector`).
 //!
-//! `CREATE INDEX by_dest ON flights (dest)`:
+//! 18. [`meta::MetaState`] allocates a new replica id and starts a [`meta::Procedure`] of kind `move_replica`. Each step is a
+//!     state in meta's log, and [`meta::Runner`] sends its requests to the nodes.
+//! 19. `Store::create_replica` creates the new replica. The region's leader sends it the log, or a snapshot if the log was purged
+//!     ([`Group::add_learner`](raft::Group::add_learner)). When it has nearly caught up, it replaces the old replica as a voter
+//!     through joint consensus ([`Group::change_members`](raft::Group::change_members)).
+//! 20. Only then does the catalog list the new replica, and the statement returns. Frontends with the old route refresh it in
+//!     `Routes::places`. `Store::drop_replica` drops the old replica when its node is reachable, and leaves a tombstone for its id.
 //!
-//! 26. It is an ALTER: the schema has the index ([`types::IndexDef`]), and each region gets it by an entry. From that entry on
-//!     `Region::judge` of step 10 finds the rows that a write replaces, and `State::write` writes the entries of the index into a
-//!     tree of its own ([`Version::indexes`](storage::version::Version)) along with the rows ([`region::index`]).
-//! 27. Whoever leads the region logs the rows of before in chunks ([`Command::Backfill`](region::command::Command::Backfill)), each
-//!     with the cursor that follows it; what was changed since it was read is left out when the chunk is applied. When all regions
-//!     are through, which a procedure of meta watches, the catalog has the index as ready.
-//! 28. A query then names it to the regions (`frontend::index`), which find keys by it, and the rows by the keys as in step 17.
+//! # A materialized view
 //!
-//! # Modules, in reading order
+//! `CREATE MATERIALIZED VIEW delays AS SELECT carrier, avg(dep_delay) FROM flights GROUP BY carrier`
 //!
-//! What they may use of each other is checked by the test `directions`.
+//! 21. [`sql::CreateView::resolve`] splits the query into legs (its scans) and a fold (its aggregation), and lays out the view's
+//!     rows. A view is a table with a [`ViewDef`](catalog::ViewDef), and meta creates it like a table. The entry that makes it
+//!     visible starts the fill's procedure ([`meta::view`]). That procedure sends
+//!     [`ViewChange::Begin`](protocol::region::ViewChange::Begin) to the view's regions, then
+//!     [`ViewChange::Attach`](protocol::region::ViewChange::Attach) to the regions that the view reads.
+//! 22. The leader of each such region now runs [`fill::run_as_leader`]. It logs an epoch for the leg, then fences each region of
+//!     the view with that epoch. Their answers are their stored positions ([`region::fill::progress`]). `fill::plan::next` chooses
+//!     the next window of sequences and the regions that need it.
+//! 23. [`Region::leg_page`](region::Region::leg_page) reads a page of the window's changes
+//!     ([`Version::changes`](storage::version::Version::changes)). [`view::Leg::run`] filters, projects and pre-aggregates them.
+//!     [`frontend::split`] divides the result among the view's regions.
+//! 24. Each share arrives as [`Command::Absorb`](region::command::Command::Absorb). `Region::apply_absorb` accepts it if it starts
+//!     at the region's position. It updates the groups ([`view::Fold::apply`]), and writes rows and position in one entry.
+//! 25. When all regions have the window, the leader logs the end of the round. The next round starts, or the leg goes live and
+//!     follows the writes. When all legs are live, [`ViewChange::Ready`](protocol::region::ViewChange::Ready) makes the view's
+//!     regions readable, and the catalog marks the view as ready. The view fails if a group cannot be computed.
 //!
-//! * [`types`], [`error`], [`event`], [`options`]: the vocabulary. Data, nothing that runs. [`metrics`] counts events.
+//! # An index
+//!
+//! `CREATE INDEX by_dest ON flights (dest)`
+//!
+//! 26. The statement is an ALTER that adds a [`types::IndexDef`] to the schema, with one entry in each region. From then on,
+//!     `Region::judge` (step 10) looks up the rows that a write replaces. `State::write` writes the index entries with the rows,
+//!     into a separate tree ([`Version::indexes`](storage::version::Version), [`region::index`]).
+//! 27. The region's leader logs the existing rows in chunks ([`fill::backfill`]), each with the cursor that follows it. Applying a
+//!     chunk skips the rows that have changed since it was read. A procedure of meta waits until all regions are complete, and then
+//!     marks the index as ready.
+//! 28. A query can then name the index in its scans (`frontend::index`). Regions look up keys in it, and read those rows as in
+//!     step 17.
+//!
+//! # Modules, bottom up
+//!
+//! A module uses only modules that come earlier in this list. The test `directions` checks that.
+//!
+//! * [`types`], [`error`], [`event`], [`options`]: plain data that all layers share. [`metrics`] counts events.
 //! * [`mod@format`]: the store's format number, and how readers treat bytes of another format.
-//! * [`disk`], [`net`], [`clock`]: the three seams to the world; everything that may differ between a machine and a simulation
-//!   of one is behind them.
-//! * [`log`]: one log per node for all groups.
+//! * [`disk`], [`net`], [`clock`]: the three interfaces to the outside world. A simulation replaces these.
+//! * [`log`]: the node's raft log, which all its groups share.
 //! * [`storage`]: the LSM tree of a replica.
-//! * [`raft`]: groups; the only place that names openraft.
-//! * [`view`]: what a materialized view does with changes of its feeders; pure.
-//! * [`region`]: a replica of a region: what an entry does, flushes, scans, snapshots.
-//! * [`meta`]: the catalog, and the procedures that change it: the state machine of group 0.
-//! * [`server`]: the node: its store, its messages, the way to its peers.
-//! * [`sql`]: what a statement means; pure.
-//! * [`frontend`]: statements of clients, through the regions.
+//! * [`catalog`]: the definitions of tables and views.
+//! * [`protocol`]: the messages between nodes.
+//! * [`rpc`]: connections, frames and calls.
+//! * [`raft`]: raft groups. It is the only module that names openraft.
+//! * [`sql`]: the meaning of a statement; pure. `sql::compat` has the workarounds for DataFusion.
+//! * [`view`]: how a materialized view turns changes into rows; pure.
+//! * [`region`]: a replica of a region: applying entries, flushes, scans, snapshots and repair.
+//! * [`meta`]: the state machine of group 0: the catalog, and the procedures that change it.
+//! * [`frontend`]: runs clients' statements against the regions.
+//! * [`fill`]: fills views and indexes, and keeps views up to date.
+//! * [`server`]: the node, which assembles all of these.
 #![warn(missing_docs)]
 
 pub mod catalog;
