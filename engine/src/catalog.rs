@@ -67,7 +67,8 @@ impl TableDef {
         if self.view.is_none() {
             return Ok(());
         }
-        let message = format!("{} is a materialized view: change what it reads, or DROP and CREATE it", self.name);
+        let message =
+            format!("{} is a materialized view: change the tables that it reads, or DROP and CREATE it", self.name);
         Err(Error::invalid(Invalid::Unsupported, message))
     }
 
@@ -354,7 +355,7 @@ impl TryFrom<Vec<Postfix>> for PartitionExpr {
         }
         match (operands.pop(), operands.pop()) {
             (Some((expr, _)), None) => Ok(expr),
-            _ => Err("a partition that is no one expression".into()),
+            _ => Err("a partition is not a single expression".into()),
         }
     }
 }

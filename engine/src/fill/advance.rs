@@ -56,7 +56,7 @@ impl Reader<'_> {
             }
             let command = Command::Advance { legs, at: self.context.clock.now() };
             if let Err(err) = self.group.propose(command.encode()).await {
-                tracing::debug!(region = %self.region.region(), %err, "how far views are was not logged");
+                tracing::debug!(region = %self.region.region(), %err, "cannot log the progress of views");
             }
         }
     }

@@ -93,7 +93,9 @@ pub(super) fn next(
         let from = match one.open(leg) {
             Some((end, _)) if *end != upto => {
                 let position = &one.position;
-                return Next::Broken(format!("region {region} is at {position}, and what is due ends at {upto}"));
+                return Next::Broken(format!(
+                    "region {region} is at {position}, but the current window ends at {upto}"
+                ));
             }
             open => open.map(|(_, key)| key.clone()),
         };
@@ -120,7 +122,7 @@ pub(super) fn stale(leg: &Leg, kept: u64, quiet: Duration, now: Timestamp, limit
     let (bytes_max, ms_max) = limits;
     let is_stale = kept > 0 && (is_over(kept, bytes_max) || is_over(age_ms, ms_max));
     is_stale.then(|| {
-        format!("keeps {kept} bytes for it since {age_ms} ms; fill_stale_bytes = {bytes_max}, fill_stale_ms = {ms_max}")
+        format!("has retained {kept} bytes for the view for {age_ms} ms; fill_stale_bytes = {bytes_max}, fill_stale_ms = {ms_max}")
     })
 }
 

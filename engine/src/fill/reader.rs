@@ -259,7 +259,9 @@ impl Reader<'_> {
         let within = Duration::from_millis(self.context.options.statement_timeout_ms);
         match self.context.frontend.ask_leader(def, &request, within).await? {
             Response::Taken(taken) => Ok(taken),
-            other => Err(Error::Unknown { message: format!("{other:?} is no answer to {}", request.kind().name()) }),
+            other => {
+                Err(Error::Unknown { message: format!("unexpected answer {other:?} to {}", request.kind().name()) })
+            }
         }
     }
 
@@ -267,7 +269,7 @@ impl Reader<'_> {
         match taken {
             Taken::Failed { message } => End::Failed(message),
             Taken::Deposed { epoch } if epoch > self.epoch => End::Over,
-            other => End::Interrupted(Error::Busy { what: format!("a batch was answered {other:?}") }),
+            other => End::Interrupted(Error::Busy { what: format!("unexpected answer to a batch: {other:?}") }),
         }
     }
 

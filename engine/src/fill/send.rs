@@ -131,7 +131,9 @@ impl Reader<'_> {
                     Ok(Shares::Large) if rows > 1 && at_once => at_once = false,
                     // A changed row counts as two: its old and its new value.
                     Ok(Shares::Large) if rows <= 1 || chunk == 1 => {
-                        return Err(End::Failed("one row's result does not fit a frame".into()));
+                        return Err(End::Failed(
+                            "the result of one row does not fit in a frame (rpc_frame_bytes)".into(),
+                        ));
                     }
                     Ok(Shares::Large) => chunk = (chunk / 2).max(1),
                 }

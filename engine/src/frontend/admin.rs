@@ -120,7 +120,7 @@ impl Frontend {
                 }
             }
             if !deadline.pause(&mut pauses).await {
-                let what = if heir.is_some() { "lead" } else { "be there" };
+                let what = if heir.is_some() { "lead" } else { "be available" };
                 let waiting_for = format!("the replica of region {} on {to} to {what}", def.id);
                 return Err(Error::Deadline { waiting_for });
             }

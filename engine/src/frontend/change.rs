@@ -67,8 +67,11 @@ impl Session {
         let mut rounds = 0;
         while !written.conflicts.is_empty() {
             if deadline.is_over() {
-                let waiting_for =
-                    format!("{} rows of table {} that others change", written.conflicts.len(), change.table);
+                let waiting_for = format!(
+                    "{} rows of table {} that other statements keep changing",
+                    written.conflicts.len(),
+                    change.table
+                );
                 return Err(written.failed(Error::Deadline { waiting_for }, false));
             }
             // The first time at once: most likely whoever was faster is done.
@@ -174,8 +177,7 @@ fn check_set_nulls(resolved: &Resolved, was: &RecordBatch, images: &[ArrayRef]) 
         let Some(was) = before.map(|at| was.column(at)) else { continue };
         if (0..image.len()).any(|row| image.is_null(row) && was.is_valid(row)) {
             let message = format!(
-                "UPDATE of column {:?} of table {} to NULL, which has merge_mode = last_non_null: NULL is what is not given \
-                 there; DELETE the row and INSERT it again",
+                "UPDATE of column {:?} of table {} to NULL: with merge_mode = last_non_null, NULL keeps the old value; DELETE the row and INSERT it again",
                 column.name, table.name
             );
             return Err(Error::invalid(Invalid::Unsupported, message));
@@ -192,8 +194,7 @@ impl super::Frontend {
         refuse_view(&table, "UPDATE or DELETE of")?;
         if table.schema.options().merge_mode == MergeMode::Append {
             let message = format!(
-                "UPDATE or DELETE of table {}, which has merge_mode = append: its rows stay as they are; TRUNCATE takes all of \
-                 them, a ttl the old ones",
+                "UPDATE or DELETE of table {}, which has merge_mode = append: its rows cannot change; TRUNCATE removes all rows, and a ttl removes old ones",
                 table.name
             );
             return Err(Error::invalid(Invalid::Unsupported, message));

@@ -103,7 +103,7 @@ impl Session {
         };
         let feeders: Tables = legs.into_iter().map(scans).collect::<DataFusionResult<_>>().map_err(invalid)?;
         let Statement::Query(query) = parse(def.sql())? else {
-            return Err(Error::invalid(Invalid::Mismatch, format!("the query of {} is none", table.name)));
+            return Err(Error::invalid(Invalid::Mismatch, format!("the definition of {} is not a query", table.name)));
         };
         // What went since then cannot be read by beginning anew.
         let kept = Arc::new(snapshot.kept());
@@ -116,7 +116,7 @@ impl Session {
         let (_, found) = frontend.query(&all, &snapshot, Duration::ZERO, deadline).await?;
         // Another check that ended meanwhile, say, had it go on.
         if frontend.positions_of(&table, deadline).await? != positions {
-            let what = format!("materialized view {}: its fill went on while it was checked", table.name);
+            let what = format!("materialized view {}: its fill resumed during the check", table.name);
             return Err(Error::Busy { what });
         }
         differences(&schema, &expected, &found)

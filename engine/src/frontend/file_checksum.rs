@@ -37,7 +37,7 @@ impl IngestedFile {
     /// The file `name` with `rows`. `format_1_rows`: the same file as a release of format 1 read it. Neither has a dictionary.
     pub fn new(name: &str, rows: &RecordBatch, format_1_rows: &RecordBatch) -> Result<IngestedFile> {
         let refused = |err: &dyn std::fmt::Display| {
-            Error::invalid(Invalid::WrongType, format!("file {name:?} has a column of a type that no table has: {err}"))
+            Error::invalid(Invalid::WrongType, format!("file {name:?} has a column of an unsupported type: {err}"))
         };
         let format_1_checksum = crc32fast::hash(&try_encode_batch(format_1_rows).map_err(|err| refused(&err))?);
         let checksum = checksum(rows).map_err(|err| refused(&err))?;

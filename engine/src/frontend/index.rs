@@ -86,7 +86,9 @@ impl Session {
             Error::Deadline { waiting_for } => {
                 let name = &table.name;
                 Error::Deadline {
-                    waiting_for: format!("all regions of {name}, so that none is altered alone: {waiting_for}"),
+                    waiting_for: format!(
+                        "all regions of {name} to be reachable, so that they are altered together: {waiting_for}"
+                    ),
                 }
             }
             err => err,

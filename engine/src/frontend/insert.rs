@@ -67,7 +67,10 @@ impl Session {
         within: Duration,
     ) -> Result<u64> {
         if file.is_empty() {
-            return Err(Error::invalid(Invalid::Request, "a file to ingest needs a name, by which it is known again"));
+            return Err(Error::invalid(
+                Invalid::Request,
+                "a file to ingest needs a name, which identifies it for deduplication",
+            ));
         }
         let batch = without_dictionaries(rows)?;
         // Of the rows as they are given: defaults may differ from time to time.
@@ -97,7 +100,7 @@ impl Session {
         let open = table.schema.columns().iter().zip(&given).position(|(column, cells)| is_open((column, cells)));
         if let Some(at) = open.filter(|_| file.is_some() && table.regions.len() > 1) {
             let message = format!(
-                "column {:?} of table {} says which region a row is in, and the file does not have it",
+                "the file lacks column {:?}, which is a partition column of table {}",
                 table.schema.columns()[at].name,
                 table.name
             );
@@ -164,7 +167,7 @@ fn read_rows(
     most: u64,
 ) -> Result<RecordBatch> {
     let unreadable = |err: &dyn std::fmt::Display| {
-        Error::invalid(Invalid::Evaluation, format!("file {file:?} is no Parquet file that can be read: {err}"))
+        Error::invalid(Invalid::Evaluation, format!("file {file:?} is not a readable Parquet file: {err}"))
     };
     let reader = reader.map_err(|err| unreadable(&err))?;
     let schema = reader.schema().clone();
@@ -220,7 +223,10 @@ fn width(given: usize, columns: usize, table: &TableDef) -> Result<()> {
     if given == columns {
         return Ok(());
     }
-    let message = format!("{given} values a row for {columns} columns of table {}; give one for each", table.name);
+    let message = format!(
+        "each row has {given} values for {columns} columns of table {}; give one value for each column",
+        table.name
+    );
     Err(Error::invalid(Invalid::Syntax, message))
 }
 
@@ -330,13 +336,17 @@ mod tests {
         assert_eq!(session.ingest_parquet("t", "a file", file.clone(), within).await.unwrap(), 2);
         assert!(rows(&session).await.contains("| 5 |    | 7 | x |"));
         let err = session.ingest_parquet("t", "half", file.slice(..file.len() / 2), within).await.unwrap_err();
-        assert!(err.to_string().starts_with("[evaluation] file \"half\" is no Parquet file"), "{err}");
+        assert!(err.to_string().starts_with("[evaluation] file \"half\" is not a readable Parquet file"), "{err}");
 
         // Its rows would be in other regions the next time, if the default was another one by then.
         let sql = "CREATE TABLE p (a INT, b INT DEFAULT 0, s STRING, PRIMARY KEY (a, b)) PARTITION ON COLUMNS (b) (b < 5, b >= 5)";
         session.execute(sql).await.unwrap();
         let err = session.ingest_parquet("p", "a file", file, within).await.unwrap_err();
-        assert!(err.to_string().starts_with("[request] column \"b\" of table p says which region"), "{err}");
+        assert!(
+            err.to_string()
+                .starts_with("[request] the file lacks column \"b\", which is a partition column of table p"),
+            "{err}"
+        );
     }
 
     #[tokio::test]
@@ -375,7 +385,7 @@ mod tests {
         assert!(refused("t", vec![("a", a(vec![Some(1), None]))]).await.starts_with("[not_null] row 2: NULL"));
         assert!(refused("t", vec![("a", a(vec![Some(1), Some(1 << 40)]))]).await.starts_with("[out_of_range] row 2: "));
         let text: ArrayRef = Arc::new(StringArray::from(vec!["one"]));
-        assert!(refused("t", vec![("a", text)]).await.starts_with("[wrong_type] 'one' is no INT"));
+        assert!(refused("t", vec![("a", text)]).await.starts_with("[wrong_type] 'one' is not a valid INT"));
         assert_eq!(rows(&session).await, "++\n++");
     }
 
@@ -392,6 +402,6 @@ mod tests {
         let writes = cluster.take_calls().iter().filter(|call| call.contains("put")).count();
         assert_eq!(writes, 2);
         let err = session.insert("t", batch(vec![("a", a()), ("s", long(40_000))])).await.unwrap_err();
-        assert!(err.to_string().contains("larger than a write may be"), "{err}");
+        assert!(err.to_string().contains("exceeds the limit"), "{err}");
     }
 }

@@ -75,7 +75,7 @@ impl Session {
             if !deadline.pause(&mut pauses).await {
                 let waiting_for = match what {
                     WaitFor::View(name) => format!("materialized view {name} to be filled"),
-                    WaitFor::Index { name, table } => format!("index {name} of {table} to have all rows"),
+                    WaitFor::Index { name, table } => format!("index {name} of {table} to be backfilled"),
                 };
                 return Err(Error::Deadline { waiting_for });
             }

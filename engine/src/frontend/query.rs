@@ -115,9 +115,8 @@ impl Frontend {
         }
         // Functions that make long texts panic where one array cannot have those of all rows: `repeat`, `lpad`.
         let batches = AssertUnwindSafe(self.collect(physical.clone())).catch_unwind().await;
-        let too_long = |_| {
-            Err(Error::invalid(Invalid::QueryTooLarge, "what the query computes is too long for one batch of rows"))
-        };
+        let too_long =
+            |_| Err(Error::invalid(Invalid::QueryTooLarge, "a result of the query is too large for one batch of rows"));
         Ok((physical.schema(), batches.unwrap_or_else(too_long)?))
     }
 
@@ -128,8 +127,9 @@ impl Frontend {
         let memory = Arc::new(QueryMemory::new(memory, self.shared.memory.clone()));
         let with_limit = |err: DataFusionError| match invalid(err) {
             Error::Invalid { code: Invalid::QueryTooLarge, .. } if memory.is_crowded() => {
-                let what =
-                    format!("the queries of this node take all that they may have: queries_memory_bytes = {together}");
+                let what = format!(
+                    "the queries on this node have reached their memory limit: queries_memory_bytes = {together}"
+                );
                 Error::Busy { what }
             }
             Error::Invalid { code: Invalid::QueryTooLarge, message } => {

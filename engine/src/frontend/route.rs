@@ -601,5 +601,5 @@ pub(super) fn all_answered<T>(answers: Vec<Result<T>>) -> Result<Vec<T>> {
 pub(super) fn mismatch(answer: &impl std::fmt::Debug) -> Error {
     let mut answer = format!("{answer:?}");
     answer.truncate(answer.char_indices().nth(80).map_or(answer.len(), |(at, _)| at));
-    Error::invalid(Invalid::Mismatch, format!("the answer is of another kind than the request: {answer}"))
+    Error::invalid(Invalid::Mismatch, format!("the answer does not match the request: {answer}"))
 }

@@ -405,7 +405,9 @@ impl RegionScan {
 
     /// The rows of a page as they come out.
     fn rows(&self, page: &ScanAnswer) -> Result<Vec<RecordBatch>> {
-        let broken = |err: &dyn fmt::Display| Error::invalid(Invalid::Mismatch, format!("a page that was read: {err}"));
+        let broken = |err: &dyn fmt::Display| {
+            Error::invalid(Invalid::Mismatch, format!("cannot decode a page of a scan: {err}"))
+        };
         if self.asked.fields().is_empty() {
             let options = RecordBatchOptions::new().with_row_count(Some(page.rows as usize));
             let batch = RecordBatch::try_new_with_options(self.schema.clone(), vec![], &options);

@@ -94,7 +94,9 @@ impl Session {
                 result => return result,
             };
             if !deadline.pause(&mut pauses).await {
-                return Err(Error::Deadline { waiting_for: format!("the tables to settle (last: {err})") });
+                return Err(Error::Deadline {
+                    waiting_for: format!("the table definitions to stop changing (last: {err})"),
+                });
             }
         }
     }
@@ -208,7 +210,7 @@ impl Session {
             let answer = self.frontend.routes().meta(request(name), deadline).await;
             match answer.result {
                 Err(err @ Error::SessionExpired { .. }) if answer.uncertain => {
-                    let message = format!("the statement may have been carried out before this: {err}");
+                    let message = format!("an earlier attempt of the statement may have taken effect: {err}");
                     return Err(Error::Unknown { message });
                 }
                 Err(Error::SessionExpired { .. }) => open.renew(name.0, deadline).await?,

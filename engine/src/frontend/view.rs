@@ -319,6 +319,6 @@ pub(super) fn refuse_view(table: &TableDef, verb: &str) -> Result<()> {
     if table.view.is_none() {
         return Ok(());
     }
-    let message = format!("{verb} {}, which is a materialized view: write to what it reads", table.name);
+    let message = format!("{verb} {}, which is a materialized view: write to the tables that it reads", table.name);
     Err(Error::invalid(Invalid::Unsupported, message))
 }

@@ -128,8 +128,7 @@ impl Frontend {
                 Some(failure) if part.rows > 0 => {
                     in_part = true;
                     let (region, all) = (part.region.id, part.chunks + part.left.len());
-                    let message =
-                        format!("region {region} has {} of {all} pieces, not the rest: {failure}", part.chunks);
+                    let message = format!("region {region} applied only {} of {all} pieces: {failure}", part.chunks);
                     failures.push(Error::Unknown { message });
                 }
                 Some(failure) => failures.push(failure),
@@ -147,8 +146,9 @@ impl Frontend {
     fn chunks(&self, images: Images) -> Result<VecDeque<Chunk>> {
         let rows = images.rows.num_rows();
         if let Some(bytes) = row_bytes(&images.rows).into_iter().find(|bytes| *bytes > ROW_BYTES) {
-            let message =
-                format!("a row of {bytes} bytes; it may have {ROW_BYTES}: keep what is longer elsewhere, or in parts");
+            let message = format!(
+                "a row has {bytes} bytes, and the limit is {ROW_BYTES}: store long values elsewhere, or split them"
+            );
             return Err(Error::invalid(Invalid::OutOfRange, message));
         }
         let most = match images.file {
@@ -167,7 +167,7 @@ impl Frontend {
                 chunks.push_back(Chunk { images, encoded });
             } else if let Some(file) = &images.file {
                 let message = format!(
-                    "file {:?} has {} bytes of rows for one region, more than a unit may have, {room}: ingest it in parts",
+                    "file {:?} has {} bytes of rows for one region, and the limit is {room}: ingest it in parts",
                     file.name,
                     encoded.len()
                 );
@@ -176,7 +176,7 @@ impl Frontend {
                 todo.push((start + len / 2, len - len / 2));
                 todo.push((start, len / 2));
             } else {
-                let message = format!("a row of {} bytes is larger than a write may be, {room} bytes", encoded.len());
+                let message = format!("a row of {} bytes exceeds the limit of {room} bytes for a write", encoded.len());
                 return Err(Error::invalid(Invalid::OutOfRange, message));
             }
         }
@@ -238,7 +238,7 @@ impl Frontend {
             let changed: BTreeSet<u32> = if rows.is_empty() {
                 return Err(Error::invalid(
                     Invalid::Mismatch,
-                    format!("region {} names no row that changed", region.id),
+                    format!("region {} reported a conflict without any changed row", region.id),
                 ));
             } else {
                 rows.into_iter().collect()
@@ -358,7 +358,7 @@ fn normalized(rows: RecordBatch) -> RecordBatch {
 
 /// The table of a statement was dropped, and there is another one of its name.
 pub(super) fn another_table(name: &str) -> Error {
-    Error::invalid(Invalid::UnknownTable, format!("table {name:?} is another one by now"))
+    Error::invalid(Invalid::UnknownTable, format!("table {name:?} was dropped and created again"))
 }
 
 impl Part<'_> {

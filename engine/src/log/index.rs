@@ -101,7 +101,10 @@ impl Index {
         match *change {
             Change::Entry(entry) => {
                 if entry.index < replica.next() {
-                    return Err(format!("entry {entry} of replica {id} follows one of index {}", replica.next() - 1));
+                    return Err(format!(
+                        "entry {entry} of replica {id} does not follow the previous index {}",
+                        replica.next() - 1
+                    ));
                 }
                 if entry.index > replica.next() {
                     // Those between stood in segments that are gone, and were purged; so were those before.
@@ -479,7 +482,7 @@ mod tests {
     fn an_entry_cannot_follow_a_later_one() {
         let mut index = index(&[(1, Change::Entry(id(0))), (1, Change::Entry(id(1)))]);
         let again = index.apply(R, &Change::Entry(id(1)), Place::default(), Payload::default());
-        assert_eq!(again, Err("entry 1.1 of replica r1 follows one of index 1".into()));
+        assert_eq!(again, Err("entry 1.1 of replica r1 does not follow the previous index 1".into()));
     }
 
     #[test]

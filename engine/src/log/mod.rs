@@ -237,7 +237,8 @@ impl ReplicaLog {
         let mut checked = Vec::with_capacity(entries.len());
         for entry in entries {
             if u32::try_from(entry.payload.len()).is_err() {
-                let message = format!("entry {} of {} bytes: at most {}", entry.id, entry.payload.len(), u32::MAX);
+                let message =
+                    format!("entry {} has {} bytes, and the limit is {}", entry.id, entry.payload.len(), u32::MAX);
                 return Flushed(Waiting::Refused(Error::invalid(Invalid::Request, message)));
             }
             let crc = crc32fast::hash(&entry.payload);
@@ -249,7 +250,7 @@ impl ReplicaLog {
             let next = core.index.next(replica);
             let gap = checked.iter().zip(next..).find(|((entry, _), due)| entry.id.index != *due);
             if let Some(((entry, _), due)) = gap {
-                hole = Some(format!("entry {} of replica {replica} where index {due} is due", entry.id));
+                hole = Some(format!("got entry {} of replica {replica}, expected index {due}", entry.id));
                 return;
             }
             for (entry, crc) in &checked {
@@ -287,7 +288,8 @@ impl ReplicaLog {
     }
 
     fn damage(&self, id: LogId, place: Place) -> Error {
-        let message = format!("offset {}: not entry {id} of replica {} as it was written", place.offset, self.replica);
+        let message =
+            format!("offset {}: entry {id} of replica {} differs from what was written", place.offset, self.replica);
         Error::Damaged { file: replay::path(&self.log.shared.dir, place.segment), message }
     }
 
@@ -337,7 +339,9 @@ impl ReplicaLog {
     /// Writes the entries once more, behind all others, if together they have at most `max_bytes`: the segments that they stood in are
     /// not needed for them any more. For a replica that can neither apply them nor let go of them.
     pub async fn write_again(&self, max_bytes: u64) -> Result<()> {
-        let busy = || Error::Busy { what: format!("the log of replica {} has changed, or is long", self.replica) };
+        let busy = || Error::Busy {
+            what: format!("the log of replica {} has changed, or is too long to rewrite", self.replica),
+        };
         if self.log.shared.core().index.bytes(self.replica) > max_bytes {
             return Err(busy());
         }

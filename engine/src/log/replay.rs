@@ -247,7 +247,7 @@ impl Replay {
     fn segment(&mut self, number: u64, bytes: &[u8], is_last: bool) -> Result<(), Damage> {
         if self.first.is_some() && number != self.current + 1 {
             let place = Place { segment: self.current + 1, offset: 0 };
-            return Err(Damage { place, what: format!("the file is missing, segment {number} is there") });
+            return Err(Damage { place, what: format!("the file is missing, but segment {number} exists") });
         }
         self.first.get_or_insert(number);
         self.current = number;
@@ -273,17 +273,19 @@ impl Replay {
         };
         let damage = |what| Err(Damage { place: Place { segment: number, offset: scan.offset }, what });
         match step {
-            Step::Bad(why) if !is_last => return damage(format!("{why}, and a later segment is there")),
+            Step::Bad(why) if !is_last => return damage(format!("{why}, and a later segment exists")),
             Step::Bad(why) if scan.cursor == Cursor::Start && number > 1 => return damage(why),
             Step::Bad(why) => {
                 let expected = scan.cursor.expected();
                 if let Some((offset, batch)) = scan.later_batch(expected) {
-                    return damage(format!("{why}, and batch {batch}, after {expected}, is there at offset {offset}"));
+                    return damage(format!(
+                        "{why}, but batch {batch}, which is later than {expected}, exists at offset {offset}"
+                    ));
                 }
             }
             Step::End if !is_last && !matches!(scan.cursor, Cursor::After(_)) => {
                 return damage(format!(
-                    "the file ends within batch {}, and a later segment is there",
+                    "the file ends within batch {}, and a later segment exists",
                     scan.cursor.expected()
                 ));
             }
@@ -296,7 +298,7 @@ impl Replay {
     fn record(&mut self, place: Place, header: &Header, is_rotten: bool) -> Result<(), String> {
         let record = header.record()?;
         if matches!(record, Record::Segment(_)) != (place.offset == 0) {
-            return Err("the record that begins a segment, and only there".into());
+            return Err("a segment header is missing or misplaced".into());
         }
         match record {
             Record::Segment(number) if number != place.segment => Err(format!("the file is segment {number}")),
@@ -317,7 +319,7 @@ impl Replay {
     fn finish(&self) -> Result<End, Damage> {
         if let Some(first) = self.first.filter(|first| *first > self.trimmed + 1) {
             let place = Place { segment: first - 1, offset: 0 };
-            return Err(Damage { place, what: format!("the file is missing, segment {first} is there") });
+            return Err(Damage { place, what: format!("the file is missing, but segment {first} exists") });
         }
         self.index.check().map_err(|(place, what)| {
             let place = place.unwrap_or(Place { segment: self.first.unwrap_or(1), offset: 0 });
@@ -489,7 +491,7 @@ mod tests {
         missing.segment(3, &sound[2], true).unwrap();
         let damage = missing.finish().unwrap_err();
         assert_eq!(damage.place, Place { segment: 1, offset: 0 });
-        assert_eq!(damage.what, "the file is missing, segment 2 is there");
+        assert_eq!(damage.what, "the file is missing, but segment 2 exists");
     }
 
     /// In each place: also where a bad record would be cut off as torn, and behind damage.

@@ -99,13 +99,13 @@ impl<'a> Scan<'a> {
         };
         if !self.cursor.admits(&header) {
             return Step::Bad(format!(
-                "a record of batch {} stands where batch {} should",
+                "found a record of batch {}, expected batch {}",
                 header.batch,
                 self.cursor.expected()
             ));
         }
         let Some(payload) = rest[HEADER..].get(..header.payload_len as usize) else {
-            return Step::Bad("the record's payload ends after the file".into());
+            return Step::Bad("the record's payload extends past the end of the file".into());
         };
         if crc32fast::hash(payload) != header.payload_crc {
             return Step::Rotten(place, header);
@@ -195,7 +195,7 @@ mod tests {
         batch(3, &mut bytes, 1, 1);
         batch(3, &mut bytes, 3, 1);
         let (scan, end) = scan(&bytes);
-        assert_eq!(end, Step::Bad("a record of batch 3 stands where batch 2 should".into()));
+        assert_eq!(end, Step::Bad("found a record of batch 3, expected batch 2".into()));
         assert_eq!(scan.later_batch(2), Some((48, 3)));
     }
 

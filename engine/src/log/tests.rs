@@ -298,7 +298,7 @@ async fn damage_before_the_last_batch_is_named_and_nothing_is_changed() {
     let expected = Error::Damaged {
         file: "log/00000000000000000001.seg".into(),
         message:
-            "offset 153: the checksum of the record's header is wrong, and batch 4, after 3, is there at offset 210"
+            "offset 153: the checksum of the record's header is wrong, but batch 4, which is later than 3, exists at offset 210"
                 .into(),
     };
     assert_eq!(err, expected);
@@ -347,7 +347,7 @@ async fn a_read_is_bounded_and_checked() {
     let err = replica.read(2..9, u64::MAX).await.unwrap_err();
     let expected = Error::Damaged {
         file: "log/00000000000000000001.seg".into(),
-        message: "offset 381: not entry 1.5 of replica r1 as it was written".into(),
+        message: "offset 381: entry 1.5 of replica r1 differs from what was written".into(),
     };
     assert_eq!(err, expected);
     assert_eq!(replica.read(6..9, u64::MAX).await.unwrap(), entries(1, 6..9));

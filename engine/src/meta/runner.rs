@@ -269,7 +269,7 @@ impl Runner {
                 let request = Request::Transfer { region, to };
                 if !matches!(timeout(self.call, self.nodes.call(from, request, self.call)).await, Ok(Ok(_))) {
                     // Whoever leads by now is looked at in the next round.
-                    tracing::debug!(%region, %from, %to, "a leader was to hand over");
+                    tracing::debug!(%region, %from, %to, "a leadership transfer for balancing failed");
                 }
             }
         }
@@ -291,7 +291,7 @@ impl Runner {
         let (dead, live): (BTreeSet<NodeId>, _) = (silent.keys().copied().collect(), detector.live());
         told.retain(|node, _| dead.contains(node));
         for (procedure, from, node) in self.machine.read(|state| hopeless(state, &dead, live)) {
-            let message = format!("node {node}, which was to get a replica, is dead");
+            let message = format!("node {node}, the target of the move, is dead");
             let error = Error::invalid(Invalid::Request, message);
             let Some(procedure) = self.machine.read(|state| state.procedure(procedure).cloned()) else { continue };
             if procedure.step == from {
@@ -304,7 +304,7 @@ impl Runner {
             let outcome = self.propose(command).await;
             let Ok(Outcome::Started { reached, .. }) = outcome else {
                 // Whatever it is, it is looked at again in the next round.
-                tracing::debug!(%region, %from, ?outcome, "a replica on a dead node is not replaced yet");
+                tracing::debug!(%region, %from, ?outcome, "a replica on a dead node cannot be replaced yet");
                 return true;
             };
             reached.into_iter().for_each(|reached| self.events.emit(|| reached.event()));
@@ -314,7 +314,7 @@ impl Runner {
             if told.insert(node, left) != Some(left) {
                 let (replicas, without_place) = left;
                 let silent_ms = u64::try_from(silent.as_millis()).unwrap_or(u64::MAX);
-                tracing::warn!(%node, silent_ms, replicas, without_place, "a node is dead: its replicas are made elsewhere");
+                tracing::warn!(%node, silent_ms, replicas, without_place, "a node is dead: its replicas will be rebuilt on other nodes");
                 self.events.emit(|| Event::NodeDead { node, silent_ms, replicas, without_place });
             }
         }
@@ -327,8 +327,8 @@ impl Runner {
 
     fn out_of_patience(&self, procedure: &Procedure, obstacle: Option<&str>) -> Progress {
         let (step, ms) = (procedure.state.step().name(), self.move_patience.as_millis());
-        let last = obstacle.unwrap_or("no node said why");
-        let message = format!("the move did not get on from {step} for {ms} ms (move_patience_ms); last: {last}");
+        let last = obstacle.unwrap_or("no node reported an error");
+        let message = format!("the move made no progress at step {step} for {ms} ms (move_patience_ms); last: {last}");
         Progress::GivenUp(Error::invalid(Invalid::Request, message))
     }
 

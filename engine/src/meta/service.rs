@@ -91,7 +91,7 @@ impl Service {
             }
             MetaRequest::FailView { view, reason } => {
                 let outcome = timeout(within, self.propose(Command::StartFail { view, reason })).await;
-                match outcome.map_err(|_| unknown("the view may be known to have failed"))?? {
+                match outcome.map_err(|_| unknown("the view's failure may have been recorded"))?? {
                     Outcome::Started { reached, .. } => {
                         self.say(reached);
                         Ok(MetaAnswer::Controlled)
@@ -121,7 +121,7 @@ impl Service {
             }
             MetaRequest::LoseReplica { replica } => {
                 let outcome = timeout(within, self.propose(Command::Lose { replica })).await;
-                match outcome.map_err(|_| unknown("the replica may be known to be lost"))?? {
+                match outcome.map_err(|_| unknown("the replica's loss may have been recorded"))?? {
                     Outcome::Lost => Ok(MetaAnswer::Lost),
                     outcome => Err(unexpected(outcome)),
                 }
@@ -169,7 +169,7 @@ impl Service {
             Ok(Ok(Decision::Joined(first))) => Ok(MetaAnswer::Joined(first)),
             Ok(Err(error)) => Err(error),
             Err(_) => Err(match waiting {
-                Waiting::Proposal => unknown("the statement was not decided in time and may go on"),
+                Waiting::Proposal => unknown("the statement did not finish in time and may still complete"),
                 Waiting::Others(by) => busy(by),
             }),
         }
@@ -214,7 +214,9 @@ impl Service {
         }
         match self.machine.read(|state| state.answer(request).cloned()) {
             Some(Answer::Decided(decision)) => decision,
-            Some(Answer::Running(_)) | None => Err(unknown("it was decided, and how is forgotten already")),
+            Some(Answer::Running(_)) | None => {
+                Err(unknown("the statement finished, but its result is no longer remembered"))
+            }
         }
     }
 
@@ -270,7 +272,7 @@ fn unknown(message: &str) -> Error {
 }
 
 fn busy(by: ProcedureId) -> Error {
-    Error::Busy { what: format!("procedure {by} of another statement is busy with the table") }
+    Error::Busy { what: format!("the table is locked by procedure {by} of another statement") }
 }
 
 /// The error in an outcome that answers no statement by itself.
@@ -278,6 +280,6 @@ fn unexpected(outcome: Outcome) -> Error {
     match outcome {
         Outcome::Refused(error) | Outcome::Decided(Err(error)) => error,
         Outcome::NoCluster => Error::Busy { what: "the cluster is being bootstrapped".to_string() },
-        outcome => unknown(&format!("meta answered {outcome:?} to another request")),
+        outcome => unknown(&format!("unexpected answer from meta: {outcome:?}")),
     }
 }

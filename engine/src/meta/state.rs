@@ -332,7 +332,8 @@ impl MetaState {
         if let Some(known) = self.statements.get(&request) {
             if known.verb != verb || known.name != name {
                 let (session, number) = request;
-                let message = format!("statement {number} of session {session} was another one: number it anew");
+                let message =
+                    format!("statement {number} of session {session} was a different statement: use a new number");
                 return Outcome::Refused(Error::invalid(Invalid::Request, message));
             }
             return match &known.answer {

@@ -249,7 +249,7 @@ impl Group {
         }
         if !self.standing().membership.voters.iter().all(|set| set.contains(&to)) {
             // Where nobody else has a vote either, the region would have no leader for ever.
-            let message = format!("replica {to} has no vote in region {region}");
+            let message = format!("replica {to} is not a voter in region {region}");
             return Err(Error::invalid(Invalid::Mismatch, message));
         }
         self.events.emit(|| Event::TransferStarted { region, from, to });
@@ -288,15 +288,15 @@ impl Group {
         let (joins, node) = change.joins;
         let changes = match decide(seen, self.is_close(joins, seen.log_id)) {
             // It stands in the log here; it is so when it is committed.
-            Step::Done if standing.applied < seen.log_id => return busy("its members are being changed".into()),
+            Step::Done if standing.applied < seen.log_id => return busy("a membership change is in progress".into()),
             Step::Done => return Ok(()),
-            Step::Behind => return busy(format!("replica {joins} is behind")),
+            Step::Behind => return busy(format!("replica {joins} has not caught up")),
             Step::Refused => {
-                let message = format!("region {} has the members {seen:?}, which {change:?} is not of", self.region);
+                let message = format!("region {} has the members {seen:?}, which do not match {change:?}", self.region);
                 return Err(Error::invalid(Invalid::Mismatch, message));
             }
             Step::Votes => {
-                let message = format!("replica {joins} of region {} has a vote", self.region);
+                let message = format!("replica {joins} of region {} is already a voter", self.region);
                 return Err(Error::invalid(Invalid::Request, message));
             }
             Step::Add { strays } => {
@@ -310,7 +310,7 @@ impl Group {
                     && let Some(heir) = heir(&self.followers(), self.stall.patience())
                 {
                     self.transfer(heir).await?;
-                    return busy(format!("leader {} hands over before it leaves", self.replica));
+                    return busy(format!("leader {} is transferring leadership before it leaves", self.replica));
                 }
                 ChangeMembers::ReplaceAllVoters(voters.iter().map(|id| id.0).collect())
             }
@@ -449,7 +449,7 @@ impl Group {
     /// have, nor what somebody needs behind a snapshot that is being sent (`Busy`). Whether files have all of them.
     pub async fn purge(&self, upto: u64) -> Result<bool> {
         if self.needs_log() {
-            return Err(Error::Busy { what: format!("replica {} sends a snapshot", self.replica) });
+            return Err(Error::Busy { what: format!("replica {} is sending a snapshot", self.replica) });
         }
         let Some(flushed) = self.machine.flushed().0 else { return Ok(false) };
         let mut metrics = self.raft.metrics();
@@ -514,7 +514,7 @@ impl Group {
                 return err.to_string();
             }
             if metrics.changed().await.is_err() {
-                return "its core ended".into();
+                return "its raft task ended".into();
             }
         }
     }
@@ -600,6 +600,6 @@ fn fatal(_: Fatal<Types>) -> Error {
 }
 
 fn raft_error(err: &RaftError<Types>) -> Error {
-    tracing::debug!(%err, "a replica that stopped was asked");
+    tracing::debug!(%err, "a request reached a stopped replica");
     Error::Stopped
 }

@@ -136,7 +136,9 @@ impl Link {
                     (offset, bytes) = (offset + len as u64, bytes.slice(len..));
                     (attempt, pauses) = (1, options.pauses());
                 }
-                Ok(Progress::Installed(_)) => return Err(broken("the snapshot was ended by one of its pieces")),
+                Ok(Progress::Installed(_)) => {
+                    return Err(broken("the receiver ended the snapshot before its last piece"));
+                }
                 Err(err) if attempt == ATTEMPTS => return Err(err),
                 Err(_) => {
                     attempt += 1;
@@ -173,7 +175,7 @@ impl Link {
             let (len, bytes) = (head.len() as u64, head.slice(offset..end));
             let begin = Piece::Begin { transfer, len, offset: offset as u64, bytes };
             let Progress::Next = self.call_paced(RaftVerb::Snapshot, &begin, pace).await? else {
-                return Err(broken("the snapshot was ended by its first message"));
+                return Err(broken("the receiver ended the snapshot at its first message"));
             };
             offset = end;
         }
@@ -190,7 +192,8 @@ impl Link {
                 let is_whole = offset + bytes.len() as u64 != file.len || hasher.clone().finalize() == file.checksum;
                 if bytes.is_empty() || !is_whole {
                     // Whoever receives it would refuse it, again and again.
-                    let message = "it was to be sent and is not as it was written".to_string();
+                    let message =
+                        "its content changed after it was written (found while sending a snapshot)".to_string();
                     let err = Error::Damaged { file: file.path.clone(), message };
                     machine.found_damaged(err.clone());
                     return Err(broken(&err));
@@ -207,7 +210,7 @@ impl Link {
                 feeding.done();
                 Ok(SnapshotResponse::new(super::types::raft_vote(vote)))
             }
-            Progress::Next => Err(broken("the snapshot was not installed by its last message")),
+            Progress::Next => Err(broken("the receiver did not install the snapshot after its last message")),
         }
     }
 }
@@ -421,14 +424,13 @@ impl Arriving {
     async fn take(&mut self, meta: &SnapshotFile, offset: u64, bytes: Bytes) -> Result<()> {
         let (len, path) = (bytes.len() as u64, &meta.path);
         if self.is_lost {
-            return Err(Error::Unknown { message: format!("{path} was lost in part: it has to be sent anew") });
+            return Err(Error::Unknown { message: format!("part of {path} was lost: the file must be sent again") });
         }
         // Else it was here before, by a connection that was given up.
         if offset + len > self.len {
             if offset > self.len || offset + len > meta.len {
                 let (there, all) = (self.len, meta.len);
-                let message =
-                    format!("a file of the snapshot with {all} bytes goes on at {offset}, and not at {there}");
+                let message = format!("a snapshot file of {all} bytes continues at offset {offset}, expected {there}");
                 return Err(Error::Unknown { message });
             }
             // A retry may be cut into other pieces than the attempt that arrived.
@@ -581,7 +583,7 @@ async fn remove(disk: &dyn Disk, given_up: Option<Arc<Incoming>>) {
 }
 
 fn given_up() -> Error {
-    Error::Unknown { message: "the snapshot was given up for a newer one".into() }
+    Error::Unknown { message: "the snapshot was aborted in favor of a newer one".into() }
 }
 
 /// A message as it travels between replicas.

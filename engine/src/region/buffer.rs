@@ -134,7 +134,7 @@ impl Part {
                 return Err(self.refused(bytes, what));
             }
             Some(Verdict::Crowded(queued)) => {
-                let what = format!("{queued} writes to region {region} wait for the write buffer already");
+                let what = format!("{queued} writes to region {region} are already waiting for the write buffer");
                 return Err(self.refused(bytes, what));
             }
             Some(Verdict::Stalled(ticket, scope)) => (place(ticket), scope),
@@ -284,7 +284,7 @@ mod tests {
         let refused = part.write(1_000, LONG, pending());
         part.holds(990, 0);
         let err = refused.await.map(drop).unwrap_err();
-        assert_eq!((err.code(), err.to_string().contains("refuses above 1000")), ("busy", true), "{err}");
+        assert_eq!((err.code(), err.to_string().contains("rejected above 1000")), ("busy", true), "{err}");
 
         let waiting = [waits(&part, 5).await, waits(&part, 5).await];
         part.close();

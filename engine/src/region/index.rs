@@ -201,12 +201,12 @@ impl Region {
         let damaged = |message: String| Error::Damaged { file: "log".into(), message };
         let version = self.version();
         let Some(tree) = version.indexes.get(&chunk.index) else {
-            return Err(damaged(format!("a chunk for index {}, which is not there", chunk.index)));
+            return Err(damaged(format!("a backfill chunk names index {}, which does not exist", chunk.index)));
         };
         let entries =
             decode_batch(&chunk.entries, &tree.schema().to_arrow()).map_err(|err| damaged(err.to_string()))?;
         if entries.num_rows() != chunk.sequences.len() {
-            return Err(damaged("a chunk of an index has another number of sequences than of entries".into()));
+            return Err(damaged("a backfill chunk has different numbers of sequences and entries".into()));
         }
         let keys = row_keys(&entries, tree.schema());
         let newest = version.newest(&keys, Sequence(u64::MAX)).await?;

@@ -212,7 +212,7 @@ impl Region {
         }
         Region::open(spec.clone()).await?.ok_or_else(|| Error::Damaged {
             file: spec.folder,
-            message: "its manifest was written and is not there".into(),
+            message: "its manifest is missing right after it was written".into(),
         })
     }
 
@@ -228,7 +228,10 @@ impl Region {
         let schema = Arc::new(table.schema.clone());
         // It could be run when it was made: by another version of the engine. The node goes on, and the view can be dropped.
         let program = compiled(&table).map_err(|err| Error::Busy {
-            what: format!("the query of materialized view {} cannot be run: {err}; DROP it, or go back", table.name),
+            what: format!(
+                "the query of materialized view {} cannot be run: {err}; DROP the view, or run the previous release",
+                table.name
+            ),
         })?;
         let mut ssts = Vec::with_capacity(state.files.len());
         let mut damage = Vec::new();
@@ -349,8 +352,10 @@ impl Region {
             Err(TryAcquireError::NoPermits) => {
                 let busy = || {
                     let most = self.spec.options.write_window;
-                    let what =
-                        format!("{most} writes (write_window) to region {} are under way, and others wait", self.id);
+                    let what = format!(
+                        "{most} writes (write_window) to region {} are in flight, and more are waiting",
+                        self.id
+                    );
                     Error::Busy { what }
                 };
                 let _queued = self.queue.try_acquire().map_err(|_| busy())?;

@@ -339,7 +339,7 @@ impl fmt::Display for Full {
             f,
             "the write buffer of the {scope} is full: {used} bytes are in memory, writes of {waiting} bytes wait, "
         )?;
-        write!(f, "and it refuses above {limit}")
+        write!(f, "and writes are rejected above {limit}")
     }
 }
 

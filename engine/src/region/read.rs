@@ -89,7 +89,7 @@ impl Region {
     /// One page of what changed behind `since`.
     async fn scan_changes(&self, version: &Version, since: Sequence, scan: &Scan, limit: Limit) -> Result<ScanAnswer> {
         if since > scan.upto {
-            let message = format!("what changed behind {since} is asked for as of {}, which is before", scan.upto);
+            let message = format!("the changes after {since} were requested as of the earlier sequence {}", scan.upto);
             return Err(Error::invalid(Invalid::Request, message));
         }
         if since < version.readable() {

@@ -110,7 +110,7 @@ impl Region {
         }
         let snapshot = self.build_snapshot().await?;
         if snapshot.last < from {
-            let what = format!("replica {} of region {} has not come to {from:?}", self.spec.replica, self.id);
+            let what = format!("replica {} of region {} has not reached {from:?}", self.spec.replica, self.id);
             return Err(Error::Busy { what });
         }
         Ok(snapshot)
@@ -202,7 +202,7 @@ impl Region {
     }
 
     fn being_repaired(&self, file: &str) -> Error {
-        let what = format!("replica {} of region {} is repaired: {file} is damaged", self.spec.replica, self.id);
+        let what = format!("replica {} of region {} is being repaired: {file} is damaged", self.spec.replica, self.id);
         Error::Busy { what }
     }
 
@@ -293,7 +293,7 @@ impl Repair {
         match header.past.flushed {
             Some(last) if index(Some(last)) >= index(flushed) => Ok(Repair { spec, manifest, header, last }),
             last => {
-                let what = format!("the state of another replica is as of {last:?}, older than {flushed:?}");
+                let what = format!("the peer's snapshot is as of {last:?}, which is older than {flushed:?}");
                 Err(Error::Busy { what })
             }
         }
@@ -312,7 +312,7 @@ impl Repair {
     /// Replaces the replica's state with the snapshot. `files` are the paths of the received files, which are durable.
     pub async fn install(mut self, files: &[String]) -> Result<()> {
         if self.header.files.len() != files.len() {
-            return Err(Error::Unknown { message: "the state of another replica came without its files".into() });
+            return Err(Error::Unknown { message: "the peer's snapshot arrived without all its files".into() });
         }
         let (disk, folder) = (self.spec.disk.as_ref(), &self.spec.folder);
         let mut add = Vec::with_capacity(files.len());

@@ -96,7 +96,7 @@ impl Side {
         if bytes.is_empty() {
             return Ok(Side::default());
         }
-        format::decode(bytes, "the side state in a manifest")
+        format::decode(bytes, "the replicated metadata in a manifest")
     }
 
     /// Mixes an entry and its outcome into the digest.

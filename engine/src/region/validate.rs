@@ -18,7 +18,7 @@ impl Region {
             let state = self.state.lock().expect("no panic holds the lock");
             if state.table.view.is_some() {
                 let name = &state.table.name;
-                let message = format!("{name} is a materialized view: write to what it reads");
+                let message = format!("{name} is a materialized view: write to the tables that it reads");
                 return Err(Error::invalid(Invalid::Unsupported, message));
             }
         }
@@ -29,7 +29,7 @@ impl Region {
             Ordering::Less => 0,
             Ordering::Greater => {
                 let (version, here) = (write.schema_version, schema.version);
-                let what = format!("region {} has version {here} of its columns and not yet {version}", self.id);
+                let what = format!("region {} is at schema version {here} and has not reached {version}", self.id);
                 return Err(Error::Busy { what });
             }
         };
@@ -97,10 +97,10 @@ fn check_rows(schema: &Schema, write: &WriteRequest) -> Result<u64> {
     if schema.options().merge_mode == MergeMode::Append
         && (!write.expected.is_empty() || write.ops.contains(&(Op::Delete as u8)))
     {
-        return Err(wrong("a table that appends replaces and deletes no rows".into()));
+        return Err(wrong("a table with merge_mode = append cannot replace or delete rows".into()));
     }
     if let Some(byte) = write.ops.iter().find(|byte| Op::from_byte(**byte).is_none()) {
-        return Err(wrong(format!("{byte} is no op")));
+        return Err(wrong(format!("{byte} is not a valid operation")));
     }
     for (at, column) in schema.columns().iter().enumerate() {
         let cells = rows.column(at);

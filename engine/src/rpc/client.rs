@@ -163,7 +163,7 @@ impl Link {
         let Ok(Ok(_place)) = window.await else {
             let (window, peer) = (self.options.rpc_window, self.peer);
             return Err(Error::Deadline {
-                waiting_for: format!("a place among the {window} requests under way to node {peer}"),
+                waiting_for: format!("a slot among the {window} requests in flight to node {peer}"),
             });
         };
         let (ticket, answer) = self.enqueue(kind, body, deadline);
@@ -283,7 +283,11 @@ impl Link {
         // The call is missing if its caller stopped waiting.
         let Some(call) = call else { return Ok(()) };
         let answer = if call.kind != kind || call.unsent.is_some() {
-            Err(Malformed::Protocol(format!("call {id} is a {}, the answer is to a {}", call.kind.name(), kind.name())))
+            Err(Malformed::Protocol(format!(
+                "call {id} has kind {}, but its answer has kind {}",
+                call.kind.name(),
+                kind.name()
+            )))
         } else {
             decode(body)
         };
@@ -355,7 +359,7 @@ impl Link {
         loop {
             self.silent.notified().await;
             if self.state().is_dead {
-                let message = format!("nothing was heard for {} ms", self.options.rpc_timeout_ms);
+                let message = format!("nothing was received for {} ms", self.options.rpc_timeout_ms);
                 return Broken::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, message));
             }
         }
@@ -431,7 +435,7 @@ impl Ticket<'_> {
             let message = format!("node {} did not answer within {} ms", link.peer, within.as_millis());
             return Error::Unknown { message };
         }
-        Error::Deadline { waiting_for: format!("a connection to node {} that takes the request", link.peer) }
+        Error::Deadline { waiting_for: format!("a connection to node {}", link.peer) }
     }
 }
 

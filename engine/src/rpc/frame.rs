@@ -109,11 +109,11 @@ pub(super) enum Frame {
 /// Why bytes are not a frame. The stream cannot be used any further.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Malformed {
-    #[error("its first byte is {0:#04x}, this node speaks {VERSION:#04x}")]
+    #[error("its first byte is {0:#04x}, but this node's protocol version is {VERSION:#04x}")]
     Version(u8),
     #[error("the header's checksum is wrong")]
     HeaderChecksum,
-    #[error("the header is none that this node knows: flags {flags}, kind {kind}, lane {lane}")]
+    #[error("unknown header: flags {flags}, kind {kind}, lane {lane}")]
     Header { flags: u8, kind: u8, lane: u8 },
     #[error("a frame of {len} bytes; rpc_frame_bytes = {limit}")]
     TooLarge { len: u64, limit: u64 },
@@ -137,7 +137,7 @@ impl Malformed {
 pub(super) enum Broken {
     #[error("the stream is malformed: {0}")]
     Malformed(#[from] Malformed),
-    #[error("at this address is {node} of cluster {cluster:?}: see `cluster` and `nodes` in the configuration")]
+    #[error("this address belongs to {node} of cluster {cluster:?}: see `cluster` and `nodes` in the configuration")]
     Stranger { cluster: String, node: NodeId },
     #[error("{0}")]
     Io(#[from] io::Error),
@@ -260,7 +260,7 @@ impl Frame {
 impl fmt::Display for Frame {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Frame::Hello { cluster, node, .. } => write!(f, "a hello of node {node} of cluster {cluster:?}"),
+            Frame::Hello { cluster, node, .. } => write!(f, "a handshake from node {node} of cluster {cluster:?}"),
             Frame::Request { kind, .. } => write!(f, "a request of kind {}", kind.name()),
             Frame::Answer { kind, .. } => write!(f, "an answer of kind {}", kind.name()),
         }
@@ -273,7 +273,7 @@ pub(super) fn encode(message: &impl Serialize, limit: u64) -> Result<Bytes> {
         .map_err(|err| Error::invalid(Invalid::Request, format!("the message cannot be encoded: {err}")))?;
     let len = (HEADER_BYTES + body.len()) as u64;
     if len > limit || body.len() > u32::MAX as usize {
-        let message = format!("the message takes a frame of {len} bytes; rpc_frame_bytes = {limit}");
+        let message = format!("the message needs a frame of {len} bytes; rpc_frame_bytes = {limit}");
         return Err(Error::invalid(Invalid::Request, message));
     }
     Ok(body.into())
@@ -464,7 +464,7 @@ mod tests {
     #[test]
     fn a_message_that_is_too_large_is_refused_before_it_is_sent() {
         let err = encode(&vec![0u8; 100], 100).unwrap_err();
-        assert_eq!(err.to_string(), "[request] the message takes a frame of 129 bytes; rpc_frame_bytes = 100");
+        assert_eq!(err.to_string(), "[request] the message needs a frame of 129 bytes; rpc_frame_bytes = 100");
         assert!(encode(&vec![0u8; 100], 129).is_ok());
     }
 

@@ -143,9 +143,12 @@ impl Session {
                 let _ = answers.send((hello, place));
                 // Discard the peer's requests. It disconnects when it has read the reply.
                 let _ = timeout(rpc_timeout, async { while let Ok(Some(_)) = frames.next().await {} }).await;
-                return Err(Malformed::Protocol(format!("{node} of cluster {cluster:?} means {to} of it")).into());
+                return Err(Malformed::Protocol(format!(
+                    "{node} of cluster {cluster:?} expected {to} of that cluster at this address"
+                ))
+                .into());
             }
-            Ok(Ok(Some(frame))) => return Err(Malformed::unexpected(&frame, "a hello").into()),
+            Ok(Ok(Some(frame))) => return Err(Malformed::unexpected(&frame, "a handshake").into()),
             Ok(Ok(None)) => return Ok(()),
             Ok(Err(broken)) => return Err(broken),
             Err(_) => return Err(Broken::Io(std::io::ErrorKind::TimedOut.into())),
@@ -154,7 +157,11 @@ impl Session {
             false => None,
             true => match self.clients.clone().try_acquire_owned() {
                 Ok(place) => Some(place),
-                Err(_) => return Err(Malformed::Protocol(format!("there are {CLIENTS} other clients")).into()),
+                Err(_) => {
+                    return Err(
+                        Malformed::Protocol(format!("the limit of {CLIENTS} client connections is reached")).into()
+                    );
+                }
             },
         };
         // In a `FuturesUnordered` the timer is polled only when it is due. Each poll of a simulated timer registers
@@ -244,7 +251,7 @@ impl Work {
         let within = self.deadline.saturating_duration_since(Instant::now());
         let answer: Result<Response> = if within.is_zero() {
             // The caller has timed out. Running the request now would only surprise it.
-            Err(Error::Deadline { waiting_for: "its turn at the peer".into() })
+            Err(Error::Deadline { waiting_for: "the peer to start the request".into() })
         } else {
             self.handler.handle(self.from, self.request, within).await
         };

@@ -69,7 +69,7 @@ impl Shared {
         let done = timeout(within, store.change(region, command)).await;
         if !matches!(done, Ok(Ok(()))) {
             // The next time, here or at the next leader.
-            tracing::debug!(%region, ?done, "rows did not expire");
+            tracing::debug!(%region, ?done, "cannot expire rows");
         }
     }
 

@@ -88,7 +88,7 @@ impl Follower {
             Err(err) => {
                 let reason = err.to_string();
                 events.emit(|| Event::FollowerReadRefused { region, replica, reason });
-                let what = format!("replica {replica} of region {region} cannot know what is committed ({err})");
+                let what = format!("replica {replica} of region {region} cannot learn the commit index ({err})");
                 Err(Error::Busy { what })
             }
         }
@@ -101,7 +101,7 @@ impl Follower {
         let asked = Moment::now(clock);
         let committed = match router.call(leader, Request::ReadIndex { region }, within).await? {
             Response::ReadIndex(committed) => committed,
-            _ => return Err(Error::invalid(crate::error::Invalid::Mismatch, "another answer than to read_index")),
+            _ => return Err(Error::invalid(crate::error::Invalid::Mismatch, "unexpected answer to read_index")),
         };
         {
             let mut heard = self.heard.lock().expect("no panic holds the lock");

@@ -70,7 +70,7 @@ impl Identity {
         if let Some(name) =
             taken.iter().find(|name| !name.ends_with(".tmp") && *name != FORMAT && *name != "lost+found")
         {
-            let message = format!("the store is not empty (it holds {name:?}); a store is made once, on an empty disk");
+            let message = format!("the store is not empty (it holds {name:?}); a new store needs an empty folder");
             return Err(Error::invalid(Invalid::Mismatch, message));
         }
         Ok(())
@@ -114,8 +114,7 @@ impl Identity {
         let identity = Identity::read(disk).await?.ok_or_else(|| Error::Damaged {
             file: IDENTITY.into(),
             message:
-                "it is missing: this folder is no store. Is its disk mounted? `seedbed init` makes it one for a new cluster, \
-                 `seedbed join` only for a node whose store is lost for good"
+                "it is missing, so this folder is not a store. Is its disk mounted? Use `seedbed init` for a new cluster, and `seedbed join` only if the node's store is permanently lost"
                     .into(),
         })?;
         if (identity.cluster.as_str(), identity.node) != (cluster, node) {
@@ -144,7 +143,7 @@ pub async fn check_format(disk: &dyn Disk) -> Result<Option<u32>> {
     let text = String::from_utf8_lossy(&bytes);
     let number = text.lines().next().unwrap_or_default().trim();
     if !number.bytes().all(|digit| digit.is_ascii_digit()) || number.bytes().all(|digit| digit == b'0') {
-        let message = "its first line is no format number; every node of one release has the same file".into();
+        let message = "its first line is not a format number; every node of one release has the same file".into();
         return Err(Error::Damaged { file: FORMAT.into(), message });
     }
     match number.parse() {

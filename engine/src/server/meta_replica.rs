@@ -116,7 +116,7 @@ impl MetaReplica {
     pub fn reaches(&self, purged: Option<LogId>) -> Result<()> {
         let flushed = self.flushed.borrow().map(|flushed| flushed.index);
         let Some(purged) = purged.filter(|purged| Some(purged.index) > flushed) else { return Ok(()) };
-        let message = format!("it is missing, or older than entry {purged}, behind which the log begins");
+        let message = format!("it is missing, or older than entry {purged}, after which the log starts");
         Err(Error::Damaged { file: path(&self.spec.folder), message })
     }
 
@@ -340,9 +340,9 @@ impl RaftMachine for MetaReplica {
         // Checked before it takes the place of what is there.
         let stored: Stored = load(disk, &received).await?.ok_or_else(|| Error::Damaged {
             file: received.clone(),
-            message: "it was written and is not there".into(),
+            message: "it is missing right after it was written".into(),
         })?;
-        let nothing = || Error::Damaged { file: received.clone(), message: "it is as of no entry".into() };
+        let nothing = || Error::Damaged { file: received.clone(), message: "it names no log entry".into() };
         let last = stored.last.ok_or_else(nothing)?;
         MetaState::decode(&stored.machine)?;
         disk.rename(&received, &path).await.map_err(|err| Error::io(&err, &path))?;

@@ -118,13 +118,15 @@ impl Node {
         let patience = Duration::from_millis(options.rpc_timeout_ms).min(within / 2);
         // (Whoever runs answers this, also one that is opening its store.)
         if peers.call(config.node, Request::Metrics, patience).await.is_ok() {
-            let message = format!("{} runs, and has a store: only one that is lost can be replaced", config.node);
+            let message = format!("{} is running and has a store: only a lost store can be replaced", config.node);
             return Err(Error::invalid(Invalid::Mismatch, message));
         }
         let others: Vec<NodeId> = config.nodes.keys().copied().filter(|node| *node != config.node).collect();
         if others.is_empty() {
-            let message =
-                format!("the configuration names no node but {}: who joins a cluster asks the others", config.node);
+            let message = format!(
+                "the configuration names only {}: joining a cluster needs the address of another node",
+                config.node
+            );
             return Err(Error::invalid(Invalid::Mismatch, message));
         }
         let router = Arc::new(Router::of_client(peers));
@@ -138,7 +140,7 @@ impl Node {
     pub async fn run(config: NodeConfig, seams: Seams, started: impl FnOnce(Node) + Send) -> Result<(), Stop> {
         let events = seams.events.clone();
         let ended = Node::run_boxed(config, seams, Box::new(started)).await;
-        let reason = ended.as_ref().err().map_or_else(|| "asked to".to_string(), Error::to_string);
+        let reason = ended.as_ref().err().map_or_else(|| "shutdown requested".to_string(), Error::to_string);
         events.emit(|| Event::NodeStopped { reason });
         ended.map_err(Stop)
     }
@@ -160,7 +162,7 @@ impl Node {
         let identity = Identity::load(seams.disk.as_ref(), &config.cluster, config.node).await?;
         if format != Some(STORE_FORMAT) {
             identity.upgrade(seams.disk.as_ref()).await?;
-            tracing::info!(node = %config.node, from = format.unwrap_or(1), to = STORE_FORMAT, "the store is upgraded");
+            tracing::info!(node = %config.node, from = format.unwrap_or(1), to = STORE_FORMAT, "upgraded the store");
         }
         let incarnation = next_incarnation(seams.disk.as_ref()).await?;
         let listener = seams.net.listen(&config.listen).await;
@@ -277,7 +279,7 @@ impl Shared {
                 Err(err @ Error::Invalid { .. }) => break Err(err),
                 Err(err) => err.to_string(),
             };
-            tracing::warn!(node = %self.config.node, %reason, "the store is opened anew");
+            tracing::warn!(node = %self.config.node, %reason, "reopening the store");
             tokio::time::sleep(pauses.next_pause()).await;
         };
         serving.abort();
@@ -296,7 +298,7 @@ impl Shared {
                 let mut pauses = self.config.options.pauses();
                 let reporting = async {
                     while let Err(err) = self.frontend.ask_meta(MetaRequest::LoseReplica { replica }, within).await {
-                        tracing::warn!(%replica, %err, "meta does not know yet that a replica is lost");
+                        tracing::warn!(%replica, %err, "cannot report a lost replica to meta yet");
                         tokio::time::sleep(pauses.next_pause()).await;
                     }
                 };
@@ -329,7 +331,7 @@ impl Shared {
                 // With what stands around them.
                 if rows.len() as u64 + 1_024 > most {
                     let message = format!(
-                        "the result has {} bytes, an answer {most} at most (rpc_frame_bytes): read it in parts",
+                        "the result has {} bytes, and the limit is {most} (rpc_frame_bytes): read it in parts",
                         rows.len()
                     );
                     return Err(Error::invalid(Invalid::QueryTooLarge, message));
@@ -447,7 +449,7 @@ impl Handler for Shared {
         // Nobody waits for the answer after that; what was proposed may still be applied.
         match tokio::time::timeout(within, self.answer(request, within)).await {
             Ok(answer) => answer,
-            Err(_) => Err(Error::Unknown { message: format!("{} was not done within {within:?}", kind.name()) }),
+            Err(_) => Err(Error::Unknown { message: format!("{} did not finish within {within:?}", kind.name()) }),
         }
     }
 }

@@ -11,7 +11,7 @@
 //!
 //! The files of an old replica stay until meta has made another one, and drops it.
 //!
-//! Not here: damage that costs no replica its vote (`mend`), or one of them only (`store::open`).
+//! Not here: damage that costs no replica its vote (`repair`), or one of them only (`store::open`).
 
 use std::time::Duration;
 
@@ -47,14 +47,16 @@ pub(super) async fn rejoin(
         return Err(damage);
     }
     let within = Duration::from_millis(config.options.statement_timeout_ms);
-    let not_yet = |err: Error| Error::Busy { what: format!("{damage}; the others cannot replace it yet: {err}") };
+    let not_yet = |err: Error| Error::Busy {
+        what: format!("{damage}; the other nodes cannot replace this node's replicas yet: {err}"),
+    };
     if let Some(table) = needed_by(frontend, config.node, within).await.map_err(not_yet)? {
-        let message = format!("{message}. It is not given up, for {table} has no majority without this node");
+        let message = format!("{message}. The node cannot rejoin, because {table} has no majority without this node");
         return Err(Error::Damaged { file: file.clone(), message });
     }
     let first = announce(frontend, config.node, within).await.map_err(not_yet)?;
     identity.renew(seams.disk.as_ref(), first).await?;
-    tracing::warn!(node = %config.node, %damage, "the replicas of this node are given up: meta makes others");
+    tracing::warn!(node = %config.node, %damage, "abandoned the replicas of this node: meta will rebuild them");
     seams.events.emit(|| Event::NodeRejoined { file: file.clone(), first });
     set_log_aside(seams.disk.as_ref(), first).await.map_err(|err| Error::io(&err, format!("move {LOG} to {DAMAGED}")))
 }
@@ -102,5 +104,5 @@ async fn set_log_aside(disk: &dyn Disk, first: ReplicaId) -> std::io::Result<()>
 }
 
 fn mismatch(answer: MetaAnswer) -> Error {
-    Error::Unknown { message: format!("meta answered {answer:?} to another question") }
+    Error::Unknown { message: format!("unexpected answer from meta: {answer:?}") }
 }

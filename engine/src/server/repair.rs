@@ -168,7 +168,7 @@ impl Store {
         match self.leases.read(number, file, offset, &bytes) {
             None => Ok(bytes),
             Some(region) => {
-                let message = "it was lent and is not as it was written".into();
+                let message = "its content changed after it was written (found while sending it to a peer)".into();
                 Err(region.noticed(Error::Damaged { file: path, message }))
             }
         }
@@ -181,7 +181,7 @@ impl Store {
             Ok(fetched) => Some(fetched),
             Err(err) => {
                 let damage = &need.damage;
-                tracing::warn!(replica = %id, %damage, %err, "a replica cannot be opened before it is mended");
+                tracing::warn!(replica = %id, %damage, %err, "a replica cannot be opened until it is repaired");
                 None
             }
         }
@@ -292,7 +292,7 @@ async fn ask_until_resolved(
         match ask_for_open(context, region).await {
             Ok(fetched) => return Resolution::Fetched(fetched),
             Err(err) => {
-                tracing::warn!(region = %group.region(), replica = %group.replica(), %err, "a replica is not mended yet");
+                tracing::warn!(region = %group.region(), replica = %group.replica(), %err, "cannot repair a replica yet");
             }
         }
         // The other candidates may be damaged too and need this replica.
@@ -348,7 +348,7 @@ async fn ask(context: &Surroundings, want: &Want, folder: &str) -> Result<Fetche
 /// Receives the snapshot of the replica on `node`, into files whose paths start with `names`.
 async fn fetch(context: &Surroundings, want: &Want, node: NodeId, names: &str) -> Result<(Bytes, Vec<String>)> {
     let (disk, router, timeout) = (context.disk.as_ref(), &context.router, lease_timeout(context));
-    let other = || Error::Unknown { message: format!("{node} answers something else than it was asked") };
+    let other = || Error::Unknown { message: format!("the answer of {node} does not match the request") };
     let lease_snapshot = Request::Lend { region: want.region, from: want.from };
     let Response::Lend(lease) = router.call(node, lease_snapshot, timeout).await? else {
         return Err(other());
@@ -372,7 +372,7 @@ async fn fetch(context: &Surroundings, want: &Want, node: NodeId, names: &str) -
             offset += length;
         }
         if hasher.finalize() != *checksum {
-            return Err(Error::Unknown { message: format!("file {number} of {node} arrived as another one") });
+            return Err(Error::Unknown { message: format!("file {number} from {node} arrived with a wrong checksum") });
         }
         file.sync().await.map_err(|err| Error::io(&err, &path))?;
         files.push(path);

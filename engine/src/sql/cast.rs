@@ -154,7 +154,7 @@ fn refusal(array: &ArrayRef, column: &Column, table: &str) -> Error {
         let range = range(column.column_type);
         return Error::invalid(Invalid::OutOfRange, format!("{at}{cell} is out of the range of {of}, {range}"));
     }
-    Error::invalid(Invalid::WrongType, format!("{at}{cell} is no {}, which {of} is", column.column_type))
+    Error::invalid(Invalid::WrongType, format!("{at}{cell} is not a valid {}, the type of {of}", column.column_type))
 }
 
 fn range(column_type: ColumnType) -> String {
@@ -234,9 +234,9 @@ mod tests {
         let texts: ArrayRef = Arc::new(StringArray::from(vec!["12", "x"]));
         assert_eq!(
             refused(texts.clone(), ColumnType::Int32),
-            "[wrong_type] row 2: 'x' is no INT, which column \"c\" of table t is"
+            "[wrong_type] row 2: 'x' is not a valid INT, the type of column \"c\" of table t"
         );
-        assert!(refused(texts.slice(1, 1), ColumnType::Date).starts_with("[wrong_type] 'x' is no DATE"));
+        assert!(refused(texts.slice(1, 1), ColumnType::Date).starts_with("[wrong_type] 'x' is not a valid DATE"));
         let texts: ArrayRef = Arc::new(StringArray::from(vec!["3000000000"]));
         assert!(refused(texts, ColumnType::Int32).starts_with("[out_of_range] '3000000000'"));
         let large: ArrayRef = Arc::new(Float64Array::from(vec![1e300]));

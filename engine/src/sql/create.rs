@@ -58,8 +58,8 @@ pub struct Partition {
 
 /// Options that count when the table is created, and what their values are. The others are [`TableOptions`].
 const OPTIONS: [(&str, &str); 2] = [
-    ("regions", "how many regions the rows are hashed into, at least 1"),
-    ("replicas", "how many nodes have a copy of each region, at least 1"),
+    ("regions", "the number of regions that the rows are hashed into, at least 1"),
+    ("replicas", "the number of replicas of each region, at least 1"),
 ];
 
 /// The options of `CREATE TABLE .. WITH (..)`.
@@ -150,7 +150,7 @@ impl CreateTable {
         };
         if let Some(regions) = regions {
             let message = format!(
-                "table option regions = {regions}: PARTITION ON COLUMNS says already that there are {}; leave one out",
+                "table option regions = {regions}: PARTITION ON COLUMNS already defines {}; omit one of the two",
                 written.expressions.len()
             );
             return Err(Error::invalid(Invalid::Option, message));
@@ -162,11 +162,11 @@ impl CreateTable {
 /// Refuses the name of a `what` by which a query could not mean it.
 pub(super) fn check_name(what: &str, name: &str, evaluator: &Evaluator) -> Result<()> {
     let reason = if name.is_empty() || columns::is_hidden(name) {
-        "is reserved: names that start with two underscores are the engine's"
+        "is reserved: names that start with two underscores belong to the engine"
     } else if name.contains('.') {
-        "has a dot, which stands between a schema and its table; give it another"
+        "contains a dot, which separates a schema from its table; choose another name"
     } else if evaluator.is_table_function(name) {
-        "is that of a function that gives rows; give it another"
+        "is the name of a table function; choose another name"
     } else {
         return Ok(());
     };
@@ -227,7 +227,7 @@ pub(super) fn short(value: Value, column: &Column, table: &str) -> Result<Value>
     };
     if bytes > DEFAULT_BYTES {
         let message = format!(
-            "DEFAULT of column {:?} of table {table} has {bytes} bytes; it may have {DEFAULT_BYTES}",
+            "DEFAULT of column {:?} of table {table} has {bytes} bytes, and the limit is {DEFAULT_BYTES}",
             column.name
         );
         return Err(Error::invalid(Invalid::OutOfRange, message));

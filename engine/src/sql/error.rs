@@ -14,7 +14,7 @@ pub fn invalid(err: DataFusionError) -> Error {
         DataFusionError::Context(_, err) | DataFusionError::Diagnostic(_, err) => invalid(*err),
         DataFusionError::Collection(errors) => match errors.into_iter().next() {
             Some(err) => invalid(err),
-            None => Error::invalid(Invalid::Evaluation, "the query failed without saying why"),
+            None => Error::invalid(Invalid::Evaluation, "the query failed without an error message"),
         },
         DataFusionError::External(err) => match err.downcast::<Error>() {
             Ok(err) => *err,
@@ -48,8 +48,7 @@ fn classify(err: &DataFusionError) -> Error {
         DataFusionError::SQL(err, _) => Error::invalid(Invalid::Syntax, err.to_string()),
         // What is left of a subquery that could not be made a join.
         DataFusionError::NotImplemented(message) if message.contains("<subquery>") => {
-            let message = "a subquery in this place, or one that compares outer columns in this way, is not supported; ask it in WHERE, by \
-                           itself or beside AND, compare outer columns with =, or write a join";
+            let message = "a subquery in this place, or one that compares outer columns in this way, is not supported; use it in WHERE, alone or under AND, compare outer columns with =, or write a join";
             Error::invalid(Invalid::Unsupported, message)
         }
         DataFusionError::NotImplemented(message) => Error::invalid(Invalid::Unsupported, message.clone()),
@@ -62,8 +61,7 @@ fn classify(err: &DataFusionError) -> Error {
         },
         // The pool is the query's own: that it is used up is no matter of when it runs.
         DataFusionError::ResourcesExhausted(_) => {
-            let message = "the query needs more memory than it may have; select fewer rows or columns (WHERE, LIMIT), \
-                           aggregate them, or use several statements";
+            let message = "the query exceeds its memory limit; select fewer rows or columns (WHERE, LIMIT), aggregate them, or use several statements";
             Error::invalid(Invalid::QueryTooLarge, message)
         }
         DataFusionError::ArrowError(err, _) => match err.as_ref() {
@@ -102,7 +100,7 @@ fn schema(err: &SchemaError) -> Error {
             Error::invalid(Invalid::UnknownColumn, message)
         }
         SchemaError::DuplicateQualifiedField { name, .. } | SchemaError::DuplicateUnqualifiedField { name } => {
-            Error::invalid(Invalid::DuplicateColumn, format!("column {name:?} is there twice; give one an alias"))
+            Error::invalid(Invalid::DuplicateColumn, format!("column {name:?} occurs twice; give one an alias"))
         }
     }
 }

@@ -36,7 +36,7 @@ const TEXT_BYTES: usize = 4 << 20;
 pub fn parse(sql: &str) -> Result<Statement> {
     if sql.len() > TEXT_BYTES {
         let message = format!(
-            "a statement of {} bytes; {TEXT_BYTES} are the most: INSERT rows in several statements, or ingest a file",
+            "the statement has {} bytes, and the limit is {TEXT_BYTES}: INSERT rows in several statements, or ingest a file",
             sql.len()
         );
         return Err(Error::invalid(Invalid::Syntax, message));
@@ -52,7 +52,7 @@ pub fn parse(sql: &str) -> Result<Statement> {
     let _ = parser.consume_token(&Token::SemiColon);
     match parser.peek_token() {
         TokenWithSpan { token: Token::EOF, .. } => Ok(statement),
-        found => Err(expected("the end of the statement (one statement a call)", &found)),
+        found => Err(expected("the end of the statement (one statement per call)", &found)),
     }
 }
 
@@ -69,16 +69,13 @@ fn refuse_torn(tokens: &[TokenWithSpan]) -> Result<()> {
                 return refused(Invalid::Syntax, message);
             }
             (Token::Number(number, _), _) if number.parse().is_ok_and(f64::is_infinite) => {
-                return refused(
-                    Invalid::OutOfRange,
-                    format!("{number}{place} is greater than all numbers that a DOUBLE has"),
-                );
+                return refused(Invalid::OutOfRange, format!("{number}{place} is out of range for a DOUBLE"));
             }
             (Token::SingleQuotedString(text), Some(Token::Whitespace(_))) => {
                 let next = tokens[at + 1..].iter().find(|next| !matches!(next.token, Token::Whitespace(_)));
                 if let Some(TokenWithSpan { token: Token::SingleQuotedString(other), .. }) = next {
                     let message =
-                        format!("the texts '{text}' and '{other}'{place} stand side by side; write || between them");
+                        format!("the strings '{text}' and '{other}'{place} are adjacent; write || between them");
                     return refused(Invalid::Syntax, message);
                 }
             }
@@ -133,7 +130,7 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
                 return view::alter_job(parser);
             }
             if !parser.parse_keyword(Keyword::TABLE) {
-                return Err(unsupported(keywords("ALTER", parser), "there are ALTER TABLE and ALTER JOB"));
+                return Err(unsupported(keywords("ALTER", parser), "use ALTER TABLE or ALTER JOB"));
             }
             table::alter_table(parser)
         }
@@ -142,7 +139,7 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
             let _ = parser.parse_keyword(Keyword::TABLE);
             let name = parser.parse_object_name(false).map_err(syntax)?;
             if parser.consume_token(&Token::Comma) {
-                return Err(unsupported("TRUNCATE of several tables", "truncate one table a statement"));
+                return Err(unsupported("TRUNCATE of several tables", "truncate one table per statement"));
             }
             Ok(Statement::TruncateTable { name: written_table(&name)? })
         }
@@ -176,7 +173,7 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
                 return Ok(Statement::ShowJobs);
             }
             let what = what.token.to_string().to_uppercase();
-            let instead = "there are SHOW TABLES and SHOW JOBS, and SELECT from sys.tables";
+            let instead = "use SHOW TABLES, SHOW JOBS, or SELECT from sys.tables";
             Err(unsupported(format!("SHOW {what}"), instead))
         }
         Keyword::ADMIN => {
@@ -246,13 +243,13 @@ fn create(parser: &mut Parser) -> Result<Statement> {
     }
     let instead = match parser.peek_token().token {
         Token::Word(word) if word.keyword == Keyword::VIEW => {
-            "there is CREATE MATERIALIZED VIEW, which keeps the result of its query up to date"
+            "use CREATE MATERIALIZED VIEW, which keeps the result of its query up to date"
         }
         Token::Word(word) if word.keyword == Keyword::UNIQUE => {
-            "only the row key is unique; CREATE INDEX makes an index of rows that may be equal in its columns"
+            "only the row key is unique; CREATE INDEX creates an index that allows duplicates"
         }
-        Token::Word(word) if word.keyword == Keyword::OR => "DROP what is there, then CREATE it",
-        _ => "there are CREATE TABLE, CREATE MATERIALIZED VIEW and CREATE INDEX",
+        Token::Word(word) if word.keyword == Keyword::OR => "DROP the existing object, then CREATE it",
+        _ => "use CREATE TABLE, CREATE MATERIALIZED VIEW or CREATE INDEX",
     };
     Err(unsupported(keywords("CREATE", parser), instead))
 }
@@ -266,13 +263,13 @@ fn drop_object(parser: &mut Parser) -> Result<Statement> {
         return view::drop_index(parser);
     }
     if !parser.parse_keyword(Keyword::TABLE) {
-        let instead = "there are DROP TABLE, DROP MATERIALIZED VIEW and DROP INDEX";
+        let instead = "use DROP TABLE, DROP MATERIALIZED VIEW or DROP INDEX";
         return Err(unsupported(keywords("DROP", parser), instead));
     }
     let if_exists = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
     let name = parser.parse_object_name(false).map_err(syntax)?;
     if parser.consume_token(&Token::Comma) {
-        return Err(unsupported("DROP TABLE of several tables", "drop one table a statement"));
+        return Err(unsupported("DROP TABLE of several tables", "drop one table per statement"));
     }
     let cascade = parser.parse_keyword(Keyword::CASCADE);
     Ok(Statement::DropTable { name: written_table(&name)?, if_exists, cascade })
@@ -359,7 +356,7 @@ fn insert(insert: ast::Insert) -> Result<Statement> {
         return Err(unsupported("an alias of the table of an INSERT", ""));
     }
     if insert.partitioned.is_some() || !insert.after_columns.is_empty() {
-        return Err(unsupported("INSERT .. PARTITION", "rows find their region by themselves"));
+        return Err(unsupported("INSERT .. PARTITION", "rows are routed to their regions automatically"));
     }
     if !insert.assignments.is_empty() {
         return Err(unsupported("INSERT .. SET", "write INSERT INTO t (columns) VALUES (..)"));
@@ -448,7 +445,7 @@ fn update(update: ast::Update) -> Result<Statement> {
     for assignment in update.assignments {
         refuse(&assignment.value)?;
         if has_window(&assignment.value) {
-            let instead = "a row is written from what it is itself; put the function into a subquery";
+            let instead = "SET can use only the row's own values; put the function into a subquery";
             return Err(unsupported("a window function in SET", instead));
         }
         let column = match &assignment.target {
@@ -474,14 +471,14 @@ fn update(update: ast::Update) -> Result<Statement> {
 fn delete(delete: ast::Delete) -> Result<Statement> {
     let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
     let [table] = from.as_slice() else {
-        return Err(unsupported("DELETE from several tables", "delete from one table a statement"));
+        return Err(unsupported("DELETE from several tables", "delete from one table per statement"));
     };
     let (table, alias) = target(table, "DELETE FROM")?;
     if !delete.tables.is_empty() || delete.using.is_some() {
         return Err(unsupported("DELETE .. USING", "put the other table into a subquery of WHERE"));
     }
     if delete.returning.is_some() || delete.output.is_some() {
-        return Err(unsupported("DELETE .. RETURNING", "SELECT the rows before"));
+        return Err(unsupported("DELETE .. RETURNING", "SELECT the rows first"));
     }
     if !delete.order_by.is_empty() || delete.limit.is_some() {
         return Err(unsupported("DELETE with ORDER BY or LIMIT", "name the rows in WHERE"));
@@ -530,6 +527,6 @@ fn set(parser: &mut Parser) -> Result<Statement> {
     let value = parser.next_token();
     match &value.token {
         Token::SingleQuotedString(text) | Token::Number(text, _) => Setting::new(&name, Some(text)).map(Statement::Set),
-        _ => Err(expected("a text, a number or DEFAULT", &value)),
+        _ => Err(expected("a string, a number or DEFAULT", &value)),
     }
 }

@@ -184,7 +184,7 @@ impl Resolver<'_> {
         let name = fold(ident);
         if !self.columns.contains(&name) {
             let known = suggest(&name, self.columns.iter().map(String::as_str));
-            let message = format!("{name:?} is no partition column{known}");
+            let message = format!("{name:?} is not a partition column{known}");
             return Some(Err(Error::invalid(Invalid::PartitionRule, message)));
         }
         Some(Ok(self.schema.column(&name).expect("partition columns are columns").1))
@@ -201,9 +201,10 @@ impl Resolver<'_> {
         let scalar = self
             .evaluator
             .constant(&for_column(expr.clone(), column.column_type))?
-            .ok_or_else(|| refuse(format!("{expr} is no constant; a partition compares columns with constants")))?;
+            .ok_or_else(|| refuse(format!("{expr} is not a constant; a partition compares columns with constants")))?;
         if scalar.is_null() {
-            let message = format!("{expr} is NULL, which no key column is; compare {:?} with a value", column.name);
+            let message =
+                format!("{expr} is NULL, and key columns are never NULL; compare {:?} with a value", column.name);
             return Err(refuse(message));
         }
         let before = repeat(&scalar, 1);
@@ -220,7 +221,8 @@ impl Resolver<'_> {
             }
         };
         if !exact {
-            let message = format!("{expr} is no {}, which partition column {:?} is", column.column_type, column.name);
+            let message =
+                format!("{expr} is not a valid {}, the type of partition column {:?}", column.column_type, column.name);
             return Err(Error::invalid(Invalid::WrongType, message));
         }
         Ok(Value::of_cell(&cell, 0))
@@ -248,7 +250,7 @@ fn mirrored(op: CompareOp) -> CompareOp {
 
 fn not_a_rule(expr: &ast::Expr) -> Error {
     let message = format!(
-        "{expr}: a partition compares columns with constants by =, <>, <, <=, >, >=, BETWEEN, IN, and joins that by AND, OR"
+        "{expr}: a partition compares columns with constants using =, <>, <, <=, >, >=, BETWEEN or IN, combined with AND and OR"
     );
     Error::invalid(Invalid::PartitionRule, message)
 }
@@ -310,7 +312,7 @@ fn check(columns: &[String], expressions: &[PartitionExpr], schema: &Schema) -> 
         }
     }
     if let Some(at) = used.iter().position(|used| !used) {
-        let message = format!("partition ({}) holds of no row; leave it out", show(&expressions[at], schema));
+        let message = format!("partition ({}) matches no row; remove it", show(&expressions[at], schema));
         return Err(Error::invalid(Invalid::PartitionRule, message));
     }
     Ok(())
@@ -532,7 +534,7 @@ mod tests {
         );
         assert!(refused("a STRING", "a", "a <= 'n', a > 'm'").starts_with("[partition_overlap] a = 'ma'"));
         assert!(refused("a INT, b INT", "a, b", "a < 5, b < 5, a >= 5 AND b >= 5").contains("a = 4, b = 4"));
-        assert!(refused("a INT", "a", "a < 5, a >= 5, a > 3 AND a < 2").contains("(a > 3 AND a < 2) holds of no row"));
+        assert!(refused("a INT", "a", "a < 5, a >= 5, a > 3 AND a < 2").contains("(a > 3 AND a < 2) matches no row"));
     }
 
     #[test]
@@ -540,12 +542,12 @@ mod tests {
         assert!(
             refused("a INT", "a", "a + 1 < 5, a >= 4").starts_with("[partition_rule] a + 1 < 5: a partition compares")
         );
-        assert!(refused("a INT", "a", "a < 1.5, a > 1.5").starts_with("[wrong_type] 1.5 is no INT"));
+        assert!(refused("a INT", "a", "a < 1.5, a > 1.5").starts_with("[wrong_type] 1.5 is not a valid INT"));
         assert_eq!(refused("a INT", "a", "a < 1.0, a >= 1.0"), "fine");
-        assert!(refused("a INT", "a", "a < now(), a >= 1").contains("is no constant"));
+        assert!(refused("a INT", "a", "a < now(), a >= 1").contains("is not a constant"));
         assert!(refused("a INT", "a", "a < NULL, a >= 1").contains("is NULL"));
         assert!(refused("a INT", "a", "a < 3000000000, a >= 1").starts_with("[out_of_range]"));
-        assert!(refused("a INT, b INT", "a", "b < 1, b >= 1").contains("\"b\" is no partition column"));
+        assert!(refused("a INT, b INT", "a", "b < 1, b >= 1").contains("\"b\" is not a partition column"));
         assert_eq!(refused("a TIMESTAMP", "a", "a < '2013-01-15', '2013-01-15 00:00:00' <= a"), "fine");
     }
 

@@ -41,7 +41,7 @@ pub(super) fn duration(text: &str) -> Result<Duration> {
     match time.map(Duration::from_millis).filter(|time| *time <= LONGEST) {
         Some(time) => Ok(time),
         None => {
-            let message = format!("{text:?} is no time like '500ms', '2s' or '1m', from 0 to 24h");
+            let message = format!("{text:?} is not a duration from 0 to 24h, such as '500ms', '2s' or '1m'");
             Err(Error::invalid(Invalid::Option, message))
         }
     }

@@ -118,13 +118,13 @@ impl ManifestState {
         let mut files = self.files.clone();
         for id in &edit.remove {
             if files.remove(id).is_none() {
-                return Err(Misfit(format!("file {id} is to be removed and is not there")));
+                return Err(Misfit(format!("file {id} cannot be removed: it is not in the manifest")));
             }
         }
         let mut next_file = self.next_file;
         for file in &edit.add {
             if files.insert(file.id, file.clone()).is_some() {
-                return Err(Misfit(format!("file {} is to be added and is there", file.id)));
+                return Err(Misfit(format!("file {} cannot be added: it is already in the manifest", file.id)));
             }
             next_file = next_file.max(FileId(file.id.0 + 1));
         }
@@ -139,7 +139,7 @@ impl ManifestState {
         }
         let sequence = edit.past.as_ref().unwrap_or(&self.past).sequence;
         if let Some(oldest) = edit.oldest.filter(|oldest| *oldest > sequence) {
-            return Err(Misfit(format!("{oldest} is to be the oldest sequence, and {sequence} is the newest")));
+            return Err(Misfit(format!("the oldest sequence {oldest} is after the newest sequence {sequence}")));
         }
         self.past = edit.past.clone().unwrap_or_else(|| self.past.clone());
         self.oldest = edit.oldest.unwrap_or(self.oldest);
@@ -247,7 +247,7 @@ impl Manifest {
             && let Err(err) = self.checkpoint().await
         {
             // The change is durable without it. The next one tries again.
-            tracing::warn!(node = self.events.node().0, %replica, version, %err, "the manifest has no new checkpoint");
+            tracing::warn!(node = self.events.node().0, %replica, version, %err, "cannot write a manifest checkpoint");
         }
         Ok(())
     }
@@ -339,7 +339,7 @@ async fn read(disk: &dyn Disk, dir: &str) -> Result<Option<Read>> {
         let only = format!("{FIRST:020}.checkpoint");
         return match names.iter().find(|name| !name.ends_with(".tmp") && **name != only) {
             None => Ok(None),
-            Some(name) => Err(damaged(&current_path, format_args!("it is missing, and there is {name}"))),
+            Some(name) => Err(damaged(&current_path, format_args!("it is missing, but {name} exists"))),
         };
     }
     let current: Current = decode(CURRENT, &current_path, &read_file(disk, &current_path).await?)?;
@@ -359,7 +359,7 @@ async fn read(disk: &dyn Disk, dir: &str) -> Result<Option<Read>> {
         let path = delta_path(dir, version);
         if version != state.version + 1 {
             let missing = delta_path(dir, state.version + 1);
-            return Err(damaged(&missing, format_args!("it is missing, and there is {path}")));
+            return Err(damaged(&missing, format_args!("it is missing, but {path} exists")));
         }
         let delta: Delta = decode(DELTA, &path, &read_file(disk, &path).await?)?;
         if delta.version != version {

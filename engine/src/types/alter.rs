@@ -104,11 +104,11 @@ pub enum Place {
 pub enum AlterError {
     #[error("there is no column {0:?}")]
     UnknownColumn(String),
-    #[error("column {0:?} is part of the row key, which does not change")]
+    #[error("column {0:?} is part of the row key, which cannot change")]
     KeyColumn(String),
-    #[error("column {0:?} is NOT NULL and has no default: rows that are there already would have nothing in it")]
+    #[error("column {0:?} is NOT NULL and has no default, so existing rows would have no value for it")]
     NothingForOldRows(String),
-    #[error("column {column:?} is {from}: not every value of it is one of {to}")]
+    #[error("column {column:?} is {from}, and not all of its values fit {to}")]
     Narrower { column: String, from: ColumnType, to: ColumnType },
     #[error("column {column:?} is {column_type}, its default is not")]
     Default { column: String, column_type: ColumnType },
@@ -120,7 +120,7 @@ pub enum AlterError {
     IndexColumns(String),
     #[error("column {column:?} is used by index {index}; drop that first")]
     Indexed { column: String, index: String },
-    #[error("a table that appends has no indexes: its rows are not told apart by their keys")]
+    #[error("a table with merge_mode = append cannot have indexes, because its keys are not unique")]
     IndexedAppend,
     #[error(transparent)]
     Schema(#[from] SchemaError),
@@ -352,27 +352,24 @@ mod tests {
             place: Place::Last,
         };
         for (alteration, message) in [
-            (Alteration::Drop { column: named("k") }, "column \"k\" is part of the row key, which does not change"),
+            (Alteration::Drop { column: named("k") }, "column \"k\" is part of the row key, which cannot change"),
             (Alteration::Drop { column: named("x") }, "there is no column \"x\""),
             (add("v", Place::Last), "column \"v\" is defined twice"),
             (
                 add("__x", Place::Last),
-                "column name \"__x\" is reserved: names that start with two underscores are the engine's",
+                "column name \"__x\" is reserved: names that start with two underscores belong to the engine",
             ),
             (add("x", Place::After(named("y"))), "there is no column \"y\""),
             (Alteration::Rename { column: named("v"), to: named("k") }, "column \"k\" is defined twice"),
             (
                 Alteration::SetType { column: named("v"), to: ColumnType::Int8 },
-                "column \"v\" is SMALLINT: not every value of it is one of TINYINT",
+                "column \"v\" is SMALLINT, and not all of its values fit TINYINT",
             ),
             (
                 Alteration::SetType { column: named("k"), to: ColumnType::Int64 },
-                "column \"k\" is part of the row key, which does not change",
+                "column \"k\" is part of the row key, which cannot change",
             ),
-            (
-                not_null,
-                "column \"n\" is NOT NULL and has no default: rows that are there already would have nothing in it",
-            ),
+            (not_null, "column \"n\" is NOT NULL and has no default, so existing rows would have no value for it"),
         ] {
             assert_eq!(schema().altered(&[alteration]).unwrap_err().to_string(), message);
         }

@@ -99,7 +99,7 @@ pub fn decode_batch(bytes: &Bytes, schema: &SchemaRef) -> Result<RecordBatch, Co
     }
     let message = rest.split_to(message_len);
     let message = root_as_message(&message).map_err(|err| ColumnarError(err.to_string()))?;
-    let header = message.header_as_record_batch().ok_or_else(|| broken("its message is no record batch"))?;
+    let header = message.header_as_record_batch().ok_or_else(|| broken("its message is not a record batch"))?;
     let body = Buffer::from(rest);
     // Arrow's reader panics where a buffer reaches beyond the body.
     let inside = |offset: i64, len: i64| {

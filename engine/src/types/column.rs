@@ -231,9 +231,9 @@ pub enum SchemaError {
     DuplicateKeyColumn(String),
     #[error("a table needs a PRIMARY KEY or a TIME INDEX")]
     NoKey,
-    #[error("TIME INDEX {0:?} is no TIMESTAMP")]
+    #[error("TIME INDEX {0:?} is not a TIMESTAMP")]
     TimeIndexType(String),
-    #[error("column name {0:?} is reserved: names that start with two underscores are the engine's")]
+    #[error("column name {0:?} is reserved: names that start with two underscores belong to the engine")]
     ReservedName(String),
 }
 

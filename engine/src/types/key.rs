@@ -239,7 +239,7 @@ impl Value {
                         .map(|value| match value {
                             Value::Null => None,
                             Value::$variant(v) => Some(*v as <$arrow as ArrowPrimitiveType>::Native),
-                            other => panic!("{other} is no {column_type}"),
+                            other => panic!("{other} is not a {column_type}"),
                         })
                         .collect::<arrow::array::PrimitiveArray<$arrow>>(),
                 )
@@ -252,7 +252,7 @@ impl Value {
                     match value {
                         Value::Null => builder.append_null(),
                         Value::Boolean(v) => builder.append_value(*v),
-                        other => panic!("{other} is no {column_type}"),
+                        other => panic!("{other} is not a {column_type}"),
                     }
                 }
                 Arc::new(builder.finish())
@@ -278,7 +278,7 @@ impl Value {
                     .map(|value| match value {
                         Value::Null => None,
                         Value::Decimal(v) => Some(*v),
-                        other => panic!("{other} is no {column_type}"),
+                        other => panic!("{other} is not a {column_type}"),
                     })
                     .collect();
                 Arc::new(array.with_precision_and_scale(precision, scale).expect("a column's precision is valid"))
@@ -289,7 +289,7 @@ impl Value {
                     .map(|value| match value {
                         Value::Null => None,
                         Value::String(v) => Some(v.as_str()),
-                        other => panic!("{other} is no {column_type}"),
+                        other => panic!("{other} is not a {column_type}"),
                     })
                     .collect::<arrow::array::StringArray>(),
             ),
@@ -299,7 +299,7 @@ impl Value {
                     .map(|value| match value {
                         Value::Null => None,
                         Value::Binary(v) => Some(v.as_slice()),
-                        other => panic!("{other} is no {column_type}"),
+                        other => panic!("{other} is not a {column_type}"),
                     })
                     .collect::<arrow::array::BinaryArray>(),
             ),

@@ -61,9 +61,9 @@ pub enum OptionError {
     Unknown(String),
     #[error("table option {name} = {value}: must be {legal}")]
     Value { name: String, value: String, legal: &'static str },
-    #[error("table option ttl: the table has no TIME INDEX, which says how old a row is")]
+    #[error("table option ttl needs a TIME INDEX, which determines the age of a row")]
     NoTime,
-    #[error("table option merge_mode: goes from last_row to append and no other way, for rows were merged as {from}")]
+    #[error("table option merge_mode can change only from last_row to append, and the rows were merged as {from}")]
     Mode { from: MergeMode },
 }
 

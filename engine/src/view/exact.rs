@@ -197,7 +197,7 @@ impl TryFrom<Stored> for ExactSum {
         let first = usize::from(stored.first);
         let mut sum = ExactSum { words: Words::default(), nans: stored.nans, above: stored.above, below: stored.below };
         let words = &mut *sum.words.0;
-        let place = words.get_mut(first..first + stored.words.len()).ok_or("a sum of more words than there are")?;
+        let place = words.get_mut(first..first + stored.words.len()).ok_or("a sum has too many words")?;
         place.copy_from_slice(&stored.words);
         if words[WORDS - 1] >> 63 == 1 {
             return Err("a sum that is too large");

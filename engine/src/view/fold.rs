@@ -305,7 +305,10 @@ impl Fold {
     /// The groups of a delta, by the encoded cells of GROUP BY.
     fn decode(&self, delta: &RecordBatch) -> Result<BTreeMap<Key, Touched>> {
         let wrong = |what: &dyn fmt::Display| {
-            Error::invalid(Invalid::Mismatch, format!("a delta for view {} is none of its query: {what}", self.view))
+            Error::invalid(
+                Invalid::Mismatch,
+                format!("a batch for view {} does not match its query: {what}", self.view),
+            )
         };
         let types = delta.columns().iter().map(|column| ColumnType::from_arrow(column.data_type()));
         if !types.eq(self.groups.iter().copied().chain([ColumnType::Binary]).map(Some)) {

@@ -102,7 +102,9 @@ impl Calls {
         let choosing = plan.calls.iter().filter(|call| call.chooses()).count();
         let most = usize::from(u8::MAX - FIRST_VALUES) + 1;
         if choosing > most {
-            let message = format!("a view has {most} MIN and MAX at most, not {choosing}; make two views of it");
+            let message = format!(
+                "a view can have at most {most} MIN and MAX aggregates, not {choosing}; split it into two views"
+            );
             return Err(Error::invalid(Invalid::Unsupported, message));
         }
         Ok(Calls { calls: plan.calls.clone(), names })

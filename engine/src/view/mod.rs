@@ -65,7 +65,7 @@ pub struct Program {
 impl Program {
     /// The query of the view `table`.
     pub fn compile(table: &TableDef) -> Result<Program> {
-        let view = table.view.as_ref().ok_or_else(|| mismatch(table, "it is no view"))?;
+        let view = table.view.as_ref().ok_or_else(|| mismatch(table, "it is not a view"))?;
         let StoredPlan { plan, outdated } = sql::stored_view_plan(view)?;
         Ok(Program { outdated, ..Program::new(table, &plan)? })
     }
@@ -137,5 +137,5 @@ impl Program {
 
 /// The definition of a view and the plan of its query contradict each other.
 fn mismatch(table: &TableDef, what: impl fmt::Display) -> Error {
-    Error::invalid(Invalid::Mismatch, format!("the plan of view {} is not one of its columns: {what}", table.name))
+    Error::invalid(Invalid::Mismatch, format!("the plan of view {} does not match its columns: {what}", table.name))
 }

@@ -196,7 +196,7 @@ pub async fn a_wrong_address_is_noticed(world: World) {
         let Err(Error::Unknown { message }) = soon(peers.call(to, sql(0, "hello?"), 5 * SECOND)).await else {
             panic!()
         };
-        assert!(message.contains("at this address is n1 of cluster \"some\""), "{message}");
+        assert!(message.contains("this address belongs to n1 of cluster \"some\""), "{message}");
     }
     assert_eq!(cluster.handler.handled.load(Ordering::Relaxed), 0);
 }
@@ -214,7 +214,7 @@ pub async fn an_answer_to_something_else_is_not_believed(world: World) {
     answer.extend_from_slice(&crc32fast::hash(&answer).to_le_bytes());
     answer.extend_from_slice(&body);
     let message = answered_with(world, &answer).await;
-    assert!(message.contains("call 1 is a sql, the answer is to a status"), "{message}");
+    assert!(message.contains("call 1 has kind sql, but its answer has kind status"), "{message}");
 }
 
 /// What a call is told whose outcome is unknown because these bytes answered it.

@@ -196,10 +196,10 @@ fn a_node_that_lost_its_disk_joins_again() {
     let empty = std::fs::read_to_string(&config).unwrap().replace("data2", "empty2");
     std::fs::write(&config, empty).unwrap();
     let refused = seedbed(&["join", "--config"], &config, &[]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("n2 runs, and has a store"));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("n2 is running and has a store"));
     cluster.kill(2);
     let refused = seedbed(&["init", "--config"], &config, &[]);
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("has a cluster already"));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("already belongs to a cluster"));
     done(&seedbed(&["join", "--config"], &config, &[]));
     cluster.serve(2);
     cluster.sql(2, &insert(100, 200));
@@ -257,7 +257,7 @@ fn mistakes_get_a_clear_answer() {
     let other = cluster.folder.path().join("other.toml");
     std::fs::write(&other, "cluster = \"smoke\"\nnode = 9\ndata = \"data9\"\n[nodes]\n1 = \"127.0.0.1:1\"\n").unwrap();
     let wrong = seedbed(&["serve", "--config"], &other, &[]);
-    assert!(String::from_utf8_lossy(&wrong.stderr).contains("node 9 is not among the nodes"));
+    assert!(String::from_utf8_lossy(&wrong.stderr).contains("node 9 is not listed in `nodes`"));
 }
 
 /// The simulator checks every answer of the golden stores. This shows the same path on real files.

@@ -369,7 +369,7 @@ fn the_callers_window_bounds_what_is_under_way() {
         a.unwrap();
         b.unwrap();
         let Err(Error::Deadline { waiting_for }) = &third else { panic!("{third:?}") };
-        assert_eq!(waiting_for, "a place among the 2 requests under way to node n2");
+        assert_eq!(waiting_for, "a slot among the 2 requests in flight to node n2");
         fourth.unwrap();
         assert_eq!(two.server.began(), ["slow", "slow", "fourth"]);
     });

@@ -58,8 +58,8 @@ struct Config {
 
 fn main() -> ExitCode {
     // Nearly all of openraft's warnings are about elections and restarts, which are routine. `RUST_LOG` shows them.
-    let filter =
-        std::env::var_os("RUST_LOG").and_then(|text| EnvFilter::builder().parse(engine::log_filter(text.to_str()?)).ok());
+    let filter = std::env::var_os("RUST_LOG")
+        .and_then(|text| EnvFilter::builder().parse(engine::log_filter(text.to_str()?)).ok());
     let filter = filter.unwrap_or_else(|| "warn,openraft=error".into());
     // (A log that cannot be written must not stop the node that writes it.)
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
@@ -145,7 +145,7 @@ async fn refuse_formed(config: &NodeConfig) -> Result<()> {
         match call(config, *node, request, Duration::from_secs(2)).await {
             Ok(Response::Status(replicas)) if replicas.iter().any(|replica| !replica.members.is_empty()) => {
                 let message = format!(
-                    "{node} has a cluster already; who is new there, or has lost its store, begins by `seedbed join`"
+                    "{node} already belongs to a cluster; use `seedbed join` for a new node or for one that has lost its store"
                 );
                 Err(Error::invalid(Invalid::Mismatch, message))
             }
@@ -194,7 +194,7 @@ fn stop_flag() -> Result<Arc<AtomicBool>> {
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
         signal_hook::flag::register_conditional_shutdown(signal, 128 + signal, stop.clone())
             .and_then(|_| signal_hook::flag::register(signal, stop.clone()))
-            .map_err(|err| Error::io(&err, "listen to signals"))?;
+            .map_err(|err| Error::io(&err, "register signal handlers"))?;
     }
     Ok(stop)
 }
@@ -220,7 +220,7 @@ fn refuse_huge_pages() {
 async fn metrics(config: &NodeConfig) -> Result<()> {
     let answer = call(config, config.node, Request::Metrics, Duration::from_secs(10)).await?;
     let Response::Metrics(samples) = answer else {
-        return Err(Error::Unknown { message: "the answer is of another kind than the request".into() });
+        return Err(Error::Unknown { message: "the node's answer does not match the request".into() });
     };
     let text = engine::metrics::prometheus(config.node, &samples);
     std::io::stdout().lock().write_all(text.as_bytes()).map_err(|err| Error::io(&err, "print"))
@@ -232,7 +232,7 @@ async fn sql(config: &NodeConfig, within: Duration, statements: Vec<String>) -> 
         // Whether it is a statement the node says.
         let within = engine::sql::parse(&sql).map_or(within, |statement| statement.patience(within));
         let Response::Sql(answer) = call(config, config.node, Request::Sql { session, sql }, within).await? else {
-            return Err(Error::Unknown { message: "the answer is of another kind than the request".into() });
+            return Err(Error::Unknown { message: "the node's answer does not match the request".into() });
         };
         session = answer.session;
         let mut out = std::io::stdout().lock();
@@ -256,7 +256,7 @@ async fn ingest(config: &NodeConfig, table: &str, within: Duration, files: Vec<P
             let _ = writeln!(std::io::stderr(), "{file} was not ingested, nor any file named after it:");
         });
         let Response::Ingest(rows) = answer? else {
-            return Err(Error::Unknown { message: "the answer is of another kind than the request".into() });
+            return Err(Error::Unknown { message: "the node's answer does not match the request".into() });
         };
         writeln!(std::io::stdout().lock(), "{file}: {rows} rows").map_err(|err| Error::io(&err, "print"))?;
     }
@@ -278,14 +278,15 @@ fn load(path: &Path) -> Result<(NodeConfig, PathBuf)> {
     let mut nodes = BTreeMap::new();
     for (name, addr) in config.nodes {
         let node = name.parse().ok().filter(|node| *node > 0);
-        let node = NodeId(node.ok_or_else(|| wrong(format!("nodes.{name}: a node is a number from 1")))?);
+        let node =
+            NodeId(node.ok_or_else(|| wrong(format!("nodes.{name}: a node id must be a number, starting at 1")))?);
         if nodes.insert(node, addr).is_some() {
-            return Err(wrong(format!("nodes.{name}: there is a node {node} already")));
+            return Err(wrong(format!("nodes.{name}: node {node} is listed twice")));
         }
     }
     let node = NodeId(config.node);
     let Some(addr) = nodes.get(&node) else {
-        return Err(wrong(format!("node {} is not among the nodes", config.node)));
+        return Err(wrong(format!("node {} is not listed in `nodes`", config.node)));
     };
     let listen = config.listen.unwrap_or_else(|| addr.clone());
     let data = path.parent().unwrap_or(Path::new(".")).join(config.data);
@@ -316,7 +317,7 @@ fn lock(folder: &Path) -> Result<std::fs::File> {
     let opened = std::fs::File::open(folder).map_err(|err| match err.kind() {
         std::io::ErrorKind::NotFound => {
             let message = format!(
-                "there is no folder {}: `seedbed init` makes it for a new cluster, `seedbed join` for a node that has lost its store",
+                "there is no folder {}: create it with `seedbed init` for a new cluster, or with `seedbed join` for a node that has lost its store",
                 folder.display()
             );
             Error::invalid(Invalid::Mismatch, message)

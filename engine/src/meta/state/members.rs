@@ -98,7 +98,7 @@ impl MetaState {
             return refused(format!("region {region} has no replica on {from}"));
         };
         let Some(to) = self.target(&self.load(), &def, leaves, among) else {
-            return refused(format!("no node that is there has no replica of region {region}"));
+            return refused(format!("every live node already has a replica of region {region}"));
         };
         let procedure = self.start_replacement(&def, leaves, to, None);
         Outcome::Started { procedure, reached: Vec::new() }

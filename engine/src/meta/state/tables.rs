@@ -369,7 +369,9 @@ fn used_as_before(was: &Schema, is: &Schema, leg: &LegDef, view: &str) -> Result
         }
     }
     if was.options().merge_mode != is.options().merge_mode {
-        return refused(format!("materialized view {view} reads the table: its merge mode stays; drop that first"));
+        return refused(format!(
+            "materialized view {view} reads the table, so its merge mode cannot change; drop that first"
+        ));
     }
     Ok(())
 }

@@ -249,7 +249,9 @@ impl Region {
     /// The writes that result from applying a batch to the stored rows.
     async fn absorbed(&self, batch: &Absorb, broken: Broken) -> Result<Result<Folded, Failure>> {
         let damaged = |message: String| Error::Damaged { file: "log".into(), message };
-        let Some(program) = self.program() else { return Err(damaged("a batch for a region of a table".into())) };
+        let Some(program) = self.program() else {
+            return Err(damaged("a view's batch was sent to a region of a table".into()));
+        };
         let version = self.version();
         match program.fold() {
             Some(fold) => {
@@ -261,7 +263,7 @@ impl Region {
                 let rows = rows.map_err(|err| damaged(err.to_string()))?;
                 let ops: Option<Vec<Op>> = batch.ops.iter().map(|byte| Op::from_byte(*byte)).collect();
                 let ops = ops.filter(|ops| ops.len() == rows.num_rows());
-                let ops = ops.ok_or_else(|| damaged("the ops of a batch are not those of its rows".into()))?;
+                let ops = ops.ok_or_else(|| damaged("a batch's operations do not match its rows".into()))?;
                 Ok(Ok(Folded { writes: vec![Writes { rows, ops }], broken: 0 }))
             }
         }
@@ -270,8 +272,8 @@ impl Region {
     /// Why the first broken group, in key order, cannot be computed.
     async fn broken_group(&self) -> Result<String> {
         let unknown = || Error::Damaged {
-            file: "side state".into(),
-            message: "groups are said to be broken, and none is".into(),
+            file: "replicated metadata".into(),
+            message: "the count of broken groups is not zero, but no group is broken".into(),
         };
         let fold = self.program().and_then(Program::fold).ok_or_else(unknown)?;
         let version = self.version();

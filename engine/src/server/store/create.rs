@@ -36,12 +36,12 @@ impl Store {
         let state = self.replicas().get(replica).cloned();
         if let Some(Lifecycle::Dropped) = state {
             let message =
-                format!("replica {replica} of region {region} was dropped from this node and never comes back");
+                format!("replica {replica} of region {region} was dropped from this node and cannot be created again");
             return Err(Error::invalid(Invalid::Request, message));
         }
         if replica < self.identity.first {
             let what = format!(
-                "replica {replica} of region {region} was lost with the store before this one: meta makes another one"
+                "replica {replica} of region {region} was lost with this node's previous store: meta will replace it"
             );
             return Err(Error::Busy { what });
         }
@@ -53,10 +53,10 @@ impl Store {
             return if same { Ok(()) } else { Err(other_definition(region, replica)) };
         }
         if let Some(Lifecycle::Recovering { .. }) = state {
-            return Err(Error::Busy { what: format!("replica {replica} of region {region} is opened anew") });
+            return Err(Error::Busy { what: format!("replica {replica} of region {region} is being reopened") });
         }
         if let Some(Lifecycle::Lost { .. }) = state {
-            let what = format!("replica {replica} of region {region} is damaged beyond repair: meta makes another one");
+            let what = format!("replica {replica} of region {region} is damaged beyond repair: meta will replace it");
             return Err(Error::Busy { what });
         }
         let opened = if region == RegionId::META {
@@ -130,6 +130,7 @@ impl Store {
 }
 
 fn other_definition(region: RegionId, replica: ReplicaId) -> Error {
-    let message = format!("replica {replica} exists with another definition than region {region} asks for");
+    let message =
+        format!("replica {replica} already exists, and its definition differs from the one for region {region}");
     Error::invalid(Invalid::Mismatch, message)
 }

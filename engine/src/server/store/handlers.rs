@@ -200,7 +200,7 @@ impl Store {
                 // The table was altered, and this replica has not applied that yet.
                 Err(Error::SchemaChanged { version, .. }) if version < asked => {
                     let what =
-                        format!("replica {} of region {id} has version {version} of its columns", group.replica());
+                        format!("replica {} of region {id} is still at schema version {version}", group.replica());
                     Err(Error::Busy { what })
                 }
                 answer => answer,

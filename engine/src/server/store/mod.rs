@@ -201,7 +201,7 @@ impl Store {
         });
         hosted.cloned().ok_or_else(|| {
             match replicas.of_region(region).any(|state| matches!(state, Lifecycle::Recovering { .. })) {
-                true => Error::Busy { what: format!("the replica of region {region} is opened anew") },
+                true => Error::Busy { what: format!("the replica of region {region} is being reopened") },
                 false => Error::RegionNotFound { region },
             }
         })

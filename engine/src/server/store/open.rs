@@ -60,7 +60,7 @@ pub(super) async fn open_log(identity: &Identity, context: &Surroundings) -> Res
     let is_given_up = |name: &String| name.parse().is_ok_and(|id| ReplicaId(id) < identity.first);
     let has_replicas = !disk.list(REPLICAS).await.map_err(unlisted)?.iter().all(is_given_up);
     if (is_marked || has_replicas) && !Log::is_at(disk, LOG).await? {
-        let message = "it has no segment: gone is what replicas have promised and acknowledged";
+        let message = "it has no segment: the replicas' votes and acknowledged entries are lost";
         return Err(Error::Damaged { file: LOG.into(), message: message.into() });
     }
     let log = Log::open(context.disk.clone(), LOG, &context.options, context.events.clone()).await?;
@@ -85,7 +85,7 @@ impl Store {
         for name in names {
             let replica = ReplicaId(name.parse().map_err(|_| Error::Damaged {
                 file: format!("{REPLICAS}/{name}"),
-                message: "its name is no replica id; it is not the engine's".into(),
+                message: "its name is not a replica id, so the engine did not create it".into(),
             })?);
             if dropped.contains(&replica) {
                 self.finish_drop(replica, None).await?;
@@ -162,7 +162,7 @@ impl Store {
     /// exist. With `flush` it is flushed first, and stays open if that fails.
     pub async fn close_region(self: &Arc<Self>, region: RegionId, flush: bool) -> Result<()> {
         if region == RegionId::META {
-            return Err(Error::invalid(Invalid::Request, "meta is closed with its node, not alone"));
+            return Err(Error::invalid(Invalid::Request, "meta cannot be closed separately from its node"));
         }
         let store = self.clone();
         to_its_end(async move { store.shut(region, flush).await }).await
@@ -183,7 +183,8 @@ impl Store {
             return Err(err);
         }
         let _changing = self.changing.lock().await;
-        let opened_anew = || Err(Error::Busy { what: format!("replica {replica} of region {region} is opened anew") });
+        let opened_anew =
+            || Err(Error::Busy { what: format!("replica {replica} of region {region} is being reopened") });
         if is_gone() {
             // Another request dropped or closed it, or it failed and is being reopened.
             let is_back =
@@ -227,7 +228,7 @@ impl Store {
             Ok(Some(region)) => return self.host_region(replica, region).await,
             Ok(None) if !self.log.replicas().contains(&replica) => return Ok(Opened::Missing),
             Ok(None) => {
-                let message = "it has no manifest, and the log has entries or a vote of it".into();
+                let message = "it has no manifest, but the log has its entries or its vote".into();
                 Error::Damaged { file: super::folder(replica), message }
             }
             Err(err) => err,
@@ -252,7 +253,7 @@ impl Store {
         if let Error::Damaged { file, .. } = &err
             && self.replicas().mark_lost(replica)
         {
-            tracing::warn!(%replica, %err, "a replica cannot be opened any more: meta makes another one if most others are whole");
+            tracing::warn!(%replica, %err, "a replica can no longer be opened: meta will replace it if a majority of its group is healthy");
             self.context.events.emit(|| Event::ReplicaLost { replica, file: file.clone() });
         }
         err
@@ -281,7 +282,7 @@ impl Store {
                 // It may have been dropped or opened during that read.
                 let is_lost = matches!(self.replicas().get(replica), Some(Lifecycle::Lost { .. }));
                 if is_lost && log.rotten().is_none_or(|(newest, _)| newest < entry) {
-                    tracing::warn!(%replica, "a replica that was given up can be read again");
+                    tracing::warn!(%replica, "a lost replica is readable again");
                     self.give_to_supervisor(replica, &damage);
                 }
             }

@@ -156,7 +156,7 @@ impl Store {
                 {
                     self.log.error().map_or(Ok(()), Err)?;
                     // If the damage remains, it is found again.
-                    tracing::warn!(replica = %id, %err, "a replica was not mended");
+                    tracing::warn!(replica = %id, %err, "cannot install a repair");
                 }
                 match self.open_replica(id).await {
                     Ok(Opened::Done | Opened::Missing | Opened::Lost) => return Ok(()),
@@ -165,7 +165,7 @@ impl Store {
                     Err(err @ (Error::Damaged { .. } | Error::Invalid { .. })) => return Err(err),
                     Err(err) => {
                         self.log.error().map_or(Ok(()), Err)?;
-                        tracing::warn!(replica = %id, %err, "a replica cannot be opened anew yet");
+                        tracing::warn!(replica = %id, %err, "cannot reopen a replica yet");
                         continue;
                     }
                 }

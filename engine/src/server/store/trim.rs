@@ -37,7 +37,7 @@ impl Store {
             let letting_go = stream::iter(holders).map(async |(replica, upto)| {
                 let kept = self.let_go(replica, upto, &one_at_a_time).await;
                 if let Err(err) = &kept {
-                    tracing::debug!(%replica, %err, "a replica keeps the log long");
+                    tracing::debug!(%replica, %err, "cannot release a replica's old log entries");
                 }
                 kept.is_err()
             });
@@ -62,7 +62,7 @@ impl Store {
             match &replica.state {
                 // Its flush may block until a repair has received all files. Do not wait for that.
                 State::Region(region) if region.is_damaged() => {
-                    return Err(Error::Busy { what: format!("replica {id} is repaired") });
+                    return Err(Error::Busy { what: format!("replica {id} is being repaired") });
                 }
                 State::Region(_) | State::Meta(_) => replica.clone().flush().await?,
             }

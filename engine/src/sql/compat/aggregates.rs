@@ -1,15 +1,13 @@
-//! Aggregates as PostgreSQL has them.
+//! Makes aggregates behave as in PostgreSQL.
 //!
-//! DataFusion computes `corr` of all groups at once by sums of squares, which have no digits left where the values are large: here each group is
-//! computed as one without GROUP BY is, by how far the values are from their mean. Of the place that `percentile_cont` looks for between two
-//! values it keeps six digits: here all.
-//!
-//! DataFusion computes MIN and MAX of a FLOAT or DOUBLE for all groups at once, by a comparison in which what is not a number is neither
-//! less nor greater, and begins with the least finite number: `max` of 5, NaN and 1 is 1 then. Here each group is computed as one without
-//! GROUP BY is: NaN is the greatest number.
-//!
-//! It also takes what `max(x) OVER (ORDER BY k)` and the like compute for sorted, and leaves out the sort by it, though NULLs come first, and
-//! though rows leave the frame. Here nothing is said of that.
+//! * DataFusion's grouped `corr` uses sums of squares, which lose all precision for large values. Here each group uses
+//!   the ungrouped algorithm, which is based on deviations from the mean.
+//! * DataFusion's `percentile_cont` keeps six digits of the position between two values. Here it keeps all.
+//! * DataFusion's grouped MIN and MAX of a FLOAT or DOUBLE treat NaN as neither less nor greater, and start from the
+//!   smallest finite number. So `max` of 5, NaN and 1 is 1. Here each group uses the ungrouped algorithm, in which NaN
+//!   is the greatest number.
+//! * DataFusion assumes that the result of `max(x) OVER (ORDER BY k)` and similar calls is sorted, and omits a sort by
+//!   it. That is wrong with leading NULLs, and when rows leave the frame. Here no order is declared.
 
 use std::sync::Arc;
 
@@ -35,7 +33,7 @@ pub(in crate::sql) fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
     SessionStateDefaults::default_aggregate_functions().into_iter().map(corrected).collect()
 }
 
-/// One of DataFusion's, but for what the module says.
+/// One of DataFusion's aggregates, with the corrections above.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Corrected {
     of: Arc<AggregateUDF>,
@@ -131,7 +129,7 @@ impl AggregateUDFImpl for Corrected {
     }
 }
 
-/// DataFusion's, which collects the values, but for what it makes of them.
+/// Collects values with DataFusion's accumulator, and computes the result itself.
 #[derive(Debug)]
 struct Percentile {
     of: Box<dyn Accumulator>,
@@ -147,7 +145,7 @@ impl Accumulator for Percentile {
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
         let state = self.state()?[0].to_array()?;
-        // What was handed out is gone, but for values that are kept once.
+        // Reading the state removed the values from the accumulator, unless it is DISTINCT.
         if !self.is_distinct {
             self.merge_batch(std::slice::from_ref(&state))?;
         }

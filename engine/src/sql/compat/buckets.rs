@@ -136,7 +136,7 @@ impl Bucket {
     }
 }
 
-/// Times as the numbers that they are counted in.
+/// The times as integer counts of their unit.
 fn counts(times: &ArrayRef) -> Result<Int64Array> {
     Ok(cast(times, &DataType::Int64)?.as_primitive::<Int64Type>().clone())
 }

@@ -1,8 +1,8 @@
 //! UNION ALL in one partition.
 //!
-//! DataFusion's UnionExec has a partition for each input and expects a CoalescePartitionsExec above, which spawns tasks on
-//! a multi-threaded runtime. A query here runs inside the one task of its statement, so that it does the same in every
-//! run: the inputs are read one after the other.
+//! DataFusion's UnionExec has one partition for each input. It expects a CoalescePartitionsExec above it, which spawns
+//! tasks on a multi-threaded runtime. Here a query runs inside its statement's single task, so that it is
+//! deterministic. The inputs are read one after another.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use datafusion::physical_plan::{
 };
 use futures::{StreamExt, TryStreamExt};
 
-/// Replaces every UnionExec by a [`ChainExec`]. Must be the first rule: those behind it insert what several partitions need.
+/// Replaces every UnionExec with a [`ChainExec`]. It must be the first rule, because later rules add operators for
+/// multiple partitions.
 #[derive(Debug)]
 pub(in crate::sql) struct ChainUnions;
 
@@ -46,7 +47,8 @@ impl PhysicalOptimizerRule for ChainUnions {
     }
 }
 
-/// Refuses a plan of which any node has more than one partition. The last rule: nothing may spawn.
+/// Refuses a plan in which any node has more than one partition. It is the last rule, and ensures that nothing spawns a
+/// task.
 #[derive(Debug)]
 pub(in crate::sql) struct OnePartition;
 

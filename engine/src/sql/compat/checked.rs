@@ -1,11 +1,13 @@
-//! Conditions and integers as they are written.
+//! Checked arithmetic, and conditions that short-circuit.
 //!
-//! DataFusion's `+`, `-` and `*` of integers wrap round. An UPDATE would store the result, a DELETE take rows by it, and a view keep it:
-//! here they fail, in conditions, in projections, in what is grouped and aggregated, and in all that a view does; constants do when they
-//! are planned. `0.0 / 0.0` is greater than all numbers there, as the NaN that is stored, and a DECIMAL has no 39th digit. Not checked are the sums themselves, and what rows are sorted, joined and numbered by.
+//! DataFusion's integer `+`, `-` and `*` wrap around. An UPDATE would store the wrong result, a DELETE would select
+//! rows by it, and a view would keep it. Here overflow is an error in conditions, projections, group keys, the
+//! arguments of aggregates, and everywhere in a view. Constants are checked during planning. In the same places `0.0 /
+//! 0.0` is greater than all numbers, like a stored NaN, and a DECIMAL cannot exceed 38 digits. Not checked: the sums
+//! themselves, and the keys of sorts, joins and window functions.
 //!
-//! It also computes both sides of `b <> 0 AND a / b > 1` for all rows, mostly, and makes such an AND of a CASE. Here the right side is
-//! computed where it counts only.
+//! DataFusion also usually evaluates both sides of `b <> 0 AND a / b > 1` for all rows, and rewrites a CASE to such an
+//! AND. Here the right side is evaluated only for the rows that need it.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -86,14 +88,15 @@ fn filter(filter: &FilterExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     Ok(Some(Arc::new(FilterExecBuilder::from(filter).with_predicate(predicate).build()?)))
 }
 
-/// As [`checked`], for a condition: what fails most easily is computed last, as in the condition of a query.
+/// As [`checked`], for a condition. The parts that are most likely to fail are evaluated last, as in a query's
+/// condition.
 pub fn checked_condition(expr: Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<Arc<dyn PhysicalExpr>> {
     let ordered = ordered(&expr, input)?;
     Ok(checked(ordered.unwrap_or(expr), input)?.data)
 }
 
-/// The conditions that all must hold, with those last that fail most easily: DataFusion moves what is cheap to the front, and that
-/// may be what the others are a guard of. None: they are in that order.
+/// Reorders a conjunction so that the parts most likely to fail come last. DataFusion moves cheap parts to the front,
+/// even before their guards. None: the order is right already.
 fn ordered(predicate: &Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<Option<Arc<dyn PhysicalExpr>>> {
     let parts = split_conjunction(predicate).into_iter();
     let mut parts = parts.map(|part| Ok((risk(part, input)?, part.clone()))).collect::<Result<Vec<(Risk, _)>>>()?;
@@ -105,7 +108,7 @@ fn ordered(predicate: &Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<Opt
 }
 
 fn aggregate(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    // The others merge what these have computed.
+    // The other modes only merge partial results.
     if !matches!(aggregate.mode(), AggregateMode::Partial | AggregateMode::Single | AggregateMode::SinglePartitioned) {
         return Ok(None);
     }
@@ -129,10 +132,10 @@ fn aggregate(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>>
     Ok(Some(Arc::new(checked.with_new_limit_options(aggregate.limit_options()))))
 }
 
-/// The expressions of one part of a plan.
+/// Checks the expressions of one node of a plan.
 struct All {
     input: Arc<ArrowSchema>,
-    /// Whether one became another one.
+    /// Whether any expression was changed.
     changed: bool,
 }
 
@@ -148,8 +151,8 @@ impl All {
     }
 }
 
-/// `expr`, over columns of `input`, with arithmetic that fails where it overflows, and with what may fail computed only where the other
-/// side of its AND or OR leaves it open.
+/// Rewrites `expr`, over the columns of `input`, so that overflow is an error. An operand of AND or OR that may fail is
+/// evaluated only where the other operand does not decide the result.
 pub fn checked(expr: Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<Transformed<Arc<dyn PhysicalExpr>>> {
     expr.transform_up(|expr| {
         if let Some(negative) = expr.downcast_ref::<NegativeExpr>() {
@@ -160,7 +163,7 @@ pub fn checked(expr: Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<Trans
             if !data_type.is_signed_integer() {
                 return Ok(Transformed::no(expr));
             }
-            // The least integer has no opposite.
+            // Negating the minimum integer overflows.
             let zero = Arc::new(Literal::new(ScalarValue::new_zero(&data_type)?));
             let from_zero = BinaryExpr::new(zero, Operator::Minus, negative.arg().clone());
             return Ok(Transformed::yes(Arc::new(from_zero.with_fail_on_overflow(true)) as _));
@@ -218,17 +221,17 @@ const TOTAL: [&str; 14] = [
     "upper",
 ];
 
-/// How easily an expression fails.
+/// How likely an expression is to fail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Risk {
     None,
-    /// A function that does not take all arguments, or a result that is too large.
+    /// A function that is undefined for some arguments, or a result that may overflow.
     Some,
-    /// A text that is no number, or a division by zero.
+    /// A string that may not be a number, or a possible division by zero.
     High,
 }
 
-/// Whether there are values that `expr` cannot be computed of.
+/// Whether `expr` fails for some values.
 fn may_fail(expr: &Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<bool> {
     Ok(risk(expr, input)? > Risk::None)
 }
@@ -256,21 +259,20 @@ fn risk(expr: &Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<Risk> {
     Ok(most)
 }
 
-/// Whether everything can be divided by it: the least number has no opposite.
+/// Whether dividing by `expr` never fails. Dividing the minimum integer by -1 overflows.
 fn is_divisor(expr: &Arc<dyn PhysicalExpr>) -> bool {
     let Some(literal) = expr.downcast_ref::<Literal>() else { return false };
     let value = literal.value().cast_to(&DataType::Float64);
     matches!(value, Ok(ScalarValue::Float64(Some(value))) if value != 0.0 && value != -1.0)
 }
 
-/// Whether `to` has a value for each number of the type `from`.
+/// Whether `to` can hold every number of the type `from`.
 fn is_wider(to: &DataType, from: &DataType) -> bool {
     to.is_floating() && from.is_numeric()
         || to.is_signed_integer() && from.is_signed_integer() && to.primitive_width() >= from.primitive_width()
 }
 
-/// What is computed, as it can be stored: with one value for what is not a number, see [`with_one_nan`], and with no more digits than a DECIMAL
-/// has.
+/// Makes a result storable: NaN gets its canonical value (see [`with_one_nan`]), and a DECIMAL must fit its precision.
 #[derive(Debug, Eq)]
 struct Settled {
     of: Arc<dyn PhysicalExpr>,
@@ -379,7 +381,7 @@ impl PhysicalExpr for Guarded {
         let left = as_boolean_array(&left)?;
         let decides = Some(self.op == Operator::Or);
         let open: BooleanArray = left.iter().map(|cell| Some(cell != decides)).collect();
-        // NULL where it is not computed, which changes nothing there.
+        // The result is NULL for the rows that were skipped, where it has no effect.
         let right = self.right.evaluate_selection(batch, &open)?.into_array(rows)?;
         let right = as_boolean_array(&right)?;
         let both = if self.op == Operator::And { and_kleene(left, right)? } else { or_kleene(left, right)? };

@@ -1,9 +1,13 @@
-//! Numbers and times are compared as they are written.
+//! Compares numbers and times exactly as they are written.
 //!
-//! DataFusion gives both sides of an operator one type first, and a constant may be another one then: `99999.99` is a DOUBLE, of which a
-//! DECIMAL has other digits; a time is cut to the unit of the column that it is compared with; a CAST is left out, though it has no room
-//! for all that it is given. So a constant gets the type of the column here, before DataFusion looks at them. What it cannot answer
-//! rightly is refused.
+//! DataFusion first coerces both sides of an operator to one type, which can change the comparison:
+//!
+//! * `99999.99` is a DOUBLE, and gets other digits as a DECIMAL.
+//! * A time is truncated to the unit of the column that it is compared with.
+//! * A CAST is removed even if its type cannot hold every input.
+//!
+//! So this pass runs before DataFusion's and gives each constant the type of its column. It refuses what DataFusion
+//! cannot answer correctly.
 
 mod casts;
 mod functions;
@@ -39,10 +43,11 @@ use crate::error::{Error, Invalid};
 use crate::sql::budget::Budget;
 use crate::types::{ColumnType, widens};
 
-/// What the rows of the subquery of `a = ANY (SELECT ..)` are called.
+/// The alias of the subquery in `a = ANY (SELECT ..)`.
 const COMPARED: &str = "__compared";
 
-/// `plan`, with constants as the columns beside them have them. What depends on the time is a constant if `context` knows that.
+/// Rewrites `plan` so that constants have the types of the columns that they are compared with. An expression of the
+/// current time is a constant if `context` has that time.
 pub(in crate::sql) fn exact(
     plan: LogicalPlan,
     context: SimplifyContext,
@@ -50,7 +55,7 @@ pub(in crate::sql) fn exact(
     budget: &Budget,
 ) -> Result<LogicalPlan> {
     let simplifier = ExprSimplifier::new(context);
-    // Whether columns may have got another type by now.
+    // Whether the types of columns may have changed so far.
     let mut is_other = false;
     plan.transform_up_with_subqueries(|plan| {
         budget.check_time()?;
@@ -82,7 +87,7 @@ pub(in crate::sql) fn exact(
             Ok(written.update_data(|expr| name.restore(expr)))
         };
         let written = plan.map_expressions(|expr| match expr {
-            // It has no name, what is in it has.
+            // A grouping set has no name, but its members do.
             Expr::GroupingSet(_) => expr.map_children(written),
             expr => written(expr),
         })?;
@@ -91,14 +96,15 @@ pub(in crate::sql) fn exact(
     .data()
 }
 
-/// Whether rows that are joined are groups, or are known by a column otherwise. DataFusion takes that for a key of all that comes of them.
+/// Whether an input has a unique key, for example from GROUP BY. DataFusion wrongly treats that as a key of the output
+/// too.
 fn has_key(plan: &LogicalPlan) -> bool {
     plan.inputs().iter().any(|input| !input.schema().functional_dependencies().is_empty())
 }
 
-/// The same rows, of which nothing of the kind is known.
+/// The same rows without a known key.
 fn without_key(input: LogicalPlan) -> Result<LogicalPlan> {
-    // LATERAL is known by these two.
+    // DataFusion recognizes LATERAL by these two nodes.
     let is_lateral = match &input {
         LogicalPlan::SubqueryAlias(of) => matches!(of.input.as_ref(), LogicalPlan::Subquery(_)),
         input => matches!(input, LogicalPlan::Subquery(_)),
@@ -119,7 +125,8 @@ fn without_key(input: LogicalPlan) -> Result<LogicalPlan> {
     LogicalPlanBuilder::from(input).project(columns)?.build()
 }
 
-/// The columns of a UNION have the type that the first of its queries gives them, until DataFusion looks at all of them.
+/// Gives the inputs of a UNION their common types. Until its type coercion, DataFusion assumes the types of the first
+/// input.
 fn of_one_type(union: Union) -> Result<LogicalPlan> {
     let coerced = coerce_union_schema(&union.inputs)?;
     let types = |at: usize| union.inputs.iter().map(move |input| input.schema().field(at).data_type());
@@ -143,7 +150,7 @@ fn of_one_type(union: Union) -> Result<LogicalPlan> {
     Ok(LogicalPlan::Union(Union { inputs, schema }))
 }
 
-/// `plan` with its casts as [`narrowed`] has them.
+/// Applies [`narrowed`] to the casts of `plan`.
 fn with_all_casts(plan: LogicalPlan) -> Result<LogicalPlan> {
     let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
     plan.map_expressions(|expr| {
@@ -154,14 +161,16 @@ fn with_all_casts(plan: LogicalPlan) -> Result<LogicalPlan> {
     .data()
 }
 
-/// What several lists in `expr` are asked for. DataFusion makes one list of them, and forgets that NULL is in none and not in none.
+/// The expressions that `expr` tests against more than one list. DataFusion merges such lists, and loses the unknown
+/// result for NULL.
 fn listed_again(expr: &Expr) -> Result<Vec<Expr>> {
     let (mut listed, mut again) = (Vec::new(), Vec::new());
     lists(expr, &mut |of| if listed.contains(of) { &mut again } else { &mut listed }.push(of.clone()))?;
     Ok(again)
 }
 
-/// Calls `each` with what each list in `expr` is asked for: `a IN (1, 2)`, or `a = 1 OR a = 2`, of which DataFusion makes one.
+/// Calls `each` with the tested expression of every list in `expr`: `a IN (1, 2)`, or `a = 1 OR a = 2`, which
+/// DataFusion turns into a list.
 fn lists(expr: &Expr, each: &mut dyn FnMut(&Expr)) -> Result<()> {
     expr.apply(|expr| match expr {
         Expr::InList(InList { expr, .. }) => {
@@ -189,7 +198,7 @@ fn lists(expr: &Expr, each: &mut dyn FnMut(&Expr)) -> Result<()> {
     .map(drop)
 }
 
-/// `expr`, which names no column, with what DataFusion would compute wrongly of its constants.
+/// Folds the parts of the constant `expr` that DataFusion would compute wrongly.
 pub(in crate::sql) fn folded(expr: Expr, simplifier: &ExprSimplifier) -> Result<Expr> {
     let schema = DFSchema::empty();
     let of = Sides { schema: &schema, simplifier, listed: Vec::new(), version: PlanVersion::CURRENT };
@@ -201,7 +210,7 @@ pub(in crate::sql) fn folded(expr: Expr, simplifier: &ExprSimplifier) -> Result<
     .data()
 }
 
-/// The conditions that all must hold, each with whether it is its opposite that must.
+/// Splits a conjunction into its conditions, each with whether it is negated.
 pub(super) fn split<'a>(expr: &'a Expr, is_negated: bool, all: &mut Vec<(&'a Expr, bool)>) {
     match expr {
         Expr::Not(inner) => split(inner, !is_negated, all),
@@ -215,7 +224,7 @@ pub(super) fn split<'a>(expr: &'a Expr, is_negated: bool, all: &mut Vec<(&'a Exp
     }
 }
 
-/// What the two sides of an operator are.
+/// The context for finding the types and constant values of operands.
 struct Sides<'a> {
     schema: &'a dyn ExprSchema,
     simplifier: &'a ExprSimplifier,
@@ -234,19 +243,19 @@ impl Sides<'_> {
                 let written = self.binary(binary)?;
                 Ok(listed.into_iter().fold(written, |written, listed| Transformed::yes(written.data.and(listed))))
             }
-            // DataFusion takes the minus for a `~` beside `&`, `|` and `^`.
+            // DataFusion treats the minus as `~` when it simplifies `&`, `|` and `^`.
             Expr::Negative(of) if of.get_type(self.schema).is_ok_and(|of| of.is_signed_integer()) => {
                 let zero = Box::new(lit(ScalarValue::new_zero(&of.get_type(self.schema)?)?));
                 let opposite = self.computed(BinaryExpr { left: zero, op: Operator::Minus, right: of })?;
                 Ok(Transformed::yes(opposite.data))
             }
-            // DataFusion takes the least value of a type for all that is before it, the 0 of an UNSIGNED too.
+            // DataFusion treats a type's minimum as unbounded in a RANGE frame, including the 0 of an UNSIGNED.
             Expr::WindowFunction(mut call) if has_distance(&call.params.window_frame) => {
                 let mut is_other = false;
                 for Sort { expr, .. } in &mut call.params.order_by {
                     let of = self.type_of(expr);
                     if of == Some(DataType::UInt64) {
-                        let what = "a RANGE between numbers of a BIGINT UNSIGNED";
+                        let what = "a RANGE with offsets over a BIGINT UNSIGNED";
                         return Err(unsupported(what, "CAST it to BIGINT in ORDER BY"));
                     }
                     if of.is_some_and(|of| of.is_integer() && of != DataType::Int64) {
@@ -256,7 +265,7 @@ impl Sides<'_> {
                 }
                 Ok(Transformed::new_transformed(Expr::WindowFunction(call), is_other))
             }
-            // With other names than the columns outside: DataFusion would compare the subquery's column with itself.
+            // Alias the subquery. If its column has the name of an outer one, DataFusion compares it with itself.
             Expr::SetComparison(mut comparison) => {
                 self.compare_doubles(&mut comparison.expr, &mut comparison.subquery)?;
                 let subquery = LogicalPlanBuilder::from(comparison.subquery.subquery);
@@ -269,7 +278,7 @@ impl Sides<'_> {
             }
             Expr::Case(case) => self.case(case),
             Expr::ScalarFunction(call) => self.function(call),
-            // Wherever it is written: a comparison may find it by the name of a column.
+            // Protect every cast, because a comparison may reach it through a column alias.
             Expr::Cast(_) | Expr::TryCast(_) => Ok(narrowed(expr, self.schema)),
             Expr::Between(Between { expr, negated, low, high })
                 if self.type_of(&expr).is_some_and(|of| is_span(&of))
@@ -287,7 +296,7 @@ impl Sides<'_> {
                     return Ok(Transformed::no(Expr::Between(Between { expr, negated, low, high })));
                 };
                 self.refuse_day_numbers(&of, [low.as_ref(), high.as_ref()])?;
-                // From the first time that is not before the one, to the last one that is not after the other.
+                // Round the lower bound up and the upper bound down to the column's unit.
                 let low = self.beside(&of, *low, |Time { floor, is_whole }| floor.saturating_add(i64::from(!is_whole)));
                 let high = self.beside(&of, *high, |time| time.floor);
                 let (low, high) = (Box::new(low), Box::new(high));
@@ -295,7 +304,7 @@ impl Sides<'_> {
             }
             Expr::InList(InList { expr, list, negated }) if list.iter().any(|one| self.stands_alone(one, &expr)) => {
                 refuse_chance(&expr)?;
-                // DataFusion takes what two such lists have in common for the answer of both.
+                // DataFusion would replace two such lists with their intersection.
                 let (rows, constants): (Vec<Expr>, Vec<Expr>) =
                     list.into_iter().partition(|one| self.stands_alone(one, &expr));
                 let same = |right: Expr| {
@@ -306,7 +315,7 @@ impl Sides<'_> {
                 if !constants.is_empty() {
                     found.push(self.written(Expr::InList(InList { expr, list: constants, negated: false }))?.data);
                 }
-                // By halves: a tree as deep as the list is long has no room on the stack.
+                // Build a balanced tree. One as deep as the list is long would overflow the stack.
                 while found.len() > 1 {
                     let pair = |pair: &[Expr]| pair.iter().cloned().reduce(Expr::or).expect("no chunk is empty");
                     found = found.chunks(2).map(pair).collect();
@@ -319,7 +328,7 @@ impl Sides<'_> {
                     return Ok(Transformed::no(Expr::InList(InList { expr, list, negated })));
                 };
                 self.refuse_day_numbers(&of, &list)?;
-                // A column has no time between two of its own.
+                // A time between two steps of the column's unit matches no row.
                 let is_none =
                     |one: &Expr| unit(&of).is_some() && self.time(&of, one).is_some_and(|time| !time.is_whole);
                 let list: Vec<Expr> = list.into_iter().filter(|one| !is_none(one)).collect();
@@ -361,7 +370,7 @@ impl Sides<'_> {
         {
             return Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr { left, op, right: Box::new(pattern) })));
         }
-        // Of `d % 1` DataFusion makes 0, also where `d` is a DECIMAL, and of `a ^ b ^ a` it makes `b`, also where `a` is NULL.
+        // DataFusion simplifies `d % 1` to 0 even for a DECIMAL, and `a ^ b ^ a` to `b` even if `a` is NULL.
         if let (Operator::Modulo, Some(of @ DataType::Decimal128(..))) | (Operator::BitwiseXor, Some(of)) =
             (op, self.type_of(&left))
         {
@@ -383,8 +392,7 @@ impl Sides<'_> {
                 .into_iter()
                 .any(|side| self.type_of(side).is_none_or(|of| !matches!(of, DataType::Duration(_))))
             {
-                let instead =
-                    "compare times: at < now() - INTERVAL '30 days'; a difference of times goes with days and less";
+                let instead = "compare timestamps: at < now() - INTERVAL '30 days'; a difference of timestamps can be compared only with days or smaller units";
                 return Err(unsupported("this comparison with an INTERVAL", instead));
             }
             return Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr {
@@ -394,7 +402,8 @@ impl Sides<'_> {
             })));
         }
         if op == IsNotDistinctFrom && [&left, &right].iter().all(|side| reads_rows(side) && !side.is_volatile()) {
-            // As the condition of a join it would let other conditions hold for NULLs too; two that are never NULL do not.
+            // As a join condition it would make the other conditions match NULLs too. Two comparisons that are never
+            // NULL avoid that.
             let is_null = |side: &Expr| Box::new(side.clone().is_null());
             let are_alike = Expr::BinaryExpr(BinaryExpr { left: is_null(&left), op: Eq, right: is_null(&right) });
             let filled = |side: Box<Expr>, of: &DataType| -> Result<Box<Expr>> {
@@ -405,7 +414,7 @@ impl Sides<'_> {
             let are_equal = self.binary(BinaryExpr { left, op: Eq, right })?.data;
             return Ok(Transformed::yes(are_alike.and(are_equal)));
         }
-        // DataFusion groups the rows of a subquery by the column, and not by what the CAST makes of it.
+        // DataFusion groups the rows of a subquery by the column, and not by the result of its CAST.
         let is_correlated = op == Eq && (left.contains_outer() || right.contains_outer());
         let (left, right) = match is_correlated {
             true => (Box::new(self.whole_cast(*left)), Box::new(self.whole_cast(*right))),
@@ -427,7 +436,7 @@ impl Sides<'_> {
         if let Some(time) = self.time(&of_right, &left) {
             return Ok(Transformed::yes(compared(*right, &of_right, swapped, time)));
         }
-        // DataFusion would count both in nanoseconds, and has too few of them.
+        // DataFusion would convert both to nanoseconds, whose range is too small.
         let as_time = |side: Box<Expr>, of: &DataType, other: &DataType| match (of, other) {
             (DataType::Date32, DataType::Timestamp(..)) => Box::new(Expr::Cast(Cast::new(side, other.clone()))),
             _ => side,
@@ -462,7 +471,7 @@ impl Sides<'_> {
         Ok(Transformed::new_transformed(Expr::BinaryExpr(BinaryExpr { left, op, right }), is_finer))
     }
 
-    /// `expr`; if it is a CAST that makes the same of several values, one that DataFusion does not look into.
+    /// Hides `expr` from DataFusion's optimizer if it is a CAST that maps several values to one.
     fn whole_cast(&self, expr: Expr) -> Expr {
         let (of, to, may_fail) = match &expr {
             Expr::Cast(Cast { expr, field }) => (expr, field.data_type(), true),
@@ -477,7 +486,7 @@ impl Sides<'_> {
         }
     }
 
-    /// What `expr` always is; none if that is not known.
+    /// The value of `expr`, if it is a constant.
     fn constant(&self, expr: &Expr) -> Option<ScalarValue> {
         if let Expr::Literal(value, _) = expr {
             return Some(value.clone());
@@ -493,7 +502,8 @@ impl Sides<'_> {
         }
     }
 
-    /// Whether the two are to be compared as DOUBLEs, see [`are_apart`]. A constant may be fine as the other one has it.
+    /// Whether the two must be compared as DOUBLEs, see [`are_apart`]. That is unnecessary for a constant that fits the
+    /// other side's type.
     fn is_mixed(&self, left: &Expr, right: &Expr) -> bool {
         let (Some(of_left), Some(of_right)) = (self.type_of(left), self.type_of(right)) else { return false };
         let (float, other, of_other) =
@@ -505,12 +515,12 @@ impl Sides<'_> {
         are_apart(&of_left, &of_right) && !is_constant_fine()
     }
 
-    /// Whether `one` of a list is compared with `of` by itself.
+    /// Whether the list item `one` needs its own comparison with `of`.
     fn stands_alone(&self, one: &Expr, of: &Expr) -> bool {
         reads_rows(one) || self.is_mixed(of, one)
     }
 
-    /// Both sides as DOUBLEs, if they are to be compared so.
+    /// Casts both sides to DOUBLE if they must be compared that way.
     fn compare_doubles(&self, expr: &mut Box<Expr>, rows: &mut Subquery) -> Result<bool> {
         let (Some(own), Some(column)) = (self.type_of(expr), rows.subquery.schema().columns().into_iter().next())
         else {
@@ -526,7 +536,7 @@ impl Sides<'_> {
         Ok(true)
     }
 
-    /// `CASE a WHEN b` asks whether `a = b`, and has one of its values.
+    /// Treats `CASE a WHEN b` as the comparison `a = b`, and gives the branches one type.
     fn case(&self, Case { expr, mut when_then_expr, mut else_expr }: Case) -> Result<Transformed<Expr>> {
         let values = when_then_expr.iter_mut().map(|(_, then)| then.as_mut()).chain(else_expr.as_deref_mut());
         let is_other = self.make_alike(values.collect())?;
@@ -545,7 +555,7 @@ impl Sides<'_> {
         Ok(Transformed::yes(Expr::Case(Case { expr: None, when_then_expr, else_expr })))
     }
 
-    /// None: DataFusion will find another one.
+    /// None: DataFusion's type coercion may still change the type.
     fn type_of(&self, expr: &Expr) -> Option<DataType> {
         let branches = |case: &Case| {
             let thens = case.when_then_expr.iter().map(|(_, then)| then);
@@ -562,7 +572,7 @@ impl Sides<'_> {
         expr.get_type(self.schema).ok()
     }
 
-    /// The constant `expr` as something of the type `of` has it; anything else as it is.
+    /// Converts a constant to the type `of`. Returns any other expression unchanged.
     fn beside(&self, of: &DataType, expr: Expr, place: impl Fn(Time) -> i64) -> Expr {
         match (decimal_beside(of, &expr), self.time(of, &expr)) {
             (Some(decimal), _) => decimal,
@@ -571,7 +581,7 @@ impl Sides<'_> {
         }
     }
 
-    /// The time that `expr` always is, in the unit of `of`; none if it is no constant, or `of` is no time.
+    /// The constant time `expr`, in the unit of `of`. None if `expr` is not constant or `of` is not a time type.
     fn time(&self, of: &DataType, expr: &Expr) -> Option<Time> {
         let unit = unit(of)?;
         let text = |expr: &Expr| match expr {
@@ -579,13 +589,13 @@ impl Sides<'_> {
             _ => None,
         };
         let nanoseconds = match expr {
-            // `TIMESTAMP '..'`. It may be beyond what is counted in nanoseconds.
+            // `TIMESTAMP '..'`. It may be outside the range of nanoseconds.
             Expr::Cast(Cast { expr, field })
                 if *field.data_type() == DataType::Timestamp(TimeUnit::Nanosecond, None) =>
             {
                 text(expr).and_then(|text| parsed(&text))
             }
-            // A text beside a DATE is a date.
+            // A string that is compared with a DATE is a date.
             expr if *of != DataType::Date32 => text(expr).and_then(|text| parsed(&text)),
             _ => None,
         };
@@ -593,12 +603,12 @@ impl Sides<'_> {
         let floor = nanoseconds.div_euclid(unit);
         Some(match i64::try_from(floor) {
             Ok(floor) => Time { floor, is_whole: nanoseconds.rem_euclid(unit) == 0 },
-            // Before or behind all times of the column.
+            // The time is before or after every time of the column.
             Err(_) => Time { floor: if floor < 0 { i64::MIN } else { i64::MAX }, is_whole: false },
         })
     }
 
-    /// The nanoseconds since 1970 of a DATE, of `now()`, and of what is computed of them.
+    /// The nanoseconds since 1970 of a DATE, of `now()`, or of a constant expression over them.
     fn moment(&self, expr: &Expr) -> Option<i128> {
         let is_time = |of: &DataType| match of {
             DataType::Date32 => true,
@@ -618,8 +628,8 @@ impl Sides<'_> {
     }
 }
 
-/// Whether DataFusion finds no type for the two that has all values of both: of a DOUBLE beside a DECIMAL it makes a DECIMAL, and of a
-/// whole number beside a FLOAT a FLOAT.
+/// Whether DataFusion's common type for the two loses values. It coerces DOUBLE and DECIMAL to DECIMAL, and an integer
+/// and FLOAT to FLOAT.
 fn are_apart(one: &DataType, other: &DataType) -> bool {
     use DataType::{Decimal128, Float32, Int32, Int64, UInt32, UInt64};
     let apart = |one: &DataType, other: &DataType| match one {
@@ -629,7 +639,7 @@ fn are_apart(one: &DataType, other: &DataType) -> bool {
     apart(one, other) || apart(other, one)
 }
 
-/// Whether `expr` is a whole number that a FLOAT has, too.
+/// Whether `expr` is an integer that a FLOAT represents exactly.
 fn is_whole_float(expr: &Expr) -> bool {
     let Expr::Literal(value, _) = expr else { return false };
     let again = value.cast_to(&DataType::Float32).and_then(|float| float.cast_to(&value.data_type()));
@@ -652,7 +662,7 @@ fn refuse_keys(join: &Join) -> Result<()> {
     Ok(())
 }
 
-/// What is asked several times is to be the same each time.
+/// Refuses a volatile expression, because the rewrite evaluates it several times.
 fn refuse_chance(expr: &Expr) -> Result<()> {
     match expr.is_volatile() {
         true => Err(unsupported(&format!("IN or BETWEEN of {expr}"), "compute it in a subquery")),
@@ -664,7 +674,7 @@ pub(super) fn unsupported(construct: &str, instead: &str) -> DataFusionError {
     refused(Invalid::Unsupported, format!("{construct} is not supported; {instead}"))
 }
 
-/// Whether a window ends so much before or behind the value of a row.
+/// Whether the frame is a RANGE with an offset from the row's value.
 fn has_distance(frame: &WindowFrame) -> bool {
     let is_distance = |bound: &WindowFrameBound| match bound {
         WindowFrameBound::Preceding(by) | WindowFrameBound::Following(by) => !by.is_null(),
@@ -673,7 +683,8 @@ fn has_distance(frame: &WindowFrame) -> bool {
     frame.units == WindowFrameUnits::Range && [&frame.start_bound, &frame.end_bound].into_iter().any(is_distance)
 }
 
-/// That `expr` is equal (or `negated`: is not) to something that it never is: no, or unknown where it is NULL.
+/// The result of comparing `expr` with a value that it never has: false (true if `negated`), or unknown where `expr` is
+/// NULL.
 fn unequal(expr: Expr, negated: bool) -> Expr {
     let unknown = || lit(ScalarValue::Boolean(None));
     match negated {
@@ -687,13 +698,13 @@ fn unless_null(expr: &Expr) -> Expr {
     expr.clone().is_not_null().or(lit(ScalarValue::Boolean(None)))
 }
 
-/// Whether `expr` may have another value for each row.
+/// Whether the value of `expr` may differ between rows.
 pub(super) fn reads_rows(expr: &Expr) -> bool {
     let is_subquery = |expr: &Expr| Ok(matches!(expr, Expr::ScalarSubquery(_)));
     !expr.column_refs().is_empty() || expr.contains_outer() || expr.exists(is_subquery).unwrap_or(true)
 }
 
-/// A list for values of the type `of`, which takes 0.0 and -0.0 for two: both, where there is one.
+/// Adds both 0.0 and -0.0 to a list that has either, because DataFusion's IN distinguishes them.
 fn with_both_zeros(mut list: Vec<Expr>, of: &DataType) -> Vec<Expr> {
     let is_zero = |one: &Expr| match one {
         Expr::Literal(value, _) => {
@@ -711,11 +722,11 @@ fn with_both_zeros(mut list: Vec<Expr>, of: &DataType) -> Vec<Expr> {
     list
 }
 
-/// The DOUBLE or the text `expr` beside a DECIMAL, as it was written.
+/// Converts a DOUBLE or string literal that is compared with a DECIMAL to a DECIMAL with the written digits.
 fn decimal_beside(of: &DataType, expr: &Expr) -> Option<Expr> {
     let (DataType::Decimal128(..), Expr::Literal(value, _)) = (of, expr) else { return None };
     let text = match value {
-        // The fewest digits that say which DOUBLE it is, without an exponent.
+        // The shortest digits that identify the DOUBLE, without an exponent.
         ScalarValue::Float64(Some(value)) => format!("{value}"),
         ScalarValue::Utf8(Some(text)) => text.trim().to_string(),
         _ => return None,
@@ -727,7 +738,7 @@ fn decimal_beside(of: &DataType, expr: &Expr) -> Option<Expr> {
     (precision <= 38).then(|| lit(ScalarValue::Decimal128(Some(digits), precision, scale)))
 }
 
-/// `a op b` of whole numbers, which fails where DataFusion would wrap round; none: they are others.
+/// Computes `a op b` for integers, and fails where DataFusion would wrap. None: the operands are not integers.
 fn whole(a: &ScalarValue, op: Operator, b: &ScalarValue) -> Result<Option<ScalarValue>> {
     let of = BinaryTypeCoercer::new(&a.data_type(), &op, &b.data_type()).get_result_type();
     let Some(of) = of.ok().filter(DataType::is_integer) else { return Ok(None) };
@@ -748,7 +759,7 @@ fn whole(a: &ScalarValue, op: Operator, b: &ScalarValue) -> Result<Option<Scalar
     }
 }
 
-/// A number beside a DATE is one that was to be it, without its quotes: `2013-01-31` is 1981.
+/// Refuses a number that is compared with a DATE. It is usually a date without quotes: `2013-01-31` is 1981.
 fn refuse_day_number(one: &DataType, other: &DataType) -> Result<()> {
     let is_number = |one: &DataType, other: &DataType| *one == DataType::Date32 && other.is_numeric();
     match is_number(one, other) || is_number(other, one) {

@@ -18,7 +18,7 @@ use crate::sql::budget::Budget;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 
-/// The rules that queries are optimized with.
+/// The rules that optimize queries.
 pub(in crate::sql) fn rules() -> Vec<Rule> {
     let corrected = |rule: Rule| -> Rule {
         match rule.name() {

@@ -1,5 +1,5 @@
-//! What the grammar knows and a plan leaves out without a word. The answer would be that of another query, so it is refused,
-//! wherever in a query it stands.
+//! Refuses syntax that the parser accepts and DataFusion's planner silently ignores or misreads. The result would be
+//! that of a different query. The check covers every part of a query.
 
 use std::ops::ControlFlow;
 
@@ -14,10 +14,10 @@ use datafusion::sql::sqlparser::ast::{
 use crate::error::{Error, Invalid, Result};
 use crate::sql::parser::unsupported;
 
-/// Tables of one FROM: what walks the tree of a statement recurses over them.
+/// Maximum number of tables in one FROM. Code that walks the statement recurses over them.
 const FROM_TABLES: usize = 64;
 
-/// Looks through all of `part`: a query, or an expression with queries in it.
+/// Checks all of `part`: a query, or an expression that contains queries.
 pub(in crate::sql) fn refuse(part: &impl Visit) -> Result<()> {
     match part.visit(&mut Refused) {
         ControlFlow::Continue(()) => Ok(()),
@@ -55,14 +55,14 @@ impl Visitor for Refused {
     }
 }
 
-/// What stands behind a query.
+/// Checks the clauses after a query's body.
 pub(in crate::sql) fn query(query: &ast::Query) -> Result<()> {
     set(&query.body)?;
     if !query.locks.is_empty() {
-        return Err(unsupported("SELECT .. FOR UPDATE", "an UPDATE reads and writes without losing a change"));
+        return Err(unsupported("SELECT .. FOR UPDATE", "an UPDATE already reads and writes without lost updates"));
     }
     if query.format_clause.is_some() || query.settings.is_some() || query.for_clause.is_some() {
-        return Err(unsupported("FORMAT, SETTINGS or FOR behind a query", ""));
+        return Err(unsupported("FORMAT, SETTINGS or FOR after a query", ""));
     }
     if let Some(with) = &query.with {
         self::with(with, query)?;
@@ -72,8 +72,11 @@ pub(in crate::sql) fn query(query: &ast::Query) -> Result<()> {
     {
         let computed = by.iter().filter(|by| !matches!(by.expr, Expr::Identifier(_)));
         if let Some(name) = computed.filter_map(|by| sorted(select, &by.expr)).next() {
-            let what = format!("ORDER BY of what is computed of {name}, a name of the result,");
-            return Err(unsupported(what, "write the table before the column, or what the name stands for"));
+            let what = format!("ORDER BY an expression over the output column {name}");
+            return Err(unsupported(
+                what,
+                "qualify the column with its table, or repeat the expression that the name stands for",
+            ));
         }
     }
     query.pipe_operators.iter().try_for_each(|operator| match operator {
@@ -82,7 +85,7 @@ pub(in crate::sql) fn query(query: &ast::Query) -> Result<()> {
         PipeOperator::Aggregate { full_table_exprs, group_by_expr }
             if full_table_exprs.iter().chain(group_by_expr).any(|by| by.order_by.asc.is_some()) =>
         {
-            Err(unsupported("ASC or DESC in |> AGGREGATE", "write |> ORDER BY behind it"))
+            Err(unsupported("ASC or DESC in |> AGGREGATE", "write |> ORDER BY after it"))
         }
         _ => Ok(()),
     })
@@ -105,7 +108,7 @@ fn select(select: &ast::Select) -> Result<()> {
     let (GroupByExpr::All(modifiers) | GroupByExpr::Expressions(_, modifiers)) = &select.group_by;
     if let Some(modifier) = modifiers.first() {
         let instead = "write GROUP BY ROLLUP (..), GROUP BY CUBE (..) or GROUP BY GROUPING SETS (..)";
-        return Err(unsupported(format!("{modifier} behind GROUP BY"), instead));
+        return Err(unsupported(format!("{modifier} after GROUP BY"), instead));
     }
     for NamedWindowDefinition(_, window) in &select.named_window {
         if let NamedWindowExpr::WindowSpec(of) = window {
@@ -114,12 +117,13 @@ fn select(select: &ast::Select) -> Result<()> {
     }
     let has_using = has_using(select);
     if let Some(name) = select.having.as_ref().filter(|_| has_using).and_then(|having| replaced(select, having)) {
-        let what = format!("HAVING with {name}, a column of both tables and of the result, beside USING or NATURAL");
-        return Err(unsupported(what, "write ON, and the table before the column"));
+        let what =
+            format!("HAVING with {name}, a column of both tables and of the result, together with USING or NATURAL");
+        return Err(unsupported(what, "write ON, and qualify the column with its table"));
     }
-    // DataFusion takes the key of whichever table has the lesser name, at another place.
+    // DataFusion takes the join column from the table whose name sorts first, and puts it in another position.
     if has_using && select.projection.iter().any(|item| matches!(item, SelectItem::Wildcard(_))) {
-        return Err(unsupported("SELECT * beside USING or NATURAL", "write t.*, or name the columns"));
+        return Err(unsupported("SELECT * with USING or NATURAL", "write t.*, or name the columns"));
     }
     if !select.named_window.is_empty() {
         let has_own = |of: &ast::Select| !of.named_window.is_empty();
@@ -130,7 +134,7 @@ fn select(select: &ast::Select) -> Result<()> {
         };
         if visit_expressions(&select.projection, is_hidden).is_break() {
             return Err(unsupported(
-                "WINDOW in a query and in a subquery that it selects",
+                "WINDOW in both a query and a subquery of its select list",
                 "write OVER (..) in one of them",
             ));
         }
@@ -139,7 +143,7 @@ fn select(select: &ast::Select) -> Result<()> {
     items(&select.projection)
 }
 
-/// The query that `expr` is, or asks.
+/// The subquery that `expr` is or tests.
 fn subquery(expr: &Expr) -> Option<&ast::Query> {
     match expr {
         Expr::Subquery(subquery) | Expr::Exists { subquery, .. } | Expr::InSubquery { subquery, .. } => Some(subquery),
@@ -147,7 +151,7 @@ fn subquery(expr: &Expr) -> Option<&ast::Query> {
     }
 }
 
-/// Those of a UNION one after the other.
+/// The SELECTs of a query body, including all inputs of a UNION.
 fn selects(body: &SetExpr) -> Vec<&ast::Select> {
     match body {
         SetExpr::Select(select) => vec![select],
@@ -157,7 +161,7 @@ fn selects(body: &SetExpr) -> Vec<&ast::Select> {
     }
 }
 
-/// Queries by name in `query`.
+/// Checks the WITH clause of `query`.
 fn with(with: &With, query: &ast::Query) -> Result<()> {
     for Cte { alias, query: of, .. } in &with.cte_tables {
         let has_more = of.order_by.is_some() || of.limit_clause.is_some() || of.fetch.is_some() || of.with.is_some();
@@ -187,7 +191,7 @@ fn with(with: &With, query: &ast::Query) -> Result<()> {
     Ok(())
 }
 
-/// What a SELECT computes and gives a name, but for columns that keep theirs.
+/// The aliased expressions of a SELECT, except for columns that keep their names.
 fn computed(select: &ast::Select) -> impl Iterator<Item = (&Expr, &str)> {
     select.projection.iter().filter_map(|item| match item {
         SelectItem::ExprWithAlias { expr, alias } if !is_column(expr, &alias.value) => Some((expr, &*alias.value)),
@@ -195,7 +199,7 @@ fn computed(select: &ast::Select) -> impl Iterator<Item = (&Expr, &str)> {
     })
 }
 
-/// A name in `expr`, by which rows are to be sorted, that stands for something else than the column of that name.
+/// A name in the sort key `expr` that is an alias for something other than the column of that name.
 fn sorted<'a>(select: &'a ast::Select, expr: &Expr) -> Option<&'a str> {
     let GroupByExpr::Expressions(by, _) = &select.group_by else { return None };
     let is_meant =
@@ -211,7 +215,7 @@ fn is_column(expr: &Expr, name: &str) -> bool {
     }
 }
 
-/// Whether the bare `name` stands in `expr`.
+/// Whether `expr` contains the unqualified `name`.
 fn names(expr: &Expr, name: &str) -> bool {
     let is_it = |part: &Expr| match part {
         Expr::Identifier(part) if part.value.eq_ignore_ascii_case(name) => ControlFlow::Break(()),
@@ -220,7 +224,8 @@ fn names(expr: &Expr, name: &str) -> bool {
     visit_expressions(expr, is_it).is_break()
 }
 
-/// A name in `expr` that is that of a column and of something that is computed of it: DataFusion takes it for the latter.
+/// A name in `expr` that is both a column and the alias of an expression over that column. DataFusion resolves it to
+/// the alias.
 fn replaced<'a>(select: &'a ast::Select, expr: &Expr) -> Option<&'a str> {
     computed(select).find(|(of, name)| names(of, name) && names(expr, name)).map(|(_, name)| name)
 }
@@ -234,22 +239,22 @@ fn items(items: &[SelectItem]) -> Result<()> {
         )
     };
     match items.iter().any(is_by_pattern) {
-        true => Err(unsupported("SELECT * ILIKE", "name the columns, or leave some out by * EXCLUDE (..)")),
+        true => Err(unsupported("SELECT * ILIKE", "name the columns, or omit some with * EXCLUDE (..)")),
         false => Ok(()),
     }
 }
 
-/// A window that goes on from another one loses what it has of that.
+/// A window that extends a named window loses that window's definition.
 fn window(of: &WindowSpec) -> Result<()> {
     match &of.window_name {
         Some(name) => {
-            Err(unsupported(format!("a window of {name} and more"), "write all of it at each place, or OVER w"))
+            Err(unsupported(format!("a window that extends {name}"), "write the whole window at each use, or OVER w"))
         }
         None => Ok(()),
     }
 }
 
-/// What would be read or computed as something else.
+/// Checks for expressions that would be parsed or computed as something else.
 fn expression(expr: &Expr) -> Result<()> {
     let rows = |side: &Expr| matches!(side, Expr::Tuple(_));
     match expr {
@@ -260,24 +265,24 @@ fn expression(expr: &Expr) -> Result<()> {
         Expr::Function(Function { over: Some(WindowType::WindowSpec(of)), .. }) => window(of),
         Expr::IsDistinctFrom(_, right) | Expr::IsNotDistinctFrom(_, right) => match right.as_ref() {
             Expr::BinaryOp { op: op @ (BinaryOperator::And | BinaryOperator::Or), .. } => Err(unsupported(
-                format!("{op} behind IS [NOT] DISTINCT FROM without parentheses"),
+                format!("{op} after IS [NOT] DISTINCT FROM without parentheses"),
                 "write (a IS DISTINCT FROM b) AND ..",
             )),
             _ => Ok(()),
         },
-        // A column that both sides share would be the one of the query around it.
+        // A shared join column would resolve to the outer query's column.
         _ if subquery(expr).is_some_and(|of| selects(&of.body).into_iter().any(has_using)) => {
-            Err(unsupported("USING or NATURAL in a subquery", "write ON, and the table before each column"))
+            Err(unsupported("USING or NATURAL in a subquery", "write ON, and qualify each column with its table"))
         }
-        // It would count for the first part only.
+        // The minus would apply only to the first part.
         Expr::UnaryOp { op: UnaryOperator::Minus, expr } if matches!(expr.as_ref(), Expr::Interval(of) if parts(&of.value) > 2) => {
             Err(unsupported(format!("- {expr}"), "subtract it, or write a minus before each of its parts"))
         }
-        // It would be so many months.
+        // The number would be read as months.
         Expr::Cast { data_type: DataType::Interval { .. }, expr, .. } if parts(expr) == 1 => {
             Err(unsupported(format!("{expr} as an INTERVAL"), "name the unit: '90 seconds'"))
         }
-        // The length would be left out.
+        // The length would be ignored.
         Expr::Cast {
             data_type:
                 to @ (DataType::Varchar(Some(_))
@@ -299,7 +304,7 @@ fn expression(expr: &Expr) -> Result<()> {
     }
 }
 
-/// Whether a part of a call counts for nothing, or not for all rows.
+/// Whether DataFusion ignores a part of the call, for some or all rows.
 fn is_lost(call: &Function) -> bool {
     let FunctionArguments::List(args) = &call.args else { return false };
     let ignores = |of: &FunctionArgumentClause| {
@@ -313,7 +318,7 @@ fn is_lost(call: &Function) -> bool {
     }
 }
 
-/// Words of a text; 0: it is none.
+/// The number of words in a string literal, or 0 for any other expression.
 fn parts(text: &Expr) -> usize {
     match text {
         Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) => text.split_whitespace().count(),
@@ -321,11 +326,11 @@ fn parts(text: &Expr) -> usize {
     }
 }
 
-/// DataFusion takes the ALL of these for DISTINCT on one side.
+/// DataFusion treats one side of these as DISTINCT despite ALL.
 fn set(body: &SetExpr) -> Result<()> {
     let SetExpr::SetOperation { op, set_quantifier, left, right } = body else { return Ok(()) };
     if matches!(set_quantifier, SetQuantifier::All | SetQuantifier::AllByName) && *op != SetOperator::Union {
-        return Err(unsupported(format!("{op} ALL"), "leave ALL out, or count the rows of both by GROUP BY"));
+        return Err(unsupported(format!("{op} ALL"), "omit ALL, or count the rows of both sides with GROUP BY"));
     }
     set(left)?;
     set(right)
@@ -335,7 +340,8 @@ fn joins(table: &TableWithJoins) -> Result<()> {
     table.joins.iter().try_for_each(join)
 }
 
-/// A column that both sides share is that of the left side, where there may be no row; and without one NATURAL joins each with each.
+/// DataFusion takes a shared column from the left side, which may have no row. A NATURAL join without shared columns
+/// becomes a cross join.
 fn join(join: &Join) -> Result<()> {
     use JoinOperator::{FullOuter, Left, LeftOuter, Right, RightOuter};
     match &join.join_operator {
@@ -353,7 +359,7 @@ fn has_using(select: &ast::Select) -> bool {
     select.from.iter().flat_map(|table| &table.joins).any(|join| by_name(&join.join_operator))
 }
 
-/// Whether columns are compared that have the same name.
+/// Whether the join matches columns by name.
 fn by_name(join: &JoinOperator) -> bool {
     let (JoinOperator::Join(by)
     | JoinOperator::Inner(by)
@@ -368,22 +374,22 @@ fn by_name(join: &JoinOperator) -> bool {
     matches!(by, JoinConstraint::Using(_) | JoinConstraint::Natural)
 }
 
-/// What stands behind the name of a table.
+/// Checks the clauses after a table's name.
 pub(in crate::sql) fn factor(factor: &TableFactor) -> Result<()> {
     match factor {
         TableFactor::NestedJoin { table_with_joins, .. } => joins(table_with_joins),
         TableFactor::Table { partitions, .. } if !partitions.is_empty() => Err(unsupported(
             format!("PARTITION of {factor}"),
-            "name the rows in WHERE: only regions that may have some are asked",
+            "select the rows with WHERE: only regions that can match are read",
         )),
         TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
-            Err(unsupported("TABLESAMPLE", "choose the rows by WHERE"))
+            Err(unsupported("TABLESAMPLE", "select the rows with WHERE"))
         }
         TableFactor::Table { with_hints, .. } if !with_hints.is_empty() => {
             Err(unsupported(format!("WITH (..) of {factor}"), "leave it out"))
         }
         TableFactor::Table { with_ordinality: true, .. } | TableFactor::Function { with_ordinality: true, .. } => {
-            Err(unsupported("WITH ORDINALITY", "number the rows by row_number() OVER (..)"))
+            Err(unsupported("WITH ORDINALITY", "number the rows with row_number() OVER (..)"))
         }
         _ => Ok(()),
     }
@@ -398,8 +404,8 @@ mod tests {
         let refused = [
             ("SELECT * FROM t PREWHERE a = 1", "PREWHERE"),
             ("SELECT a FROM t WHERE a IN (SELECT a FROM s PREWHERE b = 1)", "PREWHERE"),
-            ("SELECT a, count(*) FROM t GROUP BY a WITH ROLLUP", "WITH ROLLUP behind GROUP BY"),
-            ("SELECT a, count(*) FROM t GROUP BY ALL WITH TOTALS", "WITH TOTALS behind GROUP BY"),
+            ("SELECT a, count(*) FROM t GROUP BY a WITH ROLLUP", "WITH ROLLUP after GROUP BY"),
+            ("SELECT a, count(*) FROM t GROUP BY ALL WITH TOTALS", "WITH TOTALS after GROUP BY"),
             ("SELECT a FROM t START WITH a = 1 CONNECT BY PRIOR a = b", "CONNECT BY"),
             ("SELECT * FROM t PARTITION (p0)", "PARTITION"),
             ("DELETE FROM t PARTITION (p0)", "PARTITION"),
@@ -416,7 +422,7 @@ mod tests {
             ("DELETE FROM t WHERE a IN (SELECT a FROM s PREWHERE b = 1)", "PREWHERE"),
             ("INSERT INTO t SELECT * FROM s PREWHERE b = 1", "PREWHERE"),
             ("CREATE MATERIALIZED VIEW v AS SELECT a FROM t PREWHERE a = 1", "PREWHERE"),
-            ("SELECT a FROM t WHERE a IS DISTINCT FROM b AND a = 1", "AND behind IS [NOT] DISTINCT FROM"),
+            ("SELECT a FROM t WHERE a IS DISTINCT FROM b AND a = 1", "AND after IS [NOT] DISTINCT FROM"),
             ("SELECT a FROM t WHERE s SIMILAR TO 'b'", "SIMILAR TO"),
             ("UPDATE t SET s = CAST(name AS VARCHAR(3))", "CAST to VARCHAR(3)"),
             ("SELECT name::CHAR(3) FROM t", "CAST to CHAR(3)"),
@@ -426,12 +432,12 @@ mod tests {
             ("SELECT a FROM t INTERSECT ALL SELECT a FROM s", "INTERSECT ALL"),
             ("SELECT a FROM t FULL JOIN s USING (a)", "USING or NATURAL"),
             ("SELECT a FROM r JOIN (t NATURAL RIGHT JOIN s) ON true", "USING or NATURAL"),
-            ("DELETE FROM t WHERE a IS NOT DISTINCT FROM b OR a = 1", "OR behind IS [NOT] DISTINCT FROM"),
+            ("DELETE FROM t WHERE a IS NOT DISTINCT FROM b OR a = 1", "OR after IS [NOT] DISTINCT FROM"),
             ("WITH w AS (DELETE FROM t) SELECT 1", "writes inside a query"),
             ("SELECT at + -INTERVAL '1 day 2 hours' FROM t", "- INTERVAL"),
             ("SELECT at + '90'::INTERVAL FROM t", "as an INTERVAL"),
             ("SELECT lead(x, 2) IGNORE NULLS OVER (ORDER BY k) FROM t", "lead(x, 2)"),
-            ("SELECT * FROM t JOIN s USING (a)", "SELECT * beside USING"),
+            ("SELECT * FROM t JOIN s USING (a)", "SELECT * with USING"),
             ("DELETE FROM t WHERE a IN (SELECT s.a FROM s JOIN r USING (b) WHERE b = 1)", "in a subquery"),
             ("SELECT a FROM t NATURAL LEFT JOIN s", "NATURAL in a LEFT JOIN"),
             ("SELECT a FROM t |> RIGHT JOIN s USING (a)", "USING or NATURAL in a RIGHT"),
@@ -443,12 +449,15 @@ mod tests {
             ("WITH p AS (SELECT random() AS r) SELECT r FROM p UNION ALL SELECT r FROM p", "read several times"),
             (
                 "SELECT rank() OVER w, (SELECT sum(v) OVER w FROM s WINDOW w AS (ORDER BY g)) FROM t WINDOW w AS (ORDER BY k)",
-                "WINDOW in a query",
+                "WINDOW in both a query",
             ),
-            ("SELECT id, title AS name FROM t ORDER BY lower(name)", "ORDER BY of what is computed of name"),
-            ("SELECT 10 - g AS g FROM t GROUP BY g ORDER BY g * 2", "ORDER BY of what is computed of g"),
+            (
+                "SELECT id, title AS name FROM t ORDER BY lower(name)",
+                "ORDER BY an expression over the output column name",
+            ),
+            ("SELECT 10 - g AS g FROM t GROUP BY g ORDER BY g * 2", "ORDER BY an expression over the output column g"),
             ("SELECT g, bit_xor(DISTINCT x) FROM t GROUP BY g", "bit_xor(DISTINCT x)"),
-            ("SELECT id, abs(x) AS x FROM t ORDER BY -x LIMIT 1", "ORDER BY of what is computed of x"),
+            ("SELECT id, abs(x) AS x FROM t ORDER BY -x LIMIT 1", "ORDER BY an expression over the output column x"),
             ("SELECT abs(a) AS a FROM t JOIN s USING (a) GROUP BY a HAVING a > 5", "HAVING with a"),
         ];
         for (sql, what) in refused {

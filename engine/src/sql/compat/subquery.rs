@@ -1,4 +1,4 @@
-//! Subqueries that DataFusion makes joins of, and answers otherwise than asked: they are refused.
+//! Refuses subqueries that give wrong results once DataFusion rewrites them to joins.
 
 use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, JoinType};
@@ -9,7 +9,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, Join, Lo
 use super::exact::{NARROW_CAST, refused, split, unsupported};
 use crate::error::Invalid;
 
-/// Looks at a condition of `filter`, whose input has the columns of `schema`.
+/// Checks the condition of `filter`, whose input has the columns of `schema`.
 pub(super) fn refuse_condition(filter: &Filter, schema: &DFSchema) -> Result<()> {
     refuse_not_in(&filter.predicate, schema)?;
     let mut conditions = Vec::new();
@@ -17,7 +17,8 @@ pub(super) fn refuse_condition(filter: &Filter, schema: &DFSchema) -> Result<()>
     let is_value = |expr: &Expr| Ok(matches!(expr, Expr::ScalarSubquery(of) if of.outer_ref_columns.is_empty()));
     for (condition, _) in conditions {
         let is_volatile = condition.is_volatile();
-        // It would be asked of the rows before they are counted. Without GROUP BY there is a result though it holds for none.
+        // DataFusion would push the condition below the aggregate. Without GROUP BY, the result then has a row even if
+        // the condition is false.
         let is_asked_early = |plan: &LogicalPlan| {
             Ok(match plan {
                 LogicalPlan::Aggregate(of) => {
@@ -31,14 +32,17 @@ pub(super) fn refuse_condition(filter: &Filter, schema: &DFSchema) -> Result<()>
             && (is_volatile || condition.exists(is_value)?)
             && filter.input.exists(is_asked_early)?
         {
-            let what = "a condition on groups or on what OVER computes that names none of their columns";
-            return Err(unsupported(what, "compare a column of theirs, or ask it in a statement of its own"));
+            let what = "a condition on groups or window results that names none of their columns";
+            return Err(unsupported(
+                what,
+                "compare one of their columns, or evaluate the condition in a separate statement",
+            ));
         }
     }
     Ok(())
 }
 
-/// Looks at the subquery that `expr` is, if it names outer columns.
+/// Checks `expr` if it is a correlated subquery.
 pub(super) fn refuse_correlated(expr: &Expr) -> Result<()> {
     let subquery = match expr {
         Expr::Exists(Exists { subquery, .. })
@@ -55,12 +59,12 @@ pub(super) fn refuse_correlated(expr: &Expr) -> Result<()> {
         refuse_having(subquery)?;
         let has_aggregate = |plan: &LogicalPlan| Ok(matches!(plan, LogicalPlan::Aggregate(_)));
         if subquery.subquery.exists(has_aggregate)? && subquery.subquery.exists(compares_cast)? {
-            let what = "an aggregate of the rows of which a CAST is equal to an outer column";
+            let what = "an aggregate over rows where a CAST equals an outer column";
             return Err(unsupported(what, "compare the column without a CAST, or with a range (>= and <)"));
         }
         return Ok(());
     }
-    // None of these says anything of no rows, and NULL is in no list.
+    // These aggregates return NULL for no rows, and NULL matches nothing in IN.
     let is_null_of_none = |plan: &LogicalPlan| {
         let LogicalPlan::Projection(of) = plan else { return false };
         let LogicalPlan::Aggregate(all) = of.input.as_ref() else { return false };
@@ -74,7 +78,7 @@ pub(super) fn refuse_correlated(expr: &Expr) -> Result<()> {
     if matches!(expr, Expr::InSubquery(of) if !of.negated) && is_null_of_none(&subquery.subquery) {
         return Ok(());
     }
-    // There is a row though none is found, or none though one is.
+    // An aggregate returns a row even if none matches, and an OFFSET may return none even if one does.
     let is_made = |plan: &LogicalPlan| Ok(of_all(plan) || matches!(plan, LogicalPlan::Limit(of) if of.skip.is_some()));
     if subquery.subquery.exists(is_made)? {
         let what = "EXISTS, IN, ANY or ALL of a subquery that names outer columns and has an aggregate without GROUP BY, or an OFFSET,";
@@ -83,7 +87,7 @@ pub(super) fn refuse_correlated(expr: &Expr) -> Result<()> {
     Ok(())
 }
 
-/// Whether a CAST that DataFusion does not look into is to be equal to an outer column.
+/// Whether an opaque CAST is compared for equality with an outer column.
 fn compares_cast(plan: &LogicalPlan) -> Result<bool> {
     let LogicalPlan::Filter(filter) = plan else { return Ok(false) };
     filter.predicate.exists(|expr| {
@@ -93,14 +97,14 @@ fn compares_cast(plan: &LogicalPlan) -> Result<bool> {
     })
 }
 
-/// Looks at a LATERAL subquery.
+/// Checks a LATERAL subquery.
 pub(super) fn refuse_lateral(subquery: &Subquery) -> Result<()> {
     if subquery.outer_ref_columns.is_empty() {
         return Ok(());
     }
     refuse_pulled_up(subquery)?;
     refuse_having(subquery)?;
-    // Columns that are compared with outer ones would tell rows apart that are the same.
+    // The columns that are compared with outer ones would become part of the key, and separate equal rows.
     let tells_apart = |plan: &LogicalPlan| match plan {
         LogicalPlan::Distinct(of) => of.input().exists(compares_more),
         LogicalPlan::Aggregate(of) if of.aggr_expr.is_empty() => of.input.exists(compares_more),
@@ -108,14 +112,14 @@ pub(super) fn refuse_lateral(subquery: &Subquery) -> Result<()> {
     };
     match subquery.subquery.exists(tells_apart)? {
         true => Err(unsupported(
-            "DISTINCT, or GROUP BY without an aggregate, in LATERAL with another comparison of outer columns than =",
+            "DISTINCT, or GROUP BY without an aggregate, in a LATERAL subquery that compares outer columns other than with =",
             "write DISTINCT around the join",
         )),
         false => Ok(()),
     }
 }
 
-/// Whether a condition of `plan` names outer columns, and is not that a column is equal to them.
+/// Whether `plan` has a correlated condition other than equality with a column.
 fn compares_more(plan: &LogicalPlan) -> Result<bool> {
     let LogicalPlan::Filter(filter) = plan else { return Ok(false) };
     let mut conditions = Vec::new();
@@ -129,7 +133,7 @@ fn compares_more(plan: &LogicalPlan) -> Result<bool> {
     Ok(conditions.into_iter().any(|(one, is_negated)| one.contains_outer() && (is_negated || !is_equal(one))))
 }
 
-/// There is no row where it does not hold, and not one of NULLs.
+/// Where HAVING is false, the subquery must return no row, and not a row of NULLs.
 fn refuse_having(subquery: &Subquery) -> Result<()> {
     let has_having = |plan: &LogicalPlan| Ok(matches!(plan, LogicalPlan::Filter(filter) if of_all(&filter.input)));
     match subquery.subquery.exists(has_having)? {
@@ -141,30 +145,30 @@ fn refuse_having(subquery: &Subquery) -> Result<()> {
     }
 }
 
-/// Whether it makes one row of all.
+/// Whether `plan` aggregates all rows into one.
 fn of_all(plan: &LogicalPlan) -> bool {
     matches!(plan, LogicalPlan::Aggregate(of) if of.group_expr.is_empty())
 }
 
-/// DataFusion asks what a subquery says of outer columns when it has computed the rest of it.
+/// DataFusion applies a subquery's correlated conditions only after it has computed the rest of the subquery.
 fn refuse_pulled_up(subquery: &Subquery) -> Result<()> {
     let is_narrowed = |plan: &LogicalPlan| {
         Ok(matches!(plan, LogicalPlan::Window(window) if !window.input.all_out_ref_exprs().is_empty()))
     };
     if subquery.subquery.exists(is_narrowed)? {
-        let instead = "write OVER (PARTITION BY ..) in one that does not, and join it";
+        let instead = "write OVER (PARTITION BY ..) in an uncorrelated subquery, and join it";
         return Err(unsupported("OVER in a subquery that names outer columns", instead));
     }
     match subquery.subquery.exists(|plan| Ok(matches!(plan, LogicalPlan::Join(join) if may_lack_outer(join))))? {
         true => Err(unsupported(
-            "an outer column in the ON of an outer join, or on the side of it that may be missing,",
+            "an outer column in the ON of an outer join, or on its nullable side,",
             "compare it in the WHERE of the subquery, or join the tables outside of it",
         )),
         false => Ok(()),
     }
 }
 
-/// Whether rows stay in `join` without what is said of outer columns there.
+/// Whether `join` keeps rows that fail its correlated condition.
 fn may_lack_outer(join: &Join) -> bool {
     let (left, right) = match join.join_type {
         JoinType::Inner => return false,
@@ -179,7 +183,7 @@ fn may_lack_outer(join: &Join) -> bool {
         || right && names_outer(&join.right)
 }
 
-/// NOT IN is unknown where there is a NULL on either side. DataFusion knows that only of a whole condition.
+/// NOT IN is unknown if either side has a NULL. DataFusion handles that only when NOT IN is a whole condition.
 fn refuse_not_in(predicate: &Expr, schema: &DFSchema) -> Result<()> {
     let may_be_unknown = |of: &InSubquery| {
         let found = of.subquery.subquery.schema().fields().first().is_none_or(|field| field.is_nullable());
@@ -197,15 +201,14 @@ fn refuse_not_in(predicate: &Expr, schema: &DFSchema) -> Result<()> {
         let has_unknown = |expr: &Expr| {
             expr.exists(|expr| Ok(matches!(expr, Expr::InSubquery(of) if may_be_unknown(of)))).unwrap_or(true)
         };
-        // AND and OR take what is unknown for what does not hold, as a condition does.
+        // Under AND and OR, unknown has the same effect as false, as it does for a whole condition.
         let counts = |expr: &Expr| match expr {
             Expr::InSubquery(of) => of.negated && may_be_unknown(of),
             Expr::BinaryExpr(BinaryExpr { op: Operator::And | Operator::Or, .. }) => false,
             expr => has_unknown(expr),
         };
         if is_negated && has_unknown(condition) || condition.exists(|expr| Ok(counts(expr)))? {
-            let message = "IN (SELECT ..) of what may be NULL is supported only as a condition or beside AND and OR, and NOT IN only as a \
-                           condition of its own, of a column, and if the subquery names none of the outer columns; write [NOT] EXISTS";
+            let message = "IN (SELECT ..) over values that may be NULL is supported only as a condition or under AND and OR; NOT IN is supported only as a whole condition, on a column, with a subquery that names no outer columns; write [NOT] EXISTS";
             return Err(refused(Invalid::Unsupported, message.into()));
         }
     }

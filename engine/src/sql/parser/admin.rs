@@ -25,13 +25,13 @@ pub(super) fn admin(parser: &mut Parser) -> Result<Statement> {
             if parser.peek_token().token.to_string().eq_ignore_ascii_case("META") {
                 return Err(unsupported(
                     "MOVE REPLICA OF META",
-                    "meta moves its own when a node is dead or has lost its store",
+                    "meta moves its own replicas when a node is dead or has lost its store",
                 ));
             }
         }
         _ => {
             return Err(expected(
-                "FLUSH, COMPACT, PIN, UNPIN or CHECKSUM TABLE, CHECK, TRANSFER LEADER, or MOVE, CLOSE or OPEN REPLICA behind ADMIN",
+                "FLUSH, COMPACT, PIN, UNPIN or CHECKSUM TABLE, CHECK, TRANSFER LEADER, or MOVE, CLOSE or OPEN REPLICA after ADMIN",
                 &verb,
             ));
         }

@@ -159,10 +159,8 @@ impl Reader {
         if self.level.depth() <= DEPTH && self.links <= LINKS && self.together <= TOGETHER {
             return Ok(());
         }
-        let message = format!(
-            "too many operators inside and behind each other{}; write IN (..) or several statements",
-            at.span.start
-        );
+        let message =
+            format!("too many operators are nested or chained{}; write IN (..) or several statements", at.span.start);
         Err(Error::invalid(Invalid::Syntax, message))
     }
 }

@@ -41,7 +41,7 @@ fn text<T: Clone + Display + PartialEq + VisitMut>(
     if read(&text, parse).is_ok_and(|read| read == *written) {
         return Ok(text);
     }
-    let message = format!("what is kept as {text:?} would read as something else; put parentheses around its parts");
+    let message = format!("the stored text {text:?} would be parsed differently; put parentheses around its parts");
     Err(Error::invalid(Invalid::Unsupported, message))
 }
 

@@ -90,7 +90,7 @@ fn element(parser: &mut Parser, table: &mut CreateTable) -> Result<()> {
         parser.next_token();
         return match names(parser)?.as_slice() {
             [name] => time_index(table, name.clone()),
-            _ => Err(Error::invalid(Invalid::Schema, "TIME INDEX is one column")),
+            _ => Err(Error::invalid(Invalid::Schema, "TIME INDEX takes one column")),
         };
     }
     if let Token::Word(word) = parser.peek_token().token
@@ -187,7 +187,7 @@ fn unknown_column_option(found: &TokenWithSpan, table: &CreateTable) -> Error {
 fn partition(parser: &mut Parser) -> Result<Partition> {
     if !parser.parse_keywords(&[Keyword::ON, Keyword::COLUMNS]) {
         let found = parser.peek_token();
-        return Err(expected("ON COLUMNS behind PARTITION", &found));
+        return Err(expected("ON COLUMNS after PARTITION", &found));
     }
     let columns = names(parser)?;
     parser.expect_token(&Token::LParen).map_err(syntax)?;

@@ -34,7 +34,7 @@ pub(super) fn drop_view(parser: &mut Parser) -> Result<Statement> {
     let if_exists = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
     let name = written_table(&parser.parse_object_name(false).map_err(syntax)?)?;
     if parser.consume_token(&Token::Comma) {
-        return Err(unsupported("DROP MATERIALIZED VIEW of several views", "drop one view a statement"));
+        return Err(unsupported("DROP MATERIALIZED VIEW of several views", "drop one view per statement"));
     }
     Ok(Statement::DropView { name, if_exists, cascade: parser.parse_keyword(Keyword::CASCADE) })
 }
@@ -68,7 +68,7 @@ pub(super) fn create_index(parser: &mut Parser) -> Result<Statement> {
     parser.expect_token(&Token::RParen).map_err(syntax)?;
     if let Token::Word(word) = parser.peek_token().token {
         let message = format!("CREATE INDEX .. {}", word.value.to_uppercase());
-        return Err(unsupported(message, "an index is over the columns of all rows"));
+        return Err(unsupported(message, "an index covers all rows and takes only a list of columns"));
     }
     Ok(Statement::CreateIndex { name, table, columns, if_not_exists })
 }
@@ -140,7 +140,7 @@ pub(super) fn alter_job(parser: &mut Parser) -> Result<Statement> {
             let limit = value.parse().ok().filter(|limit: &u64| *limit >= 1);
             Some(limit.ok_or_else(|| {
                 let message = format!(
-                    "job option rate_limit = {value}: must be rows a second, at least 1; UNSET rate_limit takes it away"
+                    "job option rate_limit = {value}: must be rows per second, at least 1; UNSET rate_limit removes the limit"
                 );
                 Error::invalid(Invalid::Option, message)
             })?)

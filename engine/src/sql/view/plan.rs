@@ -52,7 +52,8 @@ pub(super) fn plan_as(view: &ViewDef, version: PlanVersion) -> Result<ViewPlan> 
     let query = read(view.sql())?;
     let (plan, scans) = take_apart(&query, &schemas, version, &Budget::default())?;
     if !scans.iter().eq(view.legs.iter().map(|leg| &leg.name)) {
-        let message = format!("the view was created over other tables than its query reads: {}", scans.join(", "));
+        let message =
+            format!("the view's query reads other tables than those that it was created over: {}", scans.join(", "));
         return Err(Error::invalid(Invalid::Mismatch, message));
     }
     Ok(plan)
@@ -62,7 +63,7 @@ pub(super) fn plan_as(view: &ViewDef, version: PlanVersion) -> Result<ViewPlan> 
 pub(super) fn read(text: &str) -> Result<Box<ast::Query>> {
     match parse(text)? {
         Statement::Query(query) => Ok(query),
-        _ => Err(unsupported(format!("a view of {text:?}"), "a view is of a query")),
+        _ => Err(unsupported(format!("a view of {text:?}"), "a view must be defined by a query")),
     }
 }
 
@@ -107,7 +108,7 @@ fn named_twice(err: Error) -> Error {
             if message.contains("unique expression names") || message.contains("is in several tables") =>
         {
             let name = message.split('"').nth(1).unwrap_or_default();
-            let message = format!("column {name:?} is there twice; give one another name by AS");
+            let message = format!("column {name:?} occurs twice; rename one with AS");
             Error::invalid(Invalid::DuplicateColumn, message)
         }
         err => err,
@@ -129,15 +130,14 @@ impl ByName {
         match body {
             SetExpr::SetOperation { op: SetOperator::Union, set_quantifier, left, right } => {
                 if !matches!(set_quantifier, SetQuantifier::All | SetQuantifier::AllByName) {
-                    let instead =
-                        "write UNION ALL, and SELECT DISTINCT .. FROM (.. UNION ALL ..) to leave out what is twice";
+                    let instead = "write UNION ALL, and SELECT DISTINCT .. FROM (.. UNION ALL ..) to remove duplicates";
                     return Err(unsupported("UNION without ALL", instead));
                 }
                 ByName::body(left)?;
                 ByName::body(right)
             }
             SetExpr::SetOperation { op, .. } => {
-                Err(unsupported(op, "make views of its two sides and SELECT from these with it"))
+                Err(unsupported(op, "create a view of each side, and combine them when you SELECT"))
             }
             SetExpr::Values(_) => Err(unsupported("VALUES", "INSERT the rows into a table and read that")),
             // A query in parentheses is visited by itself.
@@ -153,11 +153,11 @@ impl ByName {
                 Err(unsupported(format!("the table function {factor}"), "a view reads tables and other views"))
             }
             TableFactor::Table { version: Some(_), name, .. } => {
-                Err(unsupported(format!("a version of {name}"), "a view is of the rows as they are"))
+                Err(unsupported(format!("a version of {name}"), "a view reads only the current rows"))
             }
             TableFactor::Table { name, .. } => match name.0.as_slice() {
                 [_] => Ok(()),
-                _ => Err(unsupported(format!("reading {name}"), "a view reads tables that rows are written to")),
+                _ => Err(unsupported(format!("reading {name}"), "a view reads only tables that store rows")),
             },
             TableFactor::Derived { .. } => Ok(()),
             TableFactor::NestedJoin { table_with_joins, .. } => ByName::from(std::slice::from_ref(table_with_joins)),
@@ -397,8 +397,7 @@ impl Walk<'_> {
         .map_err(invalid)?;
         self.nodes += size.nodes;
         if self.nodes > NODES || size.depth() > DEPTH {
-            let message = "the expressions of the view are too large, written out over the columns of the tables that it \
-                           reads; make a view of a part of the query and read that";
+            let message = "the expressions of the view are too large when they are expanded to the columns of its tables; make a view of a part of the query and read that";
             return Err(Error::invalid(Invalid::QueryTooLarge, message));
         }
         expr.clone()
@@ -546,7 +545,7 @@ fn function(call: &Expr) -> Result<(Function, Option<&Expr>)> {
         call = &alias.expr;
     }
     let Expr::AggregateFunction(AggregateFunction { func, params }) = call else {
-        return Err(unsupported(call, "there are COUNT, SUM, AVG, MIN and MAX"));
+        return Err(unsupported(call, "use COUNT, SUM, AVG, MIN or MAX"));
     };
     let function = match func.name() {
         "count" => Function::Count,
@@ -554,7 +553,7 @@ fn function(call: &Expr) -> Result<(Function, Option<&Expr>)> {
         "avg" => Function::Avg,
         "min" => Function::Min,
         "max" => Function::Max,
-        other => return Err(unsupported(format!("{other}()"), "there are COUNT, SUM, AVG, MIN and MAX")),
+        other => return Err(unsupported(format!("{other}()"), "use COUNT, SUM, AVG, MIN or MAX")),
     };
     let written = func.name().to_uppercase();
     if params.distinct {
@@ -585,7 +584,7 @@ fn allowed(expr: &Expr) -> Result<()> {
     let refuse = |err: Error| Err(DataFusionError::External(Box::new(err)));
     expr.apply(|part| match part {
         Expr::ScalarFunction(function) if function.func.signature().volatility != Volatility::Immutable => {
-            let instead = "its result is not the same each time; store it in a column when the row is written";
+            let instead = "its result is not deterministic; store it in a column when the row is written";
             refuse(unsupported(format!("{}()", function.func.name()), instead))
         }
         Expr::ScalarSubquery(_)
@@ -644,23 +643,22 @@ fn output_columns(schema: &DFSchema) -> Result<Vec<(String, ColumnType)>> {
     for field in schema.fields() {
         let name = field.name();
         if name.is_empty() {
-            return Err(Error::invalid(Invalid::Schema, "a column of the view has no name; give it one by AS"));
+            return Err(Error::invalid(Invalid::Schema, "a column of the view has no name; name it with AS"));
         }
         if columns::is_hidden(name) {
             let message = format!(
-                "column name {name:?} is reserved: names that start with two underscores are the engine's; give it another \
-                 one by AS"
+                "column name {name:?} is reserved: names that start with two underscores belong to the engine; rename it with AS"
             );
             return Err(Error::invalid(Invalid::Schema, message));
         }
         if columns.iter().any(|(other, _)| other == name) {
-            let message = format!("column {name:?} is there twice; give one another name by AS");
+            let message = format!("column {name:?} occurs twice; rename one with AS");
             return Err(Error::invalid(Invalid::DuplicateColumn, message));
         }
         columns.push((name.clone(), column_type(field.data_type(), format_args!("column {name:?}"))?));
     }
     if columns.is_empty() {
-        return Err(Error::invalid(Invalid::Schema, "a view without columns; SELECT one"));
+        return Err(Error::invalid(Invalid::Schema, "a view needs at least one column"));
     }
     Ok(columns)
 }
@@ -670,14 +668,14 @@ fn column_type(data_type: &DataType, what: impl std::fmt::Display) -> Result<Col
     let has_zone = matches!(data_type, DataType::Timestamp(_, Some(_)));
     match ColumnType::from_arrow(data_type).filter(|_| !has_zone) {
         Some(ColumnType::Decimal { precision, scale }) if !(0..=precision as i8).contains(&scale) => {
-            let message =
-                format!("{what} is DECIMAL({precision}, {scale}), which no column is; CAST it to one that fits");
+            let message = format!(
+                "{what} is DECIMAL({precision}, {scale}), which is not a column type; CAST it to a DECIMAL that fits"
+            );
             Err(Error::invalid(Invalid::WrongType, message))
         }
         Some(column_type) => Ok(column_type),
         None => {
-            let message =
-                format!("{what} is of type {data_type}, which no column has; CAST it to one that a column has");
+            let message = format!("{what} has type {data_type}, which is not a column type; CAST it to a column type");
             Err(Error::invalid(Invalid::Unsupported, message))
         }
     }

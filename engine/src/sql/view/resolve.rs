@@ -35,10 +35,10 @@ pub struct CreateView {
 
 /// The options of a view and what their values are.
 const OPTIONS: [(&str, &str); 4] = [
-    ("regions", "how many regions the rows are hashed into, at least 1"),
-    ("replicas", "how many nodes have a copy of each region, at least 1"),
-    ("fill_chunk_rows", "how many rows a batch of the fill has at most, at least 1"),
-    ("fill_rate_limit", "how many rows a second the fill reads of each region, at least 1"),
+    ("regions", "the number of regions that the rows are hashed into, at least 1"),
+    ("replicas", "the number of replicas of each region, at least 1"),
+    ("fill_chunk_rows", "the maximum number of rows in a batch of the fill, at least 1"),
+    ("fill_rate_limit", "the rows per second that the fill reads from each region, at least 1"),
 ];
 
 /// The options of `CREATE MATERIALIZED VIEW .. WITH (..)`.
@@ -102,7 +102,7 @@ impl CreateView {
             let Some((_, legal)) = OPTIONS.iter().find(|(known, _)| known == name) else {
                 let known = OPTIONS.map(|(name, _)| name);
                 let message = if TableOptions::NAMES.contains(&name.as_str()) {
-                    format!("view option {name:?} is one of tables only; a view has: {}", known.join(", "))
+                    format!("view option {name:?} applies only to tables; a view has: {}", known.join(", "))
                 } else {
                     format!("view option {name:?} is unknown{}", suggest(name, known))
                 };
@@ -132,7 +132,7 @@ impl CreateView {
         let has_one_row = plan.aggregate.as_ref().is_some_and(|aggregate| aggregate.groups == 0);
         if has_one_row && (self.partition.is_some() || regions.is_some_and(|regions| regions > 1)) {
             let message = format!(
-                "view {view} has one row, for its query has aggregates and no GROUP BY, so it has one region; leave {} out",
+                "view {view} has one row and one region, because its query has aggregates and no GROUP BY; omit {}",
                 if self.partition.is_some() { "PARTITION ON COLUMNS" } else { "regions" }
             );
             return Err(Error::invalid(Invalid::PartitionRule, message));
@@ -142,7 +142,7 @@ impl CreateView {
         };
         if let Some(regions) = regions {
             let message = format!(
-                "view option regions = {regions}: PARTITION ON COLUMNS says already that there are {}; leave one out",
+                "view option regions = {regions}: PARTITION ON COLUMNS already defines {}; omit one of the two",
                 expressions.len()
             );
             return Err(Error::invalid(Invalid::Option, message));
@@ -150,13 +150,13 @@ impl CreateView {
         let key: Vec<&str> =
             layout.places.iter().map(String::as_str).filter(|name| !columns::is_hidden(name)).collect();
         let there_are = match key.as_slice() {
-            [] => "the row key has no column that the query selects by itself, so leave PARTITION out".to_string(),
+            [] => "the query selects no column of the row key unchanged, so omit PARTITION".to_string(),
             key => format!("it can be partitioned on {}", key.join(", ")),
         };
         for name in named {
             if !plan.columns.iter().any(|(column, _)| column == name) {
                 let known = suggest(name, plan.columns.iter().map(|(column, _)| column.as_str()));
-                let message = format!("partition column {name:?} is no column of view {view}{known}");
+                let message = format!("partition column {name:?} is not a column of view {view}{known}");
                 return Err(Error::invalid(Invalid::UnknownColumn, message));
             }
             if !key.contains(&name.as_str()) {

@@ -113,7 +113,7 @@ impl Sst {
         let index = index_of(&path, metadata.file_metadata().key_value_metadata())?;
         let shapes = metadata.row_groups().iter().map(|group| (group.num_rows(), group.num_columns()));
         if !shapes.eq(index.groups.iter().map(|group| (i64::from(group.rows), group.checksums.len()))) {
-            return Err(damaged(&path, "its index is that of another file"));
+            return Err(damaged(&path, "its index belongs to another file"));
         }
         let footer = ArrowReaderMetadata::try_new(Arc::new(metadata), ArrowReaderOptions::default())
             .map_err(|err| unreadable(&path, err))?;
@@ -365,7 +365,7 @@ impl Content {
         let column = |name: &str| -> Result<&ArrayRef> {
             batch.column_by_name(name).ok_or_else(|| damaged(&self.path, format_args!("it has no column {name}")))
         };
-        let wrong = || damaged(&self.path, "a version column has another type");
+        let wrong = || damaged(&self.path, "a version column has the wrong type");
         let sequences = column(SEQUENCE_COLUMN)?.as_primitive_opt::<UInt64Type>().ok_or_else(wrong)?;
         let ops = column(OP_COLUMN)?.as_primitive_opt::<UInt8Type>().ok_or_else(wrong)?;
         let op = |byte: &u8| Op::from_byte(*byte).ok_or_else(|| damaged(&self.path, format_args!("op {byte}")));
@@ -398,7 +398,7 @@ impl Blocks {
         let batch = batch.ok_or_else(|| damaged(&content.path, "it has fewer rows than its index says"))?;
         let rows = Arc::new(content.with_keys(&batch, &id.columns, &self.schema)?);
         let block = &content.index.groups[id.group].blocks[id.block];
-        assert_eq!(rows.keys.first(), Some(block), "a batch is not the block that was to come");
+        assert_eq!(rows.keys.first(), Some(block), "a batch does not match the expected block");
         content.cache.0.put(id, rows.clone());
         Ok(Some(rows))
     }
@@ -558,7 +558,7 @@ pub(super) fn index_of(path: &str, metadata: Option<&Vec<parquet::file::metadata
     if index.block_rows == 0
         || index.groups.iter().any(|group| group.rows == 0 || group.blocks.len() != blocks(group.rows))
     {
-        return Err(damaged(path, "its index contradicts itself"));
+        return Err(damaged(path, "its index is inconsistent"));
     }
     Ok(index)
 }

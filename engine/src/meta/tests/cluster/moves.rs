@@ -204,11 +204,7 @@ async fn a_move_onto_a_node_that_dies_is_given_up() {
         let (region, from, to) = free(&table, 0);
         world.lock().down_at = Some((dies_at.to_string(), to));
         let err = world.move_replica(region, from, to, 2).await.unwrap_err();
-        assert_eq!(
-            err.to_string(),
-            format!("[request] node {to}, which was to get a replica, is dead"),
-            "at {dies_at}"
-        );
+        assert_eq!(err.to_string(), format!("[request] node {to}, the target of the move, is dead"), "at {dies_at}");
         let other =
             (1..=5).map(NodeId).find(|node| *node != to && !table.regions[0].replicas.values().any(|at| at == node));
         world.lock().down_at = None;
@@ -250,7 +246,7 @@ async fn a_move_that_does_not_get_on_says_why_and_is_given_up() {
             (stands_at, None, Some(reason))
         );
         let err = moving.await.unwrap().unwrap_err();
-        let expected = format!("from {stands_at} for 3000 ms (move_patience_ms); last: {reason}");
+        let expected = format!("at step {stands_at} for 3000 ms (move_patience_ms); last: {reason}");
         assert!(err.to_string().contains(&expected), "{err}");
 
         // What is left of it waits for the node, and says so; the region's members can be changed meanwhile.

@@ -1,4 +1,4 @@
-//! Casts that DataFusion would leave out of a comparison, though they change what is compared.
+//! Casts that DataFusion would remove from a comparison, although they change its result.
 
 use std::sync::Arc;
 
@@ -17,17 +17,18 @@ use super::reads_rows;
 use crate::sql::cast::whole_times;
 use crate::types::{ColumnType, widens};
 
-/// The name of a CAST that DataFusion does not look into.
+/// The name of a CAST that is opaque to DataFusion's optimizer.
 pub(in crate::sql) const NARROW_CAST: &str = "narrow_cast";
 
-/// A CAST; if it has no room for every value of a column, or makes another time of a time, one that is not left out of a comparison.
+/// Makes a CAST opaque if its type cannot hold every value of its input, or if it changes a time. Other casts are
+/// unchanged.
 pub(super) fn narrowed(cast: Expr, schema: &dyn ExprSchema) -> Transformed<Expr> {
     let (expr, to, may_fail) = match &cast {
         Expr::Cast(Cast { expr, field }) => (expr, field.data_type(), true),
         Expr::TryCast(TryCast { expr, field }) => (expr, field.data_type(), false),
         _ => return Transformed::no(cast),
     };
-    // Times as the numbers that they are counted in.
+    // Treat times as integer counts of their unit.
     let exact = |of: &DataType| match of {
         DataType::Timestamp(..) => Some(ColumnType::Int64),
         DataType::Date32 => Some(ColumnType::Int32),
@@ -50,11 +51,11 @@ pub(super) fn unseen(expr: Expr, to: DataType, may_fail: bool) -> Expr {
     Expr::ScalarFunction(ScalarFunction { func: Arc::new(ScalarUDF::from(func)), args: vec![expr] })
 }
 
-/// A CAST that DataFusion does not look into.
+/// A CAST that is opaque to DataFusion's optimizer.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct NarrowCast {
     to: DataType,
-    /// Otherwise what does not fit is NULL.
+    /// If false, a value that does not fit becomes NULL.
     may_fail: bool,
     signature: Signature,
 }

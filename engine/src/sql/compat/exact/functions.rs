@@ -1,4 +1,4 @@
-//! Functions of which DataFusion computes something else than PostgreSQL, or makes something else when it plans.
+//! Functions that DataFusion computes differently from PostgreSQL, or rewrites wrongly during planning.
 
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::Transformed;
@@ -16,7 +16,7 @@ impl Sides<'_> {
     pub(super) fn function(&self, mut call: ScalarFunction) -> Result<Transformed<Expr>> {
         let of = |at: usize| call.args.get(at).and_then(|of| self.type_of(of));
         match (call.func.name(), of(0), of(1)) {
-            // Whether the two are equal `=` knows best.
+            // Rewrite it with `=`, which compares exactly.
             ("nullif", Some(of), Some(_)) if !call.args[0].is_volatile() => {
                 let other = call.args.swap_remove(1);
                 let value = call.args.swap_remove(0);
@@ -30,7 +30,8 @@ impl Sides<'_> {
                 let is_other = self.make_alike(call.args.iter_mut().collect())?;
                 Ok(Transformed::new_transformed(Expr::ScalarFunction(call), is_other))
             }
-            // A condition on the year of a time would become one on the time, and the bound may be none that is counted in nanoseconds.
+            // DataFusion rewrites a condition on the year to one on the time, whose bound may be outside the range of
+            // nanoseconds.
             ("date_part", _, Some(DataType::Timestamp(TimeUnit::Nanosecond, None))) => {
                 let part = Expr::ScalarFunction(call);
                 let of = part.get_type(self.schema)?;
@@ -53,11 +54,11 @@ impl Sides<'_> {
                 pattern.into_iter().for_each(|pattern| call.args[1] = pattern);
                 Ok(Transformed::new_transformed(Expr::ScalarFunction(call), is_other))
             }
-            // It would answer with the pattern.
+            // DataFusion would return the pattern itself.
             ("to_char", ..) if call.args.get(1).and_then(text).is_some_and(|text| !text.contains('%')) => {
                 Err(unsupported("to_char with a pattern like 'YYYY-MM'", "write '%Y-%m'"))
             }
-            // Before 1970 it would be the time behind.
+            // DataFusion would round a time before 1970 up.
             (
                 "to_timestamp_seconds" | "to_timestamp_millis" | "to_timestamp_micros",
                 Some(DataType::Timestamp(..)),
@@ -70,7 +71,7 @@ impl Sides<'_> {
                 let seconds = unseen(call.args.swap_remove(0), DataType::Timestamp(TimeUnit::Second, None), true);
                 Ok(Transformed::yes(Expr::Cast(Cast::new(Box::new(seconds), DataType::Int64))))
             }
-            // Of a DOUBLE it would be a few hundred nanoseconds before or after the time that is meant.
+            // DataFusion's result for a DOUBLE is off by a few hundred nanoseconds.
             ("to_timestamp", Some(of), None) if of.is_floating() => {
                 let seconds = as_double(call.args.swap_remove(0));
                 let micros = Expr::Cast(Cast::new(Box::new(round(vec![seconds * lit(1e6)])), DataType::Int64));
@@ -98,7 +99,7 @@ impl Sides<'_> {
         }))
     }
 
-    /// Gives values of which one is chosen one type, if DECIMALs are among them, or such as [`are_apart`].
+    /// Gives alternative values one type, if they include DECIMALs or types that [`are_apart`].
     pub(super) fn make_alike(&self, mut values: Vec<&mut Expr>) -> Result<bool> {
         let types = |values: &[&mut Expr]| {
             let types = values.iter().map(|value| value.get_type(self.schema)).collect::<Result<Vec<_>>>()?;
@@ -135,7 +136,7 @@ impl Sides<'_> {
     }
 }
 
-/// `TIMESTAMP '..'` in microseconds, if nanoseconds do not reach it.
+/// `TIMESTAMP '..'` in microseconds, if it is outside the range of nanoseconds.
 fn distant_time(expr: &Expr) -> Option<Expr> {
     let Expr::Cast(Cast { expr, field }) = expr else { return None };
     if *field.data_type() != DataType::Timestamp(TimeUnit::Nanosecond, None) {
@@ -145,7 +146,7 @@ fn distant_time(expr: &Expr) -> Option<Expr> {
     Some(lit(ScalarValue::TimestampMicrosecond(Some(nanoseconds.div_euclid(1_000).try_into().ok()?), None)))
 }
 
-/// A part of the time between two times, which is counted in `unit`.
+/// Extracts a field from a difference of two times that is counted in `unit`.
 fn span_part(mut call: ScalarFunction, unit: TimeUnit) -> Result<Transformed<Expr>> {
     let part = call.args.first().and_then(text).map(str::to_lowercase);
     match part.as_deref() {
@@ -161,8 +162,8 @@ fn span_part(mut call: ScalarFunction, unit: TimeUnit) -> Result<Transformed<Exp
         }
         Some("day") => Ok(Transformed::no(Expr::ScalarFunction(call))),
         _ => Err(unsupported(
-            "extract of a difference of times, but for epoch and day,",
-            "compute it of extract(epoch FROM ..), which is in seconds",
+            "extract from a difference of timestamps, except for epoch and day,",
+            "compute it from extract(epoch FROM ..), which is in seconds",
         )),
     }
 }
@@ -174,9 +175,10 @@ fn text(expr: &Expr) -> Option<&str> {
     }
 }
 
-/// A regular expression that the same texts match as `expr`, and of which DataFusion makes nothing else; none: `expr` itself is fine.
-/// Of `.*` it makes whether there is a text, which is false instead of unknown where there is none; of one with a `\` a LIKE that takes
-/// it for an escape; of `^(a|b)$` a list, see [`listed_again`].
+/// An equivalent regular expression that DataFusion does not rewrite. None: `expr` is safe as it is.
+///
+/// DataFusion rewrites `.*` to IS NOT NULL, which is false instead of unknown for NULL. It rewrites a pattern with `\`
+/// to a LIKE that treats it as an escape. It rewrites `^(a|b)$` to a list, see [`listed_again`].
 pub(super) fn pattern(expr: &Expr) -> Option<Expr> {
     let Expr::Literal(value, _) = expr else { return None };
     match value.try_as_str()?? {

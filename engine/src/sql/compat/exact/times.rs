@@ -1,4 +1,4 @@
-//! Times beside others: in the unit of both, or as what no time of that unit is.
+//! Compares times of different units without rounding errors.
 
 use arrow::array::timezone::Tz;
 use arrow::compute::kernels::cast_utils::string_to_datetime;
@@ -13,7 +13,8 @@ pub(super) fn is_span(of: &DataType) -> bool {
     matches!(of, DataType::Duration(_) | DataType::Interval(_))
 }
 
-/// An INTERVAL beside the difference of two times, as such a difference. (A month is none: it has no fixed length.)
+/// Converts an INTERVAL to a duration if it is compared with a difference of times. Months cannot be converted, because
+/// they have no fixed length.
 pub(super) fn span_beside(of: &DataType, expr: Expr) -> Expr {
     let (DataType::Duration(unit), Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(span)), _)) = (of, &expr)
     else {
@@ -31,7 +32,7 @@ pub(super) fn span_beside(of: &DataType, expr: Expr) -> Expr {
     value.map_or(expr, lit)
 }
 
-/// A time in the unit that it needs with an INTERVAL added that is finer than its own; none: it has that.
+/// Casts a time to a finer unit if the INTERVAL that is added to it needs one. None: its unit is fine enough.
 pub(super) fn finer(of: &DataType, time: &Expr, interval: &ScalarValue) -> Option<Expr> {
     let ScalarValue::IntervalMonthDayNano(Some(span)) = interval else { return None };
     let own = unit(of)?;
@@ -44,15 +45,15 @@ pub(super) fn finer(of: &DataType, time: &Expr, interval: &ScalarValue) -> Optio
     Some(Expr::Cast(Cast::new(Box::new(time.clone()), to)))
 }
 
-/// A moment, counted in some unit.
+/// A point in time, rounded down to some unit.
 #[derive(Clone, Copy)]
 pub(super) struct Time {
     pub(super) floor: i64,
-    /// Whether it is just that.
+    /// Whether the rounding was exact.
     pub(super) is_whole: bool,
 }
 
-/// Nanoseconds that a time of that type is counted in; none: it is no time.
+/// The nanoseconds in one unit of a time type. None for other types.
 pub(in crate::sql) fn unit(of: &DataType) -> Option<i128> {
     match of {
         DataType::Date32 => Some(86_400_000_000_000),
@@ -74,14 +75,14 @@ pub(super) fn in_unit(of: &DataType, count: i64) -> ScalarValue {
     }
 }
 
-/// Nanoseconds since 1970 that a text says, read as a cast reads it.
+/// Parses a string to nanoseconds since 1970, as a cast does.
 pub(super) fn parsed(text: &str) -> Option<i128> {
     let zone: Tz = "+00:00".parse().ok()?;
     let time = string_to_datetime(&zone, text).ok()?;
     Some(i128::from(time.timestamp()) * 1_000_000_000 + i128::from(time.timestamp_subsec_nanos()))
 }
 
-/// `expr op time`, where the times that `expr` can be are whole.
+/// `expr op time`, where `expr` can only have whole units.
 pub(super) fn compared(expr: Expr, of: &DataType, op: Operator, Time { floor, is_whole }: Time) -> Expr {
     let op = match (op, is_whole) {
         (Operator::Lt, false) => Operator::LtEq,
