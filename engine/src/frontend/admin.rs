@@ -9,9 +9,9 @@ use tokio::time::sleep;
 use super::deadline::Deadline;
 use super::route::{all_answered, mismatch};
 use super::{Frontend, Output};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{RegionDef, TableDef};
-use crate::server::message::{Request, Response};
+use crate::protocol::{Request, Response};
 use crate::sql::AdminVerb;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
@@ -120,7 +120,7 @@ impl Frontend {
                 }
             }
             if !deadline.pause(&mut pauses).await {
-                let what = if heir.is_some() { "lead" } else { "be there" };
+                let what = if heir.is_some() { "lead" } else { "be available" };
                 let waiting_for = format!("the replica of region {} on {to} to {what}", def.id);
                 return Err(Error::Deadline { waiting_for });
             }

@@ -11,17 +11,17 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::deadline::Deadline;
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, IoKind, Result};
 use crate::event::{Event, Events};
-use crate::meta::catalog::{RegionDef, TableDef};
-use crate::meta::request::{MetaAnswer, MetaRequest, ProcedureStatus, ViewStatus};
 use crate::metrics::Sample;
 use crate::options::Options;
-use crate::region::request::{
+use crate::protocol::meta::{MetaAnswer, MetaRequest, ProcedureStatus, ViewStatus};
+use crate::protocol::region::{
     Checksum, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanRequest, SstStatus,
 };
-use crate::server::message::{Request, Response};
-use crate::server::router::Router;
+use crate::protocol::{Request, Response};
+use crate::rpc::router::Router;
 use crate::sql::suggest;
 use crate::types::{NodeId, RegionId};
 
@@ -601,5 +601,5 @@ pub(super) fn all_answered<T>(answers: Vec<Result<T>>) -> Result<Vec<T>> {
 pub(super) fn mismatch(answer: &impl std::fmt::Debug) -> Error {
     let mut answer = format!("{answer:?}");
     answer.truncate(answer.char_indices().nth(80).map_or(answer.len(), |(at, _)| at));
-    Error::invalid(Invalid::Mismatch, format!("the answer is of another kind than the request: {answer}"))
+    Error::invalid(Invalid::Mismatch, format!("the answer does not match the request: {answer}"))
 }

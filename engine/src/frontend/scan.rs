@@ -29,11 +29,11 @@ use super::index::choose;
 use super::partition::prune;
 use super::route::mismatch;
 use super::snapshot::Snapshot;
+use crate::catalog::columns::{self, is_hidden};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::columns::{self, is_hidden};
-use crate::meta::catalog::{RegionDef, TableDef};
-use crate::region::request::{ScanAnswer, ScanRequest};
-use crate::server::message::{Request, Response};
+use crate::protocol::region::{ScanAnswer, ScanRequest};
+use crate::protocol::{Request, Response};
 use crate::sql::to_value;
 use crate::types::{
     Column, ColumnType, Condition, IndexId, Key, Predicate, ReadOrder, Value, decode_batch, decode_key, encode_keys,
@@ -405,7 +405,9 @@ impl RegionScan {
 
     /// The rows of a page as they come out.
     fn rows(&self, page: &ScanAnswer) -> Result<Vec<RecordBatch>> {
-        let broken = |err: &dyn fmt::Display| Error::invalid(Invalid::Mismatch, format!("a page that was read: {err}"));
+        let broken = |err: &dyn fmt::Display| {
+            Error::invalid(Invalid::Mismatch, format!("cannot decode a page of a scan: {err}"))
+        };
         if self.asked.fields().is_empty() {
             let options = RecordBatchOptions::new().with_row_count(Some(page.rows as usize));
             let batch = RecordBatch::try_new_with_options(self.schema.clone(), vec![], &options);

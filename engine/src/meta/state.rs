@@ -24,10 +24,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::catalog::{RegionDef, TableDef};
 use super::command::{Command, Decision, Entry, Limits, Outcome, Progress, StatementId, Step, decode, encode};
 use super::procedure::{Next, Procedure, ProcedureState};
 use super::view::{Doing, Then, View, ViewState, ViewWork};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, Schema, SessionId, TableId, Timestamp};
 
@@ -332,7 +332,8 @@ impl MetaState {
         if let Some(known) = self.statements.get(&request) {
             if known.verb != verb || known.name != name {
                 let (session, number) = request;
-                let message = format!("statement {number} of session {session} was another one: number it anew");
+                let message =
+                    format!("statement {number} of session {session} was a different statement: use a new number");
                 return Outcome::Refused(Error::invalid(Invalid::Request, message));
             }
             return match &known.answer {

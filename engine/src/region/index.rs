@@ -23,10 +23,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::command::encode_outcome;
-use super::request::{IndexCheck, IndexStatus, WriteAnswer};
 use super::{Region, State};
 use crate::error::{Error, Invalid, IoKind, Result};
 use crate::event::Event;
+use crate::protocol::region::{IndexCheck, IndexStatus, WriteAnswer};
 use crate::storage::merge::Limit;
 use crate::storage::rows::Rows;
 use crate::storage::scan::Scan;
@@ -163,7 +163,7 @@ impl Region {
         };
         let entries = match is_next {
             true => match self.newest_of(&chunk).await {
-                Err(err) => return Err(self.until_mended(err).await),
+                Err(err) => return Err(self.until_repaired(err).await),
                 Ok(entries) => Some(entries),
             },
             false => None,
@@ -201,12 +201,12 @@ impl Region {
         let damaged = |message: String| Error::Damaged { file: "log".into(), message };
         let version = self.version();
         let Some(tree) = version.indexes.get(&chunk.index) else {
-            return Err(damaged(format!("a chunk for index {}, which is not there", chunk.index)));
+            return Err(damaged(format!("a backfill chunk names index {}, which does not exist", chunk.index)));
         };
         let entries =
             decode_batch(&chunk.entries, &tree.schema().to_arrow()).map_err(|err| damaged(err.to_string()))?;
         if entries.num_rows() != chunk.sequences.len() {
-            return Err(damaged("a chunk of an index has another number of sequences than of entries".into()));
+            return Err(damaged("a backfill chunk has different numbers of sequences and entries".into()));
         }
         let keys = row_keys(&entries, tree.schema());
         let newest = version.newest(&keys, Sequence(u64::MAX)).await?;

@@ -11,10 +11,9 @@
 //!
 //! Not here: who leads and what is committed (`raft`), how files look (`storage`).
 
-pub mod absorb;
 pub mod command;
-pub mod leg;
-pub mod request;
+pub mod fill;
+pub mod sessions;
 pub mod side;
 
 mod alter;
@@ -22,16 +21,15 @@ mod apply;
 mod buffer;
 mod checksum;
 mod compact;
-mod damage;
-mod ends;
 pub mod expire;
 mod files;
 mod flush;
 pub mod index;
-mod install;
 mod pin;
 mod pressure;
 mod read;
+mod repair;
+mod snapshot;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -53,22 +51,37 @@ use tokio::time::{sleep, timeout};
 pub use self::buffer::Buffer;
 use self::buffer::{Part, Place};
 use self::compact::{Compacting, Horizon};
-pub use self::damage::{Mending, Want, Wanted};
-use self::ends::Ends;
 use self::files::{FileIds, Files, Retired};
-use self::request::{ReplicaStatus, SstStatus};
+use self::fill::ends::Ends;
+pub use self::repair::{Repair, Want, Wanted};
 use self::side::Side;
+use crate::catalog::TableDef;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
-use crate::meta::catalog::TableDef;
 use crate::options::Options;
+use crate::protocol::region::{ReplicaStatus, SstStatus};
 use crate::storage::manifest::{Manifest, ManifestState, Past};
 pub use crate::storage::sst::BlockCache;
 use crate::storage::sst::{FileMeta, Sst};
 use crate::storage::version::{Flushed, Version};
 use crate::types::{Incarnation, LegId, LogId, NodeId, RegionId, ReplicaId, Sequence};
 use crate::view::Program;
+
+// Former paths.
+#[doc(hidden)]
+pub use self::repair::Repair as Mending;
+#[doc(hidden)]
+pub use crate::protocol::region as request;
+#[doc(hidden)]
+pub mod absorb {
+    pub use super::fill::progress::{Absorbed, FillState, Filled};
+}
+#[doc(hidden)]
+pub mod leg {
+    pub use super::fill::progress::{Leg, LegStep, next_epoch};
+    pub use super::fill::source::{LegPage, Limit};
+}
 
 /// Where and how a replica lives.
 #[derive(Clone)]
@@ -199,7 +212,7 @@ impl Region {
         }
         Region::open(spec.clone()).await?.ok_or_else(|| Error::Damaged {
             file: spec.folder,
-            message: "its manifest was written and is not there".into(),
+            message: "its manifest is missing right after it was written".into(),
         })
     }
 
@@ -215,7 +228,10 @@ impl Region {
         let schema = Arc::new(table.schema.clone());
         // It could be run when it was made: by another version of the engine. The node goes on, and the view can be dropped.
         let program = compiled(&table).map_err(|err| Error::Busy {
-            what: format!("the query of materialized view {} cannot be run: {err}; DROP it, or go back", table.name),
+            what: format!(
+                "the query of materialized view {} cannot be run: {err}; DROP the view, or run the previous release",
+                table.name
+            ),
         })?;
         let mut ssts = Vec::with_capacity(state.files.len());
         let mut damage = Vec::new();
@@ -336,8 +352,10 @@ impl Region {
             Err(TryAcquireError::NoPermits) => {
                 let busy = || {
                     let most = self.spec.options.write_window;
-                    let what =
-                        format!("{most} writes (write_window) to region {} are under way, and others wait", self.id);
+                    let what = format!(
+                        "{most} writes (write_window) to region {} are in flight, and more are waiting",
+                        self.id
+                    );
                     Error::Busy { what }
                 };
                 let _queued = self.queue.try_acquire().map_err(|_| busy())?;

@@ -13,9 +13,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::message::{Request, Response};
 use super::node::Shared;
 use super::store::Store;
+use crate::protocol::{Request, Response};
 use crate::region::command::Command;
 use crate::region::expire::Expiry;
 use crate::types::{NodeId, RegionId, Timestamp};
@@ -69,7 +69,7 @@ impl Shared {
         let done = timeout(within, store.change(region, command)).await;
         if !matches!(done, Ok(Ok(()))) {
             // The next time, here or at the next leader.
-            tracing::debug!(%region, ?done, "rows did not expire");
+            tracing::debug!(%region, ?done, "cannot expire rows");
         }
     }
 

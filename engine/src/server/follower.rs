@@ -19,12 +19,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::message::{Request, Response};
-use super::router::Router;
 use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
+use crate::protocol::{Request, Response};
 use crate::raft::Group;
+use crate::rpc::router::Router;
 use crate::types::{LogId, Timestamp};
 
 /// What a replica knows of what is committed.
@@ -88,7 +88,7 @@ impl Follower {
             Err(err) => {
                 let reason = err.to_string();
                 events.emit(|| Event::FollowerReadRefused { region, replica, reason });
-                let what = format!("replica {replica} of region {region} cannot know what is committed ({err})");
+                let what = format!("replica {replica} of region {region} cannot learn the commit index ({err})");
                 Err(Error::Busy { what })
             }
         }
@@ -101,7 +101,7 @@ impl Follower {
         let asked = Moment::now(clock);
         let committed = match router.call(leader, Request::ReadIndex { region }, within).await? {
             Response::ReadIndex(committed) => committed,
-            _ => return Err(Error::invalid(crate::error::Invalid::Mismatch, "another answer than to read_index")),
+            _ => return Err(Error::invalid(crate::error::Invalid::Mismatch, "unexpected answer to read_index")),
         };
         {
             let mut heard = self.heard.lock().expect("no panic holds the lock");

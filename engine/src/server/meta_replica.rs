@@ -13,18 +13,18 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::identity::{load, store};
-use super::message::{Request, Response};
-use super::router::Router;
 use crate::clock::Clock;
 use crate::disk::{Disk, read_whole, remove_if_there};
 use crate::error::{Error, Result};
 use crate::event::Event;
-use crate::meta::request::{MetaAnswer, MetaRequest};
 use crate::meta::{self, Machine, MetaState, Runner, Service};
 use crate::options::Options;
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::protocol::region::ReplicaStatus;
+use crate::protocol::{Request, Response};
 use crate::raft::{Change, Group, Machine as RaftMachine, Membership, Snapshot, SnapshotFile};
 use crate::region::ReplicaSpec;
-use crate::region::request::ReplicaStatus;
+use crate::rpc::router::Router;
 use crate::types::{LogId, NodeId, RegionId, Sequence};
 
 /// See the module.
@@ -116,7 +116,7 @@ impl MetaReplica {
     pub fn reaches(&self, purged: Option<LogId>) -> Result<()> {
         let flushed = self.flushed.borrow().map(|flushed| flushed.index);
         let Some(purged) = purged.filter(|purged| Some(purged.index) > flushed) else { return Ok(()) };
-        let message = format!("it is missing, or older than entry {purged}, behind which the log begins");
+        let message = format!("it is missing, or older than entry {purged}, after which the log starts");
         Err(Error::Damaged { file: path(&self.spec.folder), message })
     }
 
@@ -340,9 +340,9 @@ impl RaftMachine for MetaReplica {
         // Checked before it takes the place of what is there.
         let stored: Stored = load(disk, &received).await?.ok_or_else(|| Error::Damaged {
             file: received.clone(),
-            message: "it was written and is not there".into(),
+            message: "it is missing right after it was written".into(),
         })?;
-        let nothing = || Error::Damaged { file: received.clone(), message: "it is as of no entry".into() };
+        let nothing = || Error::Damaged { file: received.clone(), message: "it names no log entry".into() };
         let last = stored.last.ok_or_else(nothing)?;
         MetaState::decode(&stored.machine)?;
         disk.rename(&received, &path).await.map_err(|err| Error::io(&err, &path))?;

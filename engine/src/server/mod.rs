@@ -1,20 +1,25 @@
-//! One node: hosts replicas and meta, serves its peers and its clients.
+//! One node: it hosts replicas of regions and of meta, and serves its peers and clients.
 //!
-//! [`Node::run`] opens the store (identity, log, replicas) and serves requests; what arrives is answered in
-//! `node.rs`, by the replica that it is for. A replica that dies is opened anew; when the log has failed, the store is, as
-//! a whole; when it is damaged, the node joins its cluster again (`rejoin`).
+//! [`Node::run`] opens the store (identity, log, replicas) and serves requests. `node` dispatches each request to a
+//! handler of the `store`. `fills` and `expiry` run the background work of leaders.
+//!
+//! Recovery depends on what failed:
+//!
+//! * A replica that stops is reopened (`store::supervise`).
+//! * A replica with damaged files is repaired from a peer (`repair`).
+//! * After a failed write to the log, the whole store is reopened (`node`).
+//! * With a damaged log, the node joins its cluster again under new replica ids (`rejoin`).
 
 mod expiry;
-mod fill;
+mod fills;
 mod follower;
 mod identity;
-mod mend;
-pub mod message;
 mod meta_replica;
 mod node;
 mod rejoin;
-pub mod router;
-pub mod rpc;
+mod repair;
+#[cfg(test)]
+mod scripts;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -22,3 +27,7 @@ mod tests;
 pub use identity::stored_cluster;
 pub use meta_replica::{flushed_catalog, stored_catalog};
 pub use node::{Node, NodeConfig, Seams, Stop, print_rows};
+
+// Former paths.
+#[doc(hidden)]
+pub use crate::{protocol as message, rpc, rpc::router};

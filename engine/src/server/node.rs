@@ -19,26 +19,27 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::expiry;
-use super::fill;
+use super::fills;
 use super::identity::{Identity, check_format, next_incarnation};
-use super::message::{Request, Response, SqlAnswer};
 use super::rejoin::{announce, rejoin};
-use super::router::Router;
-use super::rpc::{Handler, Peers, serve};
-use super::store::Store;
+use super::store::{State, Store};
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::error::{Error, Invalid, IoKind, Result};
 use crate::event::{Event, Events};
+use crate::fill;
 use crate::format::STORE_FORMAT;
 use crate::frontend::{Frontend, Output, Session};
-use crate::meta::request::MetaRequest;
 use crate::metrics::{Metrics, Sample};
 use crate::net::{Listener, Net};
 use crate::options::Options;
+use crate::protocol::meta::MetaRequest;
+use crate::protocol::{Request, Response, SqlAnswer};
 use crate::raft::Surroundings;
 use crate::region::command::Command;
-use crate::types::{Incarnation, NodeId, ReplicaId, Timestamp};
+use crate::rpc::router::Router;
+use crate::rpc::{Handler, Peers, serve};
+use crate::types::{Incarnation, NodeId, ReplicaId};
 
 /// What a node is told at start.
 #[derive(Clone, Debug)]
@@ -117,13 +118,15 @@ impl Node {
         let patience = Duration::from_millis(options.rpc_timeout_ms).min(within / 2);
         // (Whoever runs answers this, also one that is opening its store.)
         if peers.call(config.node, Request::Metrics, patience).await.is_ok() {
-            let message = format!("{} runs, and has a store: only one that is lost can be replaced", config.node);
+            let message = format!("{} is running and has a store: only a lost store can be replaced", config.node);
             return Err(Error::invalid(Invalid::Mismatch, message));
         }
         let others: Vec<NodeId> = config.nodes.keys().copied().filter(|node| *node != config.node).collect();
         if others.is_empty() {
-            let message =
-                format!("the configuration names no node but {}: who joins a cluster asks the others", config.node);
+            let message = format!(
+                "the configuration names only {}: joining a cluster needs the address of another node",
+                config.node
+            );
             return Err(Error::invalid(Invalid::Mismatch, message));
         }
         let router = Arc::new(Router::of_client(peers));
@@ -137,7 +140,7 @@ impl Node {
     pub async fn run(config: NodeConfig, seams: Seams, started: impl FnOnce(Node) + Send) -> Result<(), Stop> {
         let events = seams.events.clone();
         let ended = Node::run_boxed(config, seams, Box::new(started)).await;
-        let reason = ended.as_ref().err().map_or_else(|| "asked to".to_string(), Error::to_string);
+        let reason = ended.as_ref().err().map_or_else(|| "shutdown requested".to_string(), Error::to_string);
         events.emit(|| Event::NodeStopped { reason });
         ended.map_err(Stop)
     }
@@ -159,7 +162,7 @@ impl Node {
         let identity = Identity::load(seams.disk.as_ref(), &config.cluster, config.node).await?;
         if format != Some(STORE_FORMAT) {
             identity.upgrade(seams.disk.as_ref()).await?;
-            tracing::info!(node = %config.node, from = format.unwrap_or(1), to = STORE_FORMAT, "the store is upgraded");
+            tracing::info!(node = %config.node, from = format.unwrap_or(1), to = STORE_FORMAT, "upgraded the store");
         }
         let incarnation = next_incarnation(seams.disk.as_ref()).await?;
         let listener = seams.net.listen(&config.listen).await;
@@ -225,7 +228,7 @@ impl Shared {
             events: self.seams.events.clone(),
         };
         let expiring = tokio::spawn(expiry::work(Arc::downgrade(&self)));
-        let filling = tokio::spawn(fill::work(Arc::downgrade(&self)));
+        let filling = tokio::spawn(fills::work(Arc::downgrade(&self)));
         let mut stopping = self.stopping.subscribe();
         let mut pauses = options.pauses();
         let mut rejoin_pauses = options.mend_pauses();
@@ -276,7 +279,7 @@ impl Shared {
                 Err(err @ Error::Invalid { .. }) => break Err(err),
                 Err(err) => err.to_string(),
             };
-            tracing::warn!(node = %self.config.node, %reason, "the store is opened anew");
+            tracing::warn!(node = %self.config.node, %reason, "reopening the store");
             tokio::time::sleep(pauses.next_pause()).await;
         };
         serving.abort();
@@ -295,7 +298,7 @@ impl Shared {
                 let mut pauses = self.config.options.pauses();
                 let reporting = async {
                     while let Err(err) = self.frontend.ask_meta(MetaRequest::LoseReplica { replica }, within).await {
-                        tracing::warn!(%replica, %err, "meta does not know yet that a replica is lost");
+                        tracing::warn!(%replica, %err, "cannot report a lost replica to meta yet");
                         tokio::time::sleep(pauses.next_pause()).await;
                     }
                 };
@@ -328,7 +331,7 @@ impl Shared {
                 // With what stands around them.
                 if rows.len() as u64 + 1_024 > most {
                     let message = format!(
-                        "the result has {} bytes, an answer {most} at most (rpc_frame_bytes): read it in parts",
+                        "the result has {} bytes, and the limit is {most} (rpc_frame_bytes): read it in parts",
                         rows.len()
                     );
                     return Err(Error::invalid(Invalid::QueryTooLarge, message));
@@ -373,16 +376,9 @@ impl Shared {
         &self.router
     }
 
-    pub(super) fn frontend(&self) -> &Frontend {
-        &self.frontend
-    }
-
-    pub(super) fn events(&self) -> &Events {
-        &self.seams.events
-    }
-
-    pub(super) fn now(&self) -> Timestamp {
-        self.seams.clock.now()
+    pub(super) fn fill_context(&self) -> fill::Context<'_> {
+        let Seams { events, clock, .. } = &self.seams;
+        fill::Context { options: self.options(), frontend: &self.frontend, events, clock: clock.as_ref() }
     }
 
     pub(super) fn store(&self) -> Result<Arc<Store>> {
@@ -453,7 +449,7 @@ impl Handler for Shared {
         // Nobody waits for the answer after that; what was proposed may still be applied.
         match tokio::time::timeout(within, self.answer(request, within)).await {
             Ok(answer) => answer,
-            Err(_) => Err(Error::Unknown { message: format!("{} was not done within {within:?}", kind.name()) }),
+            Err(_) => Err(Error::Unknown { message: format!("{} did not finish within {within:?}", kind.name()) }),
         }
     }
 }
@@ -529,7 +525,10 @@ impl Shared {
             Request::Legs { region, level } => {
                 let store = self.store()?;
                 if let Some(view) = level {
-                    fill::until_level(&*store.of_region(region)?, view, within / 2).await;
+                    let replica = store.of_region(region)?;
+                    if let State::Region(region) = &replica.state {
+                        fill::until_level(&replica.group, region, view, within / 2).await;
+                    }
                 }
                 store.legs(region).await.map(Response::Legs)
             }
@@ -543,9 +542,9 @@ impl Shared {
             Request::Status { region } => self.store()?.status(region).map(Response::Status),
             Request::Files => Ok(Response::Files(self.store()?.files())),
             Request::Metrics => Ok(Response::Metrics(self.samples())),
-            Request::Lend { region, from } => self.store()?.lend(region, from).await.map(Response::Lend),
+            Request::Lend { region, from } => self.store()?.lease_snapshot(region, from).await.map(Response::Lend),
             Request::LentPiece { number, file, offset } => {
-                self.store()?.lent_piece(number, file, offset).await.map(Response::LentPiece)
+                self.store()?.leased_piece(number, file, offset).await.map(Response::LentPiece)
             }
             Request::Meta(request) => self.store()?.meta(request, within).await.map(Response::Meta),
             Request::Sql { session, sql } => self.sql(session, &sql, within).await.map(Response::Sql),

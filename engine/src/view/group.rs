@@ -102,7 +102,9 @@ impl Calls {
         let choosing = plan.calls.iter().filter(|call| call.chooses()).count();
         let most = usize::from(u8::MAX - FIRST_VALUES) + 1;
         if choosing > most {
-            let message = format!("a view has {most} MIN and MAX at most, not {choosing}; make two views of it");
+            let message = format!(
+                "a view can have at most {most} MIN and MAX aggregates, not {choosing}; split it into two views"
+            );
             return Err(Error::invalid(Invalid::Unsupported, message));
         }
         Ok(Calls { calls: plan.calls.clone(), names })
@@ -173,7 +175,7 @@ impl Calls {
     }
 }
 
-/// The first part of a group that has values to choose from, see [`columns`](crate::meta::catalog::columns).
+/// The first part of a group that has values to choose from, see [`columns`](crate::catalog::columns).
 const FIRST_VALUES: u8 = 2;
 
 impl Call {

@@ -7,7 +7,9 @@
 
 mod directions;
 mod disk;
+mod imports;
 mod net;
+mod old_paths;
 mod rpc;
 #[cfg(not(madsim))]
 mod smoke;

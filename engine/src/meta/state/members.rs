@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Answer, Cluster, Lock, MetaState, Started};
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid};
-use crate::meta::catalog::{RegionDef, TableDef};
 use crate::meta::command::{Decision, Outcome, StatementId};
 use crate::meta::place::{Load, emptiest};
 use crate::meta::procedure::{Move, Procedure, ProcedureState, Subject};
-use crate::server::message::Replacement;
+use crate::protocol::Replacement;
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, TableId};
 
 impl MetaState {
@@ -98,7 +98,7 @@ impl MetaState {
             return refused(format!("region {region} has no replica on {from}"));
         };
         let Some(to) = self.target(&self.load(), &def, leaves, among) else {
-            return refused(format!("no node that is there has no replica of region {region}"));
+            return refused(format!("every live node already has a replica of region {region}"));
         };
         let procedure = self.start_replacement(&def, leaves, to, None);
         Outcome::Started { procedure, reached: Vec::new() }

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::views::Dependants;
 use super::{Answer, Lock, MetaState, Started};
+use crate::catalog::{CreateTable, IndexState, LegDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::catalog::{CreateTable, IndexState, LegDef, TableDef};
 use crate::meta::command::{Decision, Outcome, StatementId};
 use crate::meta::place::{Load, place};
 use crate::meta::procedure::{Move, Procedure, ProcedureState, Subject};
-use crate::meta::request::Control;
 use crate::meta::view::{Doing, Then};
+use crate::protocol::meta::Control;
 use crate::types::{Alteration, IndexId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId};
 
 impl MetaState {
@@ -369,7 +369,9 @@ fn used_as_before(was: &Schema, is: &Schema, leg: &LegDef, view: &str) -> Result
         }
     }
     if was.options().merge_mode != is.options().merge_mode {
-        return refused(format!("materialized view {view} reads the table: its merge mode stays; drop that first"));
+        return refused(format!(
+            "materialized view {view} reads the table, so its merge mode cannot change; drop that first"
+        ));
     }
     Ok(())
 }

@@ -1,0 +1,445 @@
+//! The objects of the catalog, as they are stored and sent: tables, views, regions and partition rules.
+//!
+//! Not here: the state machine that keeps the catalog ([`meta`](crate::meta)).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Invalid, Result};
+use crate::types::{
+    Column, ColumnId, ColumnType, IndexId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId, Timestamp, Value,
+};
+
+/// The definition of a table or view, and the placement of its regions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableDef {
+    /// Never reused.
+    pub id: TableId,
+    /// Unique among the tables that exist.
+    pub name: String,
+    /// Its columns, row key and options.
+    pub schema: Schema,
+    /// Which row belongs to which region.
+    pub partition: PartitionRule,
+    /// The regions, by number: region `i` holds partition `i`.
+    pub regions: Vec<RegionDef>,
+    /// The definition of a materialized view. None for a table.
+    pub view: Option<Box<ViewDef>>,
+    /// The backfill state of each index of the schema.
+    pub indexes: BTreeMap<IndexId, IndexState>,
+}
+
+impl TableDef {
+    /// Describes meta as a table of one region, so that its replicas can be moved like any other. The column is never
+    /// read.
+    pub fn of_meta(region: RegionDef) -> TableDef {
+        let (name, column_type) = ("entry".to_string(), ColumnType::Binary);
+        let column = Column { id: ColumnId(1), name: name.clone(), column_type, nullable: false, default: None };
+        TableDef {
+            id: region.id.table(),
+            name: "meta".to_string(),
+            schema: Schema::of_view(vec![column], &[name]),
+            partition: PartitionRule::Hash { columns: Vec::new(), regions: 1 },
+            regions: vec![region],
+            view: None,
+            indexes: BTreeMap::new(),
+        }
+    }
+
+    /// The definition with only `region` in it. A replica does not need the table's other regions, which may be a
+    /// thousand.
+    pub fn of_region(&self, region: RegionId) -> TableDef {
+        TableDef {
+            id: self.id,
+            name: self.name.clone(),
+            schema: self.schema.clone(),
+            partition: self.partition.clone(),
+            regions: self.regions.iter().filter(|def| def.id == region).cloned().collect(),
+            view: self.view.clone(),
+            indexes: BTreeMap::new(),
+        }
+    }
+
+    /// Returns an error for a view, because only its query determines its rows and columns.
+    pub fn check_own(&self) -> Result<()> {
+        if self.view.is_none() {
+            return Ok(());
+        }
+        let message =
+            format!("{} is a materialized view: change the tables that it reads, or DROP and CREATE it", self.name);
+        Err(Error::invalid(Invalid::Unsupported, message))
+    }
+
+    /// Whether this is a view that reads `table` directly.
+    pub fn reads(&self, table: TableId) -> bool {
+        self.view.iter().flat_map(|view| &view.legs).any(|leg| leg.feeder == table)
+    }
+}
+
+/// The backfill state of an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexState {
+    /// The procedure that watches its backfill, or watched it.
+    pub job: ProcedureId,
+    /// Whether the backfill is complete in all regions. Queries use the index from then on.
+    pub is_ready: bool,
+    /// When the index was recorded, by the clock of meta's leader at that time.
+    pub started_at: Timestamp,
+}
+
+/// The query of a materialized view and the settings of its fill.
+///
+/// The query is always planned from this definition, so later changes to the feeders do not change its meaning.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ViewDef {
+    /// The query, after a comment that names its [`PlanVersion`]; see [`ViewDef::sql`].
+    pub query: String,
+    /// The scans of the query, in the order in which they occur in it.
+    pub legs: Vec<LegDef>,
+    /// Maximum number of rows in a batch. None: the node's option applies.
+    pub chunk_rows: Option<u64>,
+    /// Maximum rows per second that are read from each feeder region until the view is ready. None: no limit.
+    pub rate_limit: Option<u64>,
+}
+
+impl ViewDef {
+    /// The version of the planner that the view was created with.
+    pub fn plan_version(&self) -> PlanVersion {
+        self.parts().0
+    }
+
+    /// The query without the comment.
+    pub fn sql(&self) -> &str {
+        self.parts().1
+    }
+
+    fn parts(&self) -> (PlanVersion, &str) {
+        let marked = || {
+            let (number, sql) = self.query.strip_prefix("/* plan ")?.split_once(" */ ")?;
+            Some((PlanVersion(number.parse().ok()?), sql))
+        };
+        marked().unwrap_or((PlanVersion::FIRST, &self.query))
+    }
+}
+
+/// Numbers the meaning of a view's query. It goes up when a fix changes the rows that a stored view computes, or their layout.
+///
+/// It is stored as a comment before the query, `/* plan 2 */ SELECT ..`, because a [`ViewDef`] of version 1 has no field for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PlanVersion(pub u32);
+
+impl PlanVersion {
+    /// A query without the comment.
+    pub const FIRST: PlanVersion = PlanVersion(1);
+    /// New views get this one. Version 2 differs from version 1 in three things:
+    ///
+    /// - A key that GROUP BY names twice counts once.
+    /// - `round` of a DECIMAL has the same type wherever it occurs.
+    /// - `date_trunc` and `date_bin` have a bucket for every time; that of a DATE is a TIMESTAMP(6).
+    pub const CURRENT: PlanVersion = PlanVersion(2);
+
+    /// The [`ViewDef::query`] of a view of `sql` that has this version.
+    pub fn mark(self, sql: &str) -> String {
+        if self == PlanVersion::FIRST { sql.to_string() } else { format!("/* plan {self} */ {sql}") }
+    }
+}
+
+impl fmt::Display for PlanVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The hidden columns of a view, and the layout of its rows.
+///
+/// A view *without aggregates* has one row for each feeder row that passes its condition. Its row key is the feeder's
+/// key if the query selects all of that key's columns unchanged. Otherwise it is [`KEY`](columns::KEY).
+///
+/// A view *with aggregates* has several adjacent rows for each group. The row key is the GROUP BY columns, then
+/// [`PART`](columns::PART) and [`VALUE`](columns::VALUE). GROUP BY columns that the query does not select unchanged are
+/// hidden. Part 0 is the row that SELECT shows, if it passes HAVING. Part 1 holds the state of the group's aggregates
+/// in [`STATE`](columns::STATE). Parts 2 and up have one row for each value that MIN and MAX choose from.
+pub mod columns {
+    /// BINARY: the leg (4 bytes, big endian), then the feeder's row key. For a feeder in append mode, the sequence
+    /// follows (8 bytes, big endian).
+    pub const KEY: &str = "__key";
+    /// Prefix of the columns that a query groups by and does not select. The position in GROUP BY follows it.
+    pub const GROUP: &str = "__group_";
+    /// TINYINT UNSIGNED: which part of its group the row is.
+    pub const PART: &str = "__part";
+    /// BINARY: the value, encoded in the order in which the aggregate chooses. Empty in parts 0 and 1.
+    pub const VALUE: &str = "__value";
+    /// BINARY: the state of a group (part 1), or the number of occurrences of a value (parts 2 and up).
+    pub const STATE: &str = "__state";
+
+    /// Whether a column belongs to the engine and is hidden from users.
+    pub fn is_hidden(name: &str) -> bool {
+        name.starts_with("__")
+    }
+}
+
+/// A scan of a feeder.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LegDef {
+    /// The feeder: a table or a view.
+    pub feeder: TableId,
+    /// The feeder's name in the query.
+    pub name: String,
+    /// The feeder's schema when the view was created.
+    pub schema: Schema,
+    /// The columns that the query uses. While the view exists, they cannot be dropped, renamed or given another type.
+    pub uses: BTreeSet<ColumnId>,
+}
+
+/// A region and where its replicas are.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionDef {
+    /// Its id.
+    pub id: RegionId,
+    /// The replicas and their nodes. If possible, the group is initialized at the first replica, which becomes its
+    /// first leader. Placement spreads the first replicas over the nodes.
+    pub replicas: BTreeMap<ReplicaId, NodeId>,
+}
+
+/// Which row belongs to which region. All columns are columns of the row key, so that a row never moves.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PartitionRule {
+    /// One expression for each region. Exactly one is true for any row.
+    Expressions {
+        /// The columns that they name.
+        columns: Vec<String>,
+        /// In the order of the regions.
+        expressions: Vec<PartitionExpr>,
+    },
+    /// By a stable hash of the encoded values of `columns`, into `regions` regions.
+    Hash {
+        /// The columns that are hashed.
+        columns: Vec<String>,
+        /// How many regions.
+        regions: u32,
+    },
+}
+
+impl PartitionRule {
+    /// The rule with the column names after an ALTER that changed the schema `was` to `is`.
+    pub fn renamed(&self, was: &Schema, is: &Schema) -> PartitionRule {
+        let mut rule = self.clone();
+        let follow = |name: &mut String| {
+            let id = was.column(name).map(|(_, column)| column.id);
+            if let Some(column) = is.columns().iter().find(|column| Some(column.id) == id) {
+                name.clone_from(&column.name);
+            }
+        };
+        match &mut rule {
+            PartitionRule::Hash { columns, .. } => columns.iter_mut().for_each(follow),
+            PartitionRule::Expressions { columns, expressions } => {
+                columns.iter_mut().for_each(follow);
+                expressions.iter_mut().for_each(|expression| expression.rename(&follow));
+            }
+        }
+        rule
+    }
+
+    /// The columns that determine a row's region.
+    pub fn columns(&self) -> &[String] {
+        match self {
+            PartitionRule::Expressions { columns, .. } | PartitionRule::Hash { columns, .. } => columns,
+        }
+    }
+
+    /// How many regions a table with this rule has.
+    pub fn regions(&self) -> u64 {
+        match self {
+            PartitionRule::Expressions { expressions, .. } => expressions.len() as u64,
+            PartitionRule::Hash { regions, .. } => u64::from(*regions),
+        }
+    }
+}
+
+/// A boolean expression over the partition columns. A comparison with NULL treats NULL as less than every value.
+///
+/// Code that walks an expression recurses. So it is stored and sent as a list, and decoding refuses a list whose tree
+/// would be too deep or too large ([`PartitionExpr::DEPTH`], [`PartitionExpr::COMPARISONS`]).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "Vec<Postfix>", try_from = "Vec<Postfix>")]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum PartitionExpr {
+    Compare { column: String, op: CompareOp, value: Value },
+    And(Box<PartitionExpr>, Box<PartitionExpr>),
+    Or(Box<PartitionExpr>, Box<PartitionExpr>),
+}
+
+impl PartitionExpr {
+    /// Maximum depth of the tree. The limit for a statement is lower.
+    pub const DEPTH: usize = 1_000;
+    /// Maximum number of comparisons in one expression.
+    pub const COMPARISONS: usize = 10_000;
+
+    /// How many comparisons it has.
+    pub fn comparisons(&self) -> usize {
+        match self {
+            PartitionExpr::Compare { .. } => 1,
+            PartitionExpr::And(a, b) | PartitionExpr::Or(a, b) => a.comparisons() + b.comparisons(),
+        }
+    }
+
+    fn rename(&mut self, follow: &impl Fn(&mut String)) {
+        match self {
+            PartitionExpr::Compare { column, .. } => follow(column),
+            PartitionExpr::And(a, b) | PartitionExpr::Or(a, b) => {
+                a.rename(follow);
+                b.rename(follow);
+            }
+        }
+    }
+}
+
+/// A [`PartitionExpr`] in postfix order: an operator follows its two operands.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum Postfix {
+    Compare { column: String, op: CompareOp, value: Value },
+    And,
+    Or,
+}
+
+impl From<PartitionExpr> for Vec<Postfix> {
+    fn from(expr: PartitionExpr) -> Vec<Postfix> {
+        // Built in reverse: the root, its right side, its left side.
+        let mut reversed = Vec::new();
+        let mut todo = vec![expr];
+        while let Some(expr) = todo.pop() {
+            let (join, a, b) = match expr {
+                PartitionExpr::Compare { column, op, value } => {
+                    reversed.push(Postfix::Compare { column, op, value });
+                    continue;
+                }
+                PartitionExpr::And(a, b) => (Postfix::And, a, b),
+                PartitionExpr::Or(a, b) => (Postfix::Or, a, b),
+            };
+            reversed.push(join);
+            todo.extend([*a, *b]);
+        }
+        reversed.reverse();
+        reversed
+    }
+}
+
+impl TryFrom<Vec<Postfix>> for PartitionExpr {
+    type Error = String;
+
+    fn try_from(postfix: Vec<Postfix>) -> Result<PartitionExpr, String> {
+        if postfix.len() >= PartitionExpr::COMPARISONS * 2 {
+            return Err(format!("a partition of more than {} comparisons", PartitionExpr::COMPARISONS));
+        }
+        // Each operand with its depth.
+        let mut operands: Vec<(PartitionExpr, usize)> = Vec::new();
+        for next in postfix {
+            let join = match next {
+                Postfix::Compare { column, op, value } => {
+                    operands.push((PartitionExpr::Compare { column, op, value }, 1));
+                    continue;
+                }
+                Postfix::And => PartitionExpr::And,
+                Postfix::Or => PartitionExpr::Or,
+            };
+            let (Some((b, right)), Some((a, left))) = (operands.pop(), operands.pop()) else {
+                return Err("a partition that joins what is not there".into());
+            };
+            let depth = left.max(right) + 1;
+            if depth > PartitionExpr::DEPTH {
+                return Err(format!("a partition deeper than {}", PartitionExpr::DEPTH));
+            }
+            operands.push((join(Box::new(a), Box::new(b)), depth));
+        }
+        match (operands.pop(), operands.pop()) {
+            (Some((expr, _)), None) => Ok(expr),
+            _ => Err("a partition is not a single expression".into()),
+        }
+    }
+}
+
+/// A comparison operator of a partition expression.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum CompareOp {
+    Eq,
+    NotEq,
+    Lt,
+    LtEq,
+    Gt,
+    GtEq,
+}
+
+/// The request of a CREATE TABLE. Meta assigns the ids and places the replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateTable {
+    /// The name.
+    pub name: String,
+    /// Columns, row key and options, version 1.
+    pub schema: Schema,
+    /// Checked already: no gaps, no overlaps.
+    pub partition: PartitionRule,
+    /// Replicas of each region; none: three, or as many as there are nodes.
+    pub replicas: Option<u32>,
+    /// Whether an existing table of that name counts as success.
+    pub if_not_exists: bool,
+    /// The definition of a materialized view. None for a table.
+    pub view: Option<Box<ViewDef>>,
+}
+
+impl CreateTable {
+    /// The request for a table like `table`, with new regions.
+    pub fn again(table: TableDef) -> CreateTable {
+        CreateTable {
+            name: table.name,
+            schema: table.schema,
+            partition: table.partition,
+            replicas: table.regions.first().map(|region| region.replicas.len() as u32),
+            if_not_exists: false,
+            view: table.view,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn compare(value: i64) -> PartitionExpr {
+        PartitionExpr::Compare { column: "a".into(), op: CompareOp::Eq, value: Value::Int(value) }
+    }
+
+    fn or(a: PartitionExpr, b: PartitionExpr) -> PartitionExpr {
+        PartitionExpr::Or(Box::new(a), Box::new(b))
+    }
+
+    #[test]
+    fn a_partition_comes_back_as_it_went() {
+        let and = PartitionExpr::And(Box::new(or(compare(1), compare(2))), Box::new(compare(3)));
+        let expr = or(compare(4), or(and, compare(5)));
+        let bytes = postcard::to_allocvec(&expr).unwrap();
+        assert_eq!(postcard::from_bytes::<PartitionExpr>(&bytes).unwrap(), expr);
+        assert_eq!(expr.comparisons(), 5);
+    }
+
+    #[test]
+    fn a_partition_that_would_use_up_the_stack_is_not_read() {
+        let read =
+            |postfix: Vec<Postfix>| postcard::from_bytes::<PartitionExpr>(&postcard::to_allocvec(&postfix).unwrap());
+        let one = || Postfix::Compare { column: "a".into(), op: CompareOp::Eq, value: Value::Int(1) };
+        let chain = |len: usize| {
+            (1..len).fold(vec![one()], |mut chain, _| {
+                chain.extend([one(), Postfix::Or]);
+                chain
+            })
+        };
+        assert!(read(chain(PartitionExpr::DEPTH)).is_ok());
+        assert!(read(chain(PartitionExpr::DEPTH + 1)).is_err());
+        assert!(read(chain(PartitionExpr::COMPARISONS + 1)).is_err());
+        for wrong in [vec![], vec![Postfix::And], vec![one(), Postfix::Or], vec![one(), one()]] {
+            assert!(read(wrong.clone()).is_err(), "{wrong:?}");
+        }
+    }
+}

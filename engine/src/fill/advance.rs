@@ -1,0 +1,63 @@
+//! Logs the progress of live legs in the feeder region, which releases the versions that were retained for them.
+//!
+//! Each leg's reader publishes the sequence that all its destinations have. At intervals, one entry records it for all
+//! legs that made progress. The entry is repeated now and then for an idle table. The age of retained versions counts
+//! from that entry, and not from a last write that may be weeks old.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::reader::Reader;
+use crate::region::command::Command;
+use crate::types::{LegId, Sequence};
+
+/// For each leg: the reader's epoch, and the sequence up to which all destinations have the changes.
+pub(super) type Reached = watch::Sender<BTreeMap<LegId, (u64, Sequence)>>;
+
+impl Reader<'_> {
+    /// Records that all destinations of the leg have the changes up to `done`.
+    pub(super) fn reached(&self, leg: LegId, done: Sequence) {
+        let now = (self.epoch, done);
+        self.reached.send_if_modified(|reached| reached.insert(leg, now) != Some(now));
+    }
+
+    /// Runs until the replica no longer leads.
+    pub(super) async fn advance_all(&self) {
+        let options = self.context.options;
+        let mut reached = self.reached.subscribe();
+        loop {
+            let again = async {
+                match options.fill_stale_ms {
+                    0 => pending().await,
+                    stale_ms => sleep(Duration::from_millis((stale_ms / 8).max(options.fill_advance_ms))).await,
+                }
+            };
+            let again = tokio::select! {
+                biased;
+                new = reached.wait_for(|reached| !self.region.unlogged(reached, false).is_empty()) => {
+                    if new.is_err() {
+                        return;
+                    }
+                    false
+                }
+                () = again => true,
+            };
+            if !again {
+                // Wait, so that one entry covers the progress of several legs.
+                sleep(Duration::from_millis(options.fill_advance_ms)).await;
+            }
+            let legs = self.region.unlogged(&self.reached.borrow(), again);
+            if legs.is_empty() {
+                continue;
+            }
+            let command = Command::Advance { legs, at: self.context.clock.now() };
+            if let Err(err) = self.group.propose(command.encode()).await {
+                tracing::debug!(region = %self.region.region(), %err, "cannot log the progress of views");
+            }
+        }
+    }
+}

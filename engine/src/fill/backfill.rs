@@ -1,0 +1,75 @@
+//! Backfills indexes: the leader logs the region's existing rows, in key order, for each incomplete index.
+//!
+//! This module only controls the speed. The log decides where the backfill is and which rows of a chunk count
+//! ([`region::index`](crate::region::index)). So a chunk that is duplicated, late, or of unknown outcome does no harm,
+//! and a new leader needs nothing from the old one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::reader::Reader;
+use crate::error::{Error, Result};
+use crate::region::command::{Command, decode_outcome};
+use crate::region::index::Backfill;
+use crate::types::{IndexDef, IndexId};
+
+impl Reader<'_> {
+    /// Backfills one index after another, chunk by chunk. Other indexes proceed while one waits for its rate limit.
+    /// Runs until the replica no longer leads.
+    pub(super) async fn backfill_all(&self) {
+        let mut changes = self.region.watch_legs();
+        let mut backoff = self.context.options.pauses();
+        let mut due: BTreeMap<IndexId, Instant> = BTreeMap::new();
+        loop {
+            changes.borrow_and_update();
+            let (open, now) = (self.region.open_indexes().into_iter(), Instant::now());
+            let next = open.min_by_key(|(index, _)| due.get(&index.id).copied().filter(|due| *due > now));
+            let Some((index, backfill)) = next else {
+                if changes.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            };
+            let wait = due.get(&index.id).map(|due| due.saturating_duration_since(Instant::now()));
+            if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
+                // Wake up for a new index or a new rate limit.
+                if let Ok(Err(_)) = timeout(wait, changes.changed()).await {
+                    return;
+                }
+                continue;
+            }
+            match self.backfill(&index, backfill).await {
+                Ok(until) => {
+                    due.insert(index.id, until);
+                    backoff = self.context.options.pauses();
+                }
+                Err(err) => {
+                    tracing::debug!(region = %self.region.region(), %err, "a backfill was interrupted");
+                    sleep(backoff.next_pause()).await;
+                }
+            }
+        }
+    }
+
+    /// Logs the next chunk. Returns when the following chunk is due under the index's rate limit.
+    async fn backfill(&self, index: &IndexDef, backfill: Backfill) -> Result<Instant> {
+        let (options, started) = (self.context.options, Instant::now());
+        // A chunk covers at most one second at the rate limit, so that a new limit or a pause takes effect soon.
+        let rows = options.fill_chunk_rows.min(options.write_batch_rows);
+        let rows = index.rate_limit.map_or(rows, |rate| rate.min(rows));
+        let bytes = options.fill_chunk_bytes.min(options.rpc_frame_bytes / 4);
+        let [rows, bytes] = [rows, bytes].map(|limit| usize::try_from(limit).unwrap_or(usize::MAX).max(1));
+        let (chunk, read) = self.region.index_chunk(index, self.term, backfill.cursor, (rows, bytes)).await?;
+        let within = Duration::from_millis(options.statement_timeout_ms);
+        let deposed = async {
+            self.group.deposed().await;
+            Error::Stopped
+        };
+        let _admitted = self.region.admit(chunk.entries.len(), within, deposed).await?;
+        decode_outcome(&self.group.propose(Command::Backfill(chunk).encode()).await?)?;
+        let takes = index.rate_limit.map_or(0.0, |rate| read as f64 / rate.max(1) as f64);
+        Ok(started + Duration::from_secs_f64(takes))
+    }
+}

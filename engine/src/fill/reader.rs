@@ -1,0 +1,302 @@
+//! The loop that a feeder's leader runs for each leg: take the epoch, fence the view's regions, then do what [`plan`] says.
+//!
+//! Any error ends the attempt. The next attempt takes a new epoch and asks the view's regions for their positions again, so the loop
+//! keeps nothing in memory that a new leader would need.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, sleep};
+
+use super::Context;
+use super::advance::Reached;
+use super::pace::Pace;
+use super::plan::{self, Destination, Next};
+use crate::catalog::TableDef;
+use crate::error::{Error, Result};
+use crate::protocol::meta::MetaRequest;
+use crate::protocol::region::Taken;
+use crate::protocol::{Request, Response};
+use crate::raft::Group;
+use crate::region::Region;
+use crate::region::command::{Command, LegAnswer, decode_answer};
+use crate::region::fill::progress::{Leg, LegStep, next_epoch};
+use crate::types::{LegId, RegionId, Sequence, Source};
+use crate::view::Program;
+
+/// Reads all legs and indexes of a region during one term of its leader.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a> {
+    pub context: Context<'a>,
+    pub group: &'a Group,
+    pub region: &'a Region,
+    pub term: u64,
+    /// When the leg last made progress or was idle. Initially, when the leader started.
+    pub active: &'a Mutex<Instant>,
+    /// The progress of the live legs.
+    pub reached: &'a Reached,
+    /// The epoch of the current attempt, see [`next_epoch`].
+    pub epoch: u64,
+}
+
+/// Why an attempt ended.
+pub(super) enum End {
+    /// Another replica leads, or the leg was detached.
+    Over,
+    /// The leg has failed permanently.
+    Failed(String),
+    /// Another attempt may succeed.
+    Interrupted(Error),
+}
+
+impl From<Error> for End {
+    fn from(err: Error) -> End {
+        End::Interrupted(err)
+    }
+}
+
+impl Reader<'_> {
+    /// Reads every leg until the replica no longer leads.
+    pub(super) async fn read_all(&self) {
+        let mut changes = self.region.watch_legs();
+        let mut reading = FuturesUnordered::new();
+        let mut known = BTreeSet::new();
+        loop {
+            let legs: Vec<LegId> = self.region.legs().into_iter().map(|(leg, _)| leg).collect();
+            for leg in legs {
+                if known.insert(leg) {
+                    reading.push(async move {
+                        self.read(leg).await;
+                        leg
+                    });
+                }
+            }
+            tokio::select! {
+                biased;
+                Some(leg) = reading.next() => {
+                    known.remove(&leg);
+                    self.reached.send_if_modified(|reached| reached.remove(&leg).is_some());
+                    // If the leg still exists, a later leader has taken it over.
+                    if self.region.leg(leg).is_some() {
+                        return;
+                    }
+                }
+                changed = changes.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Makes attempts until the leg is detached or a later leader takes it over.
+    async fn read(&self, leg: LegId) {
+        let mut backoff = self.context.options.pauses();
+        let active = Mutex::new(self.active());
+        loop {
+            let last = self.region.leg(leg).map(|leg| leg.epoch);
+            let Some(epoch) = last.and_then(|last| next_epoch(last, self.term)) else { return };
+            let (reader, begun) = (Reader { epoch, active: &active, ..*self }, Instant::now());
+            let reason = match reader.attempt(leg).await {
+                End::Over => return,
+                End::Interrupted(err) => {
+                    tracing::debug!(%leg, region = %self.region.region(), %err, "a fill was interrupted");
+                    None
+                }
+                End::Failed(reason) => Some(reason),
+            };
+            if let Some(reason) = reason {
+                let _ = reader.log(leg, LegStep::Fail { message: reason }).await;
+            } else if self.region.leg(leg).is_none() {
+                return;
+            }
+            // Reset the backoff after an attempt that ran for a long time.
+            if begun.elapsed() > Duration::from_millis(self.context.options.retry_max_ms) {
+                backoff = self.context.options.pauses();
+            }
+            sleep(backoff.next_pause()).await;
+        }
+    }
+
+    /// One attempt: takes the epoch, fences the destinations, and sends windows until something ends it.
+    async fn attempt(&self, id: LegId) -> End {
+        match self.try_attempt(id).await {
+            Ok(never) => match never {},
+            Err(end) => end,
+        }
+    }
+
+    async fn try_attempt(&self, id: LegId) -> Result<std::convert::Infallible, End> {
+        let options = self.context.options;
+        let first = self.log(id, LegStep::Reign).await?;
+        if first.failed.is_none() {
+            self.refuse_if_stale(&first)?;
+        }
+        if let Some(reason) = &first.failed {
+            self.report(&first.view, reason).await?;
+            return self.until_gone(id).await;
+        }
+        let program = Program::compile(&first.view).map_err(|err| End::Failed(err.to_string()))?;
+        if let Some(reason) = program.outdated() {
+            return Err(End::Failed(reason.to_string()));
+        }
+        let mut destinations = self.fence(id, &first).await?;
+        let mut visible = self.region.watch_visible();
+        let mut changes = self.region.watch_legs();
+        let mut pace = Pace::default();
+        let slow = self.region.slow_writes(id);
+        let (least, most) = (options.fill_slow_min_ms, options.fill_slow_max_ms);
+        let (least, most) = (Duration::from_millis(least), Duration::from_millis(most));
+        let mut at = (first.done, first.upto);
+        loop {
+            changes.borrow_and_update();
+            let mut newest = *visible.borrow_and_update();
+            let Some(leg) = self.region.leg(id) else { return Err(End::Over) };
+            if leg.epoch != self.epoch {
+                return Err(End::Over);
+            }
+            if at != (leg.done, leg.upto) {
+                at = (leg.done, leg.upto);
+                self.record_progress();
+            }
+            self.refuse_if_stale(&leg)?;
+            if let Some(done) = plan::reached(&leg, &destinations).filter(|_| leg.is_live) {
+                self.reached(id, done);
+                newest = self.region.next_end(done, options.fill_live_rows);
+            }
+            slow.wait(pace.delay(&leg));
+            // If the feeder is a view that is still filling, its rows are intermediate results that would be retracted.
+            // Wait for it.
+            let is_early = leg.round == 0 && self.region.is_filling();
+            // A paused live leg starts no window. It finishes an open one, so that all destinations reach the same
+            // sequence.
+            let newest = if leg.is_paused { Sequence(0) } else { newest };
+            let next = match is_early || (leg.is_paused && !leg.is_live) {
+                true => Next::Wait,
+                false => plan::next(&leg, &destinations, newest, options.fill_live_rows),
+            };
+            match next {
+                Next::Broken(message) => return Err(End::Failed(message)),
+                Next::Round { goes_live } => {
+                    let at = self.context.clock.now();
+                    let rows = plan::rows(&leg, &destinations);
+                    let now = self.log(id, LegStep::Round { done: leg.round, goes_live, rows, at }).await?;
+                    if let Some(upto) = now.upto.filter(|_| now.rate_limit.is_none()) {
+                        pace.round(now.done, upto, least, most);
+                    }
+                    if now.is_live {
+                        pace = Pace::default();
+                    }
+                }
+                Next::Send(window) => {
+                    if leg.is_live {
+                        pace.window(window.since, window.upto, options.fill_reach(), least, most);
+                        slow.wait(pace.delay(&leg));
+                    }
+                    self.send(id, &leg, &program, window, &mut destinations).await?;
+                }
+                Next::Wait => {
+                    tokio::select! {
+                        biased;
+                        // A paused leg may come to retain too many bytes.
+                        changed = visible.changed(), if !leg.is_paused || options.fill_stale_bytes > 0 => {
+                            if changed.is_err() {
+                                return Err(End::Over);
+                            }
+                        }
+                        _ = changes.changed() => {}
+                        // The retained versions may have become too old.
+                        () = sleep(Duration::from_millis(options.fill_stale_ms)), if options.fill_stale_ms > 0 => {}
+                    }
+                    if !leg.is_paused {
+                        self.record_progress();
+                    }
+                }
+            }
+        }
+    }
+
+    fn active(&self) -> Instant {
+        *self.active.lock().expect("no panic holds the lock")
+    }
+
+    /// Restarts the `fill_stale_ms` timer.
+    pub(super) fn record_progress(&self) {
+        *self.active.lock().expect("no panic holds the lock") = Instant::now();
+    }
+
+    /// Fails a leg that retains too much, because its view is paused or the view's regions cannot be written.
+    fn refuse_if_stale(&self, leg: &Leg) -> Result<(), End> {
+        let (options, now) = (self.context.options, self.context.clock.now());
+        let kept = leg.pinned().map_or(0, |pinned| self.region.bytes_since(pinned));
+        let limits = (options.fill_stale_bytes, options.fill_stale_ms);
+        match plan::stale(leg, kept, self.active().elapsed(), now, limits) {
+            Some(what) => Err(End::Failed(format!("stale: region {} {what}", self.region.region()))),
+            None => Ok(()),
+        }
+    }
+
+    /// Logs the epoch in every region of the view, which fences earlier attempts. Returns their positions.
+    async fn fence(&self, id: LegId, leg: &Leg) -> Result<BTreeMap<RegionId, Destination>, End> {
+        let source = Source { leg: id.leg, feeder: self.region.region() };
+        let fence = |region: RegionId| async move {
+            match self.ask(&leg.view, region, Request::Greet { region, source, epoch: self.epoch }).await? {
+                Taken::At(position, read) => Ok((region, Destination { position, read, sent: None })),
+                other => Err(self.refused(other)),
+            }
+        };
+        let answers = join_all(leg.view.regions.iter().map(|region| fence(region.id))).await;
+        answers.into_iter().collect()
+    }
+
+    /// Sends a request to the leader of a region of the view.
+    pub(super) async fn ask(&self, view: &TableDef, region: RegionId, request: Request) -> Result<Taken> {
+        let def = view.regions.iter().find(|def| def.id == region).ok_or(Error::RegionNotFound { region })?;
+        let within = Duration::from_millis(self.context.options.statement_timeout_ms);
+        match self.context.frontend.ask_leader(def, &request, within).await? {
+            Response::Taken(taken) => Ok(taken),
+            other => {
+                Err(Error::Unknown { message: format!("unexpected answer {other:?} to {}", request.kind().name()) })
+            }
+        }
+    }
+
+    pub(super) fn refused(&self, taken: Taken) -> End {
+        match taken {
+            Taken::Failed { message } => End::Failed(message),
+            Taken::Deposed { epoch } if epoch > self.epoch => End::Over,
+            other => End::Interrupted(Error::Busy { what: format!("unexpected answer to a batch: {other:?}") }),
+        }
+    }
+
+    /// Logs a step of the leg in the feeder region. Returns the leg's new state.
+    async fn log(&self, leg: LegId, step: LegStep) -> Result<Leg, End> {
+        let command = Command::Leg { leg, epoch: self.epoch, step };
+        match decode_answer(&self.group.propose(command.encode()).await?)? {
+            LegAnswer::Leg(leg) => Ok(*leg),
+            LegAnswer::Deposed { .. } | LegAnswer::Gone => Err(End::Over),
+        }
+    }
+
+    /// Reports to meta that the view has failed.
+    async fn report(&self, view: &TableDef, reason: &str) -> Result<()> {
+        let request = MetaRequest::FailView { view: view.id, reason: reason.to_string() };
+        let within = Duration::from_millis(self.context.options.statement_timeout_ms);
+        self.context.frontend.ask_meta(request, within).await.map(drop)
+    }
+
+    /// Waits until the leg is detached.
+    async fn until_gone(&self, id: LegId) -> Result<std::convert::Infallible, End> {
+        let mut changes = self.region.watch_legs();
+        while self.region.leg(id).is_some() {
+            if changes.changed().await.is_err() {
+                break;
+            }
+        }
+        Err(End::Over)
+    }
+}

@@ -1,0 +1,386 @@
+//! Fetches a peer's snapshot to repair a replica with damaged files. `region::repair` has the steps and explains why
+//! they are safe.
+//!
+//! The replica asks its peers one after another. It retries with backoff for as long as it takes, because a peer may
+//! come back. A replica that is damaged again after a repair waits longer each time ([`RepairBackoff`]).
+//!
+//! The peer grants a *lease* on its snapshot, which keeps the files until the lease has been idle for a while. It sends
+//! the files unchanged. The receiver verifies their checksums. The sender does too, because a mismatch may mean that
+//! its own copy is damaged.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::store::{State, Store, to_its_end};
+use crate::disk::{Open, read_sound, remove_tree};
+use crate::error::{Error, Result};
+use crate::event::Event;
+use crate::options::{Options, Pauses};
+use crate::protocol::region::SnapshotLease;
+use crate::protocol::{Request, Response};
+use crate::raft::{Group, Snapshot, Surroundings};
+use crate::region::{Region, Repair, Want};
+use crate::rpc::Pace;
+use crate::types::{LogId, NodeId, RegionId, ReplicaId};
+
+/// The snapshots that are currently leased to peers.
+#[derive(Clone, Default)]
+pub(super) struct Leases {
+    inner: Arc<Mutex<Inner>>,
+}
+
+#[derive(Default)]
+struct Inner {
+    last: u64,
+    leases: BTreeMap<u64, Lease>,
+}
+
+struct Lease {
+    snapshot: Snapshot,
+    /// The region that owns the files.
+    region: Weak<Region>,
+    used: Instant,
+    /// The file that is being sent in order: its index, the next offset, and its checksum so far.
+    sent: (u32, u64, crc32fast::Hasher),
+    /// Sizes the pieces, so that each crosses a slow link before the receiver's timeout.
+    pace: Pace,
+    /// Bytes of the piece that was sent last. The next request acknowledges it.
+    last_piece: usize,
+}
+
+impl Leases {
+    /// Grants a lease, which keeps the files of `snapshot`. Returns its number.
+    fn grant(&self, region: &Arc<Region>, snapshot: Snapshot, pace: Pace) -> u64 {
+        let mut inner = self.inner.lock().expect("no panic holds the lock");
+        inner.last += 1;
+        let number = inner.last;
+        let (region, sent) = (Arc::downgrade(region), (0, 0, crc32fast::Hasher::new()));
+        inner.leases.insert(number, Lease { snapshot, region, used: Instant::now(), sent, pace, last_piece: 0 });
+        number
+    }
+
+    fn has(&self, number: u64) -> bool {
+        self.inner.lock().expect("no panic holds the lock").leases.contains_key(&number)
+    }
+
+    /// Ends the leases that have been idle for `timeout`.
+    fn end(&self, timeout: Duration) {
+        let mut inner = self.inner.lock().expect("no panic holds the lock");
+        inner.leases.retain(|_, lease| lease.used.elapsed() < timeout);
+    }
+
+    /// The path of a file, and the length of its piece at `offset`.
+    fn piece(&self, number: u64, file: u32, offset: u64) -> Result<(String, usize)> {
+        let mut inner = self.inner.lock().expect("no panic holds the lock");
+        let over = || Error::Busy { what: format!("snapshot lease {number} has expired") };
+        let lease = inner.leases.get_mut(&number).ok_or_else(over)?;
+        lease.pace.record_answer(lease.last_piece, lease.used.elapsed());
+        lease.used = Instant::now();
+        let file = lease.snapshot.files.get(file as usize).ok_or_else(over)?;
+        lease.last_piece = file.len.saturating_sub(offset).min(lease.pace.size() as u64) as usize;
+        Ok((file.path.clone(), lease.last_piece))
+    }
+
+    /// Adds a piece that was read to the file's checksum. Returns the region if the file is damaged.
+    fn read(&self, number: u64, file: u32, offset: u64, bytes: &Bytes) -> Option<Arc<Region>> {
+        let mut inner = self.inner.lock().expect("no panic holds the lock");
+        let lease = inner.leases.get_mut(&number)?;
+        let meta = lease.snapshot.files.get(file as usize)?;
+        if offset == 0 {
+            lease.sent = (file, 0, crc32fast::Hasher::new());
+        }
+        let (sending, next, hasher) = &mut lease.sent;
+        // The checksum only follows pieces that are requested in order.
+        if (*sending, *next) == (file, offset) {
+            hasher.update(bytes);
+            *next += bytes.len() as u64;
+        }
+        let is_short = bytes.is_empty() && offset < meta.len;
+        let is_other = (*sending, *next) == (file, meta.len) && hasher.clone().finalize() != meta.checksum;
+        if is_short || is_other { lease.region.upgrade() } else { None }
+    }
+}
+
+/// The earliest time of each replica's next repair. It is kept in memory only.
+#[derive(Clone, Default)]
+pub(super) struct RepairBackoff {
+    inner: Arc<Mutex<BTreeMap<ReplicaId, (Pauses, Instant)>>>,
+}
+
+impl RepairBackoff {
+    fn note(&self, replica: ReplicaId, options: &Options) {
+        let mut inner = self.inner.lock().expect("no panic holds the lock");
+        let (backoff, again) = inner.entry(replica).or_insert_with(|| (options.mend_pauses(), Instant::now()));
+        *again = Instant::now() + backoff.next_pause();
+    }
+
+    /// Waits until the replica may be repaired.
+    async fn wait(&self, replica: ReplicaId) {
+        let again = self.inner.lock().expect("no panic holds the lock").get(&replica).map(|(_, again)| *again);
+        if let Some(again) = again {
+            sleep_until(again).await;
+        }
+    }
+}
+
+/// Why a replica cannot be opened before it is repaired.
+pub(super) struct RepairNeed {
+    /// The damage.
+    pub(super) damage: Error,
+    /// The snapshot must be as of this entry or later.
+    pub(super) from: Option<LogId>,
+}
+
+impl Store {
+    /// Leases a snapshot of the region's replica, as of `from` or later.
+    pub async fn lease_snapshot(&self, region: RegionId, from: Option<LogId>) -> Result<SnapshotLease> {
+        let replica = self.of_region(region)?;
+        let State::Region(region) = &replica.state else { return Err(Error::RegionNotFound { region }) };
+        // It may flush, and the request may time out meanwhile.
+        let owner = region.clone();
+        let snapshot = to_its_end(async move { owner.snapshot_for_peer(from).await }).await?;
+        let header = snapshot.header.clone();
+        let files = snapshot.files.iter().map(|file| (file.len, file.checksum)).collect();
+        let number = self.leases.grant(region, snapshot, Pace::of_files(&self.context.options));
+        // Leased files cannot be deleted, so an idle lease must expire.
+        let (leases, timeout) = (self.leases.clone(), lease_timeout(&self.context));
+        tokio::spawn(async move {
+            while leases.has(number) {
+                sleep(timeout).await;
+                leases.end(timeout);
+            }
+        });
+        Ok(SnapshotLease { number, header, files })
+    }
+
+    /// Reads a piece of a leased file.
+    pub async fn leased_piece(&self, number: u64, file: u32, offset: u64) -> Result<Bytes> {
+        let (path, piece) = self.leases.piece(number, file, offset)?;
+        let read = async {
+            let file = self.context.disk.open(&path, Open::Read).await?;
+            read_sound(&*file, offset, piece).await
+        };
+        let bytes = read.await.map_err(|err| Error::io(&err, format!("read {path}")))?;
+        match self.leases.read(number, file, offset, &bytes) {
+            None => Ok(bytes),
+            Some(region) => {
+                let message = "its content changed after it was written (found while sending it to a peer)".into();
+                Err(region.noticed(Error::Damaged { file: path, message }))
+            }
+        }
+    }
+
+    /// Fetches a snapshot for a replica that cannot be opened without one. None: no peer sent one.
+    pub(super) async fn fetch_for_closed(&self, id: ReplicaId, need: RepairNeed) -> Option<Fetched> {
+        self.repair_backoff.wait(id).await;
+        match self.ask_for_closed(id, need.from).await {
+            Ok(fetched) => Some(fetched),
+            Err(err) => {
+                let damage = &need.damage;
+                tracing::warn!(replica = %id, %damage, %err, "a replica cannot be opened until it is repaired");
+                None
+            }
+        }
+    }
+
+    async fn ask_for_closed(&self, id: ReplicaId, from: Option<LogId>) -> Result<Fetched> {
+        let spec = self.spec(id);
+        let (mut want, folder) = {
+            // Create no folder for a dropped replica.
+            let _changing = self.refuse_dropped(id).await?;
+            (Want::of(&spec).await?, Want::folder(&spec).await?)
+        };
+        want.from = want.from.max(from);
+        ask(&self.context, &want, &folder).await
+    }
+
+    /// Replaces the files of the closed replica `id` with a peer's snapshot.
+    pub(super) async fn install_repair(&self, id: ReplicaId, fetched: Fetched) -> Result<()> {
+        let repair = Repair::open(self.spec(id), &fetched.header).await?;
+        let (region, last) = (repair.region(), repair.last());
+        repair.install(&fetched.files).await?;
+        self.repair_backoff.note(id, &self.context.options);
+        self.context.events.emit(|| Event::ReplicaMended { region, replica: id, from: fetched.from, last });
+        Ok(())
+    }
+}
+
+/// A peer's snapshot, received into local files.
+pub(super) struct Fetched {
+    /// The peer's node.
+    pub(super) from: NodeId,
+    /// See `SnapshotLease::header`.
+    pub(super) header: Bytes,
+    /// The paths of the files, which are durable.
+    pub(super) files: Vec<String>,
+}
+
+/// How the damage of an open replica was resolved.
+enum Resolution {
+    /// A peer sent its snapshot.
+    Fetched(Fetched),
+    /// The file is readable after all, so the replica only needs to be reopened.
+    Readable,
+    /// The leader sent a snapshot meanwhile, which replaced the damaged file.
+    Replaced,
+}
+
+/// Waits until a file of the replica is found damaged, and then until a peer has sent its snapshot. Returns the file
+/// and the snapshot, or no snapshot if the file became readable again. The replica's files do not change after a
+/// snapshot has arrived.
+pub(super) async fn wait_for_repair(
+    context: &Surroundings,
+    repair_backoff: &RepairBackoff,
+    group: &Group,
+    region: &Region,
+) -> (String, Option<Fetched>) {
+    loop {
+        let file = tokio::select! {
+            biased;
+            file = region.damaged() => file,
+            file = read_again(context, repair_backoff, group.replica(), region) => return (file, None),
+        };
+        let outcome = tokio::select! {
+            biased;
+            // A damaged replica should not lead, because it may be unable to serve reads.
+            never = group.keep_handing_over() => match never {},
+            outcome = ask_until_resolved(context, repair_backoff, group, region, &file) => outcome,
+        };
+        match outcome {
+            Resolution::Fetched(fetched) => return (file, Some(fetched)),
+            Resolution::Readable => return (file, None),
+            Resolution::Replaced => group.stand(true),
+        }
+    }
+}
+
+/// For a replica without peers: waits until a file is unreadable, and then until it is readable again.
+async fn read_again(
+    context: &Surroundings,
+    repair_backoff: &RepairBackoff,
+    replica: ReplicaId,
+    region: &Region,
+) -> String {
+    let file = region.unread().await;
+    repair_backoff.wait(replica).await;
+    // Each check reads the whole file and mostly fails, so the backoff is long.
+    let mut backoff = context.options.mend_pauses();
+    while !region.can_read(&file).await {
+        sleep(backoff.next_pause()).await;
+    }
+    repair_backoff.note(replica, &context.options);
+    file
+}
+
+async fn ask_until_resolved(
+    context: &Surroundings,
+    repair_backoff: &RepairBackoff,
+    group: &Group,
+    region: &Region,
+    file: &str,
+) -> Resolution {
+    repair_backoff.wait(group.replica()).await;
+    let mut backoff = context.options.pauses();
+    while region.is_damaged() {
+        // The replica is about to be closed, so another one should lead by then.
+        group.stand(false);
+        group.hand_over().await;
+        match ask_for_open(context, region).await {
+            Ok(fetched) => return Resolution::Fetched(fetched),
+            Err(err) => {
+                tracing::warn!(region = %group.region(), replica = %group.replica(), %err, "cannot repair a replica yet");
+            }
+        }
+        // The other candidates may be damaged too and need this replica.
+        group.stand(true);
+        // A read error may be transient. Without this check, two replicas that had one at the same time would wait for
+        // each other.
+        if region.can_read(file).await {
+            // Back off, in case the damage is of a kind that the checksum does not show.
+            repair_backoff.note(group.replica(), &context.options);
+            return Resolution::Readable;
+        }
+        sleep(backoff.next_pause()).await;
+    }
+    Resolution::Replaced
+}
+
+async fn ask_for_open(context: &Surroundings, region: &Region) -> Result<Fetched> {
+    let wanted = region.wanted().await?;
+    let folder = wanted.folder().await?;
+    let outcome = ask(context, &wanted.want(), &folder).await;
+    match &outcome {
+        Ok(_) => wanted.seal(),
+        // If this fails, the next open of the replica removes the rest.
+        Err(_) => drop(remove_tree(context.disk.as_ref(), &folder).await),
+    }
+    outcome
+}
+
+/// Asks the peers one after another, and receives files into `folder`.
+///
+/// The known peers come from the local state, which may be old. A replica that joined later may now be the only sound
+/// one, so all other nodes are asked too.
+async fn ask(context: &Surroundings, want: &Want, folder: &str) -> Result<Fetched> {
+    let mut failed = Error::Busy { what: format!("region {} has no other replica", want.region) };
+    let known: Vec<NodeId> = want.others.iter().map(|(_, node)| *node).collect();
+    let is_other = |node: &NodeId| Some(*node) != context.router.node() && !known.contains(node);
+    let nodes = known.iter().copied().chain(context.nodes.iter().copied().filter(is_other));
+    for (attempt, node) in nodes.enumerate() {
+        let names = format!("{folder}/{attempt}-");
+        match fetch(context, want, node, &names).await {
+            Ok((header, files)) => {
+                let disk = context.disk.as_ref();
+                disk.sync_dir(folder).await.map_err(|err| Error::io(&err, folder))?;
+                return Ok(Fetched { from: node, header, files });
+            }
+            Err(Error::RegionNotFound { .. }) if is_other(&node) => {}
+            Err(err) => failed = err,
+        }
+    }
+    Err(failed)
+}
+
+/// Receives the snapshot of the replica on `node`, into files whose paths start with `names`.
+async fn fetch(context: &Surroundings, want: &Want, node: NodeId, names: &str) -> Result<(Bytes, Vec<String>)> {
+    let (disk, router, timeout) = (context.disk.as_ref(), &context.router, lease_timeout(context));
+    let other = || Error::Unknown { message: format!("the answer of {node} does not match the request") };
+    let lease_snapshot = Request::Lend { region: want.region, from: want.from };
+    let Response::Lend(lease) = router.call(node, lease_snapshot, timeout).await? else {
+        return Err(other());
+    };
+    let mut files = Vec::with_capacity(lease.files.len());
+    for (number, (len, checksum)) in (0..).zip(&lease.files) {
+        let path = format!("{names}{number}");
+        let file = disk.open(&path, Open::Create).await.map_err(|err| Error::io(&err, &path))?;
+        let (mut offset, mut hasher) = (0, crc32fast::Hasher::new());
+        while offset < *len {
+            let ask = Request::LentPiece { number: lease.number, file: number, offset };
+            let Response::LentPiece(bytes) = router.call(node, ask, timeout).await? else {
+                return Err(other());
+            };
+            if bytes.is_empty() || offset + bytes.len() as u64 > *len {
+                return Err(other());
+            }
+            hasher.update(&bytes);
+            let length = bytes.len() as u64;
+            file.write_at(offset, bytes).await.map_err(|err| Error::io(&err, &path))?;
+            offset += length;
+        }
+        if hasher.finalize() != *checksum {
+            return Err(Error::Unknown { message: format!("file {number} from {node} arrived with a wrong checksum") });
+        }
+        file.sync().await.map_err(|err| Error::io(&err, &path))?;
+        files.push(path);
+    }
+    Ok((lease.header, files))
+}
+
+/// How long either side of a lease waits for the other.
+fn lease_timeout(context: &Surroundings) -> Duration {
+    Duration::from_millis(context.options.rpc_timeout_ms) * 10
+}

@@ -1,0 +1,250 @@
+//! An open store: the node's log and the replicas that use it.
+//!
+//! * `lifecycle`: the state of each replica.
+//! * `open` and `create`: open, close, create and drop replicas.
+//! * `supervise`: reopens replicas that have failed.
+//! * `handlers`: the requests to open replicas.
+//! * `trim`: keeps the log short.
+
+mod create;
+mod handlers;
+mod lifecycle;
+mod open;
+mod supervise;
+mod trim;
+
+use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore, watch};
+use tokio::task::JoinHandle;
+
+use self::lifecycle::{Lifecycle, Replicas};
+use self::supervise::Death;
+use super::follower::Follower;
+use super::identity::{Identity, load_dropped};
+use super::meta_replica::MetaReplica;
+use super::repair::{Leases, RepairBackoff};
+use crate::clock::Clock;
+use crate::error::{Error, Result};
+use crate::log::Log;
+use crate::raft::{Group, Surroundings};
+use crate::region::{BlockCache, Buffer, Region, ReplicaSpec};
+use crate::types::{Incarnation, RegionId, ReplicaId};
+
+pub(super) const LOG: &str = "log";
+const REPLICAS: &str = "replicas";
+
+/// The log and the replicas of a node.
+pub struct Store {
+    identity: Identity,
+    incarnation: Incarnation,
+    pub(super) context: Surroundings,
+    clock: Arc<dyn Clock>,
+    pub(super) log: Arc<Log>,
+    replicas: Mutex<Replicas>,
+    /// Held while a replica is created, opened, closed or dropped, so that no two of these overlap.
+    changing: AsyncMutex<()>,
+    /// Limits concurrent compactions.
+    compactions: Arc<Semaphore>,
+    /// Memory for writes.
+    buffer: Arc<Buffer>,
+    /// The cache of decoded SST rows.
+    blocks: Arc<BlockCache>,
+    /// Notified when a leg of a view begins, ends or changes.
+    fills: Arc<Notify>,
+    /// The snapshots that are leased to damaged peers.
+    pub(super) leases: Leases,
+    /// The backoff between repairs of each replica.
+    pub(super) repair_backoff: RepairBackoff,
+    /// Reports failed replicas to the supervisor, which holds the receiver.
+    deaths: UnboundedSender<Death>,
+    died: AsyncMutex<UnboundedReceiver<Death>>,
+    /// Set once requests can reach the store.
+    is_serving: AtomicBool,
+    /// Set when the store starts to close. No replica is opened afterwards.
+    closing: watch::Sender<bool>,
+}
+
+/// An open replica.
+pub struct Replica {
+    /// Its raft instance.
+    pub group: Arc<Group>,
+    /// The state machine that raft drives.
+    pub state: State,
+    follower: Follower,
+    /// Set by the first of the supervisor and a request to close it, which then owns its shutdown.
+    is_dead: AtomicBool,
+    tending: Mutex<Vec<JoinHandle<()>>>,
+}
+
+/// The two kinds of state machine.
+pub enum State {
+    /// A region of a table.
+    Region(Arc<Region>),
+    /// The meta group.
+    Meta(Arc<MetaReplica>),
+}
+
+impl Store {
+    /// Reads the log and opens all replicas. None of them leads before [`Store::serve`].
+    pub async fn open(
+        identity: &Identity,
+        incarnation: Incarnation,
+        context: &Surroundings,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Arc<Store>> {
+        let disk = context.disk.as_ref();
+        for folder in [LOG, REPLICAS] {
+            disk.create_dir(folder).await.map_err(|err| Error::io(&err, format!("make {folder}")))?;
+        }
+        disk.sync_dir("").await.map_err(|err| Error::io(&err, "sync the store"))?;
+        let log = open::open_log(identity, context).await?;
+        let dropped = load_dropped(disk).await?;
+        let (deaths, died) = unbounded_channel();
+        let jobs = usize::try_from(context.options.compaction_jobs).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
+        let store = Arc::new(Store {
+            identity: identity.clone(),
+            incarnation,
+            context: context.clone(),
+            clock,
+            log,
+            replicas: Mutex::new(Replicas::new(dropped)),
+            changing: AsyncMutex::default(),
+            compactions: Arc::new(Semaphore::new(jobs)),
+            buffer: Buffer::new(&context.options, context.events.clone()),
+            blocks: BlockCache::new(context.options.block_cache_bytes),
+            fills: Arc::default(),
+            leases: Leases::default(),
+            repair_backoff: RepairBackoff::default(),
+            deaths,
+            died: AsyncMutex::new(died),
+            is_serving: AtomicBool::default(),
+            closing: watch::Sender::new(false),
+        });
+        match store.open_replicas().await {
+            Ok(()) => Ok(store),
+            Err(err) => {
+                store.close().await;
+                Err(err)
+            }
+        }
+    }
+
+    /// Declares that requests reach the store from now on, so its replicas may lead.
+    pub fn serve(&self) {
+        self.is_serving.store(true, Ordering::Relaxed);
+        self.all().iter().for_each(|replica| replica.group.serve(true));
+    }
+
+    pub(super) fn spec(&self, replica: ReplicaId) -> ReplicaSpec {
+        ReplicaSpec {
+            replica,
+            folder: folder(replica),
+            incarnation: self.incarnation,
+            disk: self.context.disk.clone(),
+            options: self.context.options.clone(),
+            events: self.context.events.clone(),
+            compactions: self.compactions.clone(),
+            buffer: self.buffer.clone(),
+            blocks: self.blocks.clone(),
+            fills: self.fills.clone(),
+        }
+    }
+
+    /// Stops all replicas and the log. Nothing of the store runs afterwards.
+    pub async fn close(&self) {
+        self.closing.send_replace(true);
+        let replicas = self.replicas().take_open();
+        for replica in &replicas {
+            replica.close().await;
+        }
+        // Wait for a running create, open, close or drop, because the next store uses the same folders.
+        drop(self.changing.lock().await);
+        if let Err(err) = self.log.close().await {
+            // This error is usually the reason for closing.
+            tracing::debug!(node = %self.identity.node, %err, "the log was not closed cleanly");
+        }
+    }
+
+    /// How many segments the log has.
+    pub fn log_segments(&self) -> u64 {
+        self.log.segments()
+    }
+
+    fn replicas(&self) -> MutexGuard<'_, Replicas> {
+        self.replicas.lock().expect("no panic holds the lock")
+    }
+
+    /// The open replica with this id.
+    pub fn replica(&self, id: ReplicaId) -> Result<Arc<Replica>> {
+        let open = self.replicas().get(id).and_then(Lifecycle::open).cloned();
+        open.ok_or_else(|| Error::Busy { what: format!("replica {id} is not on this node (yet)") })
+    }
+
+    /// A copy of the list of open replicas, so that the caller does not hold the lock while it uses them.
+    fn all(&self) -> Vec<Arc<Replica>> {
+        self.replicas().open()
+    }
+
+    /// The open replica of `region` on this node.
+    pub fn of_region(&self, region: RegionId) -> Result<Arc<Replica>> {
+        let replicas = self.replicas();
+        let of_region = replicas.of_region(region).filter_map(Lifecycle::open);
+        // If there are two, the older one is being removed. Use the newer one, unless the older one still leads,
+        // because only the leader can change the membership.
+        let hosted = of_region.reduce(|older, newer| match older.group.standing() {
+            raft if raft.is_leader && raft.term >= newer.group.standing().term => older,
+            _ => newer,
+        });
+        hosted.cloned().ok_or_else(|| {
+            match replicas.of_region(region).any(|state| matches!(state, Lifecycle::Recovering { .. })) {
+                true => Error::Busy { what: format!("the replica of region {region} is being reopened") },
+                false => Error::RegionNotFound { region },
+            }
+        })
+    }
+}
+
+impl Replica {
+    /// Writes what was applied to files. The flush continues if the caller is dropped. A dropped flush would release its lock while its
+    /// last disk call still runs, and that call could overwrite the files of the next flush.
+    async fn flush(self: Arc<Self>) -> Result<()> {
+        to_its_end(async move {
+            match &self.state {
+                State::Region(region) => region.flush().await,
+                State::Meta(meta) => meta.flush().await,
+            }
+        })
+        .await
+    }
+
+    async fn close(&self) {
+        for task in std::mem::take(&mut *self.tending.lock().expect("no panic holds the lock")) {
+            task.abort();
+        }
+        self.state.close().await;
+        self.group.stop().await;
+    }
+}
+
+impl State {
+    async fn close(&self) {
+        match self {
+            State::Region(region) => region.close().await,
+            State::Meta(meta) => meta.close().await,
+        }
+    }
+}
+
+/// Runs work in its own task, so that it completes even if the caller stops waiting.
+pub(super) async fn to_its_end<T: Send + 'static>(work: impl Future<Output = Result<T>> + Send + 'static) -> Result<T> {
+    tokio::spawn(work).await.unwrap_or(Err(Error::Stopped))
+}
+
+/// The folder of a replica.
+pub(super) fn folder(replica: ReplicaId) -> String {
+    format!("{REPLICAS}/{}", replica.0)
+}

@@ -1,0 +1,182 @@
+//! Makes aggregates behave as in PostgreSQL.
+//!
+//! * DataFusion's grouped `corr` uses sums of squares, which lose all precision for large values. Here each group uses
+//!   the ungrouped algorithm, which is based on deviations from the mean.
+//! * DataFusion's `percentile_cont` keeps six digits of the position between two values. Here it keeps all.
+//! * DataFusion's grouped MIN and MAX of a FLOAT or DOUBLE treat NaN as neither less nor greater, and start from the
+//!   smallest finite number. So `max` of 5, NaN and 1 is 1. Here each group uses the ungrouped algorithm, in which NaN
+//!   is the greatest number.
+//! * DataFusion assumes that the result of `max(x) OVER (ORDER BY k)` and similar calls is sorted, and omits a sort by
+//!   it. That is wrong with leading NULLs, and when rows leave the frame. Here no order is declared.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, RecordBatch};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, FieldRef, Float64Type, Schema};
+use datafusion::error::Result;
+use datafusion::execution::SessionStateDefaults;
+use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
+use datafusion::logical_expr::utils::AggregateOrderSensitivity;
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, ColumnarValue, GroupsAccumulator, ReversedUDAF, Signature,
+    StatisticsArgs,
+};
+use datafusion::scalar::ScalarValue;
+
+/// All aggregates that a query may use.
+pub(in crate::sql) fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
+    let corrected = |of: Arc<AggregateUDF>| match of.name() {
+        "corr" | "count" | "max" | "min" | "percentile_cont" | "sum" => Arc::new(AggregateUDF::from(Corrected { of })),
+        _ => of,
+    };
+    SessionStateDefaults::default_aggregate_functions().into_iter().map(corrected).collect()
+}
+
+/// One of DataFusion's aggregates, with the corrections above.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Corrected {
+    of: Arc<AggregateUDF>,
+}
+
+impl AggregateUDFImpl for Corrected {
+    fn name(&self) -> &str {
+        self.of.name()
+    }
+
+    fn aliases(&self) -> &[String] {
+        self.of.aliases()
+    }
+
+    fn signature(&self) -> &Signature {
+        self.of.signature()
+    }
+
+    fn return_type(&self, arg_types: &[DataType]) -> Result<DataType> {
+        self.of.return_type(arg_types)
+    }
+
+    fn is_nullable(&self) -> bool {
+        self.of.is_nullable()
+    }
+
+    fn coerce_types(&self, arg_types: &[DataType]) -> Result<Vec<DataType>> {
+        self.of.coerce_types(arg_types)
+    }
+
+    fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+        if self.name() != "percentile_cont" {
+            return self.of.accumulator(args);
+        }
+        let of = self.of.accumulator(args.clone())?;
+        let ColumnarValue::Scalar(place) =
+            args.exprs[1].evaluate(&RecordBatch::new_empty(Arc::new(Schema::empty())))?
+        else {
+            return Ok(of);
+        };
+        let ScalarValue::Float64(Some(place)) = place.cast_to(&DataType::Float64)? else { return Ok(of) };
+        let is_descending = args.order_bys.first().is_some_and(|by| by.options.descending);
+        let place = if is_descending { 1.0 - place } else { place };
+        Ok(Box::new(Percentile { of, place, is_distinct: args.is_distinct }))
+    }
+
+    fn state_fields(&self, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
+        self.of.state_fields(args)
+    }
+
+    fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
+        let is_alone = match self.name() {
+            "corr" | "percentile_cont" => true,
+            "max" | "min" => args.return_field.data_type().is_floating(),
+            _ => false,
+        };
+        !is_alone && self.of.groups_accumulator_supported(args)
+    }
+
+    fn create_groups_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
+        self.of.create_groups_accumulator(args)
+    }
+
+    fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+        match self.name() {
+            "percentile_cont" => self.accumulator(args),
+            _ => self.of.create_sliding_accumulator(args),
+        }
+    }
+
+    fn supports_within_group_clause(&self) -> bool {
+        self.of.supports_within_group_clause()
+    }
+
+    fn order_sensitivity(&self) -> AggregateOrderSensitivity {
+        self.of.order_sensitivity()
+    }
+
+    fn reverse_expr(&self) -> ReversedUDAF {
+        self.of.reverse_udf()
+    }
+
+    fn is_descending(&self) -> Option<bool> {
+        self.of.is_descending()
+    }
+
+    fn value_from_stats(&self, args: &StatisticsArgs) -> Option<ScalarValue> {
+        self.of.value_from_stats(args)
+    }
+
+    fn default_value(&self, data_type: &DataType) -> Result<ScalarValue> {
+        self.of.default_value(data_type)
+    }
+}
+
+/// Collects values with DataFusion's accumulator, and computes the result itself.
+#[derive(Debug)]
+struct Percentile {
+    of: Box<dyn Accumulator>,
+    /// From 0, the least value, to 1, the greatest.
+    place: f64,
+    is_distinct: bool,
+}
+
+impl Accumulator for Percentile {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.of.update_batch(values)
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let state = self.state()?[0].to_array()?;
+        // Reading the state removed the values from the accumulator, unless it is DISTINCT.
+        if !self.is_distinct {
+            self.merge_batch(std::slice::from_ref(&state))?;
+        }
+        let values = state.as_list::<i32>().value(0);
+        let of = values.data_type().clone();
+        let mut values = cast(&values, &DataType::Float64)?.as_primitive::<Float64Type>().values().to_vec();
+        values.sort_unstable_by(f64::total_cmp);
+        let Some(last) = values.len().checked_sub(1) else { return ScalarValue::try_new_null(&of) };
+        let place = self.place * last as f64;
+        let (low, high) = (values[place.floor() as usize], values[place.ceil() as usize]);
+        let value = if low == high { low } else { low + (high - low) * place.fract() };
+        ScalarValue::from(value).cast_to(&of)
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self) + self.of.size()
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        self.of.state()
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        self.of.merge_batch(states)
+    }
+
+    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.of.retract_batch(values)
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        self.of.supports_retract_batch()
+    }
+}

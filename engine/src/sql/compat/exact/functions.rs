@@ -1,0 +1,207 @@
+//! Functions that DataFusion computes differently from PostgreSQL, or rewrites wrongly during planning.
+
+use arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::tree_node::Transformed;
+use datafusion::error::{DataFusionError, Result};
+use datafusion::functions::math::expr_fn::round;
+use datafusion::logical_expr::expr::{Case, Cast, ScalarFunction};
+use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, lit};
+use datafusion::scalar::ScalarValue;
+
+use super::{Sides, are_apart, as_double, decimal_beside, parsed, unseen, unsupported};
+use crate::catalog::PlanVersion;
+
+impl Sides<'_> {
+    pub(super) fn function(&self, mut call: ScalarFunction) -> Result<Transformed<Expr>> {
+        let of = |at: usize| call.args.get(at).and_then(|of| self.type_of(of));
+        match (call.func.name(), of(0), of(1)) {
+            // Rewrite it with `=`, which compares exactly.
+            ("nullif", Some(of), Some(_)) if !call.args[0].is_volatile() => {
+                let other = call.args.swap_remove(1);
+                let value = call.args.swap_remove(0);
+                let (left, right) = (Box::new(value.clone()), Box::new(other));
+                let is_equal = self.binary(BinaryExpr { left, op: Operator::Eq, right })?.data;
+                let when_then_expr = vec![(Box::new(is_equal), Box::new(lit(ScalarValue::try_new_null(&of)?)))];
+                let else_expr = Some(Box::new(value));
+                Ok(Transformed::yes(Expr::Case(Case { expr: None, when_then_expr, else_expr })))
+            }
+            ("coalesce" | "nvl" | "nvl2" | "greatest" | "least", ..) => {
+                let is_other = self.make_alike(call.args.iter_mut().collect())?;
+                Ok(Transformed::new_transformed(Expr::ScalarFunction(call), is_other))
+            }
+            // DataFusion rewrites a condition on the year to one on the time, whose bound may be outside the range of
+            // nanoseconds.
+            ("date_part", _, Some(DataType::Timestamp(TimeUnit::Nanosecond, None))) => {
+                let part = Expr::ScalarFunction(call);
+                let of = part.get_type(self.schema)?;
+                Ok(Transformed::yes(unseen(part, of, true)))
+            }
+            ("date_part", _, Some(DataType::Duration(unit))) => span_part(call, unit),
+            ("round", _, Some(digits)) if digits.is_integer() && self.version > PlanVersion::FIRST => self.round(call),
+            ("date_trunc" | "date_bin", ..) if self.version > PlanVersion::FIRST => {
+                let mut is_other = false;
+                for argument in &mut call.args {
+                    if let Some(time) = distant_time(argument) {
+                        (*argument, is_other) = (time, true);
+                    }
+                }
+                Ok(Transformed::new_transformed(Expr::ScalarFunction(call), is_other))
+            }
+            ("regexp_like", ..) => {
+                let pattern = call.args.get(1).and_then(pattern);
+                let is_other = pattern.is_some();
+                pattern.into_iter().for_each(|pattern| call.args[1] = pattern);
+                Ok(Transformed::new_transformed(Expr::ScalarFunction(call), is_other))
+            }
+            // DataFusion would return the pattern itself.
+            ("to_char", ..) if call.args.get(1).and_then(text).is_some_and(|text| !text.contains('%')) => {
+                Err(unsupported("to_char with a pattern like 'YYYY-MM'", "write '%Y-%m'"))
+            }
+            // DataFusion would round a time before 1970 up.
+            (
+                "to_timestamp_seconds" | "to_timestamp_millis" | "to_timestamp_micros",
+                Some(DataType::Timestamp(..)),
+                None,
+            ) => {
+                let to = Expr::ScalarFunction(call.clone()).get_type(self.schema)?;
+                Ok(Transformed::yes(unseen(call.args.swap_remove(0), to, true)))
+            }
+            ("to_unixtime", Some(DataType::Timestamp(..)), None) => {
+                let seconds = unseen(call.args.swap_remove(0), DataType::Timestamp(TimeUnit::Second, None), true);
+                Ok(Transformed::yes(Expr::Cast(Cast::new(Box::new(seconds), DataType::Int64))))
+            }
+            // DataFusion's result for a DOUBLE is off by a few hundred nanoseconds.
+            ("to_timestamp", Some(of), None) if of.is_floating() => {
+                let seconds = as_double(call.args.swap_remove(0));
+                let micros = Expr::Cast(Cast::new(Box::new(round(vec![seconds * lit(1e6)])), DataType::Int64));
+                let to = DataType::Timestamp(TimeUnit::Microsecond, None);
+                Ok(Transformed::yes(Expr::Cast(Cast::new(Box::new(micros), to))))
+            }
+            _ => Ok(Transformed::no(Expr::ScalarFunction(call))),
+        }
+    }
+
+    /// `round(x, digits)` with a type that no later step changes.
+    ///
+    /// DataFusion 55 (`RoundFunc::return_field_from_args`) gives a rounded DECIMAL the scale `digits` only while that is a literal.
+    /// Type coercion hides the literal in a CAST, and simplification uncovers it again. All that is typed in between, such as a sum
+    /// or a comparison, gets the wrong scale. So constant digits become the INT literal that needs no CAST.
+    fn round(&self, mut call: ScalarFunction) -> Result<Transformed<Expr>> {
+        if let Some(digits) = self.constant(&call.args[1]).and_then(|digits| digits.cast_to(&DataType::Int32).ok()) {
+            call.args[1] = lit(digits);
+        }
+        let rounded = Expr::ScalarFunction(call);
+        Ok(Transformed::yes(match self.type_of(&rounded) {
+            // The CAST pins the type: digits that are a column of a subquery may still turn out to be a constant.
+            Some(of @ DataType::Decimal128(..)) => Expr::Cast(Cast::new(Box::new(rounded), of)),
+            _ => rounded,
+        }))
+    }
+
+    /// Gives alternative values one type, if they include DECIMALs or types that [`are_apart`].
+    pub(super) fn make_alike(&self, mut values: Vec<&mut Expr>) -> Result<bool> {
+        let types = |values: &[&mut Expr]| {
+            let types = values.iter().map(|value| value.get_type(self.schema)).collect::<Result<Vec<_>>>()?;
+            Ok::<_, DataFusionError>(types.into_iter().filter(|of| *of != DataType::Null).collect::<Vec<_>>())
+        };
+        let are_numbers = |types: &[DataType]| types.iter().all(DataType::is_numeric);
+        let any_apart = |types: &[DataType]| types.iter().any(|one| types.iter().any(|other| are_apart(one, other)));
+        let before = types(&values)?;
+        let decimal = before.iter().find(|of| matches!(of, DataType::Decimal128(..)));
+        if !are_numbers(&before) || before.windows(2).all(|two| two[0] == two[1]) {
+            return Ok(false);
+        }
+        if let Some(decimal) = decimal {
+            for value in &mut values {
+                if let Some(constant) = decimal_beside(decimal, value) {
+                    **value = constant;
+                }
+            }
+        } else if !any_apart(&before) {
+            return Ok(false);
+        }
+        let types = types(&values)?;
+        let common = match any_apart(&types) {
+            true => Some(DataType::Float64),
+            false => types.iter().skip(1).try_fold(types[0].clone(), |common, of| type_union_coercion(&common, of)),
+        };
+        let Some(common) = common else { return Ok(true) };
+        for value in values {
+            if value.get_type(self.schema)? != common {
+                *value = Expr::Cast(Cast::new(Box::new(std::mem::take(value)), common.clone()));
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// `TIMESTAMP '..'` in microseconds, if it is outside the range of nanoseconds.
+fn distant_time(expr: &Expr) -> Option<Expr> {
+    let Expr::Cast(Cast { expr, field }) = expr else { return None };
+    if *field.data_type() != DataType::Timestamp(TimeUnit::Nanosecond, None) {
+        return None;
+    }
+    let nanoseconds = parsed(text(expr)?).filter(|time| i64::try_from(*time).is_err())?;
+    Some(lit(ScalarValue::TimestampMicrosecond(Some(nanoseconds.div_euclid(1_000).try_into().ok()?), None)))
+}
+
+/// Extracts a field from a difference of two times that is counted in `unit`.
+fn span_part(mut call: ScalarFunction, unit: TimeUnit) -> Result<Transformed<Expr>> {
+    let part = call.args.first().and_then(text).map(str::to_lowercase);
+    match part.as_deref() {
+        Some("epoch") => {
+            let a_second = match unit {
+                TimeUnit::Second => 1.0,
+                TimeUnit::Millisecond => 1e3,
+                TimeUnit::Microsecond => 1e6,
+                TimeUnit::Nanosecond => 1e9,
+            };
+            let count = Expr::Cast(Cast::new(Box::new(call.args.swap_remove(1)), DataType::Int64));
+            Ok(Transformed::yes(as_double(count) / lit(a_second)))
+        }
+        Some("day") => Ok(Transformed::no(Expr::ScalarFunction(call))),
+        _ => Err(unsupported(
+            "extract from a difference of timestamps, except for epoch and day,",
+            "compute it from extract(epoch FROM ..), which is in seconds",
+        )),
+    }
+}
+
+fn text(expr: &Expr) -> Option<&str> {
+    match expr {
+        Expr::Literal(value, _) => value.try_as_str()?,
+        _ => None,
+    }
+}
+
+/// An equivalent regular expression that DataFusion does not rewrite. None: `expr` is safe as it is.
+///
+/// DataFusion rewrites `.*` to IS NOT NULL, which is false instead of unknown for NULL. It rewrites a pattern with `\`
+/// to a LIKE that treats it as an escape. It rewrites `^(a|b)$` to a list, see [`listed_again`].
+pub(super) fn pattern(expr: &Expr) -> Option<Expr> {
+    let Expr::Literal(value, _) = expr else { return None };
+    match value.try_as_str()?? {
+        ".*" => Some(lit("")),
+        text if text.contains(['\\', '(']) => Some(lit(format!("{text}()"))),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use datafusion::common::DFSchema;
+    use datafusion::logical_expr::simplify::SimplifyContext;
+    use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+
+    use super::*;
+
+    #[test]
+    fn datafusion_still_changes_the_type_of_round_when_it_coerces() {
+        let schema = DFSchema::empty();
+        let written = round(vec![lit(ScalarValue::Decimal128(Some(114), 12, 2)), lit(1_i64)]);
+        let coerced = ExprSimplifier::new(SimplifyContext::default()).coerce(written.clone(), &schema).unwrap();
+        let types = [written, coerced].map(|expr| expr.get_type(&schema).unwrap());
+        assert_ne!(types[0], types[1], "DataFusion keeps the type now: remove the literal from Sides::round");
+    }
+}

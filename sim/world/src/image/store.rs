@@ -1,0 +1,338 @@
+//! The state of a disk image: files, folders and open handles, and which of them are still reachable.
+//!
+//! The operations are in `names` (folder entries), `data` (file content and damage) and `loss` (crash and power loss).
+
+mod data;
+mod loss;
+mod names;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+pub use self::loss::{Keep, Loss};
+use super::content::Content;
+
+/// The unit of an atomic write, in bytes.
+pub(crate) const SECTOR: u64 = 512;
+
+/// The largest file length, as on the operating system.
+pub(crate) const OFFSET_MAX: u64 = i64::MAX as u64;
+
+/// The root folder.
+const ROOT: Id = 0;
+
+/// Identifies a file or folder across renames. Never reused.
+pub(crate) type Id = u64;
+
+/// A file in the cached view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileInfo {
+    /// Path within the disk.
+    pub path: String,
+    /// Length in bytes.
+    pub len: u64,
+    /// Bytes of pending writes.
+    pub unsynced: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Entry {
+    File(Id),
+    Folder(Id),
+}
+
+/// One file.
+#[derive(Clone, Debug)]
+struct FileData {
+    /// Its latest path, used in the names of draws and in reports.
+    path: String,
+    cache: Content,
+    durable: Content,
+    pending: VecDeque<Pending>,
+    /// The number of changes ever made.
+    changed: u64,
+    /// The number of open handles.
+    opens: u32,
+    /// Whether it has a name in the cached view.
+    linked: bool,
+    /// Whether a fault has corrupted its content.
+    rotten: bool,
+    /// Bad sectors. Their content is kept.
+    unreadable: BTreeSet<u64>,
+}
+
+#[derive(Clone, Debug)]
+struct Pending {
+    /// The position among all changes of the file.
+    number: u64,
+    change: Change,
+}
+
+#[derive(Clone, Debug)]
+enum Change {
+    Write { offset: u64, bytes: Bytes },
+    SetLen(u64),
+}
+
+#[derive(Clone, Debug, Default)]
+struct Folder {
+    names: BTreeMap<String, Entry>,
+    durable: BTreeMap<String, Entry>,
+}
+
+/// An atomic change of folder entries.
+#[derive(Clone, Debug)]
+struct NameChange {
+    number: u64,
+    /// A description, used in the names of draws and in reports.
+    what: String,
+    steps: Vec<Step>,
+}
+
+/// Sets `name` in `folder` to `entry`.
+#[derive(Clone, Debug)]
+struct Step {
+    folder: Id,
+    name: String,
+    entry: Option<Entry>,
+}
+
+/// The cached and durable state of all files and folders.
+#[derive(Clone, Debug)]
+pub(crate) struct Store {
+    files: BTreeMap<Id, FileData>,
+    folders: BTreeMap<Id, Folder>,
+    changes: Vec<NameChange>,
+    next_id: Id,
+    next_change: u64,
+    /// Length of all files that have a name or are open.
+    used: u64,
+    /// Files that were ever corrupted or had a bad sector. They may since have been repaired or removed.
+    harmed: BTreeSet<Id>,
+}
+
+impl Default for Store {
+    fn default() -> Store {
+        Store {
+            files: BTreeMap::new(),
+            folders: BTreeMap::from([(ROOT, Folder::default())]),
+            changes: Vec::new(),
+            next_id: ROOT + 1,
+            next_change: 0,
+            used: 0,
+            harmed: BTreeSet::new(),
+        }
+    }
+}
+
+impl Store {
+    /// Length of all files that have a name or are open.
+    pub(crate) fn used(&self) -> u64 {
+        self.used
+    }
+
+    /// Every file that has a name.
+    pub(crate) fn files(&self) -> Vec<FileInfo> {
+        let mut files = Vec::new();
+        self.walk(ROOT, "", &mut |path, entry| {
+            if let Entry::File(id) = entry {
+                let file = &self.files[&id];
+                files.push(FileInfo { path: path.to_string(), len: file.cache.len(), unsynced: file.unsynced() });
+            }
+        });
+        files
+    }
+
+    /// The paths of the files that a fault has corrupted.
+    pub(crate) fn rotten(&self) -> BTreeSet<String> {
+        let mut rotten = BTreeSet::new();
+        self.walk(ROOT, "", &mut |path, entry| {
+            if let Entry::File(id) = entry
+                && self.files[&id].rotten
+            {
+                rotten.insert(path.to_string());
+            }
+        });
+        rotten
+    }
+
+    /// Whether `folder` exists and no file below it is corrupted or has a bad sector.
+    pub(crate) fn is_sound(&self, folder: &str) -> bool {
+        let Ok(folder) = self.folder(folder) else { return false };
+        let is_sound = |id: &Id| self.files.get(id).is_none_or(|file| !file.rotten && file.unreadable.is_empty());
+        let mut all = self.harmed.iter().all(is_sound);
+        if !all {
+            all = true;
+            self.walk(folder, "", &mut |_, entry| all &= !matches!(entry, Entry::File(id) if !is_sound(&id)));
+        }
+        all
+    }
+
+    /// The paths of all folders except the root.
+    pub(crate) fn folders(&self) -> Vec<String> {
+        let mut folders = Vec::new();
+        self.walk(ROOT, "", &mut |path, entry| {
+            if let Entry::Folder(_) = entry {
+                folders.push(path.to_string());
+            }
+        });
+        folders
+    }
+
+    /// The pending bytes of all files, and the number of pending name changes.
+    pub(crate) fn unsynced(&self) -> (u64, u64) {
+        (self.files.values().map(FileData::unsynced).sum(), self.changes.len() as u64)
+    }
+
+    // Handles.
+
+    pub(crate) fn opened(&mut self, id: Id) {
+        self.recount(id, |file| file.opens += 1);
+    }
+
+    pub(crate) fn closed(&mut self, id: Id) {
+        self.recount(id, |file| file.opens = file.opens.saturating_sub(1));
+        if self.files.get(&id).is_some_and(|file| !file.is_held()) {
+            self.collect();
+        }
+    }
+
+    /// Length of the file of an open handle.
+    pub(crate) fn len(&self, id: Id) -> u64 {
+        self.files[&id].cache.len()
+    }
+
+    // Helpers.
+
+    /// Recomputes which files have a name after entries were replaced wholesale, and drops the unreachable ones.
+    fn relink(&mut self) {
+        let mut named = BTreeMap::new();
+        self.walk(ROOT, "", &mut |path, entry| {
+            if let Entry::File(id) = entry {
+                named.insert(id, path.to_string());
+            }
+        });
+        for (id, file) in &mut self.files {
+            file.linked = false;
+            if let Some(path) = named.remove(id) {
+                file.linked = true;
+                file.path = path;
+            }
+        }
+        self.collect();
+        self.recount_all();
+    }
+
+    fn new_id(&mut self) -> Id {
+        self.next_id += 1;
+        self.next_id - 1
+    }
+
+    /// Changes a file and keeps `used` up to date.
+    fn recount(&mut self, id: Id, change: impl FnOnce(&mut FileData)) {
+        if let Some(file) = self.files.get_mut(&id) {
+            let before = file.charge();
+            change(file);
+            self.used = self.used - before + file.charge();
+        }
+    }
+
+    fn recount_all(&mut self) {
+        self.used = self.files.values().map(FileData::charge).sum();
+    }
+
+    fn walk(&self, folder: Id, path: &str, visit: &mut dyn FnMut(&str, Entry)) {
+        for (name, &entry) in &self.folders[&folder].names {
+            let path = if path.is_empty() { name.clone() } else { format!("{path}/{name}") };
+            visit(&path, entry);
+            if let Entry::Folder(id) = entry {
+                self.walk(id, &path, visit);
+            }
+        }
+    }
+
+    /// Drops the files and folders that are neither reachable now nor after any power loss.
+    fn collect(&mut self) {
+        let mut reached: BTreeSet<Entry> = BTreeSet::new();
+        let mut next = vec![Entry::Folder(ROOT)];
+        while let Some(entry) = next.pop() {
+            let Entry::Folder(id) = entry else {
+                reached.insert(entry);
+                continue;
+            };
+            if reached.insert(entry) {
+                let folder = &self.folders[&id];
+                next.extend(folder.names.values().chain(folder.durable.values()).copied());
+                let steps = self.changes.iter().flat_map(|change| &change.steps);
+                next.extend(steps.filter(|step| step.folder == id).filter_map(|step| step.entry));
+            }
+        }
+        self.folders.retain(|id, _| reached.contains(&Entry::Folder(*id)));
+        self.files.retain(|id, file| file.opens > 0 || reached.contains(&Entry::File(*id)));
+        let folders = &self.folders;
+        self.changes.retain(|change| change.steps.iter().any(|step| folders.contains_key(&step.folder)));
+    }
+}
+
+impl FileData {
+    fn new(path: &str) -> FileData {
+        FileData {
+            path: path.to_string(),
+            cache: Content::default(),
+            durable: Content::default(),
+            pending: VecDeque::new(),
+            changed: 0,
+            opens: 0,
+            linked: false,
+            rotten: false,
+            unreadable: BTreeSet::new(),
+        }
+    }
+
+    fn is_held(&self) -> bool {
+        self.linked || self.opens > 0
+    }
+
+    /// The space that the file occupies.
+    fn charge(&self) -> u64 {
+        if self.is_held() { self.cache.len() } else { 0 }
+    }
+
+    fn unsynced(&self) -> u64 {
+        self.pending.iter().map(|pending| pending.change.bytes()).sum()
+    }
+
+    fn wait(&mut self, change: Change) {
+        self.pending.push_back(Pending { number: self.changed, change });
+        self.changed += 1;
+    }
+}
+
+impl Change {
+    fn bytes(&self) -> u64 {
+        match self {
+            Change::Write { bytes, .. } => bytes.len() as u64,
+            Change::SetLen(_) => 0,
+        }
+    }
+
+    /// The length of a file of `len` bytes after this change.
+    fn len_after(&self, len: u64) -> u64 {
+        match self {
+            Change::Write { offset, bytes } => len.max(offset + bytes.len() as u64),
+            Change::SetLen(len) => *len,
+        }
+    }
+}
+
+fn sectors_of(offset: u64, len: usize) -> Range<u64> {
+    offset / SECTOR..(offset + len as u64).div_ceil(SECTOR)
+}
+
+/// The operating system's error for `number`, with its kind and text.
+pub(crate) fn os_error(number: i32) -> io::Error {
+    io::Error::from_raw_os_error(number)
+}
