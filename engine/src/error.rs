@@ -177,60 +177,60 @@ impl From<OptionError> for Error {
 }
 
 impl Error {
-    /// Every stable code. A code is never renamed, and never given another meaning.
+    /// Every stable code. A code is never renamed and never changes its meaning.
     ///
-    /// Of these the statement must be changed, nothing was written:
+    /// With these codes nothing was written, and the statement must be changed:
     ///
     /// | code | what is wrong |
     /// |---|---|
-    /// | `syntax` | the text is no statement, or has another number of values than columns |
-    /// | `unsupported` | the statement is understood and not supported |
-    /// | `unknown_table` | there is no such table; the message may have one with a similar name, as for all unknown names |
+    /// | `syntax` | the text is not a valid statement, or the number of values differs from the number of columns |
+    /// | `unsupported` | the statement is valid SQL but is not supported |
+    /// | `unknown_table` | there is no such table; as for all unknown names, the message may suggest a similar one |
     /// | `unknown_column` | the table has no such column |
     /// | `unknown_function` | there is no such function |
     /// | `unknown_option` | a table has no such option |
-    /// | `duplicate_table` | there is a table of that name; `IF NOT EXISTS` takes it as it is |
+    /// | `duplicate_table` | a table of that name exists; `IF NOT EXISTS` accepts that |
     /// | `unknown_index` | there is no such index |
-    /// | `duplicate_index` | the table has an index of that name; `IF NOT EXISTS` takes it as it is |
-    /// | `has_dependants` | a view reads the table or the column, or an index is ordered by it; drop that, or DROP .. CASCADE |
+    /// | `duplicate_index` | the table has an index of that name; `IF NOT EXISTS` accepts that |
+    /// | `has_dependants` | a view reads the table or the column, or an index uses the column; drop that first, or use DROP .. CASCADE |
     /// | `view_not_ready` | the view is still being filled; WAIT FOR it |
     /// | `view_failed` | the view cannot be kept up to date; the message says why. REFILL or DROP it |
     /// | `duplicate_column` | a column is defined or given twice |
-    /// | `duplicate_file` | a file of that name was ingested with other rows |
-    /// | `wrong_type` | a value is of another type; CAST it. Or an ALTER to a type that does not hold every value |
-    /// | `out_of_range` | a value is of the right type and does not fit, or a computation overflows |
-    /// | `not_null` | NULL where the column is NOT NULL |
-    /// | `missing_key` | a row without a value for a key column, or a table without a key |
+    /// | `duplicate_file` | a file of that name was already ingested with different rows |
+    /// | `wrong_type` | a value has the wrong type and needs a CAST, or an ALTER names a type that cannot hold every value |
+    /// | `out_of_range` | a value has the right type but does not fit, or a computation overflows |
+    /// | `not_null` | a NOT NULL column would be NULL |
+    /// | `missing_key` | a row has no value for a key column, or a table has no key |
     /// | `partition_gap` | some rows would belong to no partition; the message has an example |
     /// | `partition_overlap` | some rows would belong to two partitions; the message has an example |
-    /// | `partition_rule` | a partition expression is not of the form that the message names |
-    /// | `key_change` | an UPDATE or ALTER of a key column; DELETE the row and INSERT another |
-    /// | `option` | an option has no legal value; the message has the range |
+    /// | `partition_rule` | a partition expression has an unsupported form; the message lists the supported ones |
+    /// | `key_change` | an UPDATE or ALTER would change a key column; DELETE the row and INSERT a new one |
+    /// | `option` | an option has an invalid value; the message gives the valid range |
     /// | `schema` | the definition of a table contradicts itself |
-    /// | `plan` | the query makes no sense; the message says why |
-    /// | `evaluation` | an expression cannot be computed for some row (a division by zero) |
-    /// | `query_too_large` | the query needs more memory than it may have; select less, or do it in several statements |
-    /// | `mismatch` | two parts of the cluster disagree on what something is; a bug or another cluster's node |
-    /// | `request` | a message that no client of this engine would send |
+    /// | `plan` | the query cannot be planned; the message says why |
+    /// | `evaluation` | an expression cannot be computed for some row (for example, a division by zero) |
+    /// | `query_too_large` | the query exceeds a memory or size limit; select less, or use several statements |
+    /// | `mismatch` | two parts of the cluster disagree, for example on a store's format or identity; the cause may be a bug or another cluster's node |
+    /// | `request` | the request is invalid; a correct client does not send it |
     ///
-    /// Of these the caller does something else:
+    /// With these codes the statement may be right, and the caller must act:
     ///
-    /// | code | what the caller does | may it be applied? |
+    /// | code | what the caller does | was it applied? |
     /// |---|---|---|
-    /// | `not_leader` | asks the leader; the message names it where it is known | no |
+    /// | `not_leader` | asks the leader; the message names it if it is known | no |
     /// | `region_not_found` | refreshes the route and tries again | no |
-    /// | `schema_changed` | refreshes the table, plans and tries again | no |
+    /// | `schema_changed` | refreshes the table's definition, plans again and retries | no |
     /// | `busy` | waits and tries again | no |
-    /// | `conflict` | reads the rows anew and decides again | no |
-    /// | `session_expired` | opens a new session; what was sent before in the old one, nobody knows | perhaps |
+    /// | `conflict` | reads the rows again and recomputes the write | no |
+    /// | `session_expired` | opens a new session; the outcome of earlier attempts in the old session is unknown | perhaps |
     /// | `too_old` | reads at a newer sequence | no |
-    /// | `unknown_outcome` | resends under the same request id, or looks | perhaps |
-    /// | `deadline` | tries again with more time | no |
-    /// | `partial` | looks at the regions that the message names | in part |
+    /// | `unknown_outcome` | resends under the same request id, or reads to find the outcome | perhaps |
+    /// | `deadline` | tries again with a longer timeout | no |
+    /// | `partial` | checks the regions that the message names | in part |
     /// | `damaged` | restores or replaces the replica; trying again does not help | no |
-    /// | `storage_full` | makes room on the disk | no |
-    /// | `io` | looks at the disk or network; a lost connection may be tried again | perhaps |
-    /// | `stopped` | goes to another node | no |
+    /// | `storage_full` | frees disk space | no |
+    /// | `io` | checks the disk or network; after a lost connection it may retry | perhaps |
+    /// | `stopped` | connects to another node | no |
     pub const CODES: &[&str] = &[
         "syntax",
         "unsupported",
