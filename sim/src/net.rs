@@ -3,8 +3,8 @@
 #[cfg(test)]
 mod rpc_tests;
 
-use engine::server::message::Kind;
-use engine::server::rpc::{HEADER_BYTES, Peek, peek};
+use engine::protocol::Kind;
+use engine::rpc::{HEADER_BYTES, Peek, peek};
 use seedbed_world::net::{self as world, Framing, Header};
 pub use seedbed_world::net::{
     Effects, FrameFate, NetConfig, NetTrace, Obstacle, Profile, Slowness, TraceHook, TraceWhat,

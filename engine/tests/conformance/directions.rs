@@ -5,9 +5,9 @@
 //!
 //! Not checked: items that arrive through a re-export of an allowed unit, through a macro, or as an inferred type.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+
+use crate::imports::{self, Use, sources};
 
 /// A module and what it may use.
 struct Unit {
@@ -137,28 +137,11 @@ const LIBRARIES: &[(&str, &[&str], &str)] = &[
 /// What `lib.rs` gives a shorter name.
 const ALIASES: &[(&str, &str)] = &[("Error", "error"), ("Result", "error")];
 
-/// A file of the engine.
-struct Source {
-    file: PathBuf,
-    /// The module that it is.
-    module: Vec<String>,
-    text: String,
-}
-
-/// A path that a source names, made absolute.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Use {
-    line: usize,
-    path: Vec<String>,
-    /// Whether it begins at the crate; otherwise its first name is (perhaps) a library.
-    is_inner: bool,
-}
-
 #[test]
 fn modules_use_only_what_the_map_allows() {
     let mut wrong = Vec::new();
     let mut taken = BTreeSet::new();
-    for source in sources() {
+    for source in sources("engine/src") {
         let own = unit_of(&source.module).unwrap_or_else(|| panic!("{} is not on the map", source.file.display()));
         for named in uses(&source.text, &source.module) {
             let at = format!("{}:{}", source.file.display(), named.line);
@@ -231,38 +214,6 @@ fn every_way_of_naming_a_module_is_seen() {
     assert_eq!(named, expected);
 }
 
-/// The sources of the library. (The server binary uses it from outside.)
-#[expect(clippy::disallowed_methods, reason = "reads the sources, is no part of the engine")]
-fn sources() -> Vec<Source> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let mut folders = vec![PathBuf::new()];
-    let mut sources = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(root.join(&folder)).unwrap() {
-            let entry = entry.unwrap();
-            let path = folder.join(entry.file_name());
-            if entry.file_type().unwrap().is_dir() {
-                folders.push(path);
-                continue;
-            }
-            if path.extension().is_none_or(|extension| extension != "rs") || path == Path::new("lib.rs") {
-                continue;
-            }
-            let mut module: Vec<String> =
-                path.with_extension("").iter().map(|name| name.to_str().unwrap().to_string()).collect();
-            module.pop_if(|last| last == "mod");
-            if module[0] == "bin" {
-                continue;
-            }
-            let text = String::from_utf8(fs::read(root.join(&path)).unwrap()).unwrap();
-            sources.push(Source { file: Path::new("engine/src").join(&path), module, text });
-        }
-    }
-    assert!(sources.len() > 50, "the sources are elsewhere");
-    sources.sort_by(|a, b| a.file.cmp(&b.file));
-    sources
-}
-
 /// The unit that contains the path.
 fn unit_of(path: &[String]) -> Option<&'static Unit> {
     let first = path.first()?;
@@ -270,172 +221,9 @@ fn unit_of(path: &[String]) -> Option<&'static Unit> {
     UNITS.iter().find(|unit| unit.path == first)
 }
 
-/// The paths that `text`, the source of `module`, names: those that begin at the crate, and the first names of all others.
+/// The paths that a source names in this crate and in [`LIBRARIES`].
 fn uses(text: &str, module: &[String]) -> Vec<Use> {
-    let tokens = tokens(text);
-    let mut found = Vec::new();
-    // Modules written inside the file, and how deep in braces they are.
-    let mut inner: Vec<(String, usize)> = Vec::new();
-    let mut depth = 0;
-    let mut at = 0;
-    while at < tokens.len() {
-        let (line, token) = (tokens[at].0, tokens[at].1.as_str());
-        let before = at.checked_sub(1).map_or("", |before| tokens[before].1.as_str());
-        let next = |ahead: usize| tokens.get(at + ahead).map_or("", |(_, token)| token.as_str());
-        match token {
-            "{" => depth += 1,
-            "}" => {
-                depth -= 1;
-                inner.pop_if(|(_, opened)| *opened == depth);
-            }
-            "mod" if next(2) == "{" => inner.push((next(1).to_string(), depth)),
-            "crate" | "super" | "self" if next(1) == "::" && before != "::" => {
-                let mut base: Vec<String> = match token {
-                    "crate" => Vec::new(),
-                    _ => module.iter().cloned().chain(inner.iter().map(|(name, _)| name.clone())).collect(),
-                };
-                if token == "super" {
-                    base.pop();
-                }
-                let mut rest = at + 2;
-                while tokens.get(rest).is_some_and(|(_, token)| token == "super") {
-                    base.pop();
-                    rest += 2;
-                }
-                let in_use = before == "use";
-                let mut paths = Vec::new();
-                at = tree(&tokens, rest, base, in_use, &mut paths);
-                found.extend(paths.into_iter().map(|path| Use { line, path, is_inner: true }));
-                continue;
-            }
-            name if is_name(name) && before != "::" && before != "." && (next(1) == "::" || before == "use") => {
-                let mut path = vec![name.to_string()];
-                if next(1) == "::" && is_name(next(2)) {
-                    path.push(next(2).to_string());
-                }
-                found.push(Use { line, path, is_inner: false });
-            }
-            _ => {}
-        }
-        at += 1;
-    }
-    let libraries: BTreeMap<_, _> = LIBRARIES.iter().map(|(library, units, _)| (*library, units)).collect();
-    found.retain(|named| named.is_inner || libraries.contains_key(named.path[0].as_str()));
-    // Of a path that only goes up nothing is said.
-    found.retain(|named| !named.path.is_empty());
+    let mut found = imports::uses(text, module);
+    found.retain(|named| named.is_inner || LIBRARIES.iter().any(|(library, ..)| *library == named.path[0]));
     found
-}
-
-/// Reads the rest of a path, in a `use` with groups, from the token `at` on. Answers where it ends.
-fn tree(
-    tokens: &[(usize, String)],
-    mut at: usize,
-    base: Vec<String>,
-    in_use: bool,
-    out: &mut Vec<Vec<String>>,
-) -> usize {
-    let token = |at: usize| tokens.get(at).map_or("", |(_, token)| token.as_str());
-    if in_use && token(at) == "{" {
-        at += 1;
-        while token(at) != "}" && at < tokens.len() {
-            at = tree(tokens, at, base.clone(), in_use, out);
-            if token(at) == "as" {
-                at += 2;
-            }
-            if token(at) == "," {
-                at += 1;
-            }
-        }
-        return at + 1;
-    }
-    let mut path = base;
-    match token(at) {
-        // The module itself, or all that is in it.
-        "self" | "*" => {}
-        name if is_name(name) => path.push(name.to_string()),
-        _ => {
-            out.push(path);
-            return at;
-        }
-    }
-    at += 1;
-    if token(at) == "::" && (is_name(token(at + 1)) || (in_use && ["{", "*"].contains(&token(at + 1)))) {
-        return tree(tokens, at + 1, path, in_use, out);
-    }
-    out.push(path);
-    at
-}
-
-fn is_name(token: &str) -> bool {
-    token.starts_with(|first: char| first.is_alphabetic() || first == '_')
-}
-
-/// Names, `::` and single characters with their lines; no comments, no texts, no lifetimes.
-fn tokens(text: &str) -> Vec<(usize, String)> {
-    let chars: Vec<char> = text.chars().collect();
-    let mut tokens = Vec::new();
-    let mut line = 1;
-    let mut at = 0;
-    let starts = |at: usize, what: &str| what.chars().enumerate().all(|(n, c)| chars.get(at + n) == Some(&c));
-    while at < chars.len() {
-        let from = at;
-        let c = chars[at];
-        if starts(at, "//") {
-            while at < chars.len() && chars[at] != '\n' {
-                at += 1;
-            }
-        } else if starts(at, "/*") {
-            let mut open = 0;
-            loop {
-                match () {
-                    () if starts(at, "/*") => (open, at) = (open + 1, at + 2),
-                    () if starts(at, "*/") => (open, at) = (open - 1, at + 2),
-                    () => at += 1,
-                }
-                if open == 0 || at >= chars.len() {
-                    break;
-                }
-            }
-        } else if c == '"' {
-            at += 1;
-            while at < chars.len() && chars[at] != '"' {
-                at += if chars[at] == '\\' { 2 } else { 1 };
-            }
-            at += 1;
-        } else if c == 'r' && (starts(at, "r\"") || starts(at, "r#\"") || starts(at, "r##\"")) {
-            let marks = chars[at + 1..].iter().take_while(|c| **c == '#').count();
-            let end = format!("\"{}", "#".repeat(marks));
-            at += marks + 2;
-            while at < chars.len() && !starts(at, &end) {
-                at += 1;
-            }
-            at += end.len();
-        } else if c == '\'' {
-            // A character, or a lifetime.
-            if chars.get(at + 1) == Some(&'\\') {
-                at += 3;
-                while at < chars.len() && chars[at] != '\'' {
-                    at += 1;
-                }
-                at += 1;
-            } else {
-                at += if chars.get(at + 2) == Some(&'\'') { 3 } else { 1 };
-            }
-        } else if c.is_alphanumeric() || c == '_' {
-            while at < chars.len() && (chars[at].is_alphanumeric() || chars[at] == '_') {
-                at += 1;
-            }
-            tokens.push((line, chars[from..at].iter().collect()));
-        } else if starts(at, "::") {
-            tokens.push((line, "::".to_string()));
-            at += 2;
-        } else {
-            if !c.is_whitespace() {
-                tokens.push((line, c.to_string()));
-            }
-            at += 1;
-        }
-        line += chars[from..at.min(chars.len())].iter().filter(|c| **c == '\n').count();
-    }
-    tokens
 }

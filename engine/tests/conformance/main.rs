@@ -7,6 +7,7 @@
 
 mod directions;
 mod disk;
+mod imports;
 mod net;
 mod old_paths;
 mod rpc;

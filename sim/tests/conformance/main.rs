@@ -1,7 +1,10 @@
 //! Runs the contract tests of `Disk`, `Net` and the RPC layer on the simulated disk and network, and checks import directions.
 
+mod directions;
 #[path = "../../../engine/tests/conformance/disk.rs"]
 mod disk;
+#[path = "../../../engine/tests/conformance/imports.rs"]
+mod imports;
 #[path = "../../../engine/tests/conformance/net.rs"]
 mod net;
 #[path = "../../../engine/tests/conformance/rpc.rs"]
