@@ -177,6 +177,11 @@ impl Trace {
         }
     }
 
+    /// Whether a listener gets the text of events.
+    pub fn is_heard(&self) -> bool {
+        self.state().listener.is_some()
+    }
+
     /// The hash of all events so far.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint(self.state().hash)
