@@ -35,7 +35,7 @@ impl Before {
         }
         let advice = match code {
             Invalid::ViewNotReady => "Wait for the view first, with WAIT FOR MATERIALIZED VIEW.".to_string(),
-            _ => format!("Correct it, or accept the refusal in its step with `error = \"{}\"`.", code.code()),
+            _ => format!("Correct it. A step can also accept the refusal, with `error = \"{}\"`.", code.code()),
         };
         let what =
             format!("{what}\nThis is a mistake in {file}: the engine refuses the statement as invalid. {advice}");

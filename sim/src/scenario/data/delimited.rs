@@ -6,8 +6,9 @@ use csv::{Reader, ReaderBuilder, StringRecord};
 use engine::meta::catalog::TableDef;
 
 use super::columns::Names;
-use super::sheet::{Cell, Kind, Row, Sheet};
-use super::{Delimiter, Dialect, Format, Mistake, shown};
+use super::sheet::{Cell, Kind, Row, Sheet, too_many_values};
+use super::{Delimiter, Dialect, Format, Mistake, TEXT_VALUES_MAX, shown};
+use crate::scenario::Load;
 use crate::text::counted;
 
 /// The header is among so many first lines that are not empty.
@@ -15,7 +16,8 @@ const HEADER_WITHIN: usize = 100;
 /// The length of a line at most. The `csv` crate keeps eight bytes for each field.
 const LINE_BYTES_MAX: usize = 4 << 20;
 
-pub(super) fn split(text: &str, format: Format, dialect: &Dialect, table: &TableDef) -> Result<Sheet, Mistake> {
+pub(super) fn split(text: &str, format: Format, load: &Load, table: &TableDef) -> Result<Sheet, Mistake> {
+    let dialect = &load.dialect;
     let text = text.replace("\r\n", "\n");
     let text = if text.contains('\n') { text } else { text.replace('\r', "\n") };
     if text.trim().is_empty() {
@@ -42,6 +44,9 @@ pub(super) fn split(text: &str, format: Format, dialect: &Dialect, table: &Table
     };
     let start = text.len() - body.len() + start;
     let first_line = lines_in(&text[..start]) + 1;
+    if load.rows.is_none() && fields_in(&text[start..], delimiter) > 2 * TEXT_VALUES_MAX {
+        return Err(Mistake { line: None, ..too_many_values(first_line) });
+    }
     let (tidy, bad_quote) = tidy_quotes(&text[start..], delimiter, first_line);
     let mut sheet = Sheet::default();
     sheet.has_semicolons = delimiter == b';';
@@ -63,6 +68,12 @@ fn reader(text: &str, delimiter: u8) -> Reader<&[u8]> {
 
 fn lines_in(text: &str) -> u32 {
     text.bytes().filter(|byte| *byte == b'\n').count() as u32
+}
+
+/// An estimate that refuses a file far past the limit without splitting it. It also counts empty lines and trailing delimiters.
+fn fields_in(text: &str, delimiter: u8) -> usize {
+    let unquoted = text.split('"').step_by(2);
+    unquoted.map(|part| part.matches(char::from(delimiter)).count() + part.matches('\n').count()).sum()
 }
 
 /// Excel's first line `sep=;` declares the delimiter.

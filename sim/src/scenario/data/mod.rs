@@ -136,7 +136,7 @@ fn read_text(format: Format, content: &[u8], load: &Load, table: &TableDef) -> R
     })?;
     let sheet = match format {
         Format::Jsonl => json::split(&text),
-        _ => delimited::split(&text, format, &load.dialect, table)?,
+        _ => delimited::split(&text, format, load, table)?,
     };
     let rows = sheet.into_rows(load, table)?;
     let batch = usize::try_from(load.batch).unwrap_or(usize::MAX).max(1);
