@@ -61,8 +61,18 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
         &[
             ("replay SCENARIO --seed 7 --trace engine=debug", "one seed, with the nodes' logs"),
             ("replay target/sim/3/SCENARIO@7", "the plan that a run directory holds"),
+            ("replay target/sim/3/SCENARIO@7 --bisect", "the command for `git bisect run`"),
         ],
         EXIT_CODES,
+    ),
+    (
+        "why",
+        &[
+            ("why target/sim/3/SCENARIO@7", "explain a failure; stops after 5 minutes without --for"),
+            ("why target/sim/3/SCENARIO@7 --samples 32 --for 20m", "with narrower intervals"),
+        ],
+        "Exit codes: 0 there is an answer, 2 the command is wrong or the run no longer fails, 16 a worker could not start or a \
+         file could not be written, 130 Ctrl-C stopped the search.",
     ),
     ("show", &[("show", "the last run"), ("show target/sim/3/SCENARIO@7", "one seed of an earlier run")], PLAIN_CODES),
     (

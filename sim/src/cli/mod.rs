@@ -15,6 +15,7 @@ mod run;
 mod show;
 mod shrink;
 mod snapshots;
+mod why;
 
 use std::fmt::Display;
 use std::fs::File;
@@ -72,6 +73,8 @@ enum Command {
     Show(show::Show),
     /// Reduce a failed seed to a small scenario with the same failure.
     Shrink(shrink::Shrink),
+    /// Find the fault and the moment after which a failure was inevitable.
+    Why(why::Why),
     /// Compare two runs: their events if one build made both, else their snapshots.
     Diff(diff::Diff),
     /// Check that runs are deterministic: run each seed twice, under different conditions.
@@ -184,9 +187,11 @@ pub fn main() -> ExitCode {
         Command::Run(run) => run.run(),
         Command::Review(review) => review.run(),
         Command::Fuzz(fuzz) => fuzz.run(),
+        Command::Replay(replay) if replay.bisects() => return ExitCode::from(replay.bisect()),
         Command::Replay(replay) => replay.run(),
         Command::Show(show) => show.run(),
         Command::Shrink(shrink) => shrink.run(),
+        Command::Why(why) => why.run(),
         Command::Diff(diff) => return exit(diff.run()),
         Command::Doctor(doctor) => doctor.run(),
         Command::Merge(merge) => merge.run(),

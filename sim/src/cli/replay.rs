@@ -1,5 +1,7 @@
 //! `sim replay`
 
+mod bisect;
+
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -52,6 +54,8 @@ pub(super) struct Replay {
     points: bool,
     #[command(flatten)]
     work: Work,
+    #[command(flatten)]
+    bisect: bisect::Bisect,
 }
 
 /// The file that --points writes.

@@ -6,3 +6,4 @@
 pub mod kept;
 pub mod shrink;
 pub mod trials;
+pub mod why;

@@ -16,4 +16,5 @@ mod planted;
 mod project;
 mod review;
 mod shrink;
+mod why;
 mod workers;

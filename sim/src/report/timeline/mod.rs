@@ -14,7 +14,7 @@ mod fills;
 mod names;
 mod page;
 mod perfetto;
-mod recorded;
+pub(crate) mod recorded;
 mod tracks;
 mod why;
 
