@@ -119,7 +119,10 @@ impl Workers {
             // How it went away then is no matter.
             (_, Some(report)) if gave_up => report,
             (Death::WallLimit, _) => {
-                let what = format!("no end within {} s of real time, and no word", (self.wall + GRACE).as_secs());
+                let what = format!(
+                    "the worker sent no report within {} s of real time and was killed",
+                    (self.wall + GRACE).as_secs()
+                );
                 SeedReport::failed(Outcome::Harness, WALL_LIMIT, what)
             }
             (Death::ByItself, report) => after_death(status, report, noise, &tail),
@@ -142,7 +145,7 @@ impl Workers {
             match messages.recv_timeout(GLANCE) {
                 Ok(Heard::Message(Message::Event(line))) => {
                     if let Some(file) = &mut events {
-                        writeln!(file, "{line}").map_err(|err| format!("events cannot be kept: {err}"))?;
+                        writeln!(file, "{line}").map_err(|err| format!("the events cannot be written: {err}"))?;
                     }
                 }
                 Ok(Heard::Message(Message::Report(known))) => report = Some(*known),
@@ -159,7 +162,7 @@ impl Workers {
         }
         // It closed its output and may yet hang on its way out.
         let status = loop {
-            if let Some(status) = child.try_wait().map_err(|err| format!("the worker is lost: {err}"))? {
+            if let Some(status) = child.try_wait().map_err(|err| format!("waiting for the worker failed: {err}"))? {
                 break status;
             }
             if matches!(death, Death::ByItself)
@@ -211,12 +214,12 @@ pub fn run_within(command: &mut Command, time: Duration) -> Result<Option<ExitSt
     let mut child = command.process_group(0).spawn().map_err(|err| format!("it cannot be started: {err}"))?;
     let deadline = Instant::now() + time;
     loop {
-        if let Some(status) = child.try_wait().map_err(|err| format!("it is lost: {err}"))? {
+        if let Some(status) = child.try_wait().map_err(|err| format!("waiting for it failed: {err}"))? {
             return Ok(Some(status));
         }
         if Instant::now() >= deadline {
             kill(&child);
-            child.wait().map_err(|err| format!("it is lost: {err}"))?;
+            child.wait().map_err(|err| format!("waiting for it failed: {err}"))?;
             return Ok(None);
         }
         std::thread::sleep(GLANCE);
@@ -328,21 +331,23 @@ fn after_death(status: ExitStatus, report: Option<SeedReport>, noise: Option<Str
             Ok(Signal::SIGABRT) if tail.contains("has overflowed its stack") => {
                 (Outcome::Panic, "stack overflow".to_string(), "the stack of the simulation overflowed".to_string())
             }
-            Ok(Signal::SIGABRT) if tail.contains("memory allocation of ") => {
-                (Outcome::Harness, "harness: out of memory".to_string(), "beyond the limit of memory".to_string())
-            }
+            Ok(Signal::SIGABRT) if tail.contains("memory allocation of ") => (
+                Outcome::Harness,
+                "harness: out of memory".to_string(),
+                "the worker exceeded its memory limit (--memory-mb raises it)".to_string(),
+            ),
             Ok(Signal::SIGABRT) => (Outcome::Panic, "abort".to_string(), "the process aborted".to_string()),
             Ok(Signal::SIGKILL) => (
                 Outcome::Harness,
                 "harness: killed".to_string(),
-                "killed from outside (the kernel, for want of memory?)".to_string(),
+                "the worker was killed, perhaps by the kernel because memory ran out".to_string(),
             ),
             _ => (Outcome::Panic, format!("signal {name}"), format!("the process died of {name}")),
         };
         return with_tail(base(report).turned(outcome, signature, what));
     }
     if let Some(noise) = noise {
-        let what = format!("the worker said what is no message: {noise}");
+        let what = format!("the worker wrote a line that is not a message: {noise}");
         return with_tail(base(report).turned(Outcome::Harness, "harness: noise", what));
     }
     match (status.code(), report) {

@@ -97,11 +97,11 @@ fn work() -> Result<(), String> {
         warnings.push(format!("workers may outlive a killed runner: the death signal was refused ({err})"));
     }
     let mut job = String::new();
-    io::stdin().read_to_string(&mut job).map_err(|err| format!("no job: {err}"))?;
-    let job: Job = serde_json::from_str(&job).map_err(|err| format!("the job is not understood: {err}"))?;
+    io::stdin().read_to_string(&mut job).map_err(|err| format!("the job cannot be read: {err}"))?;
+    let job: Job = serde_json::from_str(&job).map_err(|err| format!("the job cannot be decoded: {err}"))?;
     warnings.extend(limit(job.memory_mb));
     for warning in warnings {
-        Message::Warning(warning).write(&mut messages).map_err(|err| format!("no warning: {err}"))?;
+        Message::Warning(warning).write(&mut messages).map_err(|err| format!("a warning cannot be sent: {err}"))?;
     }
     std::panic::set_hook(Box::new(note_panic));
     if let Some(filter) = &job.trace {
@@ -122,7 +122,7 @@ fn work() -> Result<(), String> {
             Work::SelfTest { test, seed } => run_self_test(test, seed, &live),
         }
     });
-    let thread = thread.map_err(|err| format!("no thread for the simulation: {err}"))?;
+    let thread = thread.map_err(|err| format!("the simulation's thread cannot be started: {err}"))?;
     let report = match endless(&over, &heard, Duration::from_millis(job.wall_ms)) {
         Some(report) => Some(report),
         None => thread.join().ok().or_else(|| heard.known()),
@@ -134,11 +134,11 @@ fn work() -> Result<(), String> {
         let what = format!("panic at {}: {}", panicked.place, panicked.message);
         report = report.turned(Outcome::Panic, panicked.signature(), what);
     }
-    let usage = getrusage(UsageWho::RUSAGE_SELF).map_err(|err| format!("no resource usage: {err}"))?;
+    let usage = getrusage(UsageWho::RUSAGE_SELF).map_err(|err| format!("the resource usage cannot be read: {err}"))?;
     report.cpu_ms = crate::sweep::process::cpu_ms(&usage);
     report.peak_memory_kb = usage.max_rss().unsigned_abs() / RSS_UNITS_PER_KB;
     heard.hush();
-    Message::Report(Box::new(report)).write(&mut messages).map_err(|err| format!("no report: {err}"))
+    Message::Report(Box::new(report)).write(&mut messages).map_err(|err| format!("the report cannot be sent: {err}"))
 }
 
 /// Waits until the simulation is over. Of one that is not within `wall` it tells how far it got; nothing that is decided by
@@ -153,18 +153,18 @@ fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration) -> Option<Seed
     if is_over() {
         return None;
     }
-    let told = format!("no end within {:.1} s of real time", wall.as_secs_f64());
+    let told = format!("the run did not end within {:.1} s of real time", wall.as_secs_f64());
     let Some(report) = how_far(live) else {
-        let what = format!("{told}, and it does not say how far it got: a task keeps what all others need");
+        let what = format!("{told}, and its progress cannot be read: a task holds a lock that all others need");
         return Some(SeedReport::failed(Outcome::Harness, WALL_LIMIT, what));
     };
     let went_by = Duration::from_millis(report.virtual_ms.saturating_sub(before));
     let why = if went_by < half {
-        "a task goes on without ever waiting?"
+        "a task may be looping without ever waiting"
     } else {
-        "there is more to do than that (--wall gives it more)"
+        "the run needs more time (--wall raises the limit)"
     };
-    let what = format!("{told}; in the last half of it {:.3} s of virtual time went by: {why}", went_by.as_secs_f64());
+    let what = format!("{told}. In the second half, {:.3} s of virtual time passed: {why}", went_by.as_secs_f64());
     // How far it got depends on the machine: it is no run that another one could be held against.
     let report = SeedReport { fingerprint: String::new(), checkpoints: Vec::new(), ..report };
     Some(report.turned(Outcome::Harness, WALL_LIMIT, what))

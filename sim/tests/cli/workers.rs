@@ -81,7 +81,7 @@ fn a_worker_without_an_end_says_how_far_it_got_and_is_killed_if_it_does_not() {
         let report = workers().run(&job, &Keep::default(), &AtomicBool::new(false));
         assert_eq!((report.outcome, report.signature.as_str()), (Outcome::Harness, "harness: wall limit"), "{test}");
         let failure = report.failure.unwrap();
-        assert!(failure.what.contains("a task goes on without ever waiting?"), "{test}: {}", failure.what);
+        assert!(failure.what.contains("a task may be looping without ever waiting"), "{test}: {}", failure.what);
         assert!(failure.at_ms > Some(0) && !failure.around.is_empty(), "{test}: {failure:?}");
         // What depends on the machine is held against nothing.
         assert!(report.fingerprint.is_empty() && report.rows == 2);
@@ -90,7 +90,7 @@ fn a_worker_without_an_end_says_how_far_it_got_and_is_killed_if_it_does_not() {
     let started = Instant::now();
     let report = workers.run(&job(SelfTest::Hang, 1), &Keep::default(), &AtomicBool::new(false));
     assert_eq!((report.outcome, report.signature.as_str()), (Outcome::Harness, "harness: wall limit"));
-    assert!(report.failure.unwrap().what.ends_with("and no word"));
+    assert!(report.failure.unwrap().what.ends_with("and was killed"));
     assert!(started.elapsed() < Duration::from_secs(30));
 }
 

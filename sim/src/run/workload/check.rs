@@ -24,7 +24,7 @@ pub(super) async fn run(client: Client, query: &str, staleness: Option<Period>, 
                 Ok(Output::Rows { batches, .. }) => {
                     break as_text(&batches).map_err(|err| unfit(format!("{query}: {err}")))?;
                 }
-                Ok(_) => return Err(unfit(format!("{query}: is no query"))),
+                Ok(_) => return Err(unfit(format!("{query}: the statement is not a query"))),
                 Err(err) if NOT_YET.contains(&err.code()) => madsim::time::sleep(Duration::from_millis(50)).await,
                 Err(err) => return Err(client.failed(op, &err)),
             }

@@ -138,7 +138,7 @@ async fn step(client: &Client, name: &str, own: Option<Own>, change: Change) -> 
         (Err((_, code)), Err(err)) => wrong(code.to_string(), err.to_string()),
         (Err((_, code)), Ok(output)) => wrong(code.to_string(), format!("{output:?}")),
         (Ok(_), Err(err)) if is_late(&err) => Err(client.failed(change.op, &err)),
-        (Ok(_), Err(err)) => wrong("it is carried out".to_string(), err.to_string()),
+        (Ok(_), Err(err)) => wrong("success".to_string(), err.to_string()),
     }
 }
 

@@ -139,8 +139,10 @@ fn changeable(table: &TableDef) -> Result<usize, Failed> {
     let has_room = |column_type: ColumnType| wide(column_type) || matches!(column_type, ColumnType::Timestamp(_));
     let lacks = |what: &str| unfit(format!("mutate: table {} has no {what}", table.name));
     if !columns().any(|(at, column)| table.schema.is_key(at) && has_room(column.column_type)) {
-        return Err(lacks("key column of 32 bits or more, or of text, for keys of each client's own"));
+        return Err(lacks("key column of text or of at least 32 bits, which each client needs for its own keys"));
     }
     let field = columns().find(|(at, column)| !table.schema.is_key(*at) && wide(column.column_type));
-    field.map(|(at, _)| at).ok_or_else(|| lacks("field of 32 bits or more, or of text, to update"))
+    field
+        .map(|(at, _)| at)
+        .ok_or_else(|| lacks("column outside the key, of text or of at least 32 bits, that the clients can update"))
 }
