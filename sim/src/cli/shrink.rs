@@ -16,7 +16,7 @@ use crate::report::summary::Summary;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
 use crate::sweep::batch::Sweep;
-use crate::sweep::project::Project;
+use crate::sweep::project::{Project, absolute};
 use crate::text::{command, counted, near};
 
 /// The time that `sim shrink` takes at most without `--for`.
@@ -95,7 +95,7 @@ fn shrink_to(
     tell(format!("shrinking {} with seed {}: {}", kept.repro.scenario, kept.repro.seed, kept.signature()));
     // A generated scenario lies in the run directory, wherever that was copied to.
     let sources = [kept.directory.join(crate::fuzz::FILE), project.root.join(&kept.repro.source)];
-    let source = sources.iter().find_map(|source| crate::scenario::read(source, &kept.repro.source).ok());
+    let source = sources.iter().find_map(|source| crate::scenario::read_quickly(source, &kept.repro.source).ok());
     let shrunk = shrink(kept, source.as_ref(), trials, time.duration(), file);
     trials.finish();
     let shrunk = match shrunk {
@@ -135,9 +135,20 @@ fn lines(shrunk: &Shrunk, trials: &Trials, file: &Path) -> Vec<String> {
         ("file", path.clone()),
         ("replay", command(&replay)),
     ];
+    let name = file.file_stem().unwrap_or_default().to_string_lossy();
+    let next = match (Project::of_file(file), shrunk.has_data) {
+        (Some(_), _) => format!("fix the bug, then: {}", command(&["run", &name, "--update-snapshots"])),
+        (None, false) => "move the file to scenarios/regressions/, under a name of your choice".to_string(),
+        (None, true) => {
+            "move the file to scenarios/regressions/, and adjust each `file`: it is a relative path".to_string()
+        }
+    };
+    lines.push(("to keep it", next));
     match shrunk.halt {
         Some(Halt::OutOfTime) => lines.push(("note", "the time was over: more time may give a smaller result".into())),
-        Some(Halt::Interrupted) => lines.push(("note", "interrupted: this is the best result so far".into())),
+        Some(Halt::Interrupted) => {
+            lines.push(("note", "interrupted: this is the best result so far, without its last checks".into()))
+        }
         Some(Halt::Broken(_)) | None => {}
     }
     lines.extend(shrunk.notes.iter().map(|note| ("note", note.clone())));
@@ -161,6 +172,14 @@ fn check_out(file: &Path) -> Result<(), Failure> {
         return Err(Failure::usage(format!("--out: {shown} exists. Remove it, or name another file")));
     }
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    // Two scenarios of one name would stop every command of the project.
+    let others = Project::find(&absolute(folder))
+        .ok()
+        .filter(|project| absolute(folder).starts_with(project.root.join("scenarios")));
+    let others = others.and_then(|project| project.files().ok()).unwrap_or_default();
+    if let Some(other) = others.iter().find(|other| other.file_name() == file.file_name()) {
+        return Err(Failure::usage(format!("--out: the scenario {} has that name already", near(other))));
+    }
     let written = std::fs::create_dir_all(folder).and_then(|()| tempfile::tempfile_in(folder));
     written.map(drop).map_err(|err| Failure::usage(format!("{shown} cannot be written: {err}. Name a file with --out")))
 }

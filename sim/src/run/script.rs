@@ -29,6 +29,8 @@ pub struct Script {
     pub begun: BTreeMap<u32, u64>,
     /// By line: when the step last ended. A step that is still running is missing.
     pub done: BTreeMap<u32, u64>,
+    /// By line: the rows that a load read from its file.
+    pub loaded: BTreeMap<u32, u64>,
     /// The statements of all clients.
     pub sent: Vec<Sent>,
 }
@@ -50,6 +52,7 @@ pub struct Sent {
 enum Entry {
     Begun(u32),
     Done(u32),
+    Loaded(u32, u64),
     Sent(String, Option<String>),
     Refused(String),
 }
@@ -66,6 +69,7 @@ impl Script {
                     script.done.remove(&line);
                 }
                 Entry::Done(line) => drop(script.done.insert(line, at_us)),
+                Entry::Loaded(line, rows) => drop(script.loaded.insert(line, rows)),
                 Entry::Sent(client, sql) => script.sent.push(Sent { at_us, client, sql, refused: false }),
                 Entry::Refused(client) => {
                     if let Some(last) = script.sent.iter_mut().rfind(|sent| sent.client == client) {
@@ -86,6 +90,11 @@ pub(super) fn begun(line: u32) {
 /// The step of this line has ended.
 pub(super) fn done(line: u32) {
     note(|| Entry::Done(line));
+}
+
+/// The load of this line has read its file.
+pub(super) fn loaded(line: u32, batches: &[RecordBatch]) {
+    note(|| Entry::Loaded(line, batches.iter().map(|batch| batch.num_rows() as u64).sum()));
 }
 
 /// `client` sends a statement.

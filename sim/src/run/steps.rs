@@ -326,6 +326,7 @@ async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(
     // Data that is not what the table needs is no fault of the product's.
     let unfit = |what: String| Failed { outcome: Outcome::Harness, what };
     let batches = clients.rows(&table, &load).map_err(unfit)?;
+    super::script::loaded(line, &batches);
     let client = load.client.as_deref().unwrap_or("steps");
     let within = match (&load.within, load.unknown) {
         (Some(within), _) => within.duration(),

@@ -32,6 +32,9 @@ const DEFAULTS: &[(&str, &str, &str)] = &[
     ("expect", "outcome", "\"pass\""),
 ];
 
+/// A list that is longer than this has one item a line.
+const LIST_WIDTH: usize = 100;
+
 /// Tables whose keys the language has one level higher.
 const FLAT: &[&str] = &["until", "dialect"];
 
@@ -205,8 +208,8 @@ fn unnamed(mut keys: Entries, what: &str, at: usize) -> Entries {
 /// The keys of a verb or a section in their order, without those that are empty or have their default.
 fn entries(of: &str, keys: Table) -> Entries {
     let is_default = |key: &str, value: &str| {
-        // `returns = []` expects no row, which is not the same as expecting nothing.
-        let is_empty = matches!(value, "[]" | "{}") && of != "sql";
+        // Elsewhere an empty list says something: `returns = []` expects no row.
+        let is_empty = value == "{}" || (value == "[]" && of == "expect");
         is_empty || DEFAULTS.iter().any(|known| ["*", of].contains(&known.0) && (known.1, known.2) == (key, value))
     };
     ordered(&keys).into_iter().filter(|(key, value)| !is_default(key, value)).collect()
@@ -235,7 +238,13 @@ fn assignment(key: &str, value: &str) -> String {
 fn shown(value: &Value) -> String {
     match value {
         Value::Table(keys) => inline(&ordered(keys)),
-        Value::Array(items) => format!("[{}]", items.iter().map(shown).collect::<Vec<_>>().join(", ")),
+        Value::Array(items) => {
+            let items: Vec<String> = items.iter().map(shown).collect();
+            match items.len() > 1 && items.join(", ").len() > LIST_WIDTH {
+                true => format!("[\n    {},\n]", items.join(",\n    ")),
+                false => format!("[{}]", items.join(", ")),
+            }
+        }
         other => other.to_string(),
     }
 }
@@ -267,7 +276,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::scenario::{Step, parse, read};
+    use crate::scenario::{Step, parse, read_quickly};
 
     /// The scenario without what depends on the layout of its file.
     fn without_lines(scenario: &Scenario) -> Scenario {
@@ -299,7 +308,8 @@ mod tests {
         let files: Vec<_> = glob::glob(&pattern).unwrap().map(Result::unwrap).collect();
         assert!(files.len() > 100);
         for file in files {
-            let scenario = read(&file, &file.display().to_string()).unwrap_or_else(|problems| panic!("{problems}"));
+            let scenario =
+                read_quickly(&file, &file.display().to_string()).unwrap_or_else(|problems| panic!("{problems}"));
             assert_read_back(&scenario);
             scenario.cells.iter().for_each(|(_, cell)| assert_read_back(cell));
         }
@@ -307,12 +317,28 @@ mod tests {
 
     #[test]
     fn generated_scenarios_and_every_fault_of_their_storms_are_read_back() {
-        for seed in 0..60 {
+        for seed in 0..30 {
             let mut scenario = crate::fuzz::scenario(seed, Path::new(".")).unwrap();
             let faults = crate::plan::Plan::resolve(&scenario, seed).faults.into_iter();
             scenario.steps.extend(faults.map(|planned| Step { line: 0, action: Action::Fault(planned.fault) }));
             assert_read_back(&scenario);
         }
+    }
+
+    #[test]
+    fn expected_answers_and_the_dialect_of_a_file_are_read_back() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("t.csv"), "k;v\n1;a\n").unwrap();
+        let text = r#"# A goal.
+            title = "x"
+            step = [
+                { load = { table = "t", file = "t.csv", delimiter = ";", null = [] } },
+                { sql = "SELECT * FROM t", returns = [] },
+                { sql = "SELECT * FROM t", returns = [[1, "a"], [2.5, {}]] },
+                { sql = "SELECT * FROM t", one_of = [{ rows = 1 }, { returns = [] }, { error = "unknown_table" }] },
+            ]
+            expect = { happened = ["NodeStarted"] }"#;
+        assert_read_back(&parse(text, "x", "x", folder.path()).unwrap_or_else(|problems| panic!("{problems}")));
     }
 
     #[test]

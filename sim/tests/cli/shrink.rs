@@ -53,6 +53,7 @@ fn a_failure_becomes_a_small_regression_test_that_fails_until_its_cause_is_gone(
     assert!(text.contains("INSERT INTO t VALUES (2, -20)") && text.contains("seeds = [1]"), "{text}");
     assert!(refusal(&project, &format!("shrink failed --out {file}")).contains("exists"));
     assert_eq!(fs::read_to_string(project.path(file)).unwrap(), text);
+    assert!(refusal(&project, "shrink failed --out scenarios/regressions/one.toml").contains("has that name already"));
 
     project.sim("run small --seeds 1..1", 10);
     project.write(file, &text.replace("-20", "20"));

@@ -6,6 +6,7 @@ use super::passes::expand_storms;
 use super::search::Seen;
 use crate::plan::Plan;
 use crate::reduce::kept::Kept;
+use crate::scenario::answer::Answer;
 use crate::scenario::{Action, DrawnRule, Scenario, Statement, Step, Unknown, Workload, parse};
 
 /// What `[expect]` claims where only the oracles are to check: it must claim something.
@@ -57,6 +58,10 @@ fn drop_claims(draft: &mut Scenario, goal: &Goal) {
             step.action = Action::Sql(Statement { client, unknown: Unknown::Fail, ..statement(sql) });
         }
         Action::Sql(one) => match one.error.as_deref() {
+            None if one.one_of.iter().any(|answer| answer.error.is_some()) => {
+                one.one_of.retain(|answer| answer.error.is_some());
+                one.one_of.insert(0, Answer { ok: true, ..Answer::default() });
+            }
             None => *one = without_claims(one),
             // Whether it is answered in time depends on the faults.
             Some("unknown" | "deadline") => *one = Statement { unknown: Unknown::Ignore, ..without_claims(one) },

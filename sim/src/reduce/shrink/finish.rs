@@ -2,14 +2,14 @@
 
 use std::io::Write;
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 
 use super::draft::ALWAYS;
 use super::goal::Goal;
 use super::parts::{Size, all_steps, each_step, fault_of, faults, is_damage, retain_steps};
 use super::passes::without_faults;
 use super::search::Found;
-use super::{Error, Lab};
-use crate::oracle::{LIVENESS, NAMES};
+use super::{Error, Lab, safety_oracles};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
@@ -40,6 +40,8 @@ pub struct Shrunk {
     pub halt: Option<Halt>,
     /// What the user should know about the file.
     pub notes: Vec<String>,
+    /// It names data files, by paths relative to its folder.
+    pub has_data: bool,
 }
 
 /// How the runs with the seeds from 1 on ended.
@@ -53,13 +55,14 @@ pub struct Tally {
     pub failed_differently: u64,
 }
 
-/// Writes `best` to `file`, which must not exist, and runs that file.
-pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, file: &Path) -> Result<Shrunk, Error> {
+/// Writes `best` to `file`, which must not exist, and runs that file. The other schedules get `time`.
+pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, time: Duration, file: &Path) -> Result<Shrunk, Error> {
     let Found { mut scenario, mut seed, .. } = best;
-    let mut goal = Goal { profile: needed_profile(&scenario, lab.goal.profile), ..lab.goal.clone() };
+    let goal = Goal { profile: needed_profile(&scenario, lab.goal.profile), ..lab.goal.clone() };
     let mut notes = kept_for_the_expectation(&goal, &scenario);
     scenario.expect.may_idle = without_faults(&scenario) != scenario || !scenario.rules.is_empty();
     claim_deaths(&mut scenario);
+    lab.trials.allow(None);
     lab.trials.status("checking that the scenario can pass");
     let doubt = probe(lab, &mut scenario, seed).map_err(|stopped| halt.get_or_insert(stopped).clone());
 
@@ -83,6 +86,7 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, file: &Path) ->
         Setup { directory: parsed.directory.clone(), ..setup }
     };
 
+    lab.trials.allow(Some(time));
     lab.trials.status(format!("running the result under {SCHEDULES} schedules"));
     let reports = lab.trials.some((1..=SCHEDULES).map(|seed| run(&parsed, seed)).collect());
     let in_file = Goal { line, ..goal.clone() };
@@ -98,12 +102,11 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, file: &Path) ->
         }
     }
     create(file, &text(&scenario, seed, tally)?)?;
-    goal = in_file;
 
     lab.trials.allow(None);
     let written = scenario::read(file, &shown).map_err(unread)?;
     match lab.trials.one(run(&written, seed)) {
-        Ok(report) if goal.is_met(&report) => {}
+        Ok(report) if in_file.is_met(&report) => {}
         Ok(report) => {
             let ended = if report.signature.is_empty() { "pass" } else { &report.signature };
             return Err(Halt::Broken(format!("{shown} was written, but its run ends with \"{ended}\"")).into());
@@ -114,7 +117,9 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, file: &Path) ->
         notes.extend(doubt.ok().flatten());
     }
     let (before, after) = (Size::of_plan(&lab.kept.plan), Size::of(&written, seed, profile));
-    Ok(Shrunk { before, after, seed, profile, tally, halt, notes })
+    let plan = Plan::resolve_as(&written, seed, profile);
+    let has_data = !plan.loads().is_empty() || plan.cluster.store.is_some();
+    Ok(Shrunk { before, after, seed, profile, tally, halt, notes, has_data })
 }
 
 /// A profile matters only to storms, and `unbounded` also to what the cluster need not survive.
@@ -155,18 +160,12 @@ fn claim_deaths(scenario: &mut Scenario) {
 ///
 /// Returns a doubt if that run does not reach its end: then nothing shows that a fixed engine passes.
 fn probe(lab: &Lab<'_>, scenario: &mut Scenario, seed: u64) -> Result<Option<String>, Halt> {
-    let exempt = |oracle: &str, reason: &str| Exempt { oracle: oracle.to_string(), reason: reason.to_string() };
-    let run = |scenario: &Scenario, oracles: Vec<&str>| {
-        let mut plan = lab.plan(scenario, seed);
-        plan.expect.exempt.extend(oracles.into_iter().map(|oracle| exempt(oracle, "")));
-        lab.trials.one(lab.kept.setup(plan, None))
-    };
-    let oracles = || NAMES.iter().copied().filter(|oracle| *oracle != LIVENESS);
+    let oracles = safety_oracles();
     let has_ended = |report: &SeedReport| matches!(report.outcome, Outcome::Pass | Outcome::Vacuous);
     let mut probed = scenario.clone();
     probed.expect.holds.clear();
     retain_steps(&mut probed.steps, &|step| Some(step.line) != lab.goal.line);
-    let (mut report, mut doubt) = (run(&probed, oracles().collect())?, None);
+    let (mut report, mut doubt) = (lab.run_without(&oracles, &probed, seed)?, None);
     if !has_ended(&report) {
         doubt = (!lab.goal.is_expectation() && !lab.goal.is_met(&report)).then(|| {
             format!(
@@ -176,20 +175,22 @@ fn probe(lab: &Lab<'_>, scenario: &mut Scenario, seed: u64) -> Result<Option<Str
             )
         });
         probed = without_faults(&probed);
-        report = run(&probed, oracles().collect())?;
+        report = lab.run_without(&oracles, &probed, seed)?;
     }
     // The run says which of the oracles without a finding were due and checked nothing.
     let idle = match has_ended(&report) {
         true => {
-            let found = oracles().filter(|oracle| report.exempted.get(*oracle).is_some_and(|one| one.findings > 0));
-            let report = run(&probed, found.collect())?;
+            let has_found = |oracle: &&str| report.exempted.get(*oracle).is_some_and(|one| one.findings > 0);
+            let found: Vec<&str> = oracles.iter().copied().filter(has_found).collect();
+            let report = lab.run_without(&found, &probed, seed)?;
             report.failure.filter(|_| report.outcome == Outcome::Vacuous).unwrap_or_default().what
         }
         false => String::new(),
     };
     let failed = lab.kept.repro.report.failure.as_ref().map_or("", |failure| failure.oracle.as_str());
-    let idle = oracles().filter(|oracle| *oracle != failed && idle.contains(&format!("the oracle {oracle} ")));
-    scenario.expect.exempt.extend(idle.map(|oracle| exempt(oracle, "this scenario gives it nothing to check")));
+    let idle = oracles.iter().filter(|oracle| **oracle != failed && idle.contains(&format!("the oracle {oracle} ")));
+    let reason = "this scenario gives it nothing to check";
+    scenario.expect.exempt.extend(idle.map(|oracle| Exempt { oracle: oracle.to_string(), reason: reason.to_string() }));
     Ok(doubt)
 }
 
@@ -223,8 +224,8 @@ fn header(lab: &Lab<'_>, tally: Tally, profile: Profile) -> String {
     let profile =
         if profile == Profile::Default { String::new() } else { format!(" Run it with --profile {profile}.") };
     format!(
-        "A regression test that `sim shrink` made of {} with seed {}.\nGoal: the failure in the title does not happen \
-         again.\n{schedules}{profile}",
+        "A regression test that `sim shrink` made of {} with seed {}.\nGoal: the run passes, without the failure in \
+         the title.\n{schedules}{profile}",
         printable_line(&repro.scenario),
         repro.seed
     )

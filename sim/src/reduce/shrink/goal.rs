@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use super::parts::{all_steps, ended_by, ends, fault_of, faults, is_damage, made_by, statement, words, workload_words};
+use super::parts::{
+    all_steps, ends, fault_of, faults, is_damage, is_lasting, made_by, retain_steps, statement, words, workload_words,
+};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::scenario::fault::{Fault, Profile};
@@ -95,7 +97,7 @@ impl Goal {
 
     /// Whether the cluster may lose nodes and replicas: no fault relies on the other replicas.
     pub fn may_thin(scenario: &Scenario) -> bool {
-        let relies = |fault: &&Fault| is_damage(fault) || ended_by(fault).is_some();
+        let relies = |fault: &&Fault| is_damage(fault) || is_lasting(fault);
         scenario.storms.is_empty() && scenario.cluster.store.is_none() && !faults(scenario).iter().any(relies)
     }
 
@@ -117,7 +119,11 @@ impl Goal {
             (Some(Action::Check(query)), _) | (None, Some(query)) => Grounds::of_query(query),
             (Some(Action::Sql(one)), _) if *one != without_claims(one) => {
                 let Grounds { relations, needs_faults, .. } = Grounds::of_query(&one.sql);
-                Grounds { relations, is_monotone: false, needs_faults: needs_faults || one.error.is_some() }
+                Grounds {
+                    relations,
+                    is_monotone: false,
+                    needs_faults: needs_faults || one.answers().iter().all(|answer| answer.error.is_some()),
+                }
             }
             (Some(Action::Wait(wait)), _)
                 if matches!(wait.until, Until::Event(_) | Until::Fired(_) | Until::Down(_)) =>
@@ -211,7 +217,7 @@ fn needs_any(before: &Scenario, after: &Scenario, lost: &BTreeSet<u32>) -> bool 
     let kept = all_steps(&after.steps).into_iter().map(|step| step.line);
     let kept: BTreeSet<u32> = kept.chain(after.rules.iter().map(|drawn| drawn.rule.line)).chain(lost.clone()).collect();
     let mut restored = before.clone();
-    super::parts::retain_steps(&mut restored.steps, &|step| kept.contains(&step.line));
+    retain_steps(&mut restored.steps, &|step| kept.contains(&step.line));
     restored.rules.retain(|drawn| kept.contains(&drawn.rule.line));
     !ends(&restored).is_disjoint(lost)
 }

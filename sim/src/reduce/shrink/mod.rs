@@ -27,12 +27,13 @@ use self::goal::Goal;
 use self::search::{Attempt, Found, Search, Seen, Test};
 use super::kept::Kept;
 use super::trials::{Halt, Trials};
+use crate::oracle::{LIVENESS, NAMES};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::run::script::{self, Script};
-use crate::scenario::Scenario;
 use crate::scenario::period::Period;
+use crate::scenario::{self, Exempt, Scenario};
 
 /// The schedules under which a plan is tried before it counts as not failing on this build.
 const STIRS: u64 = 4;
@@ -78,8 +79,8 @@ pub fn shrink(
     let mut search = Search::new(first, &lab.goal, &lab);
     let halt = control.and_then(|_| search.run()).err();
 
-    trials.allow(Some(time.saturating_sub(started.elapsed()).max(time / 100 * (100 - SEARCH_PERCENT))));
-    finish::write(&lab, search.best, halt, file)
+    let rest = time.saturating_sub(started.elapsed()).max(time / 100 * (100 - SEARCH_PERCENT));
+    finish::write(&lab, search.best, halt, rest, file)
 }
 
 /// Runs candidates in workers.
@@ -141,6 +142,25 @@ impl Lab<'_> {
         self.run(plan, until).map(|(report, seen)| self.goal.is_met(&report).then_some(seen))
     }
 
+    /// Runs a scenario to its end: the findings of these oracles do not stop it.
+    fn run_without(&self, oracles: &[&str], scenario: &Scenario, seed: u64) -> Result<SeedReport, Halt> {
+        let mut plan = self.plan(scenario, seed);
+        let exempt = |oracle: &&str| Exempt { oracle: oracle.to_string(), reason: String::new() };
+        plan.expect.exempt.extend(oracles.iter().map(exempt));
+        self.trials.one(self.kept.setup(plan, None))
+    }
+
+    /// Checks the parts that the failing run did not reach: a fixed engine will reach them.
+    fn is_sound(&self, scenario: &Scenario, seed: u64, seen: &Seen) -> Result<bool, Halt> {
+        let text = scenario::write::text(scenario).map_err(Halt::Broken)?;
+        if scenario::dry_run(&text, &scenario.name, &scenario.name, &scenario.directory).is_err() {
+            return Ok(false);
+        }
+        // Only a running workload finds out whether its table has the columns that it needs.
+        let have_begun = scenario.workloads.iter().all(|workload| passes::sent_by(seen, workload).next().is_some());
+        Ok(have_begun || self.run_without(&safety_oracles(), scenario, seed)?.outcome != Outcome::Harness)
+    }
+
     /// The control run: without its faults the scenario meets its expectations, so the faults cause the failure.
     fn passes_without_faults(&self, scenario: &Scenario, seed: u64) -> Result<bool, Halt> {
         let calm = passes::without_faults(scenario);
@@ -154,11 +174,17 @@ impl Lab<'_> {
     }
 }
 
+/// All oracles but the one that waits for the run's end.
+fn safety_oracles() -> Vec<&'static str> {
+    NAMES.iter().copied().filter(|oracle| *oracle != LIVENESS).collect()
+}
+
 impl Test for Lab<'_> {
     fn first(&self, attempts: &[Attempt<'_>]) -> Result<Option<(usize, Seen)>, Halt> {
         self.trials.first(attempts.iter().enumerate(), |(at, Attempt { scenario, seed, until })| {
             let Some(seen) = self.fails(self.plan(scenario, *seed), *until)? else { return Ok(None) };
-            let is_real = !self.goal.has_control || self.passes_without_faults(scenario, *seed)?;
+            let is_real = self.is_sound(scenario, *seed, &seen)?
+                && (!self.goal.has_control || self.passes_without_faults(scenario, *seed)?);
             Ok(is_real.then_some((at, seen)))
         })
     }

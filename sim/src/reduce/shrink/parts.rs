@@ -151,7 +151,7 @@ pub fn is_damage(fault: &Fault) -> bool {
 }
 
 /// The verb that ends the fault, if the fault does not end by itself.
-pub fn ended_by(fault: &Fault) -> Option<&'static str> {
+fn ended_by(fault: &Fault) -> Option<&'static str> {
     let (lasts, end) = match fault {
         Fault::PowerLoss(death) | Fault::Crash(death) => (death.restart_after, "restart"),
         Fault::Wipe(death) | Fault::WipeLog(death) | Fault::WipeReplica(death) => (death.restart_after, "restart"),
@@ -163,6 +163,14 @@ pub fn ended_by(fault: &Fault) -> Option<&'static str> {
         _ => return None,
     };
     lasts.is_none().then_some(end)
+}
+
+/// Whether the fault lasts until a step ends it, or until all steps are done.
+pub fn is_lasting(fault: &Fault) -> bool {
+    match fault {
+        Fault::Disk(disk) => disk.lasts.is_none() && disk.times.is_none() && !disk.effect.is_deadly(),
+        other => ended_by(other).is_some(),
+    }
 }
 
 /// The faults that need an end, each with its position among all steps. That of a rule is 0.

@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::goal::Goal;
-use super::parts::remove_orphans;
+use super::parts::{Size, remove_orphans};
 use super::passes::{self, Edit};
 use crate::hash::Hash128;
 use crate::outcome::injected::InjectedFault;
@@ -22,6 +22,9 @@ const SCHEDULES: [usize; SAMPLES + 1] = [4, 3, 2, 2, 1];
 
 /// The schedules that a candidate gets in the first round, before anything is measured.
 const FIRST_SCHEDULES: usize = 2;
+
+/// A scenario of this size is easy to read. It is not made smaller at the cost of failing less often.
+const SMALL: Size = Size { faults: 3, statements: 12 };
 
 /// A candidate is stopped when it has not failed by twice the time of the best one and this many milliseconds.
 const SLACK_MS: u64 = 10_000;
@@ -86,6 +89,8 @@ pub struct Search<'a> {
     /// Seeds other than the best one's. Those that failed before come first.
     seeds: Vec<u64>,
     schedules: usize,
+    /// The best scenario failed under at least half of the schedules that were last sampled.
+    is_robust: bool,
 }
 
 impl<'a> Search<'a> {
@@ -93,7 +98,16 @@ impl<'a> Search<'a> {
     pub fn new(best: Found, goal: &'a Goal, test: &'a dyn Test) -> Search<'a> {
         let visited = write::text(&best.scenario).iter().map(|text| Hash128::of(text.as_bytes())).collect();
         let seeds = (1..=4 * SAMPLES as u64).collect();
-        Search { best, goal, test, passed: BTreeSet::new(), visited, seeds, schedules: FIRST_SCHEDULES }
+        Search {
+            best,
+            goal,
+            test,
+            passed: BTreeSet::new(),
+            visited,
+            seeds,
+            schedules: FIRST_SCHEDULES,
+            is_robust: false,
+        }
     }
 
     /// Runs rounds of all passes, each with smaller bites, until one changes nothing. After a halt `best` is valid.
@@ -141,11 +155,26 @@ impl<'a> Search<'a> {
                 continue;
             };
             edits.drain(..=origins[at].0);
+            if self.must_stay_robust() && !self.fails_again(attempts[at])? {
+                self.passed.extend(self.untried(origins[at].1).into_iter().map(|seed| (origins[at].1, seed)));
+                continue;
+            }
             self.visited.insert(origins[at].1);
             self.best = Found { scenario: attempts[at].scenario.clone(), seed: attempts[at].seed, seen };
             self.test.progress(pass, &self.best);
         }
         Ok(())
+    }
+
+    fn must_stay_robust(&self) -> bool {
+        let size = Size::of(&self.best.scenario, self.best.seed, self.goal.profile);
+        self.is_robust && size.faults <= SMALL.faults && size.statements <= SMALL.statements
+    }
+
+    /// Whether a candidate that has failed does so under one of two other schedules too.
+    fn fails_again(&self, failed: Attempt<'_>) -> Result<bool, Halt> {
+        let others = self.seeds.iter().copied().filter(|seed| *seed != failed.seed).take(2);
+        Ok(self.test.first(&others.map(|seed| Attempt { seed, ..failed }).collect::<Vec<_>>())?.is_some())
     }
 
     /// The best scenario after `edit`, with the hash of its text. None if it is not worth a run.
@@ -186,7 +215,7 @@ impl<'a> Search<'a> {
             failed.push(rest[at].seed);
             rest = &rest[at + 1..];
         }
-        self.schedules = SCHEDULES[failed.len()];
+        (self.schedules, self.is_robust) = (SCHEDULES[failed.len()], 2 * failed.len() >= SAMPLES);
         self.seeds.sort_by_key(|seed| !failed.contains(seed));
         Ok(())
     }

@@ -106,9 +106,15 @@ impl Sql {
         self.item_range().map_or_else(Vec::new, |range| split(&self.0[range]).iter().map(Sql::to_string).collect())
     }
 
-    /// Removes these of the [items](Sql::items), unless none would be left.
+    /// Removes these of the [items](Sql::items), unless none would be left. Of equal items each entry removes one.
     pub fn remove_items(&mut self, gone: &[String]) {
-        self.edit_items(|items| items.retain(|item| !gone.contains(&item.to_string())));
+        self.edit_items(|items| {
+            for text in gone {
+                if let Some(at) = items.iter().rposition(|item| item.to_string() == *text) {
+                    items.remove(at);
+                }
+            }
+        });
     }
 
     /// Removes the first WHERE with its condition.
@@ -288,6 +294,8 @@ mod tests {
         assert_eq!(thinner, "INSERT INTO t VALUES (1, 'it''s (a, b'), (3, 'y')");
         assert_eq!(edited(values, |sql| sql.remove_items(&sql.items()[..1])), "INSERT INTO t VALUES (3, 4, 'y')");
         assert_eq!(edited(values, |sql| sql.remove_items(&sql.items())), values);
+        let twice = edited("INSERT INTO t VALUES (1), (1)", |sql| sql.remove_items(&sql.items()[..1]));
+        assert_eq!(twice, "INSERT INTO t VALUES (1)");
         let series = edited("INSERT INTO t (b, a) SELECT value % 3, value FROM generate_series(10, 49)", |sql| {
             sql.remove_inserted(&columns, &gone);
             sql.change_series(|rows| rows / 4);

@@ -174,6 +174,14 @@ fn a_workload_becomes_its_statements() {
 }
 
 #[test]
+fn a_workload_that_only_makes_the_run_last_becomes_a_sleep() {
+    let lasts = |text: &str| text.contains("[[workload]]") || text.contains("sleep = \"1m\"");
+    let start = "step = [{ sql = \"CREATE TABLE t (k INT PRIMARY KEY)\" }]\n[[workload]]\nkind = \"metrics\"\n\
+                 table = \"t\"\nops = 9\n[expect]\nhappened = [\"NodeStarted\"]\n";
+    assert!(!shrunk(&scenario(start), &finding(), lasts).contains("[[workload]]"));
+}
+
+#[test]
 fn the_result_is_the_same_for_any_number_of_jobs_though_the_failure_depends_on_the_schedule() {
     let fails = |text: &str, seed: u64| {
         text.contains("77") && text.contains("crash") && !(text.len() as u64 + seed).is_multiple_of(3)
@@ -185,6 +193,13 @@ fn the_result_is_the_same_for_any_number_of_jobs_though_the_failure_depends_on_t
     let (one, seed) = result(1);
     assert_eq!(Size::of(&one, seed, Profile::Default), Size { faults: 1, statements: 2 });
     assert_eq!(result(7), (one, seed));
+}
+
+#[test]
+fn a_small_scenario_keeps_what_makes_it_fail_under_most_schedules() {
+    let fails = |text: &str, seed: u64| text.contains("77") && (text.contains("write_window") || seed == 9);
+    let (best, _) = search(&scenario(LARGE), &finding(), &Fake { fails, width: 1, runs_left: Cell::new(2_000) });
+    assert!(write::text(&best.scenario).unwrap().contains("options = { write_window = 1 }"));
 }
 
 #[test]

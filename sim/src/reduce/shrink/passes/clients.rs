@@ -8,6 +8,7 @@ use crate::reduce::shrink::parts::{all_steps, each_step, free_line, statement};
 use crate::reduce::shrink::search::{Found, Seen};
 use crate::reduce::shrink::sql;
 use crate::run::script::{BATCH_ROWS, Sent};
+use crate::scenario::period::Period;
 use crate::scenario::{Action, Load, Mix, Scenario, Step, Workload, WorkloadKind};
 
 /// Workloads that sent at most this many statements are written out.
@@ -16,15 +17,18 @@ const SPELLED_OUT: usize = 48;
 /// A pause between two statements of a workload is kept from this length on.
 const PAUSE_MS: u64 = 200;
 
-/// Stands for the length of a file that is loaded whole.
-const WHOLE_FILE: u64 = 16_384;
-
-fn sent_by<'a>(seen: &'a Seen, workload: &'a Workload) -> impl Iterator<Item = &'a Sent> {
+/// The statements that the clients of a workload sent.
+pub fn sent_by<'a>(seen: &'a Seen, workload: &'a Workload) -> impl Iterator<Item = &'a Sent> {
     seen.script.sent.iter().filter(|sent| sent.client.rsplit_once('/').is_some_and(|(name, _)| name == workload.name))
 }
 
-/// Cuts the operations that no client had begun at the failure.
+/// Cuts the operations that no client had begun at the failure. A load of a whole file gets its number of rows.
 pub(super) fn cut_unsent(scenario: &mut Scenario, seen: &Seen) {
+    each_step(&mut scenario.steps, &mut |step| {
+        if let Action::Load(load) = &mut step.action {
+            load.rows = load.rows.or(seen.script.loaded.get(&step.line).copied());
+        }
+    });
     // The pace of a workload is measured on a share of its operations.
     for workload in scenario.workloads.iter_mut().filter(|workload| workload.load_percent.is_none()) {
         let sent = |client| sent_by(seen, workload).filter(|sent| sent.client.ends_with(&format!("/{client}"))).count();
@@ -37,7 +41,23 @@ pub(super) fn cut_unsent(scenario: &mut Scenario, seen: &Seen) {
 /// Removes whole workloads.
 pub(super) fn remove_workloads(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
     let names: Vec<String> = best.scenario.workloads.iter().map(|workload| workload.name.clone()).collect();
-    in_chunks(&names, round + 1, |scenario, gone| scenario.workloads.retain(|workload| !gone.contains(&workload.name)))
+    let mut edits = in_chunks(&names, round + 1, |scenario, gone| {
+        scenario.workloads.retain(|workload| !gone.contains(&workload.name));
+    });
+    // A workload may be needed only because the run lasts as long as it does.
+    edits.push(edit(|scenario, best| {
+        if !std::mem::take(&mut scenario.workloads).is_empty() {
+            outlast(scenario, &best.seen);
+        }
+    }));
+    edits
+}
+
+/// Ends the steps with a sleep that lasts until after the failure.
+fn outlast(scenario: &mut Scenario, seen: &Seen) {
+    let done_ms = seen.script.done.values().max().map_or(0, |done| done / 1000);
+    let action = Action::Sleep(Period::ms((seen.at_ms.saturating_sub(done_ms) / 1000 + 1) * 1000));
+    scenario.steps.push(Step { line: free_line(scenario), action });
 }
 
 /// Divides all amounts at once. If that loses the failure, the sizes that trigger flushes and chunks are divided too.
@@ -56,7 +76,7 @@ pub(super) fn scale(_: &Found, _: &Goal, _: usize) -> Vec<Edit> {
 
 fn divide_amounts(scenario: &mut Scenario, by: u64) {
     each_step(&mut scenario.steps, &mut |step| match &mut step.action {
-        Action::Load(load) => load.rows = Some(load.rows.unwrap_or(WHOLE_FILE).div_ceil(by)),
+        Action::Load(load) => load.rows = load.rows.map(|rows| rows.div_ceil(by)),
         Action::Sql(one) => sql::edit(&mut one.sql, |sql| sql.change_series(|rows| rows.div_ceil(by))),
         _ => {}
     });
@@ -89,10 +109,8 @@ pub(super) fn shorten(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
     for step in all_steps(&best.scenario.steps) {
         match &step.action {
             Action::Load(load) => {
-                for fewer in ladder(load.rows.unwrap_or(WHOLE_FILE), round) {
-                    edits.push(change_load(step.line, move |load| {
-                        load.rows = Some(load.rows.unwrap_or(fewer).min(fewer))
-                    }));
+                for fewer in ladder(load.rows.unwrap_or(0), round) {
+                    edits.push(change_load(step.line, move |load| load.rows = load.rows.min(Some(fewer))));
                 }
                 for batches in [1, 2, 4] {
                     edits.push(change_load(step.line, move |load| {

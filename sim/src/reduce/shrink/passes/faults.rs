@@ -8,7 +8,7 @@ use super::{Edit, edit, in_chunks, ladder};
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::plan::{Plan, PlannedFault};
 use crate::reduce::shrink::goal::Goal;
-use crate::reduce::shrink::parts::{all_steps, ends, fault_of, free_line, retain_steps};
+use crate::reduce::shrink::parts::{all_steps, ends, fault_of, free_line, is_lasting, retain_steps};
 use crate::reduce::shrink::search::{Found, Seen};
 use crate::scenario::condition::Condition;
 use crate::scenario::fault::{Death, Fault};
@@ -188,6 +188,11 @@ pub(super) fn simplify(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
                 .into_iter()
                 .map(|n| change_rule(line, move |rule| rule.times = rule.times.min(n))),
         );
+        edits.extend(MILDER.map(|milder| change_rule(line, move |rule| milder(&mut rule.fault))));
+        // If it came earlier it could block statements that must end before it does.
+        if is_lasting(&rule.fault) {
+            continue;
+        }
         edits.extend(
             ladder(rule.nth, round).into_iter().map(|n| change_rule(line, move |rule| rule.nth = rule.nth.min(n))),
         );
@@ -195,7 +200,6 @@ pub(super) fn simplify(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
         for sooner in rule.after.map(round_periods).unwrap_or_default() {
             edits.push(change_rule(line, move |rule| rule.after = rule.after.min(Some(sooner))));
         }
-        edits.extend(MILDER.map(|milder| change_rule(line, move |rule| milder(&mut rule.fault))));
     }
     for step in all_steps(&best.scenario.steps).into_iter().filter(|step| fault_of(step).is_some()) {
         edits.extend(MILDER.map(|milder| {

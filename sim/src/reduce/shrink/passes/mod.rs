@@ -7,6 +7,7 @@ mod faults;
 mod schema;
 mod steps;
 
+pub use clients::sent_by;
 pub use faults::{expand_storms, without_faults};
 
 use super::goal::Goal;
