@@ -15,6 +15,7 @@ mod machine;
 mod planted;
 mod project;
 mod review;
+mod screen;
 mod shrink;
 mod why;
 mod workers;

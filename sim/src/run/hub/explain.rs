@@ -16,6 +16,8 @@ use crate::text::with_region_names;
 
 /// How many of a key's latest versions are shown among the events.
 const VERSIONS: usize = 3;
+/// Up to this many faults rank as high among the events as a change of leader.
+const FEW_FAULTS: usize = 8;
 /// The oracles whose findings are about single log entries. A panic, which has no oracle, may be too.
 const ABOUT_LOG_ENTRIES: &[&str] = &["disk_images", "raft", "replicas"];
 /// The faults that show among the events by themselves, in the column of the node that they hit.
@@ -75,9 +77,12 @@ impl State {
         // A key that the log lacks was lost on its way into the log.
         let is_lost_write = failure.oracle == ClientOracle::NAME && notes.is_empty() && !focus.regions.is_empty();
         let with_log_events = is_panic || is_lost_write || ABOUT_LOG_ENTRIES.contains(&failure.oracle.as_str());
+        notes.extend(self.named_entries(&text, &focus));
+        // The faults of a storm would leave no room for anything else, and the screen lists them anyway.
+        let kind = if report.faults.len() > FEW_FAULTS { "one of many faults" } else { "fault" };
         let faults = report.faults.iter().filter(|fault| fault.hit && !HAVE_EVENTS.contains(&fault.verb.as_str()));
         notes.extend(faults.map(|fault| {
-            Entry::new(Duration::from_micros(fault.at_us), 0, What::Note("fault", format!("fault: {}", fault.what)))
+            Entry::new(Duration::from_micros(fault.at_us), 0, What::Note(kind, format!("fault: {}", fault.what)))
         }));
         failure.around =
             select(&self.logbook, &self.model, Selection { focus: &focus, moment, with_log_events, notes });
@@ -110,6 +115,21 @@ impl State {
         })
     }
 
+    /// The first application of each write that `text` names as `entry 1.2`, if it is about one region.
+    fn named_entries(&self, text: &str, focus: &Focus) -> Vec<Entry> {
+        let Some(region) = focus.regions.first().filter(|_| focus.regions.len() == 1) else { return Vec::new() };
+        let named: Vec<&str> =
+            text.split("entry ").skip(1).filter_map(|rest| rest.split([' ', ',', ':', '\n']).next()).collect();
+        let writes =
+            self.logbook.writes(*region).iter().filter(|write| named.contains(&write.log_id.to_string().as_str()));
+        let entries = writes.map(|write| {
+            let text =
+                format!("entry {} of {region} is first applied, with rows up to {}", write.log_id, write.sequence);
+            Entry::new(write.at, write.node.0, What::Note("write", text))
+        });
+        entries.collect()
+    }
+
     /// The latest writes of a key, at the times when they were first applied.
     fn writes_of(&self, region: RegionId, key: &Key) -> Vec<Entry> {
         let versions: Vec<_> = self.model.region(region).into_iter().flat_map(|rows| rows.history(key)).collect();
@@ -123,7 +143,7 @@ impl State {
                 }
                 None => format!("entry {} deletes the key at {sequence}", write.log_id),
             };
-            Some(Entry::new(write.at, write.node.0, What::Note("key", text)))
+            Some(Entry::new(write.at, write.node.0, What::Note("write", text)))
         });
         entries.collect()
     }

@@ -25,10 +25,10 @@ impl State {
     /// Describes the stall and returns its moment. Narrows `focus` to the regions that hold the run up.
     pub(super) fn stall(&self, text: &str, focus: &mut Focus, end: Duration) -> (Stall, Duration) {
         let mut waits_for = self.unfinished_fills(text);
-        let waits_for_a_fill = !waits_for.is_empty();
+        let of_fills = Focus::of(&waits_for.join("\n"), &self.model, &self.logbook);
+        let fill_step = self.last_step_of_a_fill(&of_fills).filter(|_| !waits_for.is_empty());
         // The procedure of a fill that has begun only waits for that fill.
-        let has_begun = waits_for_a_fill && self.last_step_of_a_fill(focus).is_some();
-        let procedure = self.unfinished(&BTreeSet::new()).filter(|_| !has_begun);
+        let procedure = self.unfinished(&BTreeSet::new()).filter(|_| fill_step.is_none());
         waits_for.extend(procedure.iter().map(|procedure| format!("meta: {procedure}")));
         let regions: Vec<RegionId> = match focus.regions.is_empty() {
             true => self.standing(),
@@ -50,13 +50,14 @@ impl State {
         let sent = open.first().map(|statement| (statement.sent, "the statement was sent".to_string()));
         // Of several things that are stuck, the first is most likely the cause of the others.
         let stuck = [
-            self.last_step_of_a_fill(focus).filter(|_| waits_for_a_fill),
+            fill_step,
             procedure.and_then(|_| self.last_step_of_a_procedure()),
             self.lagging_replica(focus),
             self.stopped_node(),
         ];
         // A region that got no request has not stalled.
-        let progress = stuck.into_iter().flatten().min().or_else(|| self.last_write(focus).max(sent));
+        let progress =
+            stuck.into_iter().flatten().min().or_else(|| self.last_write(focus).max(sent.or_else(|| self.last_step())));
         let (moment, last_progress) = progress.unwrap_or((Duration::ZERO, "the run began".to_string()));
         let statement = |one: &&Statement| {
             let text = one.text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -170,6 +171,12 @@ impl State {
             self.logbook.down().get(&NodeId(entry.node)).is_some_and(|(since, _)| *since <= entry.last)
         };
         stops.filter(is_down).map(|entry| (entry.first, format!("{} stopped", NodeId(entry.node)))).min()
+    }
+
+    /// When the scenario last finished a step, and so began the one that waits.
+    fn last_step(&self) -> Option<Moment> {
+        let steps = self.logbook.entries().iter().filter(|entry| matches!(entry.what, What::Note("step", _)));
+        steps.map(|entry| entry.last).max().map(|at| (at, "the scenario finished its last step".to_string()))
     }
 
     fn last_write(&self, focus: &Focus) -> Option<Moment> {

@@ -46,7 +46,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 impl Focus {
-    /// The focus of `text`. Names of tables count only if the text has no id of a region or replica, because a name may be any word.
+    /// The focus of `text`. Names of tables count only if the text has no id of a table's region or replica, because a name may be any word.
     pub fn of(text: &str, model: &Model, logbook: &Logbook) -> Focus {
         let mut focus = Focus::default();
         let number = |word: &str, prefix: &str| word.strip_prefix(prefix)?.split('/').next()?.parse::<u64>().ok();
@@ -61,7 +61,7 @@ impl Focus {
         }
         let is_named = |table: &&TableDef| mentions(text, &table.name);
         let named: Vec<&TableDef> = model.tables().filter(is_named).collect();
-        if focus.regions.is_empty() {
+        if focus.regions.iter().all(|region| *region == RegionId::META) {
             named.iter().for_each(|table| focus.add_table(model, table));
         }
         let owners: Vec<&TableDef> = focus.regions.iter().filter_map(|region| model.table(region.table())).collect();
@@ -78,7 +78,11 @@ impl Focus {
 
     /// Whether the entry belongs on the failure's screen.
     pub fn concerns(&self, logbook: &Logbook, entry: &Entry) -> bool {
-        let What::Event(event) = &entry.what else { return true };
+        let event = match &entry.what {
+            What::Event(event) => event,
+            // The answer to a step's statement says more than the end of the step.
+            What::Note(kind, _) => return *kind != "step",
+        };
         if self.regions.is_empty() {
             return self.nodes.is_empty() || self.nodes.contains(&NodeId(entry.node));
         }

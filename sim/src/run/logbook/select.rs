@@ -27,7 +27,7 @@ pub struct Selection<'a> {
     pub moment: Duration,
     /// Whether events about single log entries are of interest.
     pub with_log_events: bool,
-    /// Notes that are not in the logbook: faults, and the writes of the key, which are always shown.
+    /// Notes that are not in the logbook: faults, and the writes in question, which are always shown.
     pub notes: Vec<Entry>,
 }
 
@@ -85,8 +85,8 @@ pub fn select(logbook: &Logbook, model: &Model, selection: Selection<'_>) -> Vec
     kept.into_iter().map(line).collect()
 }
 
-/// Merges repeats. With `keeps_order`, none is merged across a turn, so that what happened before and after the turn stays apart.
-fn fold(entries: Vec<(Entry, Reach)>, keeps_order: bool) -> Vec<(Entry, Reach)> {
+/// Merges repeats. Before the moment none is merged across a turn, so that the order of causes stays visible.
+fn fold(entries: Vec<(Entry, Reach)>, is_before: bool) -> Vec<(Entry, Reach)> {
     let kinds: Vec<Kind> = entries.iter().map(|(entry, _)| entry.kind()).collect();
     let mut counts: BTreeMap<&Kind, usize> = BTreeMap::new();
     kinds.iter().for_each(|kind| *counts.entry(kind).or_default() += 1);
@@ -94,10 +94,13 @@ fn fold(entries: Vec<(Entry, Reach)>, keeps_order: bool) -> Vec<(Entry, Reach)> 
     let mut open: BTreeMap<&Kind, usize> = BTreeMap::new();
     for ((entry, reach), kind) in entries.into_iter().zip(&kinds) {
         if let Some(at) = open.get(kind) {
-            folded[*at].0.absorb(entry);
+            let earlier = &mut folded[*at].0;
+            // A line shows the repeat that is nearest to the moment.
+            let what = if is_before { entry.what.clone() } else { earlier.what.clone() };
+            earlier.absorb(Entry { what, ..entry });
             continue;
         }
-        if keeps_order && reach >= Reach::Turn && counts[kind] <= FREQUENT {
+        if is_before && reach >= Reach::Turn && counts[kind] <= FREQUENT {
             open.clear();
         }
         open.insert(kind, folded.len());
@@ -108,9 +111,10 @@ fn fold(entries: Vec<(Entry, Reach)>, keeps_order: bool) -> Vec<(Entry, Reach)> 
 
 fn reach(focus: &Focus, moment: Duration, entry: &Entry) -> Reach {
     let event = match &entry.what {
-        What::Note("key", _) => return Reach::Pinned,
-        What::Note("fault" | "down", _) => return Reach::Fault,
-        What::Note("calm" | "answer", _) => return Reach::Work,
+        What::Note("write", _) => return Reach::Pinned,
+        What::Note("down", _) => return Reach::Fault,
+        What::Note("fault", _) => return Reach::Turn,
+        What::Note("calm" | "answer" | "one of many faults", _) => return Reach::Work,
         What::Note(..) => return Reach::Noise,
         What::Event(event) => event,
     };

@@ -6,7 +6,7 @@ use engine::event::{Event, Fields};
 use engine::types::{FillPosition, Key, Position, RegionId, Sequence};
 
 use super::Logbook;
-use crate::oracle::evidence::{epoch_text, key_text, position_text, schema_of};
+use crate::oracle::evidence::{epoch_text, key_text, position_text, schema_of, vote_text};
 use crate::oracle::model::Model;
 
 /// All fields of an event as `name=value`, for the `events` file.
@@ -42,6 +42,10 @@ pub fn brief(event: &Event, logbook: &Logbook, model: &Model) -> String {
         }
         Event::Applied { region, replica, log_id, sequence, .. } => {
             return format!("{region} {replica} entry={log_id} sequence={sequence}");
+        }
+        Event::VoteSaved { replica, vote } => {
+            let region = logbook.region_of(event).map(|region| format!("{region} ")).unwrap_or_default();
+            return format!("{region}{replica}: {}", vote_text(Some(*vote)));
         }
         _ => {}
     }
