@@ -11,7 +11,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use serde_json::{Value, json};
+use sim::report::{directory, timeline};
 use sim::sweep::process::run_within;
+
+use super::command::Project;
+use super::screen::{INDEX_FILL, STALLED_FILL, VIEW_FILL};
 
 /// Browsers that understand these arguments, the preferred one first. Ubuntu 24.04's chromium has no usable sandbox.
 const BROWSERS: &[&str] = &["google-chrome", "google-chrome-stable", "chromium", "chromium-browser", "chrome"];
@@ -85,6 +90,34 @@ fn sim(arguments: &str, out: &Path, code: i32) {
     assert_eq!(output.status.code(), Some(code), "sim {arguments}\n{}", String::from_utf8_lossy(&output.stdout));
 }
 
+/// Opens the timeline in `run`, and returns the value of the JavaScript `expression` there.
+fn evaluated(run: &Path, expression: &str) -> Value {
+    let timeline = std::fs::read_to_string(run.join("timeline.html")).unwrap();
+    let script = format!(
+        "<script>drawNow(); document.body.dataset.value = encodeURIComponent(JSON.stringify({expression}))</script>"
+    );
+    let page = run.join("asked.html");
+    std::fs::write(&page, timeline + &script).unwrap();
+    let dom = opened(&page);
+    let encoded = dom.split("data-value=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap();
+    let mut pieces = encoded.split('%');
+    let mut bytes = pieces.next().unwrap().as_bytes().to_vec();
+    for piece in pieces {
+        bytes.push(u8::from_str_radix(&piece[..2], 16).unwrap());
+        bytes.extend(piece[2..].bytes());
+    }
+    serde_json::from_slice(&bytes).unwrap()
+}
+
+/// Replays `scenario` in a project of its own, and returns the project and the run directory.
+fn replayed(scenario: &str, code: i32) -> (Project, PathBuf) {
+    let project = Project::new();
+    project.write("scenarios/x.toml", scenario);
+    project.sim("replay x --seed 1 --out out", code);
+    let run = project.path("out/x@1");
+    (project, run)
+}
+
 fn has(dom: &str, lanes: &[&str]) {
     for lane in lanes {
         assert!(dom.contains(&format!("data-lane=\"{lane}\"")), "there is no lane {lane}");
@@ -123,4 +156,57 @@ fn a_sweep_links_the_timeline_of_its_failure() {
     let dom = opened(&out.path().join(format!("{name}@2/timeline.html")));
     has(&dom, &["run", "regions meta", "n1"]);
     assert!(dom.contains("class=\"outcome\">safety<"));
+}
+
+/// The first lane with a curve: its title, the curve, its turns, and whether the canvas has the curve's colour.
+const FILL: &str = r##"(() => {
+  const track = tracks.find(track => track.curves.length), [curve] = track.curves, plot = $("plot");
+  const { data } = plot.getContext("2d").getImageData(0, 0, plot.width, plot.height);
+  const wanted = parseInt(colour("fill").slice(1), 16);
+  return {
+    title: track.title, rows: [curve.rows, storedAt(curve, curve.end)], done: curve.done,
+    turns: curve.turns.map(turn => [turn.resume, turn.rows > 0 && turn.rows < curve.rows]),
+    painted: data.some((red, at) => at % 4 === 0 && (red << 16 | data[at + 1] << 8 | data[at + 2]) === wanted),
+    stuck: track.bars.filter(bar => bar.kind.name === "BatchSent" && bar.to > curve.end).length,
+    clipped: [...$("names").children].filter(name => name.scrollWidth > name.clientWidth).length,
+  };
+})()"##;
+
+#[test]
+#[ignore = "needs a browser"]
+fn a_fill_is_a_curve_with_its_interruption_and_its_resume_point() {
+    for (scenario, title) in [(VIEW_FILL, "v\nfrom t/0"), (INDEX_FILL, "index by_n\nfrom t/0")] {
+        let (_project, run) = replayed(scenario, 0);
+        let wanted = json!({
+            "title": title, "rows": [40, 40], "done": true, "turns": [[false, true], [true, true]],
+            "painted": true, "stuck": 0, "clipped": 0,
+        });
+        assert_eq!(evaluated(&run, FILL), wanted);
+    }
+}
+
+#[test]
+#[ignore = "needs a browser"]
+fn a_stall_opens_at_its_last_progress_and_shows_the_result_of_why_as_text() {
+    let markup = "</script><img src=x onerror=alert(1)>{{run}}";
+    let (_project, run) = replayed(&STALLED_FILL.replace("\"lights out\"", &format!("{markup:?}")), 11);
+    let repro = directory::read_repro(&run).unwrap();
+    let stalled = repro.report.failure.as_ref().and_then(|failure| failure.stall.as_ref()).unwrap().since_ms * 1000;
+    let point =
+        |at_us: u64, failed: u64| json!({ "at_us": at_us, "failed": failed, "runs": 8, "low": 0.0, "high": 1.0 });
+    let why = |fingerprint: &str| {
+        let (points, window) =
+            ([point(stalled - 500, 0), point(stalled, 8)], json!({ "from_us": stalled, "to_us": stalled }));
+        let why = json!({ "v": 1, "fingerprint": fingerprint, "points": points, "window": window, "verdict": markup });
+        std::fs::write(run.join("why.json"), why.to_string()).unwrap();
+        timeline::draw(&run, &repro).unwrap();
+    };
+    why(&repro.report.fingerprint);
+    let seen = format!(
+        "[view.from < {stalled} && {stalled} < view.to && view.to < end / 2, document.body.dataset.why, $('verdict').textContent, \
+         $('faults').textContent.includes($('verdict').textContent), document.images.length]"
+    );
+    assert_eq!(evaluated(&run, &seen), json!([true, "2", markup, true, 0]));
+    why("of another run");
+    assert_eq!(evaluated(&run, "$('why').hidden"), true);
 }

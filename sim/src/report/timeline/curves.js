@@ -51,8 +51,11 @@ function drawFill(pen, { track, y }, top) {
     const place = places.find(isFree);
     if (!place) return;
     labels.push({ from: place[0], to: place[0] + size, y: place[1] });
-    pen.fillStyle = colour(name);
+    // A halo keeps the label readable where it crosses the curve.
+    Object.assign(pen, { strokeStyle: colour("back"), lineWidth: 3, lineJoin: "round", fillStyle: colour(name) });
+    pen.strokeText(words, ...place);
     pen.fillText(words, ...place);
+    pen.lineWidth = 1;
   };
   for (const curve of track.curves) {
     const start = curve.points[0][0], last = storedAt(curve, curve.end);
@@ -71,11 +74,11 @@ function drawFill(pen, { track, y }, top) {
     }
     if (curve.done) dot(pen, "fill", nearX(curve.end), up(last), 3.5);
     const total = curve.done ? `done: ${count(last, "row")}` : `${last.toLocaleString("en")} of ${count(curve.rows, "row")}`;
+    label(total, "fill", Math.min(x(curve.end), width()), [[1, up(last)], [-1, up(last) - 10]]);
     for (const turn of curve.turns) {
       const above = up(turn.rows) - 10, below = Math.min(up(turn.rows) + 11, up(0) - 6);
       label(turn.label, turn.resume ? "live" : "bad", x(turn.at), turn.resume ? [[-1, above], [1, below], [1, above]] : [[1, above], [-1, above], [1, below]]);
     }
-    label(total, "fill", Math.min(x(curve.end), width()), [[1, up(last)], [-1, up(last) - 10]]);
   }
 }
 

@@ -200,7 +200,8 @@ function text(pen, words, from, y, room) {
   if (room < 14) return;
   let told = words;
   if (pen.measureText(told).width > room) {
-    const fits = Math.floor(told.length * room / pen.measureText(told).width) - 1;
+    let fits = Math.floor(told.length * room / pen.measureText(told).width);
+    while (fits > 1 && pen.measureText(`${told.slice(0, fits)}…`).width > room) fits--;
     if (fits < 2) return;
     told = told.slice(0, fits) + "…";
   }
