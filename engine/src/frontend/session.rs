@@ -49,6 +49,13 @@ impl Session {
         Session { frontend, shared: Arc::default() }
     }
 
+    /// The session's id and the number of its latest statement that writes, as the logs of regions and of meta name that statement.
+    /// None before the first one.
+    pub fn last_statement(&self) -> Option<(SessionId, u64)> {
+        let numbers = self.numbers();
+        Some((numbers.id?, numbers.last))
+    }
+
     /// Runs one statement, within the time that the options give, or that it asks for.
     pub async fn execute(&self, sql: &str) -> Result<Output> {
         let statement = sql::parse(sql)?;
