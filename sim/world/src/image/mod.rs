@@ -172,6 +172,27 @@ mod tests {
     }
 
     #[test]
+    fn an_early_change_of_length_is_often_lost_behind_many_writes() -> io::Result<()> {
+        let grow: [fn(&mut Image) -> io::Result<()>; 2] =
+            [|image| image.set_len("d/f", 1024), |image| image.write("d/f", 512, &[2; 512])];
+        for grow in grow {
+            let mut image = with_file(&[0; 512])?;
+            grow(&mut image)?;
+            (0..200).try_for_each(|_| image.write("d/f", 0, &[1; 512]))?;
+            let mut hits = 0;
+            for seed in 0..200 {
+                let mut crashed = image.clone();
+                crashed.power_loss(Keep::Drawn, &Draws::new(seed), "loss");
+                hits += u32::from(crashed.read("d/f", 0, usize::MAX)? == [1; 512]);
+            }
+            assert!(hits >= 20, "{hits} of 200 losses keep the later data and the old length");
+            image.power_loss(Keep::Everything, &Draws::new(1), "loss");
+            assert_eq!(image.len("d/f")?, 1024);
+        }
+        Ok(())
+    }
+
+    #[test]
     fn only_synced_content_and_names_are_durable() -> io::Result<()> {
         let mut image = with_file(b"old")?;
         image.write("d/f", 0, b"new")?;

@@ -164,6 +164,10 @@ impl Survivors {
                 draws.range(format_args!("{name}/lengths"), 0..pending.len() as u64 + 1) as usize
             }
         };
+        let lengths = match keep {
+            Keep::Drawn => stale_length(pending, durable_len, draws, name).unwrap_or(lengths),
+            Keep::Nothing | Keep::Everything => lengths,
+        };
         // Lost truncations, as (position, first sector). Later writes to the truncated range are lost too.
         let mut undone: Vec<(usize, u64)> = Vec::new();
         let mut len = durable_len;
@@ -231,6 +235,26 @@ impl Survivors {
         content.set_len(len);
         loss
     }
+}
+
+/// Sometimes, the position of a length change that is lost whatever data survives.
+///
+/// A draw over all changes would hardly ever lose a length change that many overwrites follow. A file that only grows needs no
+/// such draw, because each of its changes is a length change.
+fn stale_length(pending: &[Pending], durable_len: u64, draws: &Draws, name: &str) -> Option<usize> {
+    let mut len = durable_len;
+    let mut resizes = Vec::new();
+    for (at, pending) in pending.iter().enumerate() {
+        let after = pending.change.len_after(len);
+        if after != len {
+            resizes.push(at);
+        }
+        len = after;
+    }
+    if resizes.len() == pending.len() || !draws.chance(format_args!("{name}/stale length"), 1.0 / 3.0) {
+        return None;
+    }
+    draws.pick(format_args!("{name}/stale length/at"), &resizes).copied()
 }
 
 /// The part of a write of `len` bytes at `offset` that lies in `sector`, counted from the start of the write.
