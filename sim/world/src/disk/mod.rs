@@ -44,9 +44,9 @@ pub use self::fault::{
 use self::mount::Mounted;
 use crate::draw::Draws;
 use crate::hash::Hash128;
-use crate::image::Image;
 use crate::image::store::Store;
 pub use crate::image::{FileInfo, Keep, Loss};
+use crate::image::{Image, check_sector_bytes};
 use crate::trace::Trace;
 
 /// The size and speed of a disk.
@@ -243,6 +243,7 @@ impl<C: FileClass> SimDisk<C> {
     pub fn wipe(&self) -> u64 {
         let mut state = self.0.state();
         let store = std::mem::take(&mut state.store);
+        state.store.sector_bytes = store.sector_bytes;
         let bytes = store.used();
         self.0.traced(time(&state), "disk.wipe", |digest| digest.word(bytes), format_args!("{bytes} bytes"));
         bytes
@@ -253,6 +254,19 @@ impl<C: FileClass> SimDisk<C> {
         let mut state = self.0.state();
         self.0.traced(time(&state), "disk.wipe", |digest| digest.write(path.as_bytes()), format_args!("{path}"));
         state.store.wipe(path).is_ok()
+    }
+
+    /// Durably removes what follows the first `len` bytes of a file. No rule or hook sees this. End the process first.
+    pub fn cut_off(&self, path: &str, len: u64) -> io::Result<()> {
+        let mut state = self.0.state();
+        let file = state.store.file(path)?;
+        let len = len.min(state.store.len(file));
+        state.store.set_len(file, len);
+        let (mark, _) = state.store.begin_sync(file);
+        state.store.sync(file, mark);
+        let text = format_args!("{path} after {len} bytes");
+        self.0.traced(time(&state), "disk.cut_off", |digest| digest.word(len), text);
+        Ok(())
     }
 
     /// The number of crashes and power losses so far.
@@ -338,6 +352,12 @@ impl<C: FileClass> SimDisk<C> {
     /// The current options.
     pub fn options(&self) -> DiskOptions {
         self.0.state().options.clone()
+    }
+
+    /// See [`Image::set_sector_bytes`]. The size also applies to copies, and after a wipe.
+    pub fn set_sector_bytes(&self, bytes: u64) -> io::Result<()> {
+        self.0.state().store.sector_bytes = check_sector_bytes(bytes)?;
+        Ok(())
     }
 
     /// Sets the capacity. It may be less than the bytes in use.

@@ -5,7 +5,8 @@
 //!
 //! **Content.** The writes and length changes of a file are pending in order. A sync applies those that precede it. A power
 //! loss keeps:
-//! - for each sector of 512 bytes, a prefix of the writes to it. Sectors are independent of each other;
+//! - for each sector, a prefix of the writes to it. Sectors are independent of each other, and have 512 bytes unless
+//!   [`Image::set_sector_bytes`] says otherwise;
 //! - a prefix of the length changes, because a file system journals them in order. Data beyond the surviving length is lost, and
 //!   length without data reads as zeros. If a truncation is lost, so are the later writes to the truncated range.
 //!
@@ -26,6 +27,9 @@ pub use self::store::{FileInfo, Keep, Loss};
 use self::store::{OFFSET_MAX, Store, os_error};
 use crate::draw::Draws;
 
+/// The largest sector, in bytes.
+pub const SECTOR_BYTES_MAX: u64 = 1 << 16;
+
 /// A synchronous disk in memory. Clones are independent, and share file content until one of them writes.
 ///
 /// Paths are relative, use `/` as the separator and contain no `.` or `..`. The root folder is `""`. Errors carry the error
@@ -37,6 +41,14 @@ impl Image {
     /// An empty image.
     pub fn new() -> Image {
         Image::default()
+    }
+
+    /// Sets the unit that a power loss keeps or loses as a whole: a power of two up to [`SECTOR_BYTES_MAX`]. The default is 512.
+    ///
+    /// Large sectors make it likely that whole pages survive. Small ones model a device that tears a write anywhere.
+    pub fn set_sector_bytes(&mut self, bytes: u64) -> io::Result<()> {
+        self.0.sector_bytes = check_sector_bytes(bytes)?;
+        Ok(())
     }
 
     /// Creates an empty file. Fails if the name exists.
@@ -131,6 +143,15 @@ impl Image {
     }
 }
 
+/// Returns `bytes` if a sector can have that size.
+pub fn check_sector_bytes(bytes: u64) -> io::Result<u64> {
+    if bytes.is_power_of_two() && bytes <= SECTOR_BYTES_MAX {
+        return Ok(bytes);
+    }
+    let message = format!("expected a sector size that is a power of two from 1 to {SECTOR_BYTES_MAX}, found {bytes}");
+    Err(io::Error::new(io::ErrorKind::InvalidInput, message))
+}
+
 fn check_len(len: u64) -> io::Result<()> {
     if len > OFFSET_MAX { Err(os_error(libc::EFBIG)) } else { Ok(()) }
 }
@@ -188,6 +209,27 @@ mod tests {
             assert!(hits >= 20, "{hits} of 200 losses keep the later data and the old length");
             image.power_loss(Keep::Everything, &Draws::new(1), "loss");
             assert_eq!(image.len("d/f")?, 1024);
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn a_write_is_torn_at_the_sector_size_and_nowhere_else() -> io::Result<()> {
+        for sector in [1, 8, 512, 4096] {
+            let mut image = with_file(&vec![0; 4 * sector])?;
+            image.set_sector_bytes(sector as u64)?;
+            image.write("d/f", 0, &vec![1; 4 * sector])?;
+            let mut tears = BTreeSet::new();
+            for seed in 0..100 {
+                let mut crashed = image.clone();
+                crashed.power_loss(Keep::Drawn, &Draws::new(seed), "loss");
+                let content = crashed.read("d/f", 0, usize::MAX)?;
+                tears.extend((1..content.len()).filter(|at| content[*at] != content[at - 1]));
+            }
+            assert_eq!(tears, BTreeSet::from([sector, 2 * sector, 3 * sector]));
+        }
+        for bad in [0, 3, 2 * SECTOR_BYTES_MAX] {
+            assert_eq!(Image::new().set_sector_bytes(bad).unwrap_err().kind(), ErrorKind::InvalidInput);
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 pub use self::loss::{Keep, Loss};
 use super::content::Content;
 
-/// The unit of an atomic write, in bytes.
+/// The size of a bad sector and the default unit of an atomic write, in bytes.
 pub(crate) const SECTOR: u64 = 512;
 
 /// The largest file length, as on the operating system.
@@ -112,6 +112,8 @@ pub(crate) struct Store {
     used: u64,
     /// Files that were ever corrupted or had a bad sector. They may since have been repaired or removed.
     harmed: BTreeSet<Id>,
+    /// The unit of an atomic write.
+    pub(crate) sector_bytes: u64,
 }
 
 impl Default for Store {
@@ -124,6 +126,7 @@ impl Default for Store {
             next_change: 0,
             used: 0,
             harmed: BTreeSet::new(),
+            sector_bytes: SECTOR,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
-use super::{Change, Content, FileData, Id, Pending, SECTOR, Store, sectors_of};
+use super::{Change, Content, FileData, Id, Pending, Store};
 use crate::draw::{Draws, below, uniform};
 
 /// Which unsynced changes a power loss keeps.
@@ -44,7 +44,7 @@ impl Store {
         let mut loss = Loss::default();
         self.lose_names(keep, draws, name, &mut loss);
         for file in self.files.values_mut() {
-            file.lose(keep, draws, name, &mut loss);
+            file.lose(keep, self.sector_bytes, draws, name, &mut loss);
             file.opens = 0;
         }
         for folder in self.folders.values_mut() {
@@ -88,11 +88,11 @@ impl Store {
 
 impl FileData {
     /// Replaces the content with the part that survives.
-    fn lose(&mut self, keep: Keep, draws: &Draws, name: &str, loss: &mut Loss) {
+    fn lose(&mut self, keep: Keep, sector_bytes: u64, draws: &Draws, name: &str, loss: &mut Loss) {
         let pending: Vec<Pending> = std::mem::take(&mut self.pending).into();
         if !pending.is_empty() {
             let name = format!("{name}/files/{}", self.path);
-            let survivors = Survivors::draw(&pending, self.durable.len(), keep, draws, &name);
+            let survivors = Survivors::draw(&pending, self.durable.len(), keep, sector_bytes, draws, &name);
             let lost = survivors.apply(&pending, &mut self.durable);
             loss.bytes += lost.bytes;
             loss.sectors_torn += lost.sectors_torn;
@@ -146,13 +146,21 @@ struct Survivors {
     sectors: BTreeMap<u64, usize>,
     /// The length of the prefix of changes that the file length reflects.
     lengths: usize,
+    sector_bytes: u64,
 }
 
 impl Survivors {
-    fn draw(pending: &[Pending], durable_len: u64, keep: Keep, draws: &Draws, name: &str) -> Survivors {
+    fn draw(
+        pending: &[Pending],
+        durable_len: u64,
+        keep: Keep,
+        sector_bytes: u64,
+        draws: &Draws,
+        name: &str,
+    ) -> Survivors {
         let style = Style::draw(keep, draws, name);
         if style == Style::Nothing {
-            return Survivors { sectors: BTreeMap::new(), lengths: 0 };
+            return Survivors { sectors: BTreeMap::new(), lengths: 0, sector_bytes };
         }
         let cut = draws.range(format_args!("{name}/cut"), 0..pending.len() as u64 + 1) as usize;
         let lengths = match style {
@@ -174,14 +182,14 @@ impl Survivors {
         for (at, pending) in pending.iter().enumerate() {
             let after = pending.change.len_after(len);
             if after < len && at >= lengths {
-                undone.push((at, after / SECTOR));
+                undone.push((at, after / sector_bytes));
             }
             len = after;
         }
         let mut sectors: BTreeMap<u64, usize> = BTreeMap::new();
         for (at, pending) in pending.iter().enumerate() {
             let Change::Write { offset, bytes } = &pending.change else { continue };
-            let touched = sectors_of(*offset, bytes.len());
+            let touched = touched(sector_bytes, *offset, bytes.len());
             let mut stream = draws.rng(format_args!("{name}/{}", pending.number));
             let whole = uniform(&mut stream) < 0.5;
             let share = uniform(&mut stream);
@@ -199,7 +207,7 @@ impl Survivors {
                 }
             }
         }
-        Survivors { sectors, lengths }
+        Survivors { sectors, lengths, sector_bytes }
     }
 
     /// Applies the surviving changes to `content`, the durable content.
@@ -211,8 +219,8 @@ impl Survivors {
             match &pending.change {
                 Change::Write { offset, bytes } => {
                     let (mut kept, mut lost) = (0, 0);
-                    for sector in sectors_of(*offset, bytes.len()) {
-                        let piece = piece(sector, *offset, bytes.len());
+                    for sector in touched(self.sector_bytes, *offset, bytes.len()) {
+                        let piece = piece(self.sector_bytes, sector, *offset, bytes.len());
                         let start = offset + piece.start as u64;
                         // Data beyond the surviving length is lost.
                         let covered = at < self.lengths || start < len;
@@ -257,9 +265,14 @@ fn stale_length(pending: &[Pending], durable_len: u64, draws: &Draws, name: &str
     draws.pick(format_args!("{name}/stale length/at"), &resizes).copied()
 }
 
+/// The sectors that a write of `len` bytes at `offset` touches.
+fn touched(sector_bytes: u64, offset: u64, len: usize) -> Range<u64> {
+    offset / sector_bytes..(offset + len as u64).div_ceil(sector_bytes)
+}
+
 /// The part of a write of `len` bytes at `offset` that lies in `sector`, counted from the start of the write.
-fn piece(sector: u64, offset: u64, len: usize) -> Range<usize> {
-    let from = (sector * SECTOR).max(offset) - offset;
-    let to = ((sector + 1) * SECTOR).min(offset + len as u64) - offset;
+fn piece(sector_bytes: u64, sector: u64, offset: u64, len: usize) -> Range<usize> {
+    let from = (sector * sector_bytes).max(offset) - offset;
+    let to = ((sector + 1) * sector_bytes).min(offset + len as u64) - offset;
     from as usize..to as usize
 }
