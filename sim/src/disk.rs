@@ -4,7 +4,7 @@ use std::fmt;
 
 use seedbed_world::disk as world;
 pub use seedbed_world::disk::{
-    DiskOptions, Effect, Effects, Failure, Fate, FileInfo, Guard, Keep, Loss, Moment, Op, RuleId,
+    DiskOptions, Effect, Effects, Failure, Fate, FileInfo, Guard, Harm, Keep, Loss, Moment, Op, RuleId,
 };
 
 /// The disk of one node.

@@ -19,6 +19,7 @@
 
 mod detach;
 mod fault;
+mod inspect;
 mod mount;
 
 #[cfg(test)]
@@ -41,6 +42,7 @@ use self::fault::Rules;
 pub use self::fault::{
     AnyFile, Effect, Effects, Failure, Fate, FileClass, Guard, Hook, Moment, Op, Rule, RuleId, Site,
 };
+pub use self::inspect::Harm;
 use self::mount::Mounted;
 use crate::draw::Draws;
 use crate::hash::Hash128;
@@ -120,6 +122,8 @@ struct State<C> {
     /// Syncs so far, by path. A new file with an old name continues the count.
     syncs: BTreeMap<String, u64>,
     effects: Effects,
+    /// The paths that faults have hit.
+    harms: BTreeSet<(String, Harm)>,
     /// Virtual time of the latest operation, for callers that cannot read the clock.
     now: Duration,
     /// When the device will have written its queued bytes.
@@ -166,6 +170,7 @@ impl<C: FileClass> SimDisk<C> {
                 counts: BTreeMap::new(),
                 syncs: BTreeMap::new(),
                 effects: Effects::default(),
+                harms: BTreeSet::new(),
                 now: Duration::ZERO,
                 busy_until: Duration::ZERO,
                 read_debt: Duration::ZERO,
@@ -244,6 +249,7 @@ impl<C: FileClass> SimDisk<C> {
         let mut state = self.0.state();
         let store = std::mem::take(&mut state.store);
         state.store.sector_bytes = store.sector_bytes;
+        state.harms = BTreeSet::from([(String::new(), Harm::Changed)]);
         let bytes = store.used();
         self.0.traced(time(&state), "disk.wipe", |digest| digest.word(bytes), format_args!("{bytes} bytes"));
         bytes
@@ -253,6 +259,7 @@ impl<C: FileClass> SimDisk<C> {
     pub fn wipe_folder(&self, path: &str) -> bool {
         let mut state = self.0.state();
         self.0.traced(time(&state), "disk.wipe", |digest| digest.write(path.as_bytes()), format_args!("{path}"));
+        state.harms.insert((path.to_string(), Harm::Changed));
         state.store.wipe(path).is_ok()
     }
 
@@ -264,6 +271,7 @@ impl<C: FileClass> SimDisk<C> {
         state.store.set_len(file, len);
         let (mark, _) = state.store.begin_sync(file);
         state.store.sync(file, mark);
+        state.harms.insert((path.to_string(), Harm::Changed));
         let text = format_args!("{path} after {len} bytes");
         self.0.traced(time(&state), "disk.cut_off", |digest| digest.word(len), text);
         Ok(())

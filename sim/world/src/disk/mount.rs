@@ -15,7 +15,7 @@ use madsim::time::TimeHandle;
 use seedbed_io::disk::{Disk, File, Open};
 
 use super::fault::{Failure, Fate, Met, Moment, Op, Site};
-use super::{FileClass, Shared, Stall, State};
+use super::{FileClass, Harm, Shared, Stall, State};
 use crate::hash::Hash128;
 use crate::image::store::{Id, OFFSET_MAX, SECTOR, os_error};
 
@@ -208,6 +208,9 @@ impl<C: FileClass> Mounted<C> {
     async fn end<T>(&self, call: Call<'_, C>, result: io::Result<T>, fill: impl FnOnce(&mut Hash128)) -> io::Result<T> {
         let now = self.alive(|state| state.now).await;
         let failed = result.as_ref().err().map(|err| err.raw_os_error().unwrap_or(-1));
+        if let Some(harm) = Harm::of(call.op, &call.met, failed) {
+            self.shared.state().harms.insert((call.path.to_string(), harm));
+        }
         let fill = |digest: &mut Hash128| {
             digest.word(u64::from(failed.unwrap_or(0).unsigned_abs()));
             digest.write(call.path.as_bytes());

@@ -3,6 +3,7 @@
 //! The operations are in `names` (folder entries), `data` (file content and damage) and `loss` (crash and power loss).
 
 mod data;
+mod durable;
 mod loss;
 mod names;
 
