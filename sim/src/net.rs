@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod rpc_tests;
+pub mod tap;
 
 use engine::protocol::Kind;
 use engine::rpc::{HEADER_BYTES, Peek, peek};

@@ -209,7 +209,9 @@ impl Plan {
     pub fn loads(&self) -> Vec<(u32, &str)> {
         let mut files = Vec::new();
         for step in self.all_steps() {
-            if let Action::Load(load) = &step.action {
+            if let Action::Load(load) = &step.action
+                && load.dialect.content.is_none()
+            {
                 files.push((step.line, load.file.as_str()));
             }
         }
@@ -261,6 +263,9 @@ impl Plan {
         let mut loads = self.workloads.iter().filter_map(|workload| workload.load_percent);
         if let Some(percent) = loads.find(|percent| !(1..=100).contains(percent)) {
             return Err(format!("load_percent = {percent}: expected 1 to 100"));
+        }
+        for (name, client) in &self.cluster.clients {
+            self.check_targets(&format!("the client {name}"), &client.beside.iter().collect::<Vec<_>>(), false)?;
         }
         for rule in &self.rules {
             self.check_targets(&rule.name, &rule.fault.targets(), true)?;
@@ -318,6 +323,9 @@ fn check_share(name: &str, fault: &Fault) -> Result<(), String> {
     match fault {
         Fault::Slow { percent, .. } if !(1..100).contains(percent) => {
             Err(format!("{name}: percent = {percent}: expected 1 to 99"))
+        }
+        Fault::Messages(fault) if fault.effect.needs_delay() != fault.delay.is_some() => {
+            Err(format!("{name}: expected `delay` with \"late\" and \"repeat\", and with no other effect"))
         }
         _ => Ok(()),
     }

@@ -51,6 +51,8 @@ struct Replica {
     flushed: Option<LogId>,
     /// A fault has taken its files or its log.
     is_lost: bool,
+    /// A fault has cut entries up to this one off its log.
+    cut_off: Option<LogId>,
     committed: Option<LogId>,
     applied: Option<LogId>,
     /// After a crash entries behind `durable` may be there or not.
@@ -143,6 +145,15 @@ impl RaftOracle {
     /// log may go while it has a vote.
     pub fn release(&mut self, node: NodeId, id: ReplicaId) {
         self.replica(node, id).is_lost = true;
+    }
+
+    /// A fault has cut the entries after `last` off the replica's log.
+    pub fn log_end_lost(&mut self, node: NodeId, id: ReplicaId, last: LogId) {
+        let replica = self.replica(node, id);
+        let cut = replica.log.split_off(&(last.index + 1));
+        let end = cut.last_key_value().map(|(index, stored)| LogId { term: stored.term, index: *index });
+        replica.cut_off = replica.cut_off.max(end);
+        replica.durable = replica.durable.min(Some(last));
     }
 
     /// Whether the log of `leader` begins behind what the replica has: it needs a snapshot then.
@@ -283,7 +294,7 @@ impl RaftOracle {
     /// The leader repairs such a loss, and would hide a replica that acknowledges too early. A scenario that lets a disk lie is exempt.
     fn reverted(&mut self, id: ReplicaId, missing: LogId) -> Result<(), Violation> {
         self.evaluations += 1;
-        if self.replicas.get(&id).is_some_and(|replica| replica.is_lost) {
+        if self.replicas.get(&id).is_some_and(|replica| replica.is_lost || Some(missing) <= replica.cut_off) {
             return Ok(());
         }
         violation(

@@ -1,6 +1,6 @@
 //! What a run says when it is over: plain data, from the worker to the runner, to files and to people.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +40,9 @@ pub struct SeedReport {
     pub effects: BTreeMap<String, u64>,
     /// How often each situation was reached that a sweep should reach, by the name of a [`Mark`](crate::run::marks::Mark).
     pub marks: BTreeMap<String, u64>,
+    /// What occurred in the run, as `family:name`: kinds of events, procedures and faults, and what a generator drew.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub features: BTreeSet<String>,
     /// What clients were told, by client, in its order: of each answer a checksum without times. Where the clients of a
     /// scenario own their rows it is the same under every schedule and every set of options.
     #[serde(default)]
@@ -183,6 +186,7 @@ impl SeedReport {
             exempted: BTreeMap::new(),
             effects: BTreeMap::new(),
             marks: BTreeMap::new(),
+            features: BTreeSet::new(),
             history: BTreeMap::new(),
             result: Vec::new(),
             story: Vec::new(),
@@ -210,6 +214,11 @@ impl SeedReport {
         let failure = self.failure.get_or_insert_default();
         failure.what = what.into();
         self
+    }
+
+    /// Makes the run count as passed.
+    pub fn excuse(&mut self) {
+        (self.outcome, self.signature, self.failure) = (Outcome::Pass, String::new(), None);
     }
 }
 
@@ -270,6 +279,8 @@ effects! {
     ReplicasWiped = "replicas_wiped",
     /// Nodes that lost their log.
     LogsWiped = "logs_wiped",
+    /// Nodes that lost acknowledged entries at the end of their log.
+    LogEndsLost = "log_ends_lost",
     /// Disk operations that were refused for lack of space.
     DiskFull = "disk_full",
     /// Disk operations that took long because of a fault.
@@ -292,6 +303,8 @@ effects! {
     AnswersLost = "answers_lost",
     /// Requests and answers that arrived when their sender had given the connection up.
     FramesLate = "frames_late",
+    /// Requests that arrived a second time.
+    RequestsRepeated = "requests_repeated",
     /// Clocks that were set wrong.
     ClocksChanged = "clocks_changed",
     /// Starts of a node with other options than it had before.

@@ -1,5 +1,7 @@
 //! The clients of a run: sessions by name, statements and loads, and what the client oracle is told of their answers.
 
+mod sessions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,6 +22,7 @@ use engine::sql::{Statement, parse};
 use engine::types::{Key, NodeId, RegionId, Sequence, Value, encode_keys};
 use engine::{Error, Result};
 
+use self::sessions::Sessions;
 use super::hub::{Hub, now};
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::{Job, SILENT, Violation, judge_checksums};
@@ -42,7 +45,7 @@ pub struct Clients {
 
 #[derive(Default)]
 struct Shared {
-    sessions: BTreeMap<String, Session>,
+    sessions: Sessions,
     /// The sessions that clients have in the frontends of nodes.
     at_nodes: BTreeMap<(String, NodeId), u64>,
     asked: u64,
@@ -61,14 +64,19 @@ struct Asked<'a> {
 impl Clients {
     /// Clients of `cluster`, whose data files are in `directory`.
     pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &Plan) -> Clients {
-        let written_scenario = (plan.scenario != crate::fuzz::NAME).then(|| format!("{}.toml", plan.scenario));
-        Clients { cluster, hub, directory, written_scenario, shared: Arc::default() }
+        let written_scenario = crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
+        let shared = Shared { sessions: Sessions::new(plan.cluster.clients.clone()), ..Shared::default() };
+        Clients { cluster, hub, directory, written_scenario, shared: Arc::new(Mutex::new(shared)) }
     }
 
     /// The session of the client of that name.
     pub fn session(&self, name: &str) -> Session {
-        let mut shared = self.shared();
-        shared.sessions.entry(name.to_string()).or_insert_with(|| self.cluster.clients().session()).clone()
+        self.shared().sessions.current(&self.cluster, name)
+    }
+
+    /// The deadline that the scenario gives the statements of the client of that name.
+    pub fn deadline(&self, name: &str) -> Option<Duration> {
+        self.shared().sessions.deadline(name)
     }
 
     /// Where they tell what they were answered.
@@ -96,6 +104,7 @@ impl Clients {
     fn asks<'a>(&self, client: &'a str, what: &str) -> Asked<'a> {
         let number = {
             let mut shared = self.shared();
+            shared.sessions.count(&self.cluster, client);
             shared.asked += 1;
             shared.asked
         };
@@ -131,11 +140,12 @@ impl Clients {
         let asked = self.asks(client, sql);
         super::script::sent(client, sql);
         let before = self.hub.state().rows();
-        let mut output = self.session(client).execute_within(sql, within).await;
+        let (session, followed) = (self.session(client), self.hub.statement(client, None, sql));
+        let mut output = followed.run(&session, session.execute_within(sql, within)).await;
         let until = now() + within;
         while matches!(output, Err(Error::Damaged { .. })) && self.disks_refuse_to_read() && now() < until {
             madsim::time::sleep(Duration::from_millis(200)).await;
-            output = self.session(client).execute_within(sql, within).await;
+            output = followed.run(&session, session.execute_within(sql, within)).await;
         }
         let told = match &output {
             Ok(Output::Rows { batches, .. }) => as_text(batches).map(|rows| format!("{rows:?}")),
@@ -150,6 +160,9 @@ impl Clients {
                 self.told_of_jobs(batches);
             }
         }
+        if let Ok(Output::Done) = &output {
+            self.shared().sessions.done(client, sql);
+        }
         if let Ok(Output::Affected(rows)) = &output {
             let judged = {
                 let mut state = self.hub.state();
@@ -158,6 +171,7 @@ impl Clients {
             };
             self.fail_on(judged);
         }
+        followed.answered(output.as_ref());
         output
     }
 
@@ -241,6 +255,7 @@ impl Clients {
         let session = self.shared().at_nodes.get(&place).copied().unwrap_or_default();
         let request = Request::Sql { session, sql: sql.to_string() };
         let asked = self.asks(client, sql);
+        let followed = self.hub.statement(client, Some(node), sql);
         let answer = self.cluster.call(node, request, within).await;
         let told = match &answer {
             Ok(Response::Sql(answer)) => {
@@ -250,15 +265,19 @@ impl Clients {
             Err(err) => err.code().to_string(),
         };
         self.answered_with(asked, &told, &answer);
-        let Response::Sql(answer) = answer? else { return Err(Error::Stopped) };
-        self.shared().at_nodes.insert(place, answer.session);
-        match answer.rows {
-            Some(rows) => {
-                self.selected(sql);
-                decoded(&rows)
+        let output = answer.and_then(|answer| {
+            let Response::Sql(answer) = answer else { return Err(Error::Stopped) };
+            self.shared().at_nodes.insert(place, answer.session);
+            match answer.rows {
+                Some(rows) => {
+                    self.selected(sql);
+                    decoded(&rows)
+                }
+                None => Ok(answer.affected.map_or(Output::Done, Output::Affected)),
             }
-            None => Ok(answer.affected.map_or(Output::Done, Output::Affected)),
-        }
+        });
+        followed.answered(output.as_ref());
+        output
     }
 
     /// Inserts `batch` into `table` below the parser, or ingests it as `file`; the oracle hears of the answer.
@@ -270,12 +289,13 @@ impl Clients {
         file: Option<&str>,
         within: Duration,
     ) -> Result<u64> {
-        let session = self.session(client);
         let asked = self.asks(client, &format!("insert {} rows into {}", batch.num_rows(), table.name));
+        let session = self.session(client);
         super::script::sent_rows(client, &table.name, &batch);
+        let followed = self.hub.load(client, &table.name, batch.num_rows() as u64, file.is_some());
         let inserted = match file {
-            Some(file) => session.ingest_within(&table.name, file, batch.clone(), within).await,
-            None => session.insert_within(&table.name, batch.clone(), within).await,
+            Some(file) => followed.run(&session, session.ingest_within(&table.name, file, batch.clone(), within)).await,
+            None => followed.run(&session, session.insert_within(&table.name, batch.clone(), within)).await,
         };
         let answer = inserted.as_ref().map_or_else(|err| err.code().to_string(), |rows| format!("{rows} rows"));
         self.answered_with(asked, &answer, &inserted);
@@ -283,6 +303,7 @@ impl Clients {
         for (key, row) in keyed(table, &batch) {
             self.told(table, &key, Some(&row), &told);
         }
+        followed.answered(inserted.clone().map(Output::Affected).as_ref());
         inserted
     }
 

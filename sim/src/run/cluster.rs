@@ -14,6 +14,7 @@ use engine::clock::Clock;
 use engine::error::Invalid;
 use engine::event::{Events, Listen};
 use engine::frontend::Frontend;
+use engine::net::Net;
 use engine::options::Options;
 use engine::server::message::{Request, Response};
 use engine::server::router::Router;
@@ -27,6 +28,7 @@ use crate::archive::Archive;
 use crate::clock::SimClock;
 use crate::disk::{DiskOptions, Keep, SimDisk};
 use crate::draw::Draws;
+use crate::net::tap::Tap;
 use crate::net::{NetConfig, SimNet};
 use crate::run::hub::{Hub, now};
 use crate::scenario;
@@ -34,6 +36,24 @@ use crate::trace::Trace;
 
 /// The host that clients live on: no node of the cluster has this number.
 pub const CLIENTS: NodeId = NodeId(1_000);
+
+/// Whether it is [`CLIENTS`], or the host of the clients beside a node.
+pub fn is_client(host: NodeId) -> bool {
+    host >= CLIENTS
+}
+
+/// The host of the clients beside `node`.
+fn beside(node: NodeId) -> NodeId {
+    NodeId(CLIENTS.0 + node.0)
+}
+
+fn host_name(host: NodeId) -> String {
+    match host.0.checked_sub(CLIENTS.0) {
+        None => host.to_string(),
+        Some(0) => "clients".to_string(),
+        Some(node) => format!("clients@{}", NodeId(node)),
+    }
+}
 
 /// The name of each new cluster: no two of them share a network.
 const CLUSTER: &str = "simulated";
@@ -55,6 +75,10 @@ struct Shared {
     nodes: BTreeMap<NodeId, Machine>,
     clients: Frontend,
     peers: Arc<Peers>,
+    tap: Tap,
+    /// The network of each host of clients, without the tap.
+    client_nets: BTreeMap<NodeId, Arc<dyn Net>>,
+    client_options: Arc<Options>,
     _client_host: NodeHandle,
 }
 
@@ -135,7 +159,8 @@ impl Cluster {
         trace: &Trace,
         hub: &Hub,
     ) -> Result<Cluster> {
-        let scenario::Cluster { nodes, options, disks, store } = wanted;
+        let scenario::Cluster { nodes, options, disks, store, clients: own } = wanted;
+        let sector_bytes = disks.sector_bytes;
         let usual = DiskOptions::default();
         let disks = DiskOptions {
             capacity: disks.capacity.unwrap_or(usual.capacity),
@@ -144,13 +169,16 @@ impl Cluster {
             ..usual
         };
         let net = SimNet::new(draws.clone(), NetConfig::default());
-        net.trace_into(trace.clone(), |host| if host == CLIENTS { "clients".to_string() } else { host.to_string() });
+        net.trace_into(trace.clone(), host_name);
         let ids: Vec<NodeId> = (1..=u64::from(*nodes)).map(NodeId).collect();
         let addresses: BTreeMap<NodeId, String> = ids.iter().map(|id| (*id, address(*id))).collect();
         let mut machines = BTreeMap::new();
         for id in &ids {
             let host = Handle::current().create_node().name(id.to_string()).build();
             let disk = SimDisk::new(id.0, draws.clone(), Some(trace.clone()), disks.clone());
+            if let Some(bytes) = sector_bytes {
+                disk.set_sector_bytes(bytes).map_err(|err| Error::invalid(Invalid::Option, err.to_string()))?;
+            }
             let clock = SimClock::new();
             machines.insert(*id, Machine { id: host.id(), disk, clock, state: Mutex::default() });
         }
@@ -159,20 +187,18 @@ impl Cluster {
             None => CLUSTER.to_string(),
         };
         let host = Handle::current().create_node().name("clients").build();
-        let client_net = net.boot(CLIENTS);
+        let has_sides = own.values().any(|client| client.beside.is_some());
+        let hosts = [CLIENTS].into_iter().chain(ids.iter().filter(|_| has_sides).map(|id| beside(*id)));
+        let client_nets: BTreeMap<NodeId, Arc<dyn Net>> = hosts.map(|host| (host, net.boot(host))).collect();
+        let tap = Tap::default();
+        let client_net = tap.on(client_nets[&CLIENTS].clone());
         let shared_options = Arc::new(options.clone());
         let events = Events::heard_by(CLIENTS, listener.clone());
         let (client_options, client_addresses) = (shared_options.clone(), addresses.clone());
         let client_name = name.clone();
         let made = host.spawn(async move {
             // Made on the clients' machine, so that its tasks are.
-            let addresses = client_addresses.clone();
-            let peers =
-                Peers::new(&client_name, CLIENTS, client_net, addresses, client_options.clone(), events.clone());
-            let router = Arc::new(Router::of_client(peers.clone()));
-            let meta = client_addresses.keys().copied().collect();
-            let clock: Arc<dyn Clock> = Arc::new(SimClock::new());
-            (peers, Frontend::new(router, meta, clock, client_options, events))
+            connect(&client_name, client_net, &client_addresses, client_options, events)
         });
         let (peers, clients) = made.await.map_err(|_| Error::Stopped)?;
         let cluster = Cluster(Arc::new(Shared {
@@ -185,6 +211,9 @@ impl Cluster {
             nodes: machines,
             clients,
             peers,
+            tap,
+            client_nets,
+            client_options: shared_options,
             _client_host: host,
         }));
         for id in ids {
@@ -249,6 +278,29 @@ impl Cluster {
         &self.0.clients
     }
 
+    /// Another frontend, with its own connections and an empty cache. It is on the side of `node` in every partition.
+    pub fn new_frontend(&self, node: Option<NodeId>) -> Frontend {
+        let Shared { name, tap, client_nets, addresses, client_options, listener, .. } = &*self.0;
+        let net = tap.on(client_nets[&node.map_or(CLIENTS, beside)].clone());
+        connect(name, net, addresses, client_options.clone(), Events::heard_by(CLIENTS, listener.clone())).1
+    }
+
+    /// `hosts`, and the hosts of the clients beside them.
+    pub fn with_their_clients(&self, hosts: &[NodeId]) -> Vec<NodeId> {
+        let is_missing = |host: &NodeId| self.0.client_nets.contains_key(host) && !hosts.contains(host);
+        hosts.iter().copied().chain(hosts.iter().map(|host| beside(*host)).filter(is_missing)).collect()
+    }
+
+    /// The tap on all connections of nodes and clients.
+    pub fn tap(&self) -> &Tap {
+        &self.0.tap
+    }
+
+    /// The network of [`CLIENTS`], for requests that the tap must not see.
+    pub fn untapped_net(&self) -> &dyn Net {
+        self.0.client_nets[&CLIENTS].as_ref()
+    }
+
     /// Asks a node over the network, as a client does.
     pub async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response> {
         self.0.peers.call(to, request, within).await
@@ -297,7 +349,7 @@ impl Cluster {
         }
         let seams = Seams {
             disk: machine.disk.mount(),
-            net: self.0.net.boot(node),
+            net: self.0.hub.watch(node, &machine.disk, self.0.tap.on(self.0.net.boot(node))),
             clock: Arc::new(machine.clock.clone()),
             events: Events::heard_by(node, self.0.listener.clone()),
         };
@@ -516,6 +568,20 @@ async fn restore(path: &Path, folder: &str, machines: &BTreeMap<NodeId, Machine>
         hub.start_from(last, meta);
     }
     name.ok_or_else(|| unfit(format!("{} has no store", path.display())))
+}
+
+/// A client's connections to `nodes`, and a frontend on them.
+fn connect(
+    cluster: &str,
+    net: Arc<dyn Net>,
+    nodes: &BTreeMap<NodeId, String>,
+    options: Arc<Options>,
+    events: Events,
+) -> (Arc<Peers>, Frontend) {
+    let peers = Peers::new(cluster, CLIENTS, net, nodes.clone(), options.clone(), events.clone());
+    let router = Arc::new(Router::of_client(peers.clone()));
+    let clock: Arc<dyn Clock> = Arc::new(SimClock::new());
+    (peers, Frontend::new(router, nodes.keys().copied().collect(), clock, options, events))
 }
 
 fn address(node: NodeId) -> String {

@@ -3,12 +3,16 @@
 //!
 //! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Strike`] for the injector.
 
+mod disks;
 mod endings;
 mod explain;
 mod oracles;
 mod places;
+mod replies;
+mod roles;
 mod rules;
 mod stall;
+mod statements;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,10 +20,11 @@ use std::time::Duration;
 
 use engine::event::{Event, Listen};
 use engine::meta::catalog::TableDef;
-use engine::meta::{Entry, MetaState, Outcome, Step};
+use engine::meta::{Command, Entry, MetaState, Outcome, Step};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
 use tokio::sync::{mpsc, watch};
 
+use self::disks::Disks;
 pub(super) use self::endings::Ending;
 use self::rules::Armed;
 pub use self::rules::{Executor, It, Strike};
@@ -31,9 +36,10 @@ use super::story::Story;
 use crate::draw::Draws;
 use crate::net::Frame;
 use crate::oracle::model::Model;
+use crate::oracle::statements::{Ddl, Statements};
 use crate::oracle::{
     ClientOracle, DiskImageOracle, FillOracle, IndexOracle, LivenessOracle, RaftOracle, ReplicaOracle, ScanOracle,
-    ViewOracle, Violation, meaning,
+    ViewOracle, Violation, damage, meaning,
 };
 use crate::outcome::report::{Exempted, Failure};
 use crate::plan::Plan;
@@ -83,6 +89,10 @@ pub struct State {
     pub story: Story,
     /// How far each fill is, if the plan needs to know.
     pub(super) journal: Option<Journal>,
+    statements: Statements,
+    disks: Disks,
+    /// A fault has been injected.
+    has_faults: bool,
     raft: RaftOracle,
     states: ReplicaOracle,
     liveness: LivenessOracle,
@@ -138,6 +148,9 @@ impl Hub {
             tally: Tally::new(&plan.expect.happened),
             story: Story::default(),
             journal: Journal::of(plan),
+            statements: Statements::new(plan.workloads.iter().map(|workload| workload.name.clone()).collect()),
+            disks: Disks::default(),
+            has_faults: false,
             raft: RaftOracle::default(),
             states: ReplicaOracle::default(),
             liveness: LivenessOracle::default(),
@@ -195,7 +208,10 @@ impl Hub {
     pub fn note(&self, kind: &'static str, text: &str) {
         let at = now();
         self.0.trace.event(at, 0, kind, text.as_bytes(), format_args!("{text}"));
-        self.state().logbook.note(at, 0, kind, text);
+        let mut state = self.state();
+        state.has_faults |= kind == "fault";
+        state.logbook.note(at, 0, kind, text);
+        drop(state);
         self.0.pulse.send_modify(|count| *count += 1);
     }
 
@@ -276,6 +292,13 @@ impl Hub {
         state.raft.release(node, replica);
     }
 
+    /// A fault has cut the entries after `last` off the replica's log.
+    pub fn log_end_lost(&self, node: NodeId, replica: ReplicaId, last: engine::types::LogId) {
+        let mut state = self.state();
+        state.images.on_event(node, &Event::Truncated { replica, last: Some(last) });
+        state.raft.log_end_lost(node, replica, last);
+    }
+
     /// A node lost its processes, and with `power` what its disk had not synced.
     pub fn lost(&self, node: NodeId, power: bool) {
         let mut state = self.state();
@@ -298,6 +321,7 @@ impl Hub {
         }
         state.pending.retain(|(_, at), _| *at != node);
         state.logbook.lost(now(), node, power);
+        state.has_faults = true;
         state.tell_crash(node, power);
         state.journal.iter_mut().for_each(|journal| journal.crashed(node));
         drop(state);
@@ -358,7 +382,7 @@ impl State {
             }
             _ => {}
         }
-        self.follow_meta(event);
+        self.follow_meta(at, event);
         if self.knows_history {
             self.model.on_event(event);
         }
@@ -393,14 +417,25 @@ impl State {
     }
 
     /// Follows the catalog: each of its entries counts once, whoever applies it first.
-    fn follow_meta(&mut self, event: &Event) {
+    fn follow_meta(&mut self, at: Duration, event: &Event) {
         let Event::Applied { region: RegionId::META, log_id, command, .. } = event else { return };
         if self.meta_applied.is_some_and(|applied| applied >= log_id.index) {
             return;
         }
         self.meta_applied = Some(log_id.index);
         let Ok(entry) = Entry::decode(command) else { return };
-        if let Outcome::Advanced { reached } = self.meta.apply_entry(entry)
+        let ddl = Ddl::of(&entry.command);
+        let replaced = if let Command::StartRepair { from, .. } = entry.command { Some(from) } else { None };
+        let outcome = self.meta.apply_entry(entry);
+        if self.knows_history {
+            if let Err(violation) = self.statements.on_meta(at, &self.meta, ddl, &outcome) {
+                self.fail(at, violation);
+            }
+            if let Some(from) = replaced.filter(|_| !self.has_faults && !self.disks.have_failed()) {
+                self.fail(at, damage::rebuilt_without_fault(from));
+            }
+        }
+        if let Outcome::Advanced { reached } = outcome
             && reached.iter().any(|reached| reached.step == Step::Leaving)
         {
             self.moved();
@@ -464,7 +499,7 @@ impl State {
 
     /// Situations that were reached.
     pub fn marks(&self) -> BTreeMap<String, u64> {
-        self.marks.counts()
+        self.marks.counts().into_iter().chain(self.statements.counts()).collect()
     }
 
     /// Whether the run began with empty disks, so that the model has every row.

@@ -19,6 +19,8 @@ use super::probes;
 use super::refusal::Before;
 use crate::outcome::Outcome;
 use crate::run::cluster::Cluster;
+use crate::scenario::clients::STEPS;
+use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::scenario::{Action, Load, Statement, Step, Unknown, Until, Wait};
 use crate::text::counted;
@@ -260,6 +262,20 @@ fn at_line(line: u32, failed: Failed) -> Failed {
     Failed { what: format!("line {line}: {}", failed.what), ..failed }
 }
 
+/// The time for a step: its own, else its client's, else what `unknown` needs.
+fn deadline_of(clients: &Clients, client: &str, within: Option<Period>, unknown: Unknown) -> Duration {
+    let usual = if unknown == Unknown::Retry { PATIENCE } else { WITHIN };
+    within.map(Period::duration).or_else(|| clients.deadline(client)).unwrap_or(usual)
+}
+
+/// Whether the statement, or a part of it, got no answer in time.
+pub(super) fn has_timed_out(err: &Error) -> bool {
+    match err {
+        Error::Partial { cause, .. } => has_timed_out(cause),
+        _ => matches!(err, Error::Unknown { .. } | Error::Deadline { .. }),
+    }
+}
+
 async fn run_statement(
     clients: Clients,
     hub: Hub,
@@ -267,12 +283,10 @@ async fn run_statement(
     statement: Statement,
     node: Option<NodeId>,
 ) -> Result<(), Failed> {
-    let within = match (&statement.within, statement.unknown) {
-        (Some(within), _) => within.duration(),
-        (None, Unknown::Retry) => PATIENCE,
-        (None, Unknown::Fail | Unknown::Ignore) => WITHIN,
-    };
-    let client = statement.client.as_deref().unwrap_or("steps");
+    let sql = hub.state().with_job_id(&statement.sql);
+    let statement = Statement { sql, ..statement };
+    let client = statement.client.as_deref().unwrap_or(STEPS);
+    let within = deadline_of(&clients, client, statement.within, statement.unknown);
     let before = Before::now(&clients);
     let answer = match node {
         None => clients.execute(client, &statement.sql, within).await,
@@ -302,7 +316,7 @@ async fn run_statement(
     match (answer, mismatches) {
         (Ok(_), None) => {}
         (Err(_), None) => return Ok(()),
-        (Err(Error::Unknown { .. } | Error::Deadline { .. }), _) if is_ignored => return Ok(()),
+        (Err(err), _) if is_ignored && has_timed_out(&err) => return Ok(()),
         // A disk refuses it: asked for again, it may be done.
         (Err(Error::Io { .. }), _) if is_ignored && !hub.state().is_calm() => return Ok(()),
         (Ok(_), Some(mismatches)) => return Err(wrong(describe(mismatches))),
@@ -327,20 +341,16 @@ async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(
     let unfit = |what: String| Failed { outcome: Outcome::Harness, what };
     let batches = clients.rows(&table, &load).map_err(unfit)?;
     super::script::loaded(line, &batches);
-    let client = load.client.as_deref().unwrap_or("steps");
-    let within = match (&load.within, load.unknown) {
-        (Some(within), _) => within.duration(),
-        (None, Unknown::Retry) => PATIENCE,
-        (None, Unknown::Fail | Unknown::Ignore) => WITHIN,
-    };
-    let deadline = now() + within;
+    let client = load.client.as_deref().unwrap_or(STEPS);
+    let deadline = now() + deadline_of(&clients, client, load.within, load.unknown);
     let mut rows = 0;
     for (number, batch) in batches.into_iter().enumerate() {
         let file = load.ingest.as_ref().map(|name| format!("{name}/{number}"));
-        rows += clients
-            .insert(client, &table, batch, file.as_deref(), deadline.saturating_sub(now()))
-            .await
-            .map_err(|err| failed(&err, format!("load of {}: {err}", load.table)))?;
+        rows += match clients.insert(client, &table, batch, file.as_deref(), deadline.saturating_sub(now())).await {
+            Ok(rows) => rows,
+            Err(err) if load.unknown == Unknown::Ignore && has_timed_out(&err) => break,
+            Err(err) => return Err(failed(&err, format!("load of {}: {err}", load.table))),
+        };
     }
     let told = format!("load of {}: {rows} rows", load.table);
     hub.note("answer", &told);

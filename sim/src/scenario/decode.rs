@@ -6,6 +6,7 @@ mod clients;
 mod expect;
 mod faults;
 mod load;
+mod messages;
 mod names;
 mod progress;
 mod rules;
@@ -17,6 +18,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use engine::options::Options;
+use seedbed_world::image::{SECTOR_BYTES_MAX, check_sector_bytes};
 use toml::Spanned;
 
 use super::dry_run::{DryRun, Task};
@@ -30,7 +32,8 @@ use crate::archive::Archive;
 
 pub(crate) use clients::WORKLOADS;
 pub(super) use expect::EXPECTED_OUTCOMES;
-pub(super) use steps::{MODIFIERS, VERBS};
+pub(super) use steps::MODIFIERS;
+pub(crate) use steps::VERBS;
 
 /// Seeds are exact in JSON and in spreadsheets: below 2^53.
 pub const SEED_END: u64 = 1 << 53;
@@ -98,7 +101,7 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn scenario(&mut self, raw: raw::Scenario, text: &str, name: &str) -> Option<Scenario> {
+    fn scenario(&mut self, mut raw: raw::Scenario, text: &str, name: &str) -> Option<Scenario> {
         let goal = first_comment(text);
         if goal.is_empty() {
             self.source
@@ -107,6 +110,7 @@ impl Decoder<'_> {
         let title = self.required(&raw.title, 0..0, "`title`: one line that says what the scenario shows");
         let seeds = self.seeds(raw.seeds);
         let budget = self.parsed(&raw.budget).unwrap_or(Period::ms(600_000));
+        let clients = raw.cluster.as_mut().map(|cluster| std::mem::take(&mut cluster.get_mut().clients));
         let cluster = self.cluster(raw.cluster);
         // Steps may wait for rules: their names first.
         let mut rules = Vec::new();
@@ -122,6 +126,7 @@ impl Decoder<'_> {
         for (at, workload) in raw.workload.into_iter().enumerate() {
             workloads.extend(self.workload(workload, at + 1));
         }
+        let clients = self.clients(clients.unwrap_or_default(), &steps, &workloads);
         let mut storms = Vec::new();
         for (at, storm) in raw.storm.into_iter().enumerate() {
             storms.extend(self.storm(storm, at + 1));
@@ -135,7 +140,7 @@ impl Decoder<'_> {
             title: title?,
             seeds,
             budget,
-            cluster: cluster?,
+            cluster: Cluster { clients, ..cluster? },
             steps,
             rules,
             workloads,
@@ -166,6 +171,7 @@ impl Decoder<'_> {
                 options: self.options.clone(),
                 disks: Disks::default(),
                 store: None,
+                clients: BTreeMap::new(),
             });
         };
         let raw = raw.into_inner();
@@ -177,9 +183,16 @@ impl Decoder<'_> {
             capacity: self.number(&raw.capacity, 1 << 20, 1 << 40),
             bytes_per_second: self.number(&raw.bytes_per_second, 1_000, 1 << 40),
             read_page: self.parsed(&raw.read_page),
+            sector_bytes: self.sector_bytes(&raw.sector_bytes),
         });
         let store = raw.store.and_then(|store| self.store(store));
-        Some(Cluster { nodes: self.nodes, options: self.options.clone(), disks: disks.unwrap_or_default(), store })
+        let (options, disks) = (self.options.clone(), disks.unwrap_or_default());
+        Some(Cluster { nodes: self.nodes, options, disks, store, clients: BTreeMap::new() })
+    }
+
+    fn sector_bytes(&mut self, raw: &Number) -> Option<u64> {
+        let bytes = self.number(raw, 1, SECTOR_BYTES_MAX as i64)?;
+        self.source.take(place(raw)?, check_sector_bytes(bytes).map_err(|err| err.to_string()))
     }
 
     /// An archive that has a store for each node.
@@ -229,7 +242,11 @@ impl Decoder<'_> {
 
     /// Checks that the engine can parse the statement, unless the error is one of the `accepted` codes.
     fn parse_sql(&mut self, sql: &Spanned<String>, accepted: &[&str]) {
-        let err = match engine::sql::parse(sql.get_ref()) {
+        let numbered = super::job::with_id(sql.get_ref(), |name| {
+            self.speaks_of_fill(sql.span(), name);
+            1
+        });
+        let err = match engine::sql::parse(&numbered) {
             Ok(statement) => return self.makes(&statement),
             Err(err) => err,
         };

@@ -50,6 +50,8 @@ pub enum Fault {
     WipeReplica(Death),
     /// Machines lose power and their log.
     WipeLog(Death),
+    /// Machines lose power and acknowledged entries at the end of their log, as far as a correct engine survives that.
+    LoseLogEnd(Death),
     /// Asks a leader to hand over.
     TransferLeader {
         /// Of this region; of several, one that is drawn.
@@ -122,6 +124,8 @@ pub enum Fault {
         /// Only requests that go here.
         to: Option<Target>,
     },
+    /// Loses, delays or repeats messages of any kinds.
+    Messages(MessageFault),
     /// Makes a disk fail or wait.
     Disk(DiskFault),
     /// Sets a node's wall clock wrong.
@@ -199,6 +203,36 @@ pub struct SlowLink {
     pub lasts: Option<Period>,
 }
 
+/// A fault of messages, whoever sends them.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MessageFault {
+    /// What happens to them.
+    pub effect: MessageEffect,
+    /// The kinds of request. Empty means all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kinds: Vec<FrameKind>,
+    /// The chance that it hits a message.
+    pub percent: u64,
+    /// It hits at most this many messages of each kind.
+    pub times: u64,
+    /// A late or repeated request arrives after this time, or at the calm.
+    pub delay: Option<Period>,
+    /// It hits nothing after this time. `None` lasts until the calm.
+    #[serde(rename = "for")]
+    pub lasts: Option<Period>,
+}
+
+impl MessageFault {
+    /// Whether it may hit messages of this kind.
+    pub fn covers(&self, kind: Kind) -> bool {
+        // These carry no id, so the engine cannot tell an old one from a new one.
+        let undoes_later_ones = self.effect.needs_delay() && matches!(kind, Kind::Close | Kind::Pin | Kind::Unpin);
+        let is_meant = if self.kinds.is_empty() { !undoes_later_ones } else { self.kinds.contains(&FrameKind(kind)) };
+        is_meant && self.effect.applies_to(kind)
+    }
+}
+
 /// A fault of a disk.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -273,6 +307,17 @@ words! {
         Request = "request",
         /// What is answered.
         Answer = "answer",
+    }
+    /// What a fault does to a message.
+    MessageEffect("an effect on messages") {
+        /// The connection breaks before the request.
+        Lose = "lose",
+        /// The request is handled, and the connection breaks before its answer.
+        LoseAnswer = "lose_answer",
+        /// The connection breaks, and the request arrives later.
+        Late = "late",
+        /// The request succeeds, and arrives again later.
+        Repeat = "repeat",
     }
     /// Files by what they are for.
     FileClass("a class of files") {
@@ -426,6 +471,28 @@ impl StormKind {
     }
 }
 
+impl MessageEffect {
+    /// Whether a correct engine survives it. No sender resends a `sql` request, because that has no request id.
+    pub fn applies_to(self, kind: Kind) -> bool {
+        (self, kind) != (MessageEffect::Repeat, Kind::Sql)
+    }
+
+    /// Whether the request is held for a time.
+    pub fn needs_delay(self) -> bool {
+        matches!(self, MessageEffect::Late | MessageEffect::Repeat)
+    }
+
+    /// What it does, for reports.
+    pub fn result(self) -> &'static str {
+        match self {
+            MessageEffect::Lose => "request lost",
+            MessageEffect::LoseAnswer => "answer lost",
+            MessageEffect::Late => "request held",
+            MessageEffect::Repeat => "request copied",
+        }
+    }
+}
+
 impl DiskEffect {
     /// Whether the node dies of it.
     pub fn is_deadly(&self) -> bool {
@@ -480,6 +547,7 @@ impl Fault {
             Fault::Wipe(_) => "wipe",
             Fault::WipeReplica(_) => "wipe_replica",
             Fault::WipeLog(_) => "wipe_log",
+            Fault::LoseLogEnd(_) => "lose_log_end",
             Fault::TransferLeader { .. } => "transfer_leader",
             Fault::Isolate(_) => "isolate",
             Fault::Starve(_) => "starve",
@@ -490,6 +558,7 @@ impl Fault {
             Fault::HalfOpen { .. } => "half_open",
             Fault::Heal => "heal",
             Fault::Cut { .. } => "cut",
+            Fault::Messages(_) => "messages",
             Fault::Disk(_) => "disk",
             Fault::Clock { .. } => "clock",
             Fault::Option(_) => "option",
@@ -500,7 +569,7 @@ impl Fault {
     /// Everyone it names.
     pub fn targets(&self) -> Vec<&Target> {
         match self {
-            Fault::PowerLoss(death) | Fault::Crash(death) => vec![&death.target],
+            Fault::PowerLoss(death) | Fault::Crash(death) | Fault::LoseLogEnd(death) => vec![&death.target],
             Fault::Wipe(death) | Fault::WipeReplica(death) | Fault::WipeLog(death) => vec![&death.target],
             Fault::Pause(stay) | Fault::Starve(stay) => vec![&stay.target],
             Fault::Isolate(cutoff) => vec![&cutoff.target],
@@ -515,7 +584,7 @@ impl Fault {
             Fault::Cut { from, to, .. } => from.iter().chain(to).collect(),
             Fault::Disk(fault) => vec![&fault.node],
             Fault::Clock { node, .. } => vec![node],
-            Fault::Heal | Fault::Option(_) | Fault::Sql(_) => Vec::new(),
+            Fault::Heal | Fault::Messages(_) | Fault::Option(_) | Fault::Sql(_) => Vec::new(),
         }
     }
 
@@ -567,6 +636,18 @@ impl fmt::Display for Fault {
                 let what = if matches!(self, Fault::WipeLog(_)) { "its log" } else { "a replica" };
                 write!(f, "loss of {} with {what}", death.target)?;
                 death.restart_after.map_or(Ok(()), |after| write!(f, ", back after {after}"))
+            }
+            Fault::LoseLogEnd(death) => {
+                write!(f, "power loss of {} with the end of its log", death.target)?;
+                death.restart_after.map_or(Ok(()), |after| write!(f, ", back after {after}"))
+            }
+            Fault::Messages(fault) => {
+                let kinds: Vec<String> = fault.kinds.iter().map(FrameKind::to_string).collect();
+                let kinds = if kinds.is_empty() { "every kind".to_string() } else { kinds.join(", ") };
+                write!(f, "messages ({kinds}): {}", fault.effect)?;
+                fault.delay.map_or(Ok(()), |delay| write!(f, " by {delay}"))?;
+                write!(f, ", {} %, up to {} of a kind", fault.percent, fault.times)?;
+                lasts(f, &fault.lasts)
             }
             Fault::TransferLeader { region, to, back_after } => {
                 write!(f, "leader of {region} hands over")?;

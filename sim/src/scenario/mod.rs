@@ -4,6 +4,7 @@
 //! wrong. Random choices are not made here but in [`crate::plan`]; nothing here knows how a verb is carried out.
 
 pub mod answer;
+pub mod clients;
 pub mod condition;
 pub mod data;
 mod decode;
@@ -12,6 +13,7 @@ pub mod durable;
 pub mod fault;
 mod file;
 pub mod happened;
+pub mod job;
 mod matrix;
 pub mod period;
 pub mod position;
@@ -43,6 +45,8 @@ use sending::Sending;
 use sql_type::SqlType;
 use target::{Regions, Target};
 
+#[cfg(test)]
+pub(crate) use decode::VERBS;
 pub(crate) use decode::WORKLOADS;
 pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX, dry_run, parse, read, read_quickly};
 pub(crate) use file::{read_text, within_limit};
@@ -103,6 +107,9 @@ pub struct Cluster {
     /// The stores that they start from; none: a new cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<Store>,
+    /// The clients that do not use the shared frontend.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub clients: clients::Clients,
 }
 
 /// The stores of a stopped cluster, in an [archive](crate::archive).
@@ -126,6 +133,8 @@ pub struct Disks {
     pub bytes_per_second: Option<u64>,
     /// What reading 4096 bytes costs.
     pub read_page: Option<Period>,
+    /// The unit that a power loss keeps or loses as a whole.
+    pub sector_bytes: Option<u64>,
 }
 
 impl Disks {
@@ -173,7 +182,7 @@ pub enum Action {
 }
 
 /// One SQL statement and what must come of it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Statement {
     /// The text.

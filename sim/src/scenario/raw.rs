@@ -43,6 +43,16 @@ pub(super) struct Cluster {
     pub options: Table,
     pub disks: Option<Spanned<Disks>>,
     pub store: Option<Spanned<Store>>,
+    #[serde(default)]
+    pub clients: BTreeMap<Spanned<String>, Client>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Client {
+    pub beside: Text,
+    pub within: Text,
+    pub session_statements: Number,
 }
 
 #[derive(Deserialize)]
@@ -58,6 +68,7 @@ pub(super) struct Disks {
     pub capacity: Number,
     pub bytes_per_second: Number,
     pub read_page: Text,
+    pub sector_bytes: Number,
 }
 
 /// A step, or what a rule does: exactly one verb, and words that go with it.
@@ -78,6 +89,7 @@ pub(super) struct Step {
     pub wipe: Text,
     pub wipe_replica: Text,
     pub wipe_log: Text,
+    pub lose_log_end: Text,
     pub pause: Text,
     pub resume: Text,
     pub slow: Text,
@@ -91,6 +103,7 @@ pub(super) struct Step {
     pub half_open: Text,
     pub heal: Option<Spanned<bool>>,
     pub cut: Option<Spanned<Cut>>,
+    pub messages: Option<Spanned<Messages>>,
     pub disk: Option<Spanned<Disk>>,
     pub clock: Option<Spanned<Clock>>,
     pub option: Option<Spanned<Table>>,
@@ -127,6 +140,7 @@ pub(super) struct Load {
     pub ingest: Text,
     #[serde(default)]
     pub casts: BTreeMap<Spanned<String>, Spanned<String>>,
+    pub content: Text,
     pub format: Text,
     pub encoding: Text,
     pub delimiter: Text,
@@ -185,6 +199,18 @@ pub(super) struct Cut {
     pub late: Text,
     pub from: Text,
     pub to: Text,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Messages {
+    pub effect: Text,
+    pub kinds: Option<Spanned<Vec<Spanned<String>>>>,
+    pub percent: Number,
+    pub times: Number,
+    pub delay: Text,
+    #[serde(rename = "for")]
+    pub lasts: Text,
 }
 
 #[derive(Deserialize)]

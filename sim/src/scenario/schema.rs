@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::data::Format;
 use super::decode::{EXPECTED_OUTCOMES, MODIFIERS, VERBS, WORKLOADS};
 use super::durable::{FileKind, StepKind, When};
-use super::fault::{Direction, DiskEffect, DiskOp, FileClass, Side, StormKind};
+use super::fault::{Direction, DiskEffect, DiskOp, FileClass, MessageEffect, Side, StormKind};
 use super::happened::Happened;
 use crate::oracle::NAMES;
 
@@ -71,11 +71,28 @@ fn cluster(options: serde_json::Map<String, Value>) -> Value {
                 "capacity": count(1 << 20, "The size in bytes. Default: 8 GiB."),
                 "bytes_per_second": count(1_000, "The rate at which a sync makes bytes durable. Default: 256 MiB a second."),
                 "read_page": time("The time to read 4096 bytes. Default: none."),
+                "sector_bytes": count(1, "The unit that a power loss keeps or loses as a whole: a power of two up to 65536. Default: 512."),
             })),
+            "clients": { "type": "object", "additionalProperties": client(), "description":
+                "The clients that have their own frontend, connections and route cache. Each key is the `client` of a step or the \
+                 `name` of a workload. All other clients share one frontend." },
             "store": object("Starts the nodes from stored data folders instead of empty disks.", json!({
                 "file": text("A .tar.gz with the data folders, relative to the scenario."),
                 "folder": text("The folder in the archive that holds n1, n2, .. or data1, data2, .. Default: its top."),
             })),
+        }),
+    )
+}
+
+fn client() -> Value {
+    object(
+        "One client, or each client of one workload.",
+        json!({
+            "beside": text("The client is on this node's side of every partition and isolation. `every node` spreads a workload's \
+                clients over the nodes. Default: a partition does not cut the client off."),
+            "within": time("The timeout of the client's statements. A client of a workload gives the statement up and continues. \
+                A step follows its `unknown`."),
+            "session_statements": count(1, "The client opens a new session after this many statements. Default: never."),
         }),
     )
 }
@@ -131,6 +148,10 @@ fn action(verb: &str) -> Value {
             target("Cuts the power of these nodes and erases one replica: of the named region, or a random one.")
         }
         "wipe_log" => target("Cuts the power of these nodes and erases their write-ahead log."),
+        "lose_log_end" => target(
+            "Cuts the power of these nodes and removes acknowledged entries from the end of their log. It removes only entries \
+             that a node holds as a follower and that all other replicas, at least two, have durably.",
+        ),
         "pause" => target("Suspends these nodes without killing them."),
         "resume" => target("Lets these paused nodes continue."),
         "slow" => target("Slows these nodes down with many short pauses."),
@@ -168,6 +189,20 @@ fn action(verb: &str) -> Value {
                 "late": time("The messages are not lost. They arrive this much later, after the sender has moved to another connection."),
                 "from": target("Only requests from these nodes match."),
                 "to": target("Only requests to these nodes match."),
+            }),
+        ),
+        "messages" => object(
+            "Loses, delays or repeats messages of several kinds or of all kinds.",
+            json!({
+                "effect": words("What happens to a request: it is lost, its answer is lost, it arrives after its connection broke, or \
+                    it succeeds and arrives again.", MessageEffect::WORDS),
+                "kinds": { "type": "array", "items": { "enum": request_kinds() }, "minItems": 1, "description":
+                    "The kinds of request. Default: all, except that `close`, `pin` and `unpin` are late or repeated only if listed. \
+                     `sql` is never repeated." },
+                "percent": percent(100, "The chance that a message is affected. Default: 100."),
+                "times": count(1, "The most messages of each kind that are affected. Default: 1."),
+                "delay": time("For `late` and `repeat`: the request arrives after this time, or when the faults are lifted."),
+                "for": time("No message is affected after this time. Default: the end."),
             }),
         ),
         "disk" => object(
@@ -214,6 +249,7 @@ fn load() -> Value {
             "ingest": text("Ingests each batch as a file with this name and a number, so that no batch is written twice."),
             "casts": names("COLUMN = \"TYPE\": reads a column of the file as this type, then casts it to the table's. This permits rounding."),
             "columns": names("COLUMN = \"NAME\": the name that a column of the table has in the file. \"\" says that the file lacks it."),
+            "content": text("The text of the file, written into the scenario. `file` then only names it."),
             "format": words("The format of the file. Default: by its first bytes and its extension.", Format::WORDS),
             "encoding": text("The encoding of a text file, like \"shift_jis\". Default: UTF-8, UTF-16 or Windows-1252, as detected."),
             "delimiter": text("The character between the fields of a CSV file. Default: a comma, semicolon, tab or bar, as the header shows."),
@@ -460,6 +496,10 @@ mod tests {
         assert_eq!(keys(&schema, "/$defs/step/properties/wait/properties"), taken::<raw::Wait>());
         assert_eq!(keys(&schema, "/$defs/step/properties/link/properties"), taken::<raw::Link>());
         assert_eq!(keys(&schema, "/$defs/step/properties/cut/properties"), taken::<raw::Cut>());
+        assert_eq!(keys(&schema, "/$defs/step/properties/messages/properties"), taken::<raw::Messages>());
+        assert_eq!(keys(&schema, "/properties/cluster/properties/disks/properties"), taken::<raw::Disks>());
+        let client = "/properties/cluster/properties/clients/additionalProperties/properties";
+        assert_eq!(keys(&schema, client), taken::<raw::Client>());
         assert_eq!(keys(&schema, "/$defs/step/properties/disk/properties"), taken::<raw::Disk>());
         assert_eq!(keys(&schema, "/$defs/step/properties/clock/properties"), taken::<raw::Clock>());
         assert_eq!(keys(&schema, "/properties/workload/items/properties"), taken::<raw::Workload>());

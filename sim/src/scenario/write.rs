@@ -9,7 +9,7 @@ use toml::{Table, Value};
 use super::condition::Test;
 use super::decode::MODIFIERS;
 use super::fault::Fault;
-use super::{Action, Cluster, DrawnRule, Expect, Scenario, Storm, Trigger, Workload, default_options};
+use super::{Action, DrawnRule, Expect, Scenario, Storm, Trigger, Workload, default_options};
 
 /// The budget of a scenario that names none.
 const USUAL_BUDGET: &str = "10m";
@@ -23,6 +23,8 @@ const DEFAULTS: &[(&str, &str, &str)] = &[
     ("wait", "within", "\"1m\""),
     ("link", "loss_percent", "0"),
     ("cut", "times", "1"),
+    ("messages", "times", "1"),
+    ("messages", "percent", "100"),
     ("disk", "files", "\"any\""),
     ("clock", "drift_ppm", "0"),
     ("on", "times", "1"),
@@ -54,7 +56,7 @@ pub fn text(scenario: &Scenario) -> Result<String, String> {
         head.push(entry("budget", &scenario.budget)?);
     }
     let goal: Vec<String> = scenario.goal.lines().map(|line| format!("# {line}").trim_end().to_string()).collect();
-    let mut sections = vec![section(&goal.join("\n"), head), section("[cluster]", cluster(&scenario.cluster)?)];
+    let mut sections = vec![section(&goal.join("\n"), head), section("[cluster]", cluster(scenario)?)];
     for step in &scenario.steps {
         sections.push(section("[[step]]", action(&step.action)?));
     }
@@ -71,8 +73,11 @@ pub fn text(scenario: &Scenario) -> Result<String, String> {
     Ok(sections.join("\n"))
 }
 
-fn cluster(cluster: &Cluster) -> Result<Entries, String> {
-    let (mut keys, usual) = (table(cluster)?, table(&default_options())?);
+fn cluster(scenario: &Scenario) -> Result<Entries, String> {
+    // A shrunk scenario may have lost all statements of a client.
+    let (mut cluster, names) = (scenario.cluster.clone(), super::clients::names(&scenario.steps, &scenario.workloads));
+    cluster.clients.retain(|name, _| names.contains(&name.as_str()));
+    let (mut keys, usual) = (table(&cluster)?, table(&default_options())?);
     if let Some(Value::Table(options)) = keys.get_mut("options") {
         options.retain(|name, value| usual.get(name) != Some(&*value));
     }

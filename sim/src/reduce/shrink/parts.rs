@@ -153,7 +153,7 @@ pub fn is_damage(fault: &Fault) -> bool {
 /// The verb that ends the fault, if the fault does not end by itself.
 fn ended_by(fault: &Fault) -> Option<&'static str> {
     let (lasts, end) = match fault {
-        Fault::PowerLoss(death) | Fault::Crash(death) => (death.restart_after, "restart"),
+        Fault::PowerLoss(death) | Fault::Crash(death) | Fault::LoseLogEnd(death) => (death.restart_after, "restart"),
         Fault::Wipe(death) | Fault::WipeLog(death) | Fault::WipeReplica(death) => (death.restart_after, "restart"),
         Fault::Pause(stay) => (stay.lasts, "resume"),
         Fault::Starve(stay) => (stay.lasts, "heal"),

@@ -8,7 +8,7 @@ use engine::event::Event;
 use super::names::{Names, disk_fault};
 use super::recorded::{Census, Recorded, each};
 use super::{Bar, Group, Kind, Mark, SLICES, Timeline, Tone, Track};
-use crate::run::cluster::CLIENTS;
+use crate::run::cluster::is_client;
 
 /// So many events of a kind are shown one by one: the last ones, for a run ends where it fails.
 const FEW: u64 = 1_000;
@@ -148,7 +148,7 @@ impl<'a> Drawing<'a> {
         if event.node == 0 {
             return (Owner::Run, if event.kind == "fault" { "faults" } else { "scenario" }.to_string());
         }
-        if event.node == CLIENTS.0 {
+        if is_client(engine::types::NodeId(event.node)) {
             return (Owner::Clients, event.field("client").or(family).unwrap_or("frontend").to_string());
         }
         // What a machine is in, down or cut off, stands beside the faults that do it.

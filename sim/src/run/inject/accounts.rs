@@ -39,14 +39,14 @@ impl Injector {
     /// The effects of all faults so far.
     pub fn effects(&self) -> BTreeMap<Did, u64> {
         let mut effects = self.shared().effects.clone();
-        let net = self.cluster.net().effects();
+        let (net, held) = (self.cluster.net().effects(), effects.get(&Did::FramesLate).copied().unwrap_or(0));
         let disks: Vec<_> = self.cluster.ids().into_iter().map(|node| self.cluster.disk(node).effects()).collect();
         effects.extend([
             (Did::ConnectionsCut, net.connections_cut + net.resets + net.given_up),
             (Did::ConnectionsForgotten, net.half_open),
             (Did::SegmentsHeld, net.segments_held),
             (Did::SegmentsSlowed, net.segments_slowed),
-            (Did::FramesLate, net.frames_late),
+            (Did::FramesLate, net.frames_late + held),
             (Did::Stalls, disks.iter().map(|disk| disk.stalls).sum()),
             (Did::IoErrors, disks.iter().map(|disk| disk.io_errors()).sum()),
             (Did::Rotted, disks.iter().map(|disk| disk.rotted).sum()),

@@ -95,6 +95,11 @@ impl Injector {
             Fault::Wipe(death) => self.wipe(reach, name, label, death, it).await,
             Fault::WipeReplica(death) => self.wipe_part(Part::Replica, reach, name, label, death, it).await,
             Fault::WipeLog(death) => self.wipe_part(Part::Log, reach, name, label, death, it).await,
+            Fault::LoseLogEnd(death) => self.lose_log_end(name, label, death, it).await,
+            Fault::Messages(fault) => {
+                self.disturb_messages(name, label, fault);
+                true
+            }
             Fault::TransferLeader { region, to, back_after } => {
                 let Some((id, leader, successor)) = self.handover(name, region, to.as_ref(), it) else { return false };
                 let asked = self.transfer(id, leader, successor).await;
@@ -204,6 +209,7 @@ impl Injector {
     }
 
     async fn send_statement(self, label: String, sql: String) -> Result<(), Failed> {
+        let sql = self.hub.state().with_job_id(&sql);
         let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
         let before = crate::run::refusal::Before::now(&self.clients);
         let refused = |err| before.failure(&self.clients, &sql, &err, format!("{label}: {sql}: {err}"));

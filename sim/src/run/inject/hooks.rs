@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use super::{History, Injection, Injector, rule_label};
 use crate::disk::{Class, Fate, Moment, Op, Site};
 use crate::net::{Frame, FrameFate};
-use crate::run::cluster::CLIENTS;
+use crate::run::cluster::{CLIENTS, is_client};
 use crate::run::hub::{Hub, It, Strike};
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::{Death, Fault};
@@ -184,7 +184,7 @@ impl Injector {
 
     /// Decides the fate of a frame, and asks to be called again when the frame has left.
     fn at_send(&self, frame: &Frame) -> FrameFate {
-        if frame.from != CLIENTS {
+        if !is_client(frame.from) {
             self.hub.sending(frame).into_iter().for_each(|fired| self.fire_and_halt(fired));
             let when = if frame.sent { "after" } else { "before" };
             let side = if frame.answer { "answer" } else { "request" };
@@ -227,7 +227,7 @@ impl Injector {
         if !self.branches.needs_points() || self.shared().calm {
             return halted;
         }
-        for (number, fault) in self.branches.pass_point(node, what) {
+        for (number, fault) in self.branches.pass_point(node, what, || self.scene(node, region)) {
             let injection = Injection::of_branch(number, &fault, It { node: Some(node), region });
             let (Fault::PowerLoss(death) | Fault::Crash(death)) = &fault else {
                 self.defer(Deferred::Inject(Box::new(injection)));

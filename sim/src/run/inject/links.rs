@@ -143,6 +143,7 @@ impl Injector {
     }
 
     pub(super) fn obstruct(&self, a: &[NodeId], b: &[NodeId], direction: Direction) -> Obstacle {
+        let (a, b) = (&self.cluster.with_their_clients(a), &self.cluster.with_their_clients(b));
         match direction {
             Direction::Both => self.cluster.net().partition(a, b),
             Direction::Out => self.cluster.net().partition_one_way(a, b),
@@ -150,9 +151,11 @@ impl Injector {
         }
     }
 
-    /// All other nodes, and the clients.
+    /// All other nodes, and the clients that are not beside this one.
     pub(super) fn others(&self, node: NodeId) -> Vec<NodeId> {
-        self.cluster.ids().into_iter().chain([CLIENTS]).filter(|other| *other != node).collect()
+        let others: Vec<NodeId> =
+            self.cluster.ids().into_iter().chain([CLIENTS]).filter(|other| *other != node).collect();
+        self.cluster.with_their_clients(&others)
     }
 
     /// Keeps the obstacles until they are lifted. Returns their numbers.

@@ -8,11 +8,14 @@
 //! | `accounts`, `history` | what it did, for the report |
 
 mod accounts;
+mod activity;
 mod apply;
 mod disks;
 mod history;
 mod hooks;
 mod links;
+mod log_end;
+mod messages;
 mod processes;
 mod schedule;
 mod targets;
@@ -139,7 +142,9 @@ impl Injection {
 
     fn cuts_power(&self) -> bool {
         match &self.fault {
-            Fault::PowerLoss(_) | Fault::Wipe(_) | Fault::WipeReplica(_) | Fault::WipeLog(_) => true,
+            Fault::PowerLoss(_) | Fault::Wipe(_) | Fault::WipeReplica(_) | Fault::WipeLog(_) | Fault::LoseLogEnd(_) => {
+                true
+            }
             Fault::Disk(disk) => matches!(disk.effect, DiskEffect::PowerLossBefore | DiskEffect::PowerLossAfter),
             _ => false,
         }
@@ -213,8 +218,11 @@ impl Injector {
             if injection.cuts_power() {
                 self.name_power_loss(node);
             }
-            if let Fault::PowerLoss(death) | Fault::Crash(death) | Fault::WipeReplica(death) | Fault::WipeLog(death) =
-                fault
+            if let Fault::PowerLoss(death)
+            | Fault::Crash(death)
+            | Fault::WipeReplica(death)
+            | Fault::WipeLog(death)
+            | Fault::LoseLogEnd(death) = fault
                 && death.restart_after.is_none()
             {
                 self.shared().spared.insert(node);
@@ -249,6 +257,7 @@ impl Injector {
         };
         placed.into_iter().for_each(|number| self.lift(number));
         self.cluster.net().calm();
+        self.cluster.tap().clear();
         self.hub.strike_at_once_by(None);
         for node in self.cluster.ids() {
             self.cluster.disk(node).calm();

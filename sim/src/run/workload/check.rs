@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use engine::frontend::Output;
 
-use super::{Client, PATIENCE, unfit};
+use super::{Client, unfit};
 use crate::run::clients::as_text;
 use crate::run::steps::Failed;
 use crate::scenario::period::Period;
@@ -20,7 +20,8 @@ pub(super) async fn run(client: Client, query: &str, staleness: Option<Period>, 
     for op in 1..=ops {
         client.turn().await;
         let rows = loop {
-            match client.clients.execute(&client.name, query, PATIENCE).await {
+            match client.clients.execute(&client.name, query, client.within()).await {
+                output if client.gives_up(&output) => break Vec::new(),
                 Ok(Output::Rows { batches, .. }) => {
                     break as_text(&batches).map_err(|err| unfit(format!("{query}: {err}")))?;
                 }

@@ -27,8 +27,8 @@ pub(super) async fn run(client: Client, table: &str, column: &str, rows: u64, op
         let Some(key) = client.draws.pick(format!("op{op}/key"), &keys).cloned() else { continue };
         let condition = condition(&table, &key);
         let sql = format!("UPDATE {} SET {column} = {column} + 1 WHERE {condition}", quoted(&table.name));
-        let output = client.clients.execute(&client.name, &sql, PATIENCE).await;
-        client.affected(op, 1, output)?;
+        let output = client.clients.execute(&client.name, &sql, client.within()).await;
+        client.finished(op, 1, output)?;
     }
     Ok(())
 }

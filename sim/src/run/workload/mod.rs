@@ -1,5 +1,6 @@
 //! Clients beside the steps. What they write is a function of the plan and not of the seed's timing: each owns its keys,
-//! has one statement open at a time, and resends it until it is answered. So the end is the same for every seed.
+//! has one statement open at a time, and resends it until it is answered. So the end is the same for every seed, unless
+//! the scenario gives the clients a deadline.
 //!
 //! A kind of workload is a file here: what its clients say, and what the answers must be. What is wrong in an answer ends
 //! the run at once, as the finding of the oracle of clients.
@@ -29,7 +30,7 @@ use crate::draw::Draws;
 use crate::oracle::{ClientOracle, Violation};
 use crate::outcome::Outcome;
 use crate::plan::PlannedWorkload;
-use crate::run::steps::{Beside, Failed, failed};
+use crate::run::steps::{Beside, Failed, failed, has_timed_out};
 use crate::scenario::{Mix, WorkloadKind};
 
 /// A statement that is not answered within this time ends the run.
@@ -166,6 +167,28 @@ impl Client {
         let count = rows.num_rows() as u64;
         let inserted = self.clients.insert(&self.name, table, rows, None, PATIENCE).await;
         self.affected(op, count, inserted.map(Output::Affected))
+    }
+
+    /// The deadline of its operations.
+    fn within(&self) -> Duration {
+        self.clients.deadline(&self.name).unwrap_or(PATIENCE)
+    }
+
+    /// Whether it continues without an answer. Only a client with a deadline of its own does.
+    fn gives_up<T>(&self, answer: &Result<T>) -> bool {
+        answer.as_ref().is_err_and(has_timed_out) && self.clients.deadline(&self.name).is_some()
+    }
+
+    /// As [`Client::insert`], within its deadline. False: it gave up.
+    async fn try_insert(&self, op: u64, table: &TableDef, rows: RecordBatch) -> Result<bool, Failed> {
+        let count = rows.num_rows() as u64;
+        let inserted = self.clients.insert(&self.name, table, rows, None, self.within()).await;
+        self.finished(op, count, inserted.map(Output::Affected))
+    }
+
+    /// As [`Client::affected`]. False: it gave up, and must not use these rows again.
+    fn finished(&self, op: u64, rows: u64, output: Result<Output>) -> Result<bool, Failed> {
+        if self.gives_up(&output) { Ok(false) } else { self.affected(op, rows, output).map(|()| true) }
     }
 
     /// A statement about `rows` rows that nobody else changes.

@@ -8,7 +8,7 @@ use engine::meta::catalog::TableDef;
 use engine::types::{Column, ColumnType, Key};
 
 use super::rows::{Cells, batch_of, condition, field_cell, key_cell, key_of, key_values, literal};
-use super::{Client, PATIENCE, Verb, unfit};
+use super::{Client, Verb, unfit};
 use crate::oracle::model::{Row, row};
 use crate::run::clients::{as_rows, keyed, quoted};
 use crate::run::steps::Failed;
@@ -67,8 +67,9 @@ impl Mutate {
             Verb::Insert => {
                 self.keys += 1;
                 let row = new_row(client, table, self.keys, op);
-                client.insert(op, table, batch_of(table, &row)).await?;
-                self.held.push(row);
+                if client.try_insert(op, table, batch_of(table, &row)).await? {
+                    self.held.push(row);
+                }
             }
             Verb::Update => {
                 let value = field_cell(table.schema.columns()[column].column_type, client.of_all * 1_000_000 + op);
@@ -77,20 +78,22 @@ impl Mutate {
                 let name = quoted(&table.schema.columns()[column].name);
                 let condition = condition(table, &key_values(table, &cells));
                 let sql = format!("UPDATE {} SET {name} = {} WHERE {condition}", quoted(&table.name), literal(&value));
-                let output = client.clients.execute(&client.name, &sql, PATIENCE).await;
+                let output = client.clients.execute(&client.name, &sql, client.within()).await;
                 let answer = output.as_ref().map(|_| ()).map_err(Clone::clone);
                 client.clients.told(table, &key_of(table, &cells), Some(&row(&table.schema, cells.clone())), &answer);
-                client.affected(op, 1, output)?;
-                self.held[at] = cells;
+                match client.finished(op, 1, output)? {
+                    true => self.held[at] = cells,
+                    false => drop(self.held.swap_remove(at)),
+                }
             }
             Verb::Delete => {
                 let row = self.held.swap_remove(at);
                 let condition = condition(table, &key_values(table, &row));
                 let sql = format!("DELETE FROM {} WHERE {condition}", quoted(&table.name));
-                let output = client.clients.execute(&client.name, &sql, PATIENCE).await;
+                let output = client.clients.execute(&client.name, &sql, client.within()).await;
                 let answer = output.as_ref().map(|_| ()).map_err(Clone::clone);
                 client.clients.told(table, &key_of(table, &row), None, &answer);
-                client.affected(op, 1, output)?;
+                client.finished(op, 1, output)?;
             }
             Verb::Read => {
                 let row = self.held[at].clone();
@@ -98,7 +101,10 @@ impl Mutate {
                 let condition = condition(table, &key_values(table, &row));
                 let sql = format!("SELECT * FROM {} WHERE {condition}", quoted(&table.name));
                 let floor = client.clients.floor(table, &key, self.staleness);
-                let output = client.clients.execute(&client.name, &sql, PATIENCE).await;
+                let output = client.clients.execute(&client.name, &sql, client.within()).await;
+                if client.gives_up(&output) {
+                    return Ok(());
+                }
                 let Output::Rows { batches, .. } = output.map_err(|err| client.failed(op, &err))? else {
                     return Err(client.failed(op, &Error::Stopped));
                 };

@@ -15,7 +15,7 @@ use engine::frontend::Output;
 use engine::meta::catalog::{PartitionRule, TableDef};
 use engine::types::ColumnType;
 
-use super::{Client, PATIENCE, Verb, unfit};
+use super::{Client, Verb, unfit};
 use crate::run::clients::{as_rows, keyed};
 use crate::run::steps::Failed;
 use crate::scenario::Mix;
@@ -83,16 +83,18 @@ impl Teller {
                     "UPDATE {} SET amount = CASE WHEN account = {from} THEN -{amount} ELSE {amount} END WHERE transfer = '{name}'",
                     table.name
                 );
-                let output = client.clients.execute(&client.name, &sql, PATIENCE).await;
+                let output = client.clients.execute(&client.name, &sql, client.within()).await;
                 self.told(name, corrected, &output, true)?;
-                client.affected(op, 2, output)?;
-                self.made.insert(name.clone(), corrected);
+                match client.finished(op, 2, output)? {
+                    true => self.made.insert(name.clone(), corrected),
+                    false => self.made.remove(name),
+                };
             }
             (Verb::Delete, Some(name)) => {
                 let sql = format!("DELETE FROM {} WHERE transfer = '{name}'", table.name);
-                let output = client.clients.execute(&client.name, &sql, PATIENCE).await;
+                let output = client.clients.execute(&client.name, &sql, client.within()).await;
                 self.told(name, self.made[name], &output, false)?;
-                client.affected(op, 2, output)?;
+                client.finished(op, 2, output)?;
                 self.made.remove(name);
             }
             // Without a transfer of its own it can only make one.
@@ -101,8 +103,9 @@ impl Teller {
                 let from = client.draws.range(format!("op{op}/from"), 0..ACCOUNTS);
                 let to = (from + client.draws.range(format!("op{op}/to"), 1..ACCOUNTS)) % ACCOUNTS;
                 let transfer = Transfer { from, to, amount };
-                client.insert(op, table, sides(table, &name, transfer)?).await?;
-                self.made.insert(name, transfer);
+                if client.try_insert(op, table, sides(table, &name, transfer)?).await? {
+                    self.made.insert(name, transfer);
+                }
             }
         }
         Ok(())

@@ -1,12 +1,15 @@
 //! What clients do beside the steps.
 
+use std::collections::BTreeMap;
+
 use toml::Spanned;
 
+use super::super::clients::{Client, Clients, names};
 use super::super::dry_run::Task;
 use super::super::position::one_of;
 use super::super::raw::{self, Number};
-use super::super::target::table_name;
-use super::super::{Mix, Workload, WorkloadKind};
+use super::super::target::{Target, table_name};
+use super::super::{Mix, Step, Workload, WorkloadKind};
 use super::{Decoder, MANY, place, text_place, text_span};
 
 /// What clients beside the steps can do.
@@ -92,6 +95,42 @@ impl Decoder<'_> {
             _ => WorkloadKind::Increment { table: table?, column: raw.column?.into_inner(), rows },
         };
         Some(Workload { name, kind, clients, ops: ops?, load_percent, data: raw.data.map(Spanned::into_inner) })
+    }
+
+    pub(super) fn clients(
+        &mut self,
+        raw: BTreeMap<Spanned<String>, raw::Client>,
+        steps: &[Step],
+        workloads: &[Workload],
+    ) -> Clients {
+        // A step or a workload with a mistake is missing, and so is its client.
+        let names = self.source.is_right().then(|| names(steps, workloads));
+        let mut clients = Clients::new();
+        for (name, raw) in raw {
+            if let Some(names) = names.as_ref().filter(|names| !names.contains(&name.get_ref().as_str())) {
+                let message = one_of("the name of a step's client or of a workload", name.get_ref(), names);
+                self.source.wrong(name.span(), message);
+            }
+            let beside = self.target(&raw.beside);
+            if let Some(other) = beside.as_ref().filter(|beside| !matches!(beside, Target::Node(_) | Target::EveryNode))
+            {
+                let message = format!("expected a node like \"n1\" or \"every node\", found \"{other}\"");
+                self.source.wrong(text_span(&raw.beside), message);
+            }
+            let needs_every_answer = workloads.iter().any(|workload| {
+                use WorkloadKind::{Ddl, Metrics, Nexmark};
+                workload.name == *name.get_ref() && matches!(workload.kind, Ddl { .. } | Metrics { .. } | Nexmark)
+            });
+            if let Some(at) = text_place(&raw.within).filter(|_| needs_every_answer) {
+                let message = "the clients of this workload cannot give up a statement; `within` applies to mutate, \
+                    increment, transfer and check";
+                self.source.wrong(at, message);
+            }
+            let within = self.parsed(&raw.within);
+            let session_statements = self.number(&raw.session_statements, 1, MANY);
+            clients.insert(name.into_inner(), Client { beside, within, session_statements });
+        }
+        clients
     }
 
     fn mix(&mut self, raw: Spanned<raw::Mix>) -> Option<Mix> {

@@ -35,6 +35,7 @@ impl Decoder<'_> {
             "wipe" => Fault::Wipe(self.death(&raw.wipe, &raw)?),
             "wipe_replica" => Fault::WipeReplica(self.death(&raw.wipe_replica, &raw)?),
             "wipe_log" => Fault::WipeLog(self.death(&raw.wipe_log, &raw)?),
+            "lose_log_end" => Fault::LoseLogEnd(self.death(&raw.lose_log_end, &raw)?),
             "transfer_leader" => {
                 let region: Regions = self.parsed(&raw.transfer_leader)?;
                 if region == Regions::One(Region::It) && !self.in_rule {
@@ -85,6 +86,7 @@ impl Decoder<'_> {
                 Fault::Heal
             }
             "cut" => return self.cut(raw.cut?),
+            "messages" => return self.messages(raw.messages?),
             "disk" => return self.disk(raw.disk?),
             "clock" => {
                 let clock = raw.clock?;

@@ -19,7 +19,7 @@ use super::{Decoder, MANY, place, text_span};
 const REPLAYED_TWICE_MAX: usize = 10_000;
 
 /// The words that say what a step does.
-pub(in crate::scenario) const VERBS: &[&str] = &[
+pub(crate) const VERBS: &[&str] = &[
     "sql",
     "load",
     "join",
@@ -34,6 +34,7 @@ pub(in crate::scenario) const VERBS: &[&str] = &[
     "wipe",
     "wipe_replica",
     "wipe_log",
+    "lose_log_end",
     "pause",
     "resume",
     "slow",
@@ -47,6 +48,7 @@ pub(in crate::scenario) const VERBS: &[&str] = &[
     "half_open",
     "heal",
     "cut",
+    "messages",
     "disk",
     "clock",
     "option",
@@ -64,7 +66,7 @@ pub(in crate::scenario) const MODIFIERS: &[(&str, &[&str])] = &[
     ("unknown", &["sql", "load"]),
     ("start", &["sql", "load"]),
     ("steps", &["repeat"]),
-    ("restart_after", &["power_loss", "crash", "wipe", "wipe_replica", "wipe_log"]),
+    ("restart_after", &["power_loss", "crash", "wipe", "wipe_replica", "wipe_log", "lose_log_end"]),
     ("times", &["crash_loop"]),
     ("every", &["crash_loop"]),
     ("percent", &["slow"]),
@@ -289,6 +291,7 @@ fn set_verbs(raw: &raw::Step) -> [Option<Range<usize>>; VERBS.len()] {
         place(&raw.wipe),
         place(&raw.wipe_replica),
         place(&raw.wipe_log),
+        place(&raw.lose_log_end),
         place(&raw.pause),
         place(&raw.resume),
         place(&raw.slow),
@@ -302,6 +305,7 @@ fn set_verbs(raw: &raw::Step) -> [Option<Range<usize>>; VERBS.len()] {
         place(&raw.half_open),
         place(&raw.heal),
         place(&raw.cut),
+        place(&raw.messages),
         place(&raw.disk),
         place(&raw.clock),
         place(&raw.option),

@@ -1,0 +1,120 @@
+//! `[cluster.clients]`: the clients that have a frontend of their own.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::period::Period;
+use super::target::Target;
+use super::{Action, Step, Workload};
+
+/// The client of the steps that name none.
+pub const STEPS: &str = "steps";
+
+/// The settings by the name of a step's client or of a workload.
+pub type Clients = BTreeMap<String, Client>;
+
+/// A client with its own frontend, connections and route cache.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Client {
+    /// The node on whose side of a partition it is. `every node` spreads a workload's clients over the nodes.
+    pub beside: Option<Target>,
+    /// The deadline of its statements.
+    pub within: Option<Period>,
+    /// It opens a new session after this many statements.
+    pub session_statements: Option<u64>,
+}
+
+impl Client {
+    /// The number of the node that the client called `name` is beside, in a cluster of `nodes`.
+    pub fn node(&self, name: &str, nodes: u32) -> Option<u32> {
+        match self.beside.as_ref()? {
+            Target::EveryNode => Some(member(name).map_or(0, |(_, number)| number.saturating_sub(1)) % nodes + 1),
+            other => other.node(),
+        }
+    }
+}
+
+/// The settings of the client called `name`: its own, or those of its workload.
+pub fn settings<'a>(clients: &'a Clients, name: &str) -> Option<&'a Client> {
+    clients.get(name).or_else(|| clients.get(member(name)?.0))
+}
+
+/// The names that settings can apply to, sorted.
+pub(super) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a str> {
+    let mut found: Vec<&str> = workloads.iter().map(|workload| workload.name.as_str()).collect();
+    for step in steps {
+        let client = match &step.action {
+            Action::Sql(statement) => &statement.client,
+            Action::Load(load) => &load.client,
+            Action::Repeat { steps, .. } => {
+                found.extend(names(steps, &[]));
+                continue;
+            }
+            _ => continue,
+        };
+        let client = client.as_deref().unwrap_or(STEPS);
+        found.push(client);
+        found.extend(member(client).map(|(workload, _)| workload));
+    }
+    found.sort_unstable();
+    found.dedup();
+    found
+}
+
+/// The clients of a workload are called `WORKLOAD/1`, `WORKLOAD/2` and so on.
+fn member(name: &str) -> Option<(&str, u32)> {
+    let (workload, number) = name.rsplit_once('/')?;
+    Some((workload, number.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::scenario::{parse, write};
+
+    fn text(clients: &str, step: &str) -> String {
+        format!(
+            "# A goal.\ntitle = \"x\"\ncluster = {{ clients = {{ {clients} }} }}\n\
+             step = [{{ sql = \"CREATE TABLE t (k INT PRIMARY KEY)\", client = \"a\" }}, {step}]\n\
+             workload = [{{ name = \"w\", kind = \"ddl\", table = \"d\", ops = 1 }}]\n\
+             expect = {{ happened = [\"NodeStarted\"] }}"
+        )
+    }
+
+    #[test]
+    fn the_clients_of_a_workload_are_spread_over_the_nodes() {
+        let spread = Client { beside: Some(Target::EveryNode), ..Client::default() };
+        let clients = Clients::from([("w".to_string(), spread)]);
+        let node = |name| settings(&clients, name).and_then(|client| client.node(name, 3));
+        assert_eq!(["w/1", "w/3", "w/4", "w", "v/1"].map(node), [Some(1), Some(3), Some(1), Some(1), None]);
+    }
+
+    #[test]
+    fn mistakes_in_clients_and_message_faults_are_named() {
+        for (clients, step, hint) in [
+            ("b = {}", "", "the name of a step's client or of a workload"),
+            ("a = { beside = \"n4\" }", "", "a node up to n3"),
+            ("a = { beside = \"meta leader\" }", "", "or \"every node\""),
+            ("a = { session_statements = 0 }", "", "a number from 1"),
+            ("w = { within = \"1s\" }", "", "cannot give up"),
+            ("", "{ messages = { effect = \"late\" } }", "expected `delay`"),
+            ("", "{ messages = { effect = \"lose\", delay = \"1s\" } }", "`delay` applies to"),
+            ("", "{ messages = { effect = \"lose\", kinds = [] } }", "at least one kind"),
+            ("", "{ messages = { effect = \"repeat\", kinds = [\"sql\"], delay = \"1s\" } }", "cannot be repeated"),
+        ] {
+            let problems = parse(&text(clients, step), "x", "x", Path::new(".")).unwrap_err().to_string();
+            assert!(problems.contains(hint), "{clients}{step}: {problems}");
+        }
+    }
+
+    #[test]
+    fn a_client_without_statements_is_not_written() {
+        let mut scenario = parse(&text("a = {}, w = { beside = \"n2\" }", ""), "x", "x", Path::new(".")).unwrap();
+        scenario.workloads.clear();
+        assert!(write::text(&scenario).unwrap().contains("clients = { a = {} }\n"));
+    }
+}
