@@ -117,6 +117,30 @@ jobs:
             parts/**/shrunk.toml
           if-no-files-found: ignore
 
+  # Divides its time over the scenarios, both generators and exploration. The run's number gives it new seeds every night.
+  hunt:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2]
+    steps:
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: sweep
+      - run: |
+          cargo sim hunt --for 2h --seed "$GITHUB_RUN_NUMBER" --shard ${{ matrix.shard }}/2 --shrink-for 15m \
+            --format github --junit hunt/report.xml --out hunt
+      - uses: actions/upload-artifact@v7
+        if: always()
+        with:
+          name: hunt-${{ matrix.shard }}
+          path: hunt
+          if-no-files-found: ignore
+
   # Damage that is more than replicas can repair: much is refused then, and nothing may be wrong.
   unbounded:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -202,6 +202,10 @@ fn found_again(mut summary: Summary, run: &Path) -> Summary {
         done.replay = recalled(&done.replay);
         let name = done.directory.as_deref().and_then(Path::file_name);
         done.directory = name.map(|name| run.join(name)).filter(|path| path.is_dir());
+        // The plan of an exploration is only in its directory.
+        if let Some(directory) = done.directory.as_deref().filter(|_| !done.replay.contains(" --seed ")) {
+            done.replay = crate::text::command(&["replay", &crate::text::near(directory)]);
+        }
     }
     for totals in summary.scenarios.values_mut() {
         for example in totals.examples.values_mut().chain(&mut totals.vacuous_pinned) {

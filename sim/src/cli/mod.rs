@@ -3,8 +3,10 @@
 mod check;
 mod diff;
 mod doctor;
+mod explore;
 mod fuzz;
 mod help;
+mod hunt;
 mod init;
 mod merge;
 mod planted;
@@ -12,6 +14,7 @@ mod reduce;
 mod replay;
 mod review;
 mod run;
+mod search;
 mod show;
 mod shrink;
 mod snapshots;
@@ -67,6 +70,10 @@ enum Command {
     Review(review::Review),
     /// Run generated scenarios: each seed generates another one.
     Fuzz(fuzz::Fuzz),
+    /// Crash a node, cut its power and move a leader at every point of a scenario's fills.
+    Explore(explore::Explore),
+    /// Search for bugs for a given time with scenarios, generated runs and exploration, and shrink what fails.
+    Hunt(hunt::Hunt),
     /// Run one seed again, and record everything.
     Replay(replay::Replay),
     /// Show what failed in an earlier run, and how to replay it.
@@ -113,7 +120,7 @@ struct Work {
     /// Format of the standard output.
     #[arg(long, value_enum, default_value_t = Format::Human)]
     format: Format,
-    /// List every scenario, and the counts of oracles, effects, marks and cells. index.html always has them.
+    /// List every scenario, the counts of oracles, effects, marks and cells, and the gaps in coverage. index.html always has them.
     #[arg(long, short)]
     verbose: bool,
     /// Real time after which a worker is killed.
@@ -187,6 +194,8 @@ pub fn main() -> ExitCode {
         Command::Run(run) => run.run(),
         Command::Review(review) => review.run(),
         Command::Fuzz(fuzz) => fuzz.run(),
+        Command::Explore(explore) => explore.run(),
+        Command::Hunt(hunt) => hunt.run(),
         Command::Replay(replay) if replay.bisects() => return ExitCode::from(replay.bisect()),
         Command::Replay(replay) => replay.run(),
         Command::Show(show) => show.run(),

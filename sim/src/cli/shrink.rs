@@ -60,6 +60,11 @@ impl Shrink {
 }
 
 impl AfterSweep {
+    /// Shrinks each failure for this time.
+    pub(super) fn each_for(time: Period) -> AfterSweep {
+        AfterSweep { shrink: true, shrink_for: time }
+    }
+
     /// Shrinks the failures of `summary`, if that is asked for. One that cannot be shrunk does not change the exit code.
     pub(super) fn run(&self, sweep: &Sweep<'_>, summary: &Summary, format: Format, stop: &Arc<AtomicBool>) {
         let tell = |line: String| if format == Format::Json { note(line) } else { say(line) };
@@ -94,7 +99,12 @@ fn shrink_to(
 ) -> Ended {
     tell(format!("shrinking {} with seed {}: {}", kept.repro.scenario, kept.repro.seed, kept.signature()));
     // A generated scenario lies in the run directory, wherever that was copied to.
-    let sources = [kept.directory.join(crate::fuzz::FILE), project.root.join(&kept.repro.source)];
+    let sources = [
+        kept.directory.join(
+            crate::fuzz::Generator::named(&kept.repro.scenario).map_or(crate::fuzz::FILE, crate::fuzz::Generator::file),
+        ),
+        project.root.join(&kept.repro.source),
+    ];
     let source = sources.iter().find_map(|source| crate::scenario::read_quickly(source, &kept.repro.source).ok());
     let shrunk = shrink(kept, source.as_ref(), trials, time.duration(), file);
     trials.finish();

@@ -1,5 +1,6 @@
 //! The faults that a run injected and the points that it passed, as its report lists them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -39,6 +40,9 @@ pub struct InjectedFault {
     pub events_after: u64,
     /// The nodes that its targets resolved to. For a transfer, the leader and then its successor.
     pub victims: Vec<u64>,
+    /// The [states](super::victim::VictimState) that at least one victim was in, by name.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub victim_states: BTreeSet<String>,
     /// The region of a transfer, or of the event that fired the rule: `t1/0`.
     pub region: Option<String>,
     /// False if it found no target or was muted.
@@ -79,6 +83,20 @@ pub struct Point {
     pub node: u64,
     /// What the node does there, such as `before fsync of log segment`.
     pub what: String,
+    /// Its circumstances.
+    #[serde(default)]
+    pub scene: Scene,
+}
+
+/// The circumstances of a point.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scene {
+    /// The [states](super::victim::VictimState) of the node, by name.
+    pub states: Vec<String>,
+    /// Whether a view or an index is being created or filled.
+    pub in_fill: bool,
+    /// The regions whose leadership can move there, as a scenario names them.
+    pub regions: Vec<String>,
 }
 
 impl fmt::Display for Source {
@@ -132,7 +150,7 @@ impl fmt::Display for InjectedFault {
 
 impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Point { number, at_us, node, what } = self;
+        let Point { number, at_us, node, what, .. } = self;
         write!(f, "{number} {}.{:06} n{node} {what}", at_us / 1_000_000, at_us % 1_000_000)
     }
 }

@@ -3,6 +3,7 @@
 pub mod curve;
 pub mod injected;
 pub mod report;
+pub mod victim;
 
 use std::fmt;
 use std::str::FromStr;

@@ -170,7 +170,15 @@ impl RunDirectory {
 
     /// Where a seed's files go; it is made, and is empty.
     pub fn seed(&self, scenario: &str, seed: u64) -> Result<PathBuf, String> {
-        let path = self.place(scenario, seed);
+        self.variant(scenario, seed, None)
+    }
+
+    /// As [`RunDirectory::seed`], for one of several plans of that seed.
+    pub fn variant(&self, scenario: &str, seed: u64, variant: Option<&str>) -> Result<PathBuf, String> {
+        let path = match variant {
+            Some(variant) => self.path.join(format!("{scenario}@{seed}-{variant}")),
+            None => self.place(scenario, seed),
+        };
         if path.join(REPRO).is_file() {
             fs::remove_dir_all(&path).map_err(|err| format!("{} cannot be removed: {err}", path.display()))?;
         }

@@ -107,6 +107,7 @@ pub(super) mod tests {
             events_before: 0,
             events_after: 0,
             victims: vec![2],
+            victim_states: Default::default(),
             region: Some("t1/0".into()),
             hit: true,
             muted: false,

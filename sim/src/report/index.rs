@@ -17,8 +17,8 @@ const PAGE: &str = include_str!("index.html");
 /// What stands in the page where the sweep goes.
 const HERE: &str = "{{sweep}}";
 
-/// Where the timelines are, by scenario and seed.
-type Timelines = BTreeMap<String, BTreeMap<u64, PathBuf>>;
+/// Where the timelines are, by scenario and by the rest of the directory's name: the seed, and the faults of an exploration.
+type Timelines = BTreeMap<String, BTreeMap<String, PathBuf>>;
 
 /// Writes the page of a sweep to `page`. Its files are in the run directories `parts`.
 pub fn write(page: &Path, parts: &[&Path], run: &RunFile, summary: &Summary, wall_ms: u64) -> Result<(), String> {
@@ -34,11 +34,11 @@ fn timelines(page: &Path, parts: &[&Path]) -> Timelines {
     for entry in parts.iter().flat_map(fs::read_dir).flatten().flatten() {
         let name = entry.file_name();
         let Some((scenario, seed)) = name.to_str().and_then(|name| name.rsplit_once('@')) else { continue };
-        if let Ok(seed) = seed.parse()
+        if seed.starts_with(|c: char| c.is_ascii_digit())
             && let Ok(timeline) = fs::canonicalize(entry.path().join(TIMELINE))
         {
             let link = timeline.strip_prefix(&folder).map(Path::to_path_buf).unwrap_or(timeline);
-            found.entry(scenario.to_string()).or_default().insert(seed, link);
+            found.entry(scenario.to_string()).or_default().insert(seed.to_string(), link);
         }
     }
     found
@@ -48,12 +48,14 @@ fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -
     let failure = |(done, count): &(Done, u64)| {
         let report = &done.report;
         let failure = report.failure.clone().unwrap_or_default();
+        let name = done.directory.as_deref().and_then(|directory| directory.file_name()?.to_str()?.rsplit_once('@'));
         json!({
             "outcome": report.outcome,
             "signature": report.signature,
             "what": failure.what,
             "scenario": done.scenario,
             "seed": done.seed,
+            "run": name.map(|(_, run)| run),
             "cell": done.cell,
             "at_ms": failure.at_ms,
             "count": count,
@@ -86,6 +88,8 @@ fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -
         "marks": summary.marks,
         "oracles": summary.oracles,
         "effects": summary.effects,
+        "coverage": summary.coverage.json(),
+        "search": super::search::lines(&summary.explored, &summary.hunted),
         "timelines": timelines,
     })
 }

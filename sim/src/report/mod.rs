@@ -1,6 +1,7 @@
 //! What people and machines get to read.
 
 pub mod annotations;
+pub mod coverage;
 pub mod diff;
 pub mod directory;
 pub mod events;
@@ -11,6 +12,7 @@ pub mod markdown;
 pub mod policy;
 pub mod progress;
 pub mod screen;
+pub mod search;
 pub mod snapshot;
 pub mod summary;
 pub mod text;

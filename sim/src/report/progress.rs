@@ -55,6 +55,14 @@ impl Progress {
         let _ = writeln!(std::io::stderr(), "{done}{total} seeds, {rate:.1}/s{left}, {failed} failed");
     }
 
+    /// Calls `print` while the bar is hidden.
+    pub fn suspend(&self, print: impl FnOnce()) {
+        match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
+    }
+
     /// Takes the bar off the screen.
     pub fn finish(&self) {
         if let Some(bar) = &self.bar {

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::coverage::Coverage;
 use super::policy::{Finding, Policy};
+use super::search::{self, Explored, Hunted};
 use super::text::FailureScreen;
 use crate::fuzz;
 use crate::outcome::Outcome;
@@ -52,6 +54,12 @@ pub struct Summary {
     pub exemptions: BTreeMap<(String, String), Exemption>,
     /// What faults did.
     pub effects: BTreeMap<String, u64>,
+    /// Faults by state of the victim, and the features that met.
+    pub coverage: Coverage,
+    /// The totals of an exploration, by depth.
+    pub explored: Vec<Explored>,
+    /// The totals of a hunt, by source.
+    pub hunted: BTreeMap<String, Hunted>,
     /// Virtual time.
     pub virtual_ms: u64,
     /// Time of processor.
@@ -173,6 +181,12 @@ struct SummaryLine<'a> {
     command: &'a str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     findings: Vec<Finding>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    coverage: Option<serde_json::Value>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    explored: Vec<Explored>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    hunted: &'a BTreeMap<String, Hunted>,
 }
 
 impl Done {
@@ -239,6 +253,7 @@ impl Summary {
         add(&mut self.marks, &report.marks);
         add(&mut self.oracles, &report.oracles);
         add(&mut self.effects, &report.effects);
+        self.coverage.add(report);
         for (oracle, exempted) in &report.exempted {
             let key = (done.scenario.clone(), oracle.clone());
             let sum = self.exemptions.entry(key).or_default();
@@ -270,6 +285,10 @@ impl Summary {
         add(&mut self.marks, &other.marks);
         add(&mut self.oracles, &other.oracles);
         add(&mut self.effects, &other.effects);
+        self.coverage.merge(other.coverage);
+        self.explored.resize(self.explored.len().max(other.explored.len()), Explored::default());
+        self.explored.iter_mut().zip(other.explored).for_each(|(own, part)| own.merge(part));
+        other.hunted.into_iter().for_each(|(source, part)| self.hunted.entry(source).or_default().merge(part));
         for (key, Exemption { reason, seeds, needed }) in other.exemptions {
             let sum = self.exemptions.entry(key).or_default();
             *sum = Exemption { reason, seeds: sum.seeds + seeds, needed: sum.needed + needed };
@@ -306,8 +325,12 @@ impl Summary {
     /// Counts `count` failures like `done`; of the first of a kind what a screen needs is kept.
     fn keep(&mut self, done: Done, count: u64) {
         let key = (done.report.outcome, done.report.signature.clone());
-        if let Some((_, known)) = self.failures.get_mut(&key) {
+        if let Some((first, known)) = self.failures.get_mut(&key) {
             *known += count;
+            // A failure that is kept runs twice, so one without files may end before it.
+            if first.directory.is_none() && done.directory.is_some() {
+                *first = Done { report: for_screen(done.report), ..done };
+            }
         } else if self.failures.len() < SIGNATURES {
             self.failures.insert(key, (Done { report: for_screen(done.report), ..done }, count));
         } else {
@@ -345,6 +368,9 @@ impl Summary {
             build,
             command,
             findings: self.findings(),
+            coverage: (!self.coverage.is_empty()).then(|| self.coverage.json()),
+            explored: self.explored.clone(),
+            hunted: &self.hunted,
         })
     }
 
@@ -368,7 +394,8 @@ impl Summary {
 
     /// The lines for people, but for the failures. `wall_ms` is how long the sweep took.
     pub fn lines(&self, wall_ms: u64) -> Vec<String> {
-        [self.totals(wall_ms), self.counts(), self.exempted(), self.coverage(), self.missing()].concat()
+        [self.totals(wall_ms), self.counts(), self.exempted(), self.reached(), self.coverage.lines(), self.missing()]
+            .concat()
     }
 
     /// [`Summary::lines`] for one screen: without the lists of oracles, effects, marks and cells.
@@ -381,9 +408,10 @@ impl Summary {
     }
 
     fn totals(&self, wall_ms: u64) -> Vec<String> {
+        let unit = if self.explored.is_empty() && self.hunted.is_empty() { "seed" } else { "run" };
         let mut lines = vec![format!(
             "{} in {}: {}",
-            super::text::counted(self.seeds, "seed"),
+            super::text::counted(self.seeds, unit),
             super::text::seconds(wall_ms),
             if self.seeds == 0 { "nothing ran".to_string() } else { super::text::outcomes(&self.outcomes) },
         )];
@@ -391,13 +419,14 @@ impl Summary {
         let passed = self.outcomes.get(&Outcome::Pass).copied().unwrap_or(0);
         if self.seeds > 0 {
             lines.push(format!(
-                "{:.0} virtual s and {:.0} committed rows per CPU s, {:.0} passing seeds per core-hour, {} MB at most",
+                "{:.0} virtual s and {:.0} committed rows per CPU s, {:.0} passing {unit}s per core-hour, {} MB at most",
                 self.virtual_ms as f64 / 1000.0 / cpu_s,
                 self.rows as f64 / cpu_s,
                 passed as f64 * 3600.0 / cpu_s,
                 self.peak_memory_kb.div_ceil(1024),
             ));
         }
+        lines.extend(search::lines(&self.explored, &self.hunted));
         lines
     }
 
@@ -425,13 +454,14 @@ impl Summary {
     }
 
     /// The cells that ran, and the marks that no seed reached.
-    fn coverage(&self) -> Vec<String> {
+    fn reached(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (scenario, cells) in &self.cells {
             lines.extend(cell_lines(scenario, cells));
         }
         // Only a sweep of several scenarios that reaches some can be blamed for not reaching others.
-        let is_of_several = self.scenarios.len() > 1 || self.scenarios.contains_key(fuzz::NAME);
+        let is_of_several =
+            self.scenarios.len() > 1 || self.scenarios.keys().any(|name| fuzz::Generator::named(name).is_some());
         if is_of_several && self.marks.values().any(|count| *count > 0) {
             let never = self.marks.iter().filter(|(_, count)| **count == 0);
             let never: Vec<&str> = never.map(|(mark, _)| mark.as_str()).collect();
@@ -526,6 +556,7 @@ fn for_screen(report: SeedReport) -> SeedReport {
         fills: Vec::new(),
         curves: Vec::new(),
         decisions: Vec::new(),
+        features: BTreeSet::new(),
         ..report
     }
 }

@@ -11,7 +11,7 @@ use madsim::runtime::Handle;
 
 use super::hub::now;
 use crate::draw::Draws;
-use crate::outcome::injected::{Point, Source};
+use crate::outcome::injected::{Point, Scene, Source};
 use crate::plan::{At, Branch, Mute, Plan};
 use crate::scenario::fault::Fault;
 use crate::trace::Trace;
@@ -65,7 +65,12 @@ impl Branches {
     }
 
     /// Counts a point and takes its branches. Returns the faults to inject there, with the numbers of their branches.
-    pub fn pass_point(&self, node: NodeId, what: fmt::Arguments<'_>) -> Vec<(usize, Fault)> {
+    pub fn pass_point(
+        &self,
+        node: NodeId,
+        what: fmt::Arguments<'_>,
+        scene: impl FnOnce() -> Scene,
+    ) -> Vec<(usize, Fault)> {
         let point = {
             let mut state = self.state();
             state.points_passed += 1;
@@ -76,6 +81,7 @@ impl Branches {
                     at_us: now().as_micros() as u64,
                     node: node.0,
                     what: what.to_string(),
+                    scene: scene(),
                 });
             }
             At::Point(number)

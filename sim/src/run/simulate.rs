@@ -469,6 +469,7 @@ fn broken_off(records: &Records) -> SeedReport {
 fn summary(records: &Records, mut report: SeedReport) -> SeedReport {
     let Records { hub, branches, history, first_step } = records;
     report.faults = history.faults();
+    report.features = history.features();
     report.first_step_us = first_step.get().map_or(0, |at| at.as_micros() as u64);
     report.points = branches.points();
     let trace = hub.trace();

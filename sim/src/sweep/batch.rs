@@ -1,23 +1,22 @@
 //! A sweep: seeds of scenarios, each in a worker, each judged, failures run again with everything recorded.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
-use super::judge::{judge_alone, judge_own};
+use super::case::Keeper;
 use super::pool;
-use super::process::{Keep, NO_WORKER, Workers};
+use super::process::{Keep, Workers};
 use super::project::{self, Project, file_of};
-use crate::fuzz;
+use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
-use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write, write_seed};
-use crate::report::summary::{Done, SIGNATURES};
+use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write_seed};
+use crate::report::summary::Done;
 use crate::report::text::seconds;
 use crate::run::{SelfTest, Setup};
 use crate::scenario::Scenario;
@@ -39,7 +38,7 @@ pub struct Sweep<'a> {
     pub project: &'a Project,
     /// What is run.
     pub scenarios: &'a [Scenario],
-    /// Instead of these each seed runs the scenario that is [generated](fuzz) for it.
+    /// Each seed runs a generated scenario. The names of `scenarios` then choose the [`Generator`].
     pub generated: bool,
     /// In which processes.
     pub workers: Workers,
@@ -104,8 +103,7 @@ impl Sweep<'_> {
         stop: &AtomicBool,
         mut done: impl FnMut(Done),
     ) -> Result<(), String> {
-        let snapshots = if self.generated { Snapshots::Ignore } else { snapshots };
-        let kept = Mutex::new(BTreeMap::new());
+        let keeper = Keeper::new(KEPT, KEPT);
         let trouble = Mutex::new(None);
         // Where failures cannot be kept there is no use in finding more.
         let broken = AtomicBool::new(false);
@@ -115,10 +113,16 @@ impl Sweep<'_> {
                 broken.store(true, Ordering::Relaxed);
                 trouble.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(message);
             };
-            let scenario = self.scenario(scenario, seed).map_err(fails).ok()?;
-            let mut report = self.judged(&scenario, seed, snapshots, &Recording::default(), stop);
-            let kept = self.keep(&scenario, seed, snapshots, &mut report, &kept, stop).map_err(fails);
-            Some(self.done(&scenario, seed, report, kept.unwrap_or_default()))
+            let scenario = &self.scenarios[scenario];
+            let case = match self.generated {
+                true => self.generate(Generator::named(&scenario.name).unwrap_or(Generator::Long), seed),
+                false => Ok(self.case(scenario, seed, snapshots)),
+            };
+            let case = case.map_err(fails).ok()?;
+            let report = self.run_case(&case, &Recording::default(), stop);
+            let (done, kept) = self.conclude(&case, report, &keeper, stop);
+            kept.unwrap_or_else(fails);
+            Some(done)
         };
         pool::each(self.jobs, cases, work, |result| result.into_iter().for_each(&mut done));
         match trouble.into_inner().unwrap_or_else(PoisonError::into_inner) {
@@ -129,11 +133,14 @@ impl Sweep<'_> {
         }
     }
 
-    /// What a seed runs.
-    fn scenario(&self, at: usize, seed: u64) -> Result<Cow<'_, Scenario>, String> {
-        match self.generated {
-            true => fuzz::scenario(seed, &self.directory.place(fuzz::NAME, seed)).map(Cow::Owned),
-            false => Ok(Cow::Borrowed(&self.scenarios[at])),
+    /// The same sweep with another limit on the real time of a run.
+    pub fn with_wall(&self, wall: Duration) -> Sweep<'_> {
+        Sweep {
+            workers: Workers { wall, ..self.workers.clone() },
+            self_tests: self.self_tests.clone(),
+            build: self.build.clone(),
+            commit: self.commit.clone(),
+            ..*self
         }
     }
 
@@ -215,82 +222,6 @@ impl Sweep<'_> {
         let events = recording.directory.map(|directory| directory.join(EVENTS));
         let log = recording.directory.map(|directory| directory.join(LOG));
         self.workers.run(&job, &Keep { events: events.as_deref(), log: log.as_deref() }, stop)
-    }
-
-    fn judged(
-        &self,
-        scenario: &Scenario,
-        seed: u64,
-        snapshots: Snapshots,
-        recording: &Recording<'_>,
-        stop: &AtomicBool,
-    ) -> SeedReport {
-        let report = self.report(scenario, seed, recording, stop);
-        match snapshots {
-            Snapshots::Compare => judge_own(report, scenario, seed, self.profile),
-            Snapshots::Ignore => judge_alone(report, scenario.expect.outcome),
-        }
-    }
-
-    /// Keeps a failure: runs it once more with everything recorded. A run that is another one the second time is the
-    /// worst failure there is. Returns where it is kept, if it is.
-    fn keep(
-        &self,
-        scenario: &Scenario,
-        seed: u64,
-        snapshots: Snapshots,
-        report: &mut SeedReport,
-        kept: &Mutex<BTreeMap<String, u64>>,
-        stop: &AtomicBool,
-    ) -> Result<Option<PathBuf>, String> {
-        if matches!(report.outcome, Outcome::Pass | Outcome::Interrupted) {
-            return Ok(None);
-        }
-        {
-            let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-            // Of as many signatures as a summary lists: all of it stays small.
-            if kept.len() >= SIGNATURES && !kept.contains_key(&report.signature) {
-                return Ok(None);
-            }
-            let count = kept.entry(report.signature.clone()).or_default();
-            *count += 1;
-            if *count > KEPT {
-                return Ok(None);
-            }
-        }
-        let directory = self.directory.seed(&scenario.name, seed)?;
-        if self.generated {
-            write(&directory.join(fuzz::FILE), &fuzz::text(seed))?;
-        }
-        // What hung or ate all memory would do it again.
-        if report.outcome != Outcome::Harness {
-            let recording =
-                Recording { directory: Some(&directory), trace: Some(TRACE.to_string()), ..Recording::default() };
-            let again = self.judged(scenario, seed, snapshots, &recording, stop);
-            if again.signature == NO_WORKER {
-                let what = again.failure.map(|failure| failure.what).unwrap_or_default();
-                return Err(format!("{}: {what}", directory.display()));
-            }
-            // One that was killed this time says nothing of what it would have been.
-            if !matches!(again.outcome, Outcome::Interrupted | Outcome::Harness) {
-                *report = compared(report.clone(), &again);
-            }
-        }
-        let (source, command) = (self.source(scenario), self.replay(scenario, seed));
-        self.write(&directory, &source, &command, &Plan::resolve_as(scenario, seed, self.profile), report)?;
-        Ok(Some(directory))
-    }
-
-    fn done(&self, scenario: &Scenario, seed: u64, report: SeedReport, directory: Option<PathBuf>) -> Done {
-        Done {
-            scenario: scenario.name.clone(),
-            file: self.source(scenario),
-            seed,
-            cell: scenario.of_seed(seed).1.map(str::to_string),
-            report,
-            directory: directory.map(|path| PathBuf::from(self.project.shown(&path))),
-            replay: self.replay(scenario, seed),
-        }
     }
 }
 

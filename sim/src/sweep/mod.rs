@@ -1,6 +1,7 @@
 //! A sweep: many runs, each in a worker process. It chooses the seeds, starts the workers and checks their reports.
 
 pub mod batch;
+pub mod case;
 pub mod judge;
 pub mod log;
 pub mod pool;

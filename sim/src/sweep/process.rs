@@ -52,6 +52,8 @@ const TAIL_BYTES: usize = 64 << 10;
 const GRACE: Duration = Duration::from_secs(5);
 /// The signature of a seed that the runner itself could not run, or not hear out.
 pub const NO_WORKER: &str = "harness: no worker";
+/// The variable that tells a program built with `-C instrument-coverage` where to write its counters.
+const PROFILE_FILE: &str = "LLVM_PROFILE_FILE";
 /// How often a waiting runner looks whether it was told to stop.
 const GLANCE: Duration = Duration::from_millis(50);
 
@@ -197,6 +199,7 @@ impl Workers {
             .env("MIMALLOC_ARENA_RESERVE", "65536")
             // Queues of raft are allocated for thousands of entries and hold a few: in huge pages all of that would be memory in use.
             .env("MIMALLOC_ALLOW_THP", "0")
+            .envs(std::env::var(PROFILE_FILE).ok().map(|pattern| (PROFILE_FILE, shared_profile(&pattern))))
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
             .current_dir(&self.directory)
             // Ctrl-C goes to the runner alone.
@@ -207,6 +210,18 @@ impl Workers {
             .spawn()
             .map_err(|err| format!("{} cannot be started: {err}", self.program.display()))
     }
+}
+
+/// The workers' value of [`PROFILE_FILE`]. It is absolute, because they run in another directory.
+///
+/// A file for each process (`%p`) would fill the disk. With `%m` in the name, each process merges its counters into a shared file.
+fn shared_profile(pattern: &str) -> PathBuf {
+    let merges = |rest: &str| rest.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('m');
+    let mut pattern = pattern.replace("%p", "workers");
+    if !pattern.split('%').skip(1).any(merges) {
+        pattern = format!("{}-%m.profraw", pattern.trim_end_matches(".profraw"));
+    }
+    std::path::absolute(&pattern).unwrap_or_else(|_| pattern.into())
 }
 
 /// Runs a program and all that it starts for at most `time`; none: it was killed then.
@@ -358,5 +373,16 @@ fn after_death(status: ExitStatus, report: Option<SeedReport>, noise: Option<Str
             let what = format!("the worker exited {said}, with code {code}");
             with_tail(base(report).turned(Outcome::Harness, format!("harness: exit {code}"), what))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn workers_merge_their_coverage_into_shared_files() {
+        assert_eq!(shared_profile("/t/sim-%p-%8m.profraw"), Path::new("/t/sim-workers-%8m.profraw"));
+        assert_eq!(shared_profile("a.profraw"), std::env::current_dir().unwrap().join("a-%m.profraw"));
     }
 }

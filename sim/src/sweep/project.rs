@@ -203,7 +203,7 @@ impl Project {
     pub fn argument(&self, scenario: &Scenario) -> String {
         let (name, file) = (&scenario.name, file_of(scenario));
         let below = file.parent().and_then(|folder| folder.strip_prefix(self.root.join(SCENARIOS)).ok());
-        let is_plain = !name.starts_with('-') && name != crate::fuzz::NAME;
+        let is_plain = !name.starts_with('-') && crate::fuzz::Generator::named(name).is_none();
         if is_plain && below.is_some_and(is_listed) && self.is_current() { name.clone() } else { near(&file) }
     }
 

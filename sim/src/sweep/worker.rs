@@ -170,6 +170,12 @@ fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration) -> Option<Seed
     Some(report.turned(Outcome::Harness, WALL_LIMIT, what))
 }
 
+/// Whether a run met its limit of real time while its virtual time stood still. Such a run hangs; any other is only slow.
+pub fn stood_still(report: &SeedReport) -> bool {
+    let what = report.failure.as_ref().map_or("", |failure| failure.what.as_str());
+    report.signature == WALL_LIMIT && (what.contains(" 0.000 s of virtual time") || !what.contains("of virtual time"))
+}
+
 /// What is known of a simulation that goes on; none: it holds what is needed to tell.
 fn how_far(live: &Arc<Live>) -> Option<SeedReport> {
     let (sender, told) = channel();

@@ -163,7 +163,7 @@ fn a_line_of_json_has_these_keys_and_no_others() {
     assert_eq!(keys(&seeds[1]), failed);
     assert_eq!(
         keys(&summary),
-        ["build", "command", "cpu_ms", "effects", "marks", "oracles", "outcomes", "seeds", "type", "v", "virtual_ms"]
+        ["build", "command", "coverage", "cpu_ms", "effects", "marks", "oracles", "outcomes", "seeds", "type", "v", "virtual_ms"]
     );
     // What it says to run does what it says.
     let replay = seeds[1]["replay"].as_str().unwrap().strip_prefix("cargo sim ").unwrap();

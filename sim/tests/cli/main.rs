@@ -8,6 +8,7 @@ mod ci;
 mod command;
 mod doctor;
 mod documented;
+mod hunt;
 mod init;
 mod inputs;
 mod language;

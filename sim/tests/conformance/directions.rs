@@ -33,7 +33,8 @@ const SIM: Layers = &[
     &["run"],
     &["report"],
     &["sweep"],
-    &["reduce"],
+    &["explore", "reduce"],
+    &["hunt"],
     &["cli"],
 ];
 

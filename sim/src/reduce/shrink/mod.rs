@@ -12,6 +12,7 @@ mod finish;
 mod goal;
 mod parts;
 mod passes;
+mod points;
 mod search;
 mod sql;
 #[cfg(test)]
@@ -94,7 +95,7 @@ impl Lab<'_> {
     /// A scenario that has the failure on this build.
     fn repeat(&self, source: Option<&Scenario>) -> Result<Found, Error> {
         let plan = &self.kept.plan;
-        let (report, seen) = self.run(plan.clone(), None)?;
+        let (report, seen) = self.run(Plan { list_points: !plan.branches.is_empty(), ..plan.clone() }, None)?;
         let (seen, is_same_run) = match self.kept.confirm(&report) {
             Ok(()) => (seen, true),
             // Another build schedules differently.
@@ -105,7 +106,8 @@ impl Lab<'_> {
                 (found.ok_or(Error::NotRepeated(message))?, false)
             }
         };
-        let (scenario, is_exact) = draft::draft(self.kept, source, &self.goal, &seen).map_err(Halt::Broken)?;
+        let (mut scenario, is_exact) = draft::draft(self.kept, source, &self.goal, &seen).map_err(Halt::Broken)?;
+        points::tie_to_points(&mut scenario, plan, &report);
         if is_exact && is_same_run {
             return Ok(Found { scenario, seed: plan.seed, seen });
         }

@@ -1,12 +1,13 @@
 //! The list of injected faults that a run reports, each with the engine's last event before it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use engine::event::Event;
 use engine::types::{NodeId, RegionId};
 
 use super::Injection;
+use super::activity::Activity;
 use crate::outcome::injected::{Anchor, InjectedFault};
 use crate::run::hub::now;
 
@@ -20,6 +21,7 @@ struct State {
     /// The number of the engine's events so far, by name and node.
     counts: BTreeMap<&'static str, BTreeMap<NodeId, u64>>,
     last: Option<LastEvent>,
+    activity: Activity,
 }
 
 #[derive(Clone, Copy)]
@@ -36,9 +38,25 @@ impl History {
         self.state().faults.clone()
     }
 
+    /// The kinds of events, procedures and faults so far, as `family:name`.
+    pub fn features(&self) -> BTreeSet<String> {
+        let state = self.state();
+        let faults = state.faults.iter().filter(|fault| fault.hit && fault.disrupts);
+        (faults.map(|fault| format!("fault:{}", fault.verb)))
+            .chain(state.counts.keys().map(|name| format!("event:{name}")))
+            .chain(state.activity.procedures.iter().map(|kind| format!("procedure:{kind}")))
+            .collect()
+    }
+
+    /// Reads what the nodes are doing.
+    pub(super) fn activity<T>(&self, read: impl FnOnce(&Activity) -> T) -> T {
+        read(&self.state().activity)
+    }
+
     pub(super) fn on_event(&self, node: NodeId, event: &Event) {
         let (name, mut state) = (event.name(), self.state());
         *state.counts.entry(name).or_default().entry(node).or_default() += 1;
+        state.activity.on_event(now(), node, event);
         state.last = Some(LastEvent { name, node, region: event.region(), at_us: now().as_micros() as u64 });
     }
 
@@ -64,6 +82,7 @@ impl History {
             events_before: events,
             events_after: events,
             victims: Vec::new(),
+            victim_states: BTreeSet::new(),
             region: injection.it.region.map(|region| region.to_string()),
             hit: false,
             muted: false,

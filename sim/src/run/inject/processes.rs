@@ -51,8 +51,11 @@ impl Injector {
     /// The name of the draws that decide what the node's next power loss tears. It belongs to the fault: a muted fault keeps
     /// its number, and a branch's fault takes none.
     pub(super) fn name_power_loss(&self, node: NodeId) -> String {
-        if let Some(branch @ Source::Branch(_)) = self.record(|record| record.source.clone()) {
-            return branch.to_string();
+        match self.record(|record| record.source.clone()) {
+            Some(branch @ Source::Branch(_)) => return branch.to_string(),
+            // Shrinking turns a branch into a rule of its name, which must tear the same writes.
+            Some(Source::Rule(name)) if matches!(name.parse(), Ok(Source::Branch(_))) => return name,
+            _ => {}
         }
         let mut shared = self.shared();
         let count = shared.power_losses.entry(node).or_default();

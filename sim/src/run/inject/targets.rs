@@ -32,7 +32,9 @@ impl Injector {
     }
 
     pub(super) fn add_victims(&self, nodes: &[NodeId]) {
+        let states: Vec<String> = nodes.iter().flat_map(|node| self.states_of(*node)).collect();
         self.record(|record| {
+            record.victim_states.extend(states);
             for node in nodes {
                 if !record.victims.contains(&node.0) {
                     record.victims.push(node.0);

@@ -1,0 +1,167 @@
+//! `sim explore`
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use clap::builder::PossibleValue;
+use clap::{Args, ValueEnum};
+use serde_json::json;
+
+use super::search::{Reporter, outcome};
+use super::shrink::AfterSweep;
+use super::{Ended, Failure, Work, here, note, project_for, report_file, stop_on_signals};
+use crate::explore::trial::{Explorer, Kind, Settings};
+use crate::explore::{Exploration, run_listing, tolerance};
+use crate::fuzz::Generator;
+use crate::outcome::Outcome;
+use crate::scenario::period::Period;
+use crate::sweep::batch::Snapshots;
+use crate::sweep::case::Keeper;
+use crate::sweep::seeds::{END, Shard};
+use crate::text::counted;
+
+const EXAMPLES: &str = "\
+Examples:
+  sim explore SCENARIO                       # each fault at each point of its fills
+  sim explore SCENARIO --for 1m              # as many kinds of points as fit into a minute
+  sim explore SCENARIO --depth 2 --for 10m   # also a second fault inside each recovery
+  sim explore SCENARIO --shard 1/4 --out p1  # a quarter of the points; `merge` adds up the parts";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, mut_arg("jobs", |arg| arg.help("Runs at a time [default: one per core]")))]
+pub(super) struct Explore {
+    /// A scenario by name or by path. `swarm` and `fuzz` are the generated ones.
+    #[arg(value_name = "SCENARIO")]
+    scenario: String,
+    /// The seed whose run is explored [default: the first pinned seed, or 1].
+    #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(..END))]
+    seed: Option<u64>,
+    /// The faults in one run. With 2, each point of the recovery from a fault gets a second one.
+    #[arg(long, value_name = "1 | 2", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
+    depth: u8,
+    /// The faults that each point gets, separated by commas [default: all].
+    #[arg(long, value_enum, value_name = "FAULT", value_delimiter = ',')]
+    faults: Vec<Kind>,
+    /// How long a node stays down [default: 300ms or two election timeouts, drawn for each run].
+    #[arg(long, value_name = "TIME")]
+    restart_after: Option<Period>,
+    /// Also explore the points before and after the fills.
+    #[arg(long)]
+    whole_run: bool,
+    /// Start no run after this time. One point of each kind is tried first.
+    #[arg(long = "for", value_name = "TIME")]
+    time: Option<Period>,
+    /// Explore one part of the points, such as 1/4. All parts need the same build.
+    #[arg(long, value_name = "k/n")]
+    shard: Option<Shard>,
+    /// Also write a JUnit report.
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+    #[command(flatten)]
+    shrink: AfterSweep,
+    #[command(flatten)]
+    work: Work,
+}
+
+impl ValueEnum for Kind {
+    fn value_variants<'a>() -> &'a [Kind] {
+        &Kind::ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        let aliases: &[&str] = match self {
+            Kind::PowerLoss => &["power-loss"],
+            Kind::Crash => &[],
+            Kind::TransferLeader => &["transfer-leader", "transfer"],
+        };
+        Some(PossibleValue::new(self.verb()).aliases(aliases.iter().copied()))
+    }
+}
+
+impl Explore {
+    pub(super) fn run(self) -> Ended {
+        let generator = Generator::named(&self.scenario);
+        let project = project_for(std::slice::from_ref(&self.scenario));
+        let project = project.or_else(|none| if generator.is_some() { here() } else { Err(none) })?;
+        let scenarios = if generator.is_some() { Vec::new() } else { vec![super::scenario(&project, &self.scenario)?] };
+        if let Some(canary) = scenarios.iter().find(|scenario| scenario.expect.outcome != Outcome::Pass) {
+            let (name, expected) = (&canary.name, canary.expect.outcome);
+            return Err(Failure::usage(format!(
+                "{name} must end as {expected}: only a scenario that passes can be explored"
+            )));
+        }
+        let seed = self.seed.or_else(|| scenarios.first()?.seeds.first().copied()).unwrap_or(1);
+        let junit = report_file("--junit", self.junit.as_deref())?;
+        let stop = stop_on_signals()?;
+        let directory = self.work.directory(&project)?;
+        let sweep = self.work.sweep(&project, &scenarios, &directory)?;
+        let base = match generator {
+            Some(generator) => sweep.generate(generator, seed).map_err(Failure::harness)?,
+            None => sweep.case(&scenarios[0], seed, Snapshots::Ignore),
+        };
+        let name = base.scenario.name.clone();
+        if tolerance::damages_disks(&base.plan) {
+            note(format!(
+                "warning: {name} has faults of disks. One more fault may lose data that no replica can restore"
+            ));
+        }
+        let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit)?;
+
+        let started = Instant::now();
+        let explorer = Explorer::new(base, self.settings());
+        let base = explorer.case(None);
+        let (report, points) = run_listing(&sweep, &base, &stop);
+        let ran = match report.outcome {
+            Outcome::Interrupted => Ok(()),
+            Outcome::Pass | Outcome::Vacuous => {
+                let has_fill = points.iter().any(|point| point.scene.in_fill);
+                let scope = match (self.whole_run, has_fill) {
+                    (true, _) => "the whole run",
+                    (false, true) => "the fills",
+                    (false, false) => "the whole run, which has no fill,",
+                };
+                let exploration = Exploration::new(explorer, &points, self.depth.into(), seed);
+                let first = exploration.totals()[0];
+                let (found, runs) = (counted(first.points_found, "point"), counted(first.runs_planned, "run"));
+                let what = format!("{found} in {scope} of {name} with seed {seed}, {runs}");
+                reporter.begin(&what, (self.depth == 1).then_some(first.runs_planned));
+                let may_start = || self.time.is_none_or(|time| started.elapsed() < time.duration());
+                let ran = exploration.run(&sweep, &stop, may_start, |trial, done| {
+                    reporter.add(done, json!({ "faults": trial.lines() }))
+                });
+                reporter.summary.explored = exploration.totals();
+                ran
+            }
+            _ => {
+                note(format!("{name} with seed {seed} fails without a further fault, so nothing is explored"));
+                let (done, kept) = sweep.conclude(&base, report, &Keeper::new(1, 1), &stop);
+                reporter.add(done, json!({ "faults": [] }));
+                kept
+            }
+        };
+        let summary = reporter.close(ran, &stop)?;
+        self.shrink.run(&sweep, &summary, self.work.format, &stop);
+        Ok(outcome(&summary, &stop))
+    }
+
+    fn settings(&self) -> Settings {
+        let kinds = Kind::ALL.into_iter().filter(|kind| self.faults.is_empty() || self.faults.contains(kind)).collect();
+        Settings { kinds, restart_after: self.restart_after, whole_run: self.whole_run, shard: self.shard }
+    }
+
+    /// The arguments that repeat the exploration.
+    fn words(&self, seed: u64) -> Vec<String> {
+        let faults: Vec<&str> = self.faults.iter().map(|kind| kind.verb()).collect();
+        let options = [
+            ("--seed", Some(seed.to_string())),
+            ("--depth", (self.depth > 1).then(|| self.depth.to_string())),
+            ("--faults", (!faults.is_empty()).then(|| faults.join(","))),
+            ("--restart-after", self.restart_after.map(|time| time.to_string())),
+            ("--for", self.time.map(|time| time.to_string())),
+        ];
+        let mut words = vec!["explore".to_string(), self.scenario.clone()];
+        words.extend(options.into_iter().filter_map(|(name, value)| Some([name.to_string(), value?])).flatten());
+        words.extend(self.whole_run.then(|| "--whole-run".to_string()));
+        words
+    }
+}

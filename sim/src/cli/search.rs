@@ -1,0 +1,112 @@
+//! The output that `explore` and `hunt` share: each new kind of failure at once, and the reports of a sweep at the end.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use serde_json::{Map, Value};
+
+use super::{Failure, Format, Work, note, say, write_junit};
+use crate::outcome::Outcome;
+use crate::report::directory::RunFile;
+use crate::report::progress::Progress;
+use crate::report::summary::{Done, Summary};
+use crate::report::text::seconds;
+use crate::sweep::batch::{Sweep, argument};
+use crate::sweep::seeds::Shard;
+use crate::text::command;
+
+/// The report of a search that is running.
+pub(super) struct Reporter<'a> {
+    pub(super) summary: Summary,
+    work: &'a Work,
+    sweep: &'a Sweep<'a>,
+    run: RunFile,
+    junit: Option<File>,
+    started: Instant,
+    progress: Progress,
+    /// The signatures that were printed.
+    announced: BTreeSet<String>,
+}
+
+impl<'a> Reporter<'a> {
+    /// Prepares the run directory. `words` and `shard` are the arguments that repeat the search.
+    pub(super) fn open(
+        work: &'a Work,
+        sweep: &'a Sweep<'a>,
+        mut words: Vec<String>,
+        shard: Option<Shard>,
+        junit: Option<File>,
+    ) -> Result<Reporter<'a>, Failure> {
+        words.extend(shard.iter().flat_map(|shard| ["--shard".to_string(), format!("{}/{}", shard.part, shard.of)]));
+        let run = RunFile {
+            v: 1,
+            command: command(&words) + &argument(work.profile) + &sweep.self_tests.argument(),
+            build: sweep.build.clone(),
+            commit: sweep.commit.clone(),
+            interrupted: false,
+            summary: None,
+        };
+        sweep.directory.clear().map_err(Failure::harness)?;
+        sweep.directory.write_run(&run).map_err(Failure::harness)?;
+        let (summary, progress) = (Summary::of(sweep.scenarios), Progress::new(None, true));
+        Ok(Reporter { summary, work, sweep, run, junit, started: Instant::now(), progress, announced: BTreeSet::new() })
+    }
+
+    /// Says `what` will run, and shows the progress from now on. `total` is the number of runs, if it is known.
+    pub(super) fn begin(&mut self, what: &str, total: Option<u64>) {
+        if self.work.format != Format::Json {
+            say(format!("{what}; to repeat: {}", self.run.command));
+        }
+        self.progress = Progress::new(total, self.work.format.is_quiet());
+    }
+
+    /// Prints a line on the standard error.
+    pub(super) fn note(&self, line: &str) {
+        self.progress.suspend(|| note(line));
+    }
+
+    /// Adds a run. Its JSON line also gets the fields of the object `more`.
+    pub(super) fn add(&mut self, done: Done, more: Value) {
+        if self.work.format == Format::Json {
+            let line = done.json().and_then(|line| serde_json::from_str::<Map<String, Value>>(&line));
+            let mut line = line.expect("the line of a seed is a JSON object");
+            line.extend(more.as_object().cloned().unwrap_or_default());
+            say(Value::Object(line));
+        } else if done.report.outcome != Outcome::Pass && self.announced.insert(done.report.signature.clone()) {
+            let after = seconds(self.started.elapsed().as_millis() as u64);
+            self.progress
+                .suspend(|| say(format!("FOUND after {after}: {}\n      {}", done.report.signature, done.replay)));
+        }
+        self.summary.add(done);
+        self.progress.tick(self.summary.seeds, self.summary.failed());
+    }
+
+    /// Writes and prints the reports. `ran` says whether the files of all failures could be written.
+    pub(super) fn close(mut self, ran: Result<(), String>, stop: &AtomicBool) -> Result<Summary, Failure> {
+        self.progress.finish();
+        self.run.interrupted = stop.load(Ordering::Relaxed);
+        self.summary.gaps.extend(ran.clone().err());
+        if self.run.interrupted {
+            self.summary.gaps.push(format!("the rest of {}: it was interrupted", self.run.command));
+        }
+        if self.work.verbose && self.work.format != Format::Json {
+            self.summary.by_scenario().iter().for_each(say);
+        }
+        let written = write_junit(self.junit, &self.summary, &self.run);
+        self.work.end(&self.summary, &self.run, self.sweep.directory, self.started.elapsed())?;
+        written?;
+        ran.map_err(|err| Failure::harness(format!("{err}; make room, or name another place with --out")))?;
+        Ok(self.summary)
+    }
+}
+
+/// The outcome of a search that has ended.
+pub(super) fn outcome(summary: &Summary, stop: &AtomicBool) -> Outcome {
+    if stop.load(Ordering::Relaxed) {
+        note("interrupted");
+        return Outcome::Interrupted;
+    }
+    summary.worst()
+}

@@ -1,0 +1,204 @@
+//! Exploration: a run is repeated with a crash, a power loss or a leader transfer at each point of its fills.
+//!
+//! 1. [`tolerance`] removes the scenario's expectations that another fault may legally break.
+//! 2. A run of that plan lists its points. `points` prunes the equivalent ones.
+//! 3. [`trial`] makes a plan for each point and fault, with a [branch](crate::plan::Branch) there. Each runs from the start.
+//! 4. [`queue`] orders the trials, so that an exploration that is cut short has tried as many classes of points as it could.
+//! 5. At depth 2, the run of each trial lists its points too. Those of its recovery get a second fault.
+
+mod points;
+pub mod queue;
+pub mod tolerance;
+pub mod trial;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use self::queue::{Queue, Taken};
+use self::trial::{Explorer, Found, Kind, Trial, Verdict};
+use crate::draw::Draws;
+use crate::outcome::Outcome;
+use crate::outcome::injected::Point;
+use crate::outcome::report::SeedReport;
+use crate::report::search::Explored;
+use crate::report::summary::Done;
+use crate::sweep::batch::{KEPT, Recording, Sweep};
+use crate::sweep::case::{Case, Keeper};
+use crate::sweep::pool;
+
+/// Runs a case and also returns its points. Neither the case nor the report keeps them.
+pub fn run_listing(sweep: &Sweep<'_>, case: &Case<'_>, stop: &AtomicBool) -> (SeedReport, Vec<Point>) {
+    let mut listing = case.clone();
+    listing.plan.list_points = true;
+    let mut report = sweep.run_case(&listing, &Recording::default(), stop);
+    let points = std::mem::take(&mut report.points);
+    (report, points)
+}
+
+/// The trials of one seed, and how many of them have run.
+#[derive(Debug)]
+pub struct Exploration<'a> {
+    explorer: Explorer<'a>,
+    depth: usize,
+    agenda: Mutex<Agenda>,
+}
+
+#[derive(Debug)]
+struct Agenda {
+    draws: Draws,
+    /// By depth.
+    levels: Vec<Level>,
+    taken: Taken,
+    /// The depths take turns, so that a second fault is tried long before all first ones are.
+    turn: usize,
+    /// Why the files of a failure could not be written.
+    trouble: Option<String>,
+}
+
+#[derive(Debug, Default)]
+struct Level {
+    queue: Queue<Trial>,
+    tried: BTreeSet<(Option<(u64, Kind)>, u64)>,
+    totals: Explored,
+}
+
+impl<'a> Exploration<'a> {
+    /// Plans the trials at `points`, which are those of the explorer's run without a fault. `depth` is 1 or 2.
+    pub fn new(explorer: Explorer<'a>, points: &[Point], depth: usize, seed: u64) -> Exploration<'a> {
+        let mut levels: Vec<Level> = (0..depth).map(|_| Level::default()).collect();
+        levels[0].add(explorer.first_trials(points));
+        let agenda = Agenda { draws: Draws::new(seed), levels, taken: Taken::new(), turn: 0, trouble: None };
+        Exploration { explorer, depth, agenda: Mutex::new(agenda) }
+    }
+
+    /// The totals so far, by depth.
+    pub fn totals(&self) -> Vec<Explored> {
+        self.agenda().levels.iter().map(|level| level.totals).collect()
+    }
+
+    /// Runs trials until none is left, `stop` is set or `may_start` returns false. `hear` gets each on this thread.
+    pub fn run(
+        &self,
+        sweep: &Sweep<'_>,
+        stop: &AtomicBool,
+        may_start: impl Fn() -> bool + Sync,
+        mut hear: impl FnMut(&Trial, Done),
+    ) -> Result<(), String> {
+        let keeper = Keeper::new(KEPT, u64::MAX);
+        let goes_on = || !stop.load(Ordering::Relaxed) && may_start() && self.agenda().has_work();
+        // The queues may be empty for a moment, until a running trial adds its second faults.
+        while goes_on() {
+            let trials = std::iter::from_fn(|| if goes_on() { self.agenda().pop() } else { None });
+            let work = |trial: Trial| self.run_trial(sweep, &trial, &keeper, stop).map(|done| (trial, done));
+            pool::each(sweep.jobs, trials, work, |ran| ran.into_iter().for_each(|(trial, done)| hear(&trial, done)));
+        }
+        self.agenda().trouble.take().map_or(Ok(()), Err)
+    }
+
+    fn run_trial(&self, sweep: &Sweep<'_>, trial: &Trial, keeper: &Keeper, stop: &AtomicBool) -> Option<Done> {
+        let case = self.explorer.case(Some(trial));
+        let goes_deeper = trial.depth() < self.depth;
+        let (mut report, points) = match goes_deeper {
+            true => run_listing(sweep, &case, stop),
+            false => (sweep.run_case(&case, &Recording::default(), stop), Vec::new()),
+        };
+        if report.outcome == Outcome::Interrupted {
+            return None;
+        }
+        let verdict = self.explorer.assess(Some(trial), &mut report);
+        let (done, kept) = sweep.conclude(&case, report, keeper, stop);
+        let mut agenda = self.agenda();
+        agenda.levels[trial.depth() - 1].count(trial, verdict);
+        if goes_deeper && verdict == Verdict::Checked && done.report.outcome == Outcome::Pass {
+            agenda.levels[trial.depth()].add(self.explorer.second_trials(trial, &points));
+        }
+        if let Err(message) = kept {
+            agenda.trouble.get_or_insert(message);
+        }
+        Some(done)
+    }
+
+    fn agenda(&self) -> MutexGuard<'_, Agenda> {
+        self.agenda.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Agenda {
+    fn has_work(&self) -> bool {
+        self.trouble.is_none() && self.levels.iter().any(|level| !level.queue.is_empty())
+    }
+
+    fn pop(&mut self) -> Option<Trial> {
+        self.turn += 1;
+        let depths = self.levels.len();
+        (0..depths).find_map(|at| self.levels[(self.turn + at) % depths].queue.pop(&mut self.taken, &self.draws))
+    }
+}
+
+impl Level {
+    fn add(&mut self, found: Found) {
+        self.totals.points_found += found.points;
+        self.totals.points_pruned += found.pruned;
+        self.totals.runs_planned += found.trials.len() as u64;
+        self.queue.extend(found.trials);
+    }
+
+    fn count(&mut self, trial: &Trial, verdict: Verdict) {
+        self.totals.runs += 1;
+        self.totals.points_tried += u64::from(self.tried.insert(trial.point()));
+        self.totals.inconclusive += u64::from(verdict == Verdict::Inconclusive);
+        self.totals.without_effect += u64::from(verdict == Verdict::WithoutEffect);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::borrow::Cow;
+    use std::path::Path;
+
+    use super::points::tests::points;
+    use super::trial::Settings;
+    use super::*;
+    use crate::plan::Plan;
+    use crate::sweep::batch::Snapshots;
+    use crate::sweep::seeds::Shard;
+
+    fn explorer(shard: Option<Shard>) -> Explorer<'static> {
+        let text = "# Goal.\ntitle = \"x\"\n[expect]\nholds = [\"SELECT 1\"]\n";
+        let scenario =
+            crate::scenario::parse(text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"));
+        let (plan, scenario) = (Plan::resolve(&scenario, 1), Cow::Owned(scenario));
+        let case = Case { scenario, generator: None, plan, variant: None, snapshots: Snapshots::Compare };
+        Explorer::new(case, Settings { shard, ..Settings::default() })
+    }
+
+    #[test]
+    fn shards_together_try_each_fault_at_each_distinct_point_of_the_fill_once() {
+        let mut all = points(&[(1, "before sending append request"), (1, "after sending append request")].repeat(8));
+        all[..2].iter_mut().for_each(|point| point.scene.in_fill = false);
+        let of = |shard| {
+            let Found { trials, points, pruned } = explorer(shard).first_trials(&all);
+            (trials.iter().flat_map(|(_, trial)| trial.lines()).collect::<Vec<_>>(), points, pruned)
+        };
+        let (mut whole, found, pruned) = of(None);
+        assert_eq!((whole.len(), found, pruned), (21, 7, 7));
+        let parts = [1, 2, 3].map(|part| of(Some(Shard { part, of: 3 })));
+        assert_eq!(parts.each_ref().map(|(_, found, pruned)| (*found, *pruned)), [(3, 3), (2, 2), (2, 2)]);
+        let mut together = parts.map(|(lines, ..)| lines).concat();
+        whole.sort();
+        together.sort();
+        assert_eq!(together, whole);
+    }
+
+    #[test]
+    fn a_second_fault_follows_the_first_one_in_a_plan_that_can_be_read_again() {
+        let (explorer, all) = (explorer(None), points(&[(1, "after fsync of sst"), (2, "after fsync of sst")]));
+        let (_, first) = explorer.first_trials(&all).trials.remove(0);
+        let (_, second) = explorer.second_trials(&first, &all).trials.pop().unwrap();
+        let case = explorer.case(Some(&second));
+        assert_eq!(case.variant.as_deref(), Some("power_loss-1-transfer_leader-2"));
+        assert_eq!(case.plan.branches[0], explorer.case(Some(&first)).plan.branches[0]);
+        assert_eq!(Plan::read(&case.plan.to_toml().unwrap(), "plan.toml").ok(), Some(case.plan));
+    }
+}

@@ -1,0 +1,285 @@
+//! What a written scenario can still demand when it gets a fault that its author did not plan. Pure.
+//!
+//! Such a fault legally delays statements, loses their answers, moves leaders and changes how often events occur.
+//! [`relax`] removes the expectations that depend on that. [`is_inconclusive`] recognizes the failures of the steps that remain.
+//! Neither weakens an oracle.
+
+use engine::sql;
+
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
+use crate::plan::Plan;
+use crate::scenario::fault::Fault;
+use crate::scenario::happened::Happened;
+use crate::scenario::period::Period;
+use crate::scenario::{Action, Statement, Step, Unknown, Until};
+
+/// The time that a step without `within` has, unless it retries.
+const USUAL_MS: u64 = 60_000;
+/// The time that it has if it retries.
+const RETRY_MS: u64 = 1_800_000;
+/// The time that each step gets in addition. It covers many elections and retries.
+const STEP_EXTRA_MS: u64 = 180_000;
+/// The time that the run gets in addition.
+const RUN_EXTRA_MS: u64 = 600_000;
+
+/// The statements that succeed whenever they are sent, once the earlier steps have succeeded.
+const TIMELESS: &[&str] = &["alter", "create", "delete", "drop", "insert", "select", "truncate", "update", "wait"];
+
+/// The faults that destroy no durable data.
+const HARMLESS: &[&str] = &[
+    "clock",
+    "clog",
+    "crash",
+    "crash_loop",
+    "cut",
+    "half_open",
+    "heal",
+    "isolate",
+    "link",
+    "messages",
+    "option",
+    "partition",
+    "pause",
+    "power_loss",
+    "reset",
+    "restart",
+    "resume",
+    "slow",
+    "sql",
+    "starve",
+    "transfer_leader",
+];
+
+/// Whether the plan damages disks. Its author then chose a damage that the replicas can just repair, and one more fault may be
+/// too much.
+pub fn damages_disks(plan: &Plan) -> bool {
+    let of_steps = flattened(&plan.steps).into_iter().filter_map(|step| match &step.action {
+        Action::Fault(fault) => Some(fault),
+        _ => None,
+    });
+    let of_rules = plan.rules.iter().map(|rule| &rule.fault);
+    let of_storms = plan.faults.iter().map(|planned| &planned.fault);
+    of_steps.chain(of_rules).chain(of_storms).any(|fault| !HARMLESS.contains(&fault.verb()))
+}
+
+/// Whether a step of the plan starts a fill.
+pub fn has_fill(plan: &Plan) -> bool {
+    statements(&plan.steps).iter().any(|statement| {
+        let words = words(&statement.sql);
+        words.starts_with("create materialized view") || words.starts_with("create index")
+    })
+}
+
+/// Makes the steps patient, and removes the claims that another fault may legally break.
+pub fn relax(plan: &mut Plan) {
+    let loses_answers = statements(&plan.steps).iter().any(|one| one.node.is_some() && one.unknown != Unknown::Ignore);
+    let has_ttl = statements(&plan.steps).iter().any(|one| words(&one.sql).contains("ttl"));
+    plan.expect.holds.retain(|held| !loses_answers && !has_ttl && !reads_cluster_state(&held.sql));
+    // Without such a claim, a view that fails is a finding.
+    let failures = plan.expect.happened.iter().filter(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));
+    plan.expect.happened = failures.filter_map(without_count).collect();
+    plan.expect.may_idle = true;
+    plan.budget.ms = plan.budget.ms.saturating_add(RUN_EXTRA_MS);
+    plan.steps.iter_mut().for_each(relax_step);
+}
+
+/// Whether a run of a relaxed plan ended at something that another fault may legally break.
+pub fn is_inconclusive(plan: &Plan, report: &SeedReport) -> bool {
+    let Some(cause) = report.signature.strip_prefix(&format!("{}: ", report.outcome)) else { return false };
+    if !matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness) {
+        return false;
+    }
+    // Such a rule relies on the steps that run when it fires, and it may now fire at another time.
+    let has_timed_rule = plan.rules.iter().any(|rule| needs_its_moment(&rule.fault));
+    let line = cause.strip_prefix("line ").and_then(|rest| rest.split(' ').next()?.parse::<u32>().ok());
+    let Some(line) = line else {
+        let is_stall = report.outcome == Outcome::Liveness && !cause.contains("after the faults");
+        return has_timed_rule && (is_stall || cause.starts_with("the rule "));
+    };
+    let steps = flattened(&plan.steps);
+    // Any other line is that of a `holds` query.
+    let Some(at) = steps.iter().position(|step| step.line == line) else { return false };
+    let may_differ = |step: &&Step| match &step.action {
+        Action::Sql(one) => {
+            one.unknown == Unknown::Ignore || (one.start.is_some() && report.outcome == Outcome::Safety)
+        }
+        Action::Load(load) => load.unknown == Unknown::Ignore,
+        _ => false,
+    };
+    report.outcome == Outcome::Harness
+        || has_timed_rule
+        || !must_succeed(steps[at])
+        || steps[..at].iter().any(may_differ)
+}
+
+fn relax_step(step: &mut Step) {
+    match &mut step.action {
+        Action::Sql(statement) => relax_statement(statement),
+        Action::Load(load) if load.unknown != Unknown::Ignore => {
+            (load.within, load.unknown) = (extended(load.within, load.unknown), Unknown::Retry);
+        }
+        Action::Check(sql) => {
+            let mut statement =
+                Statement { sql: sql.clone(), client: Some("check".to_string()), ..Statement::default() };
+            relax_statement(&mut statement);
+            step.action = Action::Sql(statement);
+        }
+        Action::Wait(wait) => wait.within.ms = wait.within.ms.saturating_add(STEP_EXTRA_MS),
+        Action::Repeat { steps, .. } => steps.iter_mut().for_each(relax_step),
+        _ => {}
+    }
+}
+
+fn relax_statement(statement: &mut Statement) {
+    // The oracles check these answers against the model, which knows what the fault changed.
+    (statement.rows, statement.returns) = (None, None);
+    if statement.one_of.iter().all(|answer| answer.error.is_none()) {
+        statement.one_of.clear();
+    }
+    let times_out = statement.answers().iter().any(|one| matches!(one.error.as_deref(), Some("unknown" | "deadline")));
+    if times_out || statement.unknown == Unknown::Ignore {
+        return;
+    }
+    // Only a client that chooses the node can retry.
+    if statement.node.is_some() {
+        statement.unknown = Unknown::Ignore;
+        return;
+    }
+    if let Ok(sql::Statement::WaitFor { timeout: Some(timeout), .. }) = sql::parse(&statement.sql)
+        && let Some(at) = statement.sql.to_ascii_lowercase().rfind("timeout")
+    {
+        statement.sql = statement.sql[..at].trim_end().to_string();
+        statement.within = statement.within.max(Some(Period::ms(timeout.as_millis() as u64)));
+    }
+    (statement.within, statement.unknown) = (extended(statement.within, statement.unknown), Unknown::Retry);
+}
+
+fn extended(within: Option<Period>, unknown: Unknown) -> Option<Period> {
+    let usual_ms = if unknown == Unknown::Retry { RETRY_MS } else { USUAL_MS };
+    Some(Period::ms(within.map_or(usual_ms, |within| within.ms).saturating_add(STEP_EXTRA_MS)))
+}
+
+/// The claim that the event happens, however often.
+fn without_count(claim: &Happened) -> Option<Happened> {
+    let end = [" at least ", " at most ", " exactly "].iter().filter_map(|words| claim.text.find(words)).min();
+    claim.text[..end.unwrap_or(claim.text.len())].parse().ok()
+}
+
+fn must_succeed(step: &Step) -> bool {
+    match &step.action {
+        Action::Sql(one) => {
+            let is_timeless = TIMELESS.iter().any(|verb| words(&one.sql).starts_with(verb));
+            let expects_success = one.error.is_none() && one.one_of.is_empty();
+            is_timeless && expects_success && one.unknown == Unknown::Retry && !reads_cluster_state(&one.sql)
+        }
+        Action::Load(load) => load.unknown == Unknown::Retry,
+        Action::Wait(wait) => matches!(wait.until, Until::Ready(_) | Until::Leader(_) | Until::Converged(_)),
+        _ => false,
+    }
+}
+
+/// Whether the fault is a statement, or lasts until a step ends it.
+fn needs_its_moment(fault: &Fault) -> bool {
+    match fault {
+        Fault::Sql(_) => true,
+        Fault::PowerLoss(death) | Fault::Crash(death) => death.restart_after.is_none(),
+        Fault::Pause(stay) | Fault::Starve(stay) => stay.lasts.is_none(),
+        Fault::Isolate(cutoff) => cutoff.lasts.is_none(),
+        Fault::Partition { lasts, .. } | Fault::Clog { lasts, .. } => lasts.is_none(),
+        Fault::Disk(disk) => disk.lasts.is_none() && disk.times.is_none(),
+        _ => false,
+    }
+}
+
+fn reads_cluster_state(sql: &str) -> bool {
+    let words = words(sql);
+    let is_command = words.starts_with("show") || (words.starts_with("admin") && !words.starts_with("admin check"));
+    is_command || words.contains("sys.") || words.contains("now(")
+}
+
+/// The statement in lower case, with single spaces.
+fn words(sql: &str) -> String {
+    sql.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase()
+}
+
+fn statements(steps: &[Step]) -> Vec<&Statement> {
+    let statements = flattened(steps).into_iter().filter_map(|step| match &step.action {
+        Action::Sql(statement) => Some(statement),
+        _ => None,
+    });
+    statements.collect()
+}
+
+fn flattened(steps: &[Step]) -> Vec<&Step> {
+    let mut all = Vec::new();
+    for step in steps {
+        all.push(step);
+        if let Action::Repeat { steps, .. } = &step.action {
+            all.extend(flattened(steps));
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    const SCENARIO: &str = r#"# Goal.
+title = "x"
+[[step]]
+sql = "INSERT INTO t VALUES (1)"
+rows = 1
+[[step]]
+sql = "WAIT FOR MATERIALIZED VIEW v TIMEOUT '5s'"
+[[step]]
+check = "SELECT * FROM sys.jobs"
+[[step]]
+sql = "INSERT INTO t VALUES (2)"
+unknown = "ignore"
+[[step]]
+sql = "DROP TABLE t"
+[expect]
+holds = ["SELECT * FROM t WHERE k < 0", "SELECT * FROM sys.jobs"]
+happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
+"#;
+
+    fn relaxed(more: &str) -> Plan {
+        let scenario = crate::scenario::parse(&format!("{SCENARIO}{more}"), "x.toml", "x", Path::new("."));
+        let mut plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
+        relax(&mut plan);
+        plan
+    }
+
+    #[test]
+    fn a_relaxed_plan_retries_and_keeps_only_what_holds_under_any_fault() {
+        let plan = relaxed("");
+        let all = statements(&plan.steps);
+        assert_eq!((all[0].unknown, all[0].rows, all[0].within), (Unknown::Retry, None, Some(Period::ms(240_000))));
+        assert_eq!((all[1].sql.as_str(), all[1].within), ("WAIT FOR MATERIALIZED VIEW v", Some(Period::ms(185_000))));
+        assert_eq!((all[2].sql.as_str(), all[3].unknown), ("SELECT * FROM sys.jobs", Unknown::Ignore));
+        assert_eq!(plan.expect.holds.len(), 1);
+        assert_eq!(plan.expect.happened, ["a view failed".parse().unwrap()]);
+        assert_eq!(Plan::read(&plan.to_toml().unwrap(), "plan.toml").ok(), Some(plan));
+    }
+
+    #[test]
+    fn a_stuck_fill_and_an_oracle_count_but_a_step_that_depends_on_timing_does_not() {
+        let is =
+            |plan: &Plan, outcome, signature: &str| is_inconclusive(plan, &SeedReport::failed(outcome, signature, ""));
+        let plan = relaxed("");
+        let at = |step: usize| format!("liveness: line {} of x", plan.steps[step].line);
+        assert!(!is(&plan, Outcome::Liveness, &at(1)));
+        assert!(is(&plan, Outcome::Liveness, &at(2)), "it reads the state of the cluster");
+        assert!(is(&plan, Outcome::Liveness, &at(4)), "the step before may have been lost");
+        assert!(!is(&plan, Outcome::Safety, &format!("safety: line {} of x", plan.expect.holds[0].line)));
+
+        let timed = relaxed("[[on]]\nevent = \"BecameLeader\"\ndo = { crash = \"every node\" }\n");
+        assert!(is(&timed, Outcome::Liveness, &at(1)));
+        assert!(!is(&timed, Outcome::Liveness, "liveness: not converged # s after the faults were lifted"));
+        assert!(!is(&timed, Outcome::Safety, "raft: two leaders"));
+    }
+}

@@ -1,0 +1,63 @@
+//! The roles of nodes and regions in what the cluster does now. Reports use them; no oracle does.
+
+use engine::meta::Procedure;
+use engine::meta::view::ViewState;
+use engine::types::{NodeId, RegionId};
+
+use super::State;
+use crate::outcome::victim::VictimState;
+
+/// The kind of the procedure that backfills an index.
+const BACKFILL: &str = "create_index";
+
+impl State {
+    /// The states of the node that follow from what it leads.
+    pub fn roles(&self, node: NodeId) -> Vec<VictimState> {
+        let mut led = self.led_by(node);
+        // The last leader of a dropped region is still known.
+        led.retain(|region| !self.replicas_of(*region).is_empty());
+        let leads_meta = led.contains(&RegionId::META);
+        let roles = [
+            (VictimState::Follower, led.is_empty()),
+            (VictimState::Leader, led.iter().any(|region| *region != RegionId::META)),
+            (VictimState::MetaLeader, leads_meta),
+            (VictimState::InProcedure, leads_meta && self.meta.procedures().next().is_some()),
+            (VictimState::SourceLeader, led.iter().any(|region| self.is_source(*region))),
+            (VictimState::ViewLeader, led.iter().any(|region| self.fills.is_filled(*region))),
+            (VictimState::OpenWrites, self.has_writes_pending(node)),
+        ];
+        roles.into_iter().filter(|(_, holds)| *holds).map(|(role, _)| role).collect()
+    }
+
+    /// Whether a view or an index is being created or filled.
+    pub fn is_filling(&self) -> bool {
+        let fills = |procedure: &Procedure| {
+            let is_of_view = procedure.subject.table().is_some_and(|table| table.view.is_some());
+            let kind = procedure.kind();
+            kind == BACKFILL || kind == "fill_view" || (is_of_view && kind.starts_with("create"))
+        };
+        self.meta.procedures().any(fills) || self.meta.views().any(|(_, view)| view.state == ViewState::Filling)
+    }
+
+    /// The regions whose leadership can move at a point, by their names in a scenario.
+    ///
+    /// That is the point's `own` region if it has one. Otherwise it is those that take part in a fill, or all outside of fills.
+    pub fn movable_regions(&self, own: Option<RegionId>) -> Vec<String> {
+        let is_filling = self.is_filling();
+        let is_meant = |region: RegionId| match own {
+            Some(own) => region == own,
+            None => !is_filling || region == RegionId::META || self.is_source(region) || self.fills.is_filled(region),
+        };
+        let name = |region: RegionId| match region == RegionId::META {
+            true => Some("meta".to_string()),
+            false => Some(format!("{}/{}", self.tables.get(&region.table().0)?, region.number())),
+        };
+        let regions = self.leaders.keys().copied();
+        regions.filter(|region| is_meant(*region) && self.replicas_of(*region).len() > 1).filter_map(name).collect()
+    }
+
+    fn is_source(&self, region: RegionId) -> bool {
+        let indexes = |procedure: &Procedure| procedure.kind() == BACKFILL && procedure.subject.id() == region.table();
+        self.fills.is_read(region) || self.meta.procedures().any(indexes)
+    }
+}

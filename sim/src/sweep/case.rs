@@ -1,0 +1,173 @@
+//! One run of a sweep: it is run, checked, and kept in a run directory if it failed.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, PoisonError};
+
+use super::batch::{Recording, Snapshots, Sweep, TRACE, argument, compared};
+use super::judge::{judge_alone, judge_own};
+use super::process::NO_WORKER;
+use crate::fuzz::Generator;
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
+use crate::plan::Plan;
+use crate::report::directory::write;
+use crate::report::summary::{Done, SIGNATURES};
+use crate::scenario::Scenario;
+use crate::text::command;
+
+/// A plan, and where it came from.
+#[derive(Clone, Debug)]
+pub struct Case<'a> {
+    /// The scenario.
+    pub scenario: Cow<'a, Scenario>,
+    /// The generator of the scenario, if it has no file.
+    pub generator: Option<Generator>,
+    /// What is run.
+    pub plan: Plan,
+    /// Set if the plan is not the one that the scenario gives for its seed. It ends the name of the run directory.
+    pub variant: Option<String>,
+    /// Whether the reviewed snapshots count.
+    pub snapshots: Snapshots,
+}
+
+/// Decides which failures get a run directory.
+#[derive(Debug)]
+pub struct Keeper {
+    recorded: u64,
+    written: u64,
+    /// The failures so far, by signature.
+    counts: Mutex<BTreeMap<String, u64>>,
+}
+
+impl Keeper {
+    /// Of each signature, the first `written` failures get a run directory. The first `recorded` run again for their events and logs.
+    pub fn new(recorded: u64, written: u64) -> Keeper {
+        Keeper { recorded, written, counts: Mutex::default() }
+    }
+
+    /// Counts a failure and returns its number within its signature. None: a summary lists no further signature.
+    fn count(&self, signature: &str) -> Option<u64> {
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        if counts.len() >= SIGNATURES && !counts.contains_key(signature) {
+            return None;
+        }
+        let count = counts.entry(signature.to_string()).or_default();
+        *count += 1;
+        Some(*count)
+    }
+}
+
+impl Sweep<'_> {
+    /// The case of a written scenario.
+    pub fn case<'s>(&self, scenario: &'s Scenario, seed: u64, snapshots: Snapshots) -> Case<'s> {
+        let plan = Plan::resolve_as(scenario, seed, self.profile);
+        Case { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots }
+    }
+
+    /// The case that `generator` gives for `seed`.
+    pub fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<Case<'s>, String> {
+        let scenario = generator.scenario(seed, &self.directory.place(generator.name(), seed))?;
+        let plan = Plan::resolve_as(&scenario, seed, self.profile);
+        let (scenario, generator) = (Cow::Owned(scenario), Some(generator));
+        Ok(Case { scenario, generator, plan, variant: None, snapshots: Snapshots::Ignore })
+    }
+
+    /// Runs a case, and checks it against its expected outcome and its snapshots.
+    pub fn run_case(&self, case: &Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
+        let mut report = self.run_plan(case.plan.clone(), &case.scenario.directory, recording, stop);
+        // The run itself reports the faults that really hit.
+        let drawn = case.generator.into_iter().flat_map(|generator| generator.features(case.plan.seed));
+        report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
+        match case.snapshots {
+            Snapshots::Compare => judge_own(report, &case.scenario, case.plan.seed, self.profile),
+            Snapshots::Ignore => judge_alone(report, case.scenario.expect.outcome),
+        }
+    }
+
+    /// Keeps the case if it failed. The error says that its files could not be written.
+    pub fn conclude(
+        &self,
+        case: &Case<'_>,
+        mut report: SeedReport,
+        keeper: &Keeper,
+        stop: &AtomicBool,
+    ) -> (Done, Result<(), String>) {
+        let kept = self.keep(case, &mut report, keeper, stop);
+        let directory = kept.as_ref().ok().and_then(Option::as_deref);
+        let done = Done {
+            scenario: case.scenario.name.clone(),
+            file: self.file(case, directory),
+            seed: case.plan.seed,
+            cell: case.plan.cell.clone(),
+            report,
+            directory: directory.map(|path| PathBuf::from(self.project.shown(path))),
+            replay: self.command(case, directory),
+        };
+        (done, kept.map(drop))
+    }
+
+    /// The command that runs a case again. Only its run directory has the plan of a variant; without one, the command explores again.
+    pub fn command(&self, case: &Case<'_>, directory: Option<&Path>) -> String {
+        let name = match case.generator {
+            Some(generator) => generator.name().to_string(),
+            None => self.project.argument(&case.scenario),
+        };
+        let seed = case.plan.seed.to_string();
+        let of_seed = |verb: &str| command(&[verb, &name, "--seed", &seed]) + &argument(self.profile);
+        let line = match (&case.variant, directory) {
+            (None, _) => of_seed("replay"),
+            (Some(_), None) => of_seed("explore"),
+            (Some(_), Some(directory)) => command(&["replay", &crate::text::near(directory)]),
+        };
+        line + &self.self_tests.argument()
+    }
+
+    /// Writes the run directory of a failure, and returns it. A run that is recorded and then differs is nondeterministic.
+    fn keep(
+        &self,
+        case: &Case<'_>,
+        report: &mut SeedReport,
+        keeper: &Keeper,
+        stop: &AtomicBool,
+    ) -> Result<Option<PathBuf>, String> {
+        if matches!(report.outcome, Outcome::Pass | Outcome::Interrupted) {
+            return Ok(None);
+        }
+        let Some(number) = keeper.count(&report.signature).filter(|number| *number <= keeper.written) else {
+            return Ok(None);
+        };
+        let directory = self.directory.variant(&case.scenario.name, case.plan.seed, case.variant.as_deref())?;
+        if let Some(generator) = case.generator {
+            write(&directory.join(generator.file()), &generator.text(case.plan.seed))?;
+        }
+        // A run that hung or ran out of memory would do so again.
+        if number <= keeper.recorded && report.outcome != Outcome::Harness {
+            let recording =
+                Recording { directory: Some(&directory), trace: Some(TRACE.to_string()), ..Recording::default() };
+            let again = self.run_case(case, &recording, stop);
+            if again.signature == NO_WORKER {
+                let what = again.failure.map(|failure| failure.what).unwrap_or_default();
+                return Err(format!("{}: {what}", directory.display()));
+            }
+            // A run that was killed this time cannot be compared.
+            if !matches!(again.outcome, Outcome::Interrupted | Outcome::Harness) {
+                *report = compared(report.clone(), &again);
+            }
+        }
+        let (source, command) = (self.file(case, Some(&directory)), self.command(case, Some(&directory)));
+        self.write(&directory, &source, &command, &case.plan, report)?;
+        Ok(Some(directory))
+    }
+
+    fn file(&self, case: &Case<'_>, directory: Option<&Path>) -> String {
+        match (case.generator, directory) {
+            (Some(generator), Some(directory)) => {
+                self.project.shown(&super::project::absolute(&directory.join(generator.file())))
+            }
+            _ => self.source(&case.scenario),
+        }
+    }
+}

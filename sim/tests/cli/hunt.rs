@@ -1,0 +1,149 @@
+//! `sim explore`, `sim hunt` and the gaps of a sweep, on failures that need no bug in the engine.
+
+use serde_json::Value;
+
+use super::command::{Project, all};
+
+/// One node whose disk only pretends to sync. That shows only if the power goes.
+const LYING: &str = r#"# Goal: fail after a power loss.
+title = "a lying disk"
+[cluster]
+nodes = 1
+[[step]]
+sql = "CREATE TABLE t (k BIGINT PRIMARY KEY)"
+[[step]]
+disk = { node = "n1", files = "log", op = "fsync", effect = "lie" }
+[[step]]
+sql = "INSERT INTO t VALUES (1)"
+[[step]]
+sql = "INSERT INTO t VALUES (2)"
+[expect]
+holds = ["SELECT k FROM t WHERE k < 0"]
+"#;
+
+/// Its impatient steps and its claim hold only while nothing goes wrong.
+const IMPATIENT: &str = r#"# Goal: pass.
+title = "a fill without faults"
+[cluster]
+nodes = 1
+[[step]]
+sql = "CREATE TABLE t (k BIGINT PRIMARY KEY)"
+[[step]]
+sql = "INSERT INTO t VALUES (1), (2)"
+[[step]]
+sql = "CREATE INDEX i ON t (k)"
+within = "2s"
+[[step]]
+sql = "WAIT FOR INDEX i ON t TIMEOUT '2s'"
+[expect]
+holds = ["SELECT k FROM t WHERE k < 0"]
+happened = ["NodeStarted exactly once"]
+"#;
+
+fn with(name: &str, text: &str) -> Project {
+    let project = Project::new();
+    project.write(&format!("scenarios/{name}.toml"), text);
+    project
+}
+
+fn refusal(project: &Project, arguments: &str) -> String {
+    let output = project.command(arguments).output().unwrap();
+    assert_eq!(output.status.code(), Some(2), "{}", all(&output));
+    all(&output)
+}
+
+#[test]
+fn explore_finds_the_points_where_a_lying_disk_matters_and_each_failure_replays_and_shrinks() {
+    let project = with("lying", LYING);
+    project.sim("run lying --seeds 1..1", 0);
+    let (runs, summary) = project.json("explore lying --faults power_loss --restart-after 1s --out found", 10);
+    let first = &summary["explored"][0];
+    assert_eq!((&first["points_tried"], &first["points_found"]), (&Value::from(runs.len()), &Value::from(runs.len())));
+    let failed: Vec<&Value> = runs.iter().filter(|run| run["outcome"] != "pass").collect();
+    assert!(!failed.is_empty() && failed.len() < runs.len(), "{summary}");
+    assert!(failed.iter().all(|run| project.path(run["run_dir"].as_str().unwrap()).join("plan.toml").is_file()));
+
+    let one = failed.iter().find(|run| run["outcome"] == "safety").unwrap();
+    let (again, _) = project.json(one["replay"].as_str().unwrap().strip_prefix("cargo sim ").unwrap(), 10);
+    assert_eq!((&again[0]["signature"], &again[0]["fingerprint"]), (&one["signature"], &one["fingerprint"]));
+    project.sim(&format!("shrink {} --for 1s --out small.toml", one["run_dir"].as_str().unwrap()), 0);
+    let small = std::fs::read_to_string(project.path("small.toml")).unwrap();
+    assert!(small.contains("power_loss") && !small.contains("event = \"NodeStarted\""), "{small}");
+}
+
+#[test]
+fn a_fault_breaks_neither_claims_nor_impatient_steps_and_shards_add_up() {
+    let project = with("impatient", IMPATIENT);
+    let explore =
+        |more: &str| project.json(&format!("explore impatient --faults crash --restart-after 5s {more}"), 0).1;
+    let found = explore("--for 0s")["explored"][0].clone();
+    assert_eq!(found["points_tried"], 0);
+    explore("--shard 1/2 --out parts/1");
+    explore("--shard 2/2 --out parts/2");
+    let merged = project.json("merge parts", 0).1["explored"][0].clone();
+    assert_eq!((&merged["points_tried"], &merged["inconclusive"]), (&found["points_found"], &Value::from(0)));
+    assert_eq!(merged["points_pruned"], found["points_pruned"]);
+}
+
+#[test]
+fn at_depth_two_each_point_of_the_recovery_gets_a_second_fault() {
+    let project = with("impatient", IMPATIENT);
+    let (runs, summary) =
+        project.json("explore impatient --faults crash --restart-after 300ms --depth 2 --shard 1/999", 0);
+    let second = &summary["explored"][1];
+    assert_eq!(second["points_tried"], second["points_found"]);
+    let in_restart = |run: &&Value| run["faults"][1].as_str().is_some_and(|fault| fault.ends_with("of incarnation"));
+    assert_eq!(runs.iter().find(in_restart).unwrap()["effects"]["crashes"], 2);
+}
+
+#[test]
+fn hunt_reports_a_failure_at_once_and_shrinks_it() {
+    let project = with("wrong", &IMPATIENT.replace("k < 0", "k = 2"));
+    let told =
+        project.sim("hunt wrong --sources scenarios --fail-fast --jobs 1 --shrink-for 1s --junit r.xml --out out", 10);
+    let at = |text: &str| told.find(text).unwrap_or_else(|| panic!("{text}\n{told}"));
+    assert!(at("FOUND after") < at("scenarios: 1 run") && at("FAILED wrong") < at("shrunk.toml"), "{told}");
+    assert!(std::fs::read_to_string(project.path("r.xml")).unwrap().contains("<failure type=\"safety\""));
+}
+
+#[test]
+fn a_vacuous_run_does_not_fail_a_hunt_and_an_empty_project_is_hunted_with_generated_runs() {
+    let project = with("idle", &IMPATIENT.replace("NodeStarted exactly once", "a node lost power"));
+    let (runs, summary) = project.json("hunt idle --sources scenarios --for 1s --jobs 1", 0);
+    assert_eq!(summary["hunted"]["scenarios"]["vacuous"], runs.len());
+
+    std::fs::remove_dir_all(project.path("scenarios")).unwrap();
+    // The self-test replaces what each generated scenario does.
+    let (runs, _) = project.json("hunt --seed 1 --jobs 1 --fail-fast --no-shrink --self-test panic", 12);
+    assert_eq!((&runs[0]["source"], &runs[0]["scenario"]), (&Value::from("swarm"), &Value::from("swarm")));
+    assert!(refusal(&project, "hunt --sources scenarios").contains("there is no scenario"));
+}
+
+#[test]
+fn wrong_arguments_are_refused_with_their_cause() {
+    let project = with("canary", &format!("{LYING}outcome = \"safety\"\n"));
+    for (arguments, cause) in [
+        ("explore canary", "only a scenario that passes"),
+        ("explore on", "did you mean \"one\""),
+        ("explore one --depth 3", "--depth"),
+        ("explore one --faults wipe", "power_loss"),
+        ("hunt --shard 1/2", "--seed"),
+        ("hunt --seed soon", "\"git\""),
+        ("hunt --for 0s", "above zero"),
+    ] {
+        assert!(refusal(&project, arguments).contains(cause), "{arguments}");
+    }
+}
+
+#[test]
+fn a_sweep_reports_the_states_that_faults_hit_and_the_features_that_never_met() {
+    let crash =
+        "[[step]]\nrestart = \"n1\"\n[[step]]\nsql = \"TRUNCATE TABLE t\"\n[expect]\nholds = [\"SELECT k FROM t\"]\n";
+    let project =
+        with("crash", &format!("{}{crash}", &IMPATIENT[..IMPATIENT.find("[[step]]\nsql = \"INSERT").unwrap()]));
+    project.write("scenarios/index.toml", IMPATIENT);
+    let told = project.sim("run crash index --seeds 1..1 --verbose", 0);
+    assert!(told.contains("  restart: leader 1, meta leader 1"), "{told}");
+    assert!(told.contains("fault:restart (1 run) and procedure:create_index (1 run)"), "{told}");
+    assert!(!told.contains("fault:restart (1 run) and procedure:truncate_table"), "{told}");
+}
