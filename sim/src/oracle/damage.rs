@@ -1,0 +1,151 @@
+//! A node reports damage only where a fault caused it. This is a check of the oracle `disk_images`.
+//!
+//! The engine repairs a damaged replica from its peers, so a bug that destroys a file would otherwise end in a clean run.
+//!
+//! | report | the fault that explains it |
+//! |---|---|
+//! | a damaged SST | a failed read or a change of that file, or a change of its replica's manifest or folder |
+//! | a damaged manifest or catalog | a failed read or a change of such a file of the same replica |
+//! | a damaged log | a failed read or a change of the log |
+//! | a replica that does not fit its log | either of the last two |
+//! | a repair from a peer | a failed read or a change of the replica's files or of the log |
+//! | a replica that stopped and is reopened | any fault of the replica's files, of the log or of the node's own files |
+//! | a node that stopped | any fault of its disk; for damage, a failed read or a change |
+//!
+//! A failed write or sync explains no damage. A disk that lied about a sync and then lost power explains everything on its node.
+
+use std::collections::BTreeSet;
+
+use engine::event::Event;
+use engine::types::{NodeId, ReplicaId};
+
+use super::Violation;
+use super::images::NAME;
+use crate::disk::{Class, Harm, SimDisk};
+
+/// Evidence lists this many of the files that faults have hit.
+const LISTED: usize = 5;
+
+/// What a node reports.
+#[derive(Clone, Copy, Debug)]
+enum Report<'a> {
+    Damaged(&'a str),
+    Repaired(ReplicaId),
+    Reopening(ReplicaId, &'a str),
+    Stopped(&'a str),
+}
+
+/// Checks an event of `node` against what faults have done to its disk.
+pub fn check(node: NodeId, event: &Event, disk: &SimDisk) -> Result<(), Violation> {
+    let report = match event {
+        Event::FileDamaged { file, .. } | Event::ReplicaLost { file, .. } | Event::NodeRejoined { file, .. } => {
+            Report::Damaged(file)
+        }
+        Event::LogOpened { rotten: 1.., .. } => Report::Damaged("log"),
+        Event::ReplicaMended { replica, .. } => Report::Repaired(*replica),
+        Event::ReplicaReopening { replica, reason, .. } => Report::Reopening(*replica, reason),
+        // A scenario may give a node options that it refuses.
+        Event::NodeStopped { reason } if reason.starts_with('[') && !reason.starts_with("[option]") => {
+            Report::Stopped(reason)
+        }
+        _ => return Ok(()),
+    };
+    let (effects, harms) = (disk.effects(), disk.harms());
+    if effects.lies > 0 && effects.power_losses > 0 || harms.iter().any(|(path, harm)| report.follows(path, *harm)) {
+        return Ok(());
+    }
+    Err(report.unexplained(node, &harms))
+}
+
+/// A replica is rebuilt on another node in a run without any fault.
+pub fn rebuilt_without_fault(from: NodeId) -> Violation {
+    let evidence = vec![format!("meta replaces a replica on {from}, and no fault has been injected")];
+    Violation { oracle: NAME, signature: "a replica is rebuilt, and no fault explains it".to_string(), evidence }
+}
+
+impl Report<'_> {
+    /// Whether this harm to the file or folder at `path` explains the report.
+    fn follows(self, path: &str, harm: Harm) -> bool {
+        let is_log = Class::of(path) == Class::Log;
+        let is_of = |replica: ReplicaId| replica_of(path) == Some(replica);
+        match self {
+            Report::Damaged(_) | Report::Repaired(_) if harm == Harm::Failed => false,
+            Report::Damaged(file) if file == path => true,
+            Report::Damaged(file) if is_log => Class::of(file) == Class::Log || is_replica_folder(file),
+            Report::Damaged(file) => {
+                let says_what_exists = replica_of(file).is_some_and(is_of) && Class::of(path) != Class::Sst;
+                says_what_exists && (harm == Harm::Changed || Class::of(file) != Class::Sst)
+            }
+            Report::Repaired(replica) => is_log || is_of(replica),
+            Report::Reopening(replica, _) => is_of(replica) || replica_of(path).is_none() && !path.is_empty(),
+            Report::Stopped(reason) => harm != Harm::Failed || !reason.starts_with("[damaged]"),
+        }
+    }
+
+    fn unexplained(self, node: NodeId, harms: &BTreeSet<(String, Harm)>) -> Violation {
+        let (signature, what) = match self {
+            Report::Damaged(file) => {
+                ("a file is damaged, and no fault did it", format!("{file} is damaged or missing"))
+            }
+            Report::Repaired(replica) => (
+                "a replica is repaired, and no fault explains it",
+                format!("replica {replica} was repaired from a peer"),
+            ),
+            Report::Reopening(replica, reason) => {
+                ("a replica stops, and no fault explains it", format!("replica {replica} stopped: {reason}"))
+            }
+            Report::Stopped(reason) => ("a node stops, and no fault explains it", format!("it stopped: {reason}")),
+        };
+        let mut evidence = vec![format!("{node} reports: {what}")];
+        evidence.push(match harms.len() {
+            0 => "no fault has hit its disk".to_string(),
+            count => format!("no fault on its disk explains that; there were {count}, among them:"),
+        });
+        evidence.extend(harms.iter().take(LISTED).map(|(path, harm)| match harm {
+            Harm::Failed => format!("  a write or sync of {path} failed"),
+            Harm::Unreadable => format!("  a read of {path} failed"),
+            Harm::Changed if path.is_empty() => "  the disk was replaced".to_string(),
+            Harm::Changed => format!("  {path} was changed or erased"),
+        }));
+        Violation { oracle: NAME, signature: signature.to_string(), evidence }
+    }
+}
+
+/// The replica whose folder is or contains `path`.
+fn replica_of(path: &str) -> Option<ReplicaId> {
+    path.strip_prefix("replicas/")?.split('/').next()?.parse().ok().map(ReplicaId)
+}
+
+fn is_replica_folder(path: &str) -> bool {
+    replica_of(path).is_some() && path.matches('/').count() == 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_explains_only_its_own_damage() {
+        let (sst, other_sst) = ("replicas/4/sst/7.parquet", "replicas/4/sst/8.parquet");
+        let (manifest, segment) = ("replicas/4/manifest/3.delta", "log/00000000000000000002.seg");
+        for (report, path, harm, is_explained) in [
+            (Report::Damaged(sst), sst, Harm::Unreadable, true),
+            (Report::Damaged(sst), sst, Harm::Failed, false),
+            (Report::Damaged(sst), other_sst, Harm::Changed, false),
+            (Report::Damaged(sst), manifest, Harm::Failed, false),
+            (Report::Damaged(sst), manifest, Harm::Unreadable, false),
+            (Report::Damaged(sst), segment, Harm::Changed, false),
+            (Report::Damaged(manifest), "replicas/4", Harm::Changed, true),
+            (Report::Damaged(manifest), "replicas/41", Harm::Changed, false),
+            (Report::Damaged("replicas/4"), "log", Harm::Changed, true),
+            (Report::Damaged(segment), "", Harm::Changed, false),
+            (Report::Repaired(ReplicaId(5)), sst, Harm::Changed, false),
+            (Report::Reopening(ReplicaId(5), ""), segment, Harm::Failed, true),
+            (Report::Reopening(ReplicaId(5), ""), sst, Harm::Failed, false),
+            (Report::Stopped("[damaged] log"), segment, Harm::Failed, false),
+            (Report::Stopped("[damaged] identity"), "", Harm::Changed, true),
+        ] {
+            assert_eq!(report.follows(path, harm), is_explained, "{report:?} after {harm:?} of {path:?}");
+        }
+    }
+}
