@@ -1,0 +1,224 @@
+//! Reads the requests that a node receives and the answers that it sends, and tells the hub what each answer promises.
+//!
+//! All bytes pass unchanged and at once, so the run is the same without it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use async_trait::async_trait;
+use engine::net::{Listener, Net, Stream};
+use engine::protocol::{Kind, RaftVerb, Response};
+use engine::rpc::{HEADER_BYTES, Peek, peek};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId};
+use serde::Deserialize;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::Hub;
+use crate::oracle::promises::Promise;
+
+/// `net`, with every accepted connection watched.
+pub(super) fn watched(net: Arc<dyn Net>, node: NodeId, hub: Hub) -> Arc<dyn Net> {
+    Arc::new(Watched { inner: net, node, hub })
+}
+
+/// A network, a listener or a connection of `node`.
+struct Watched<T> {
+    inner: T,
+    node: NodeId,
+    hub: Hub,
+}
+
+impl<T> Watched<T> {
+    fn around<U>(&self, inner: U) -> Watched<U> {
+        Watched { inner, node: self.node, hub: self.hub.clone() }
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Watched<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.fmt(f)
+    }
+}
+
+#[async_trait]
+impl Net for Watched<Arc<dyn Net>> {
+    async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
+        Ok(Box::new(self.around(self.inner.listen(addr).await?)))
+    }
+
+    async fn resolve(&self, addr: &str) -> io::Result<Vec<String>> {
+        self.inner.resolve(addr).await
+    }
+
+    async fn connect(&self, addr: &str) -> io::Result<Box<dyn Stream>> {
+        self.inner.connect(addr).await
+    }
+}
+
+#[async_trait]
+impl Listener for Watched<Box<dyn Listener>> {
+    async fn accept(&mut self) -> io::Result<(Box<dyn Stream>, String)> {
+        let (stream, peer) = self.inner.accept().await?;
+        let (requests, answers) = Default::default();
+        Ok((Box::new(self.around(Connection { stream, requests, answers, open: BTreeMap::new() })), peer))
+    }
+
+    fn addr(&self) -> String {
+        self.inner.addr()
+    }
+}
+
+struct Connection {
+    stream: Box<dyn Stream>,
+    requests: Frames,
+    answers: Frames,
+    /// The requests without an answer, by id.
+    open: BTreeMap<u64, Asked>,
+}
+
+impl AsyncRead for Watched<Connection> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Connection { stream, requests, open, .. } = &mut self.inner;
+        let before = buf.filled().len();
+        ready!(Pin::new(stream).poll_read(cx, buf))?;
+        requests.feed(&buf.filled()[before..], |header, body| {
+            open.extend(header.kind.and_then(|kind| Asked::of(kind, body)).map(|asked| (header.id, asked)));
+        });
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Watched<Connection> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let Watched { inner: Connection { stream, answers, open, .. }, node, hub } = &mut *self;
+        let written = ready!(Pin::new(stream).poll_write(cx, buf))?;
+        answers.feed(&buf[..written], |header, body| {
+            let Some(asked) = open.remove(&header.id) else { return };
+            match (asked, postcard::from_bytes::<engine::Result<Response>>(body)) {
+                (Asked::Write(region), Ok(Ok(Response::Write(answer)))) => {
+                    hub.write_acknowledged(*node, region, answer)
+                }
+                (asked, Ok(Ok(Response::Raft(answer)))) => {
+                    if let Some((replica, promise)) = asked.promise(&answer) {
+                        hub.promised(*node, replica, promise);
+                    }
+                }
+                _ => {}
+            }
+        });
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner.stream).poll_shutdown(cx)
+    }
+}
+
+/// Collects the frames of votes, appends and writes in a byte stream, and skips all others.
+#[derive(Default)]
+struct Frames {
+    frame: Vec<u8>,
+    /// The remaining bytes of a frame that is skipped.
+    skipped: usize,
+}
+
+impl Frames {
+    /// Takes the next bytes, and calls `each` with the header and the body of each frame that they complete.
+    fn feed(&mut self, mut bytes: &[u8], mut each: impl FnMut(Peek, &[u8])) {
+        while !bytes.is_empty() {
+            let skipped = self.skipped.min(bytes.len());
+            (self.skipped, bytes) = (self.skipped - skipped, &bytes[skipped..]);
+            if !self.fill(HEADER_BYTES, &mut bytes) {
+                return;
+            }
+            match peek(&self.frame) {
+                Some(header @ Peek { kind: Some(Kind::Append | Kind::Vote | Kind::Write), len, .. }) => {
+                    if !self.fill(len, &mut bytes) {
+                        return;
+                    }
+                    each(header, &self.frame[HEADER_BYTES..]);
+                }
+                other => self.skipped = other.map_or(usize::MAX, |header| header.len - HEADER_BYTES),
+            }
+            self.frame.clear();
+        }
+    }
+
+    /// Moves bytes to the frame until it has `len`. Returns whether it has.
+    fn fill(&mut self, len: usize, bytes: &mut &[u8]) -> bool {
+        let (taken, rest) = bytes.split_at(len.saturating_sub(self.frame.len()).min(bytes.len()));
+        self.frame.extend_from_slice(taken);
+        *bytes = rest;
+        self.frame.len() >= len
+    }
+}
+
+/// A request whose answer may promise something.
+#[derive(Clone, Copy, Debug)]
+enum Asked {
+    Vote { voter: ReplicaId, term: u64, candidate: ReplicaId },
+    Append { follower: ReplicaId, term: u64, last: LogId },
+    Write(RegionId),
+}
+
+/// openraft's vote on the wire: the term, the candidate, and whether it has won.
+type WireVote = (u64, Option<u64>, bool);
+
+/// openraft's log id on the wire: the term and the index.
+type WireLogId = (u64, u64);
+
+/// openraft's payload of an entry on the wire.
+#[derive(Deserialize)]
+#[expect(dead_code, reason = "it is decoded to find the next entry")]
+enum WirePayload<'a> {
+    Blank,
+    Normal(&'a [u8]),
+    Membership(Vec<BTreeSet<u64>>, BTreeMap<u64, u64>),
+}
+
+impl Asked {
+    /// Decodes the start of a [`Request`](engine::protocol::Request), without a copy of its rows. None: no answer promises anything.
+    fn of(kind: Kind, body: &[u8]) -> Option<Asked> {
+        if kind == Kind::Write {
+            let (_variant, region): (u32, RegionId) = decoded(body);
+            return Some(Asked::Write(region));
+        }
+        let (_variant, to, _, message): (u32, ReplicaId, RaftVerb, &[u8]) = decoded(body);
+        if kind == Kind::Vote {
+            let (term, candidate, _): WireVote = decoded(message);
+            return Some(Asked::Vote { voter: to, term, candidate: ReplicaId(candidate?) });
+        }
+        let ((term, ..), previous, entries): (WireVote, Option<WireLogId>, Vec<(WireLogId, WirePayload<'_>)>) =
+            decoded(message);
+        let last = entries.last().map(|(id, _)| *id).or(previous)?;
+        Some(Asked::Append { follower: to, term, last: LogId { term: last.0, index: last.1 } })
+    }
+
+    /// The replica that promises something with this answer of raft, and what it promises.
+    fn promise(self, answer: &[u8]) -> Option<(ReplicaId, Promise)> {
+        match self {
+            Asked::Vote { voter, term, candidate } => {
+                let (_, is_granted): (WireVote, bool) = decoded(answer);
+                is_granted.then_some((voter, Promise::Vote { term, candidate }))
+            }
+            Asked::Append { follower, term, last } => {
+                let is_success = decoded::<u32>(answer) == 0;
+                is_success.then_some((follower, Promise::Entry { entry: last, to_term: Some(term) }))
+            }
+            Asked::Write(_) => None,
+        }
+    }
+}
+
+/// The value at the start of `bytes`.
+fn decoded<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> T {
+    postcard::from_bytes(bytes).expect("the wire format of requests has changed: adapt run/hub/replies.rs")
+}
