@@ -1,0 +1,502 @@
+//! The answer to a statement agrees with what the logs did for it. These are checks of the oracle `clients`.
+//!
+//! Every committed write and every entry of meta names its request, and each name belongs to one statement. Until the run ends:
+//!
+//! - A statement whose error promises "not applied" has no effect.
+//! - An acknowledged statement wrote as many rows as it reports. An acknowledged DDL statement was applied.
+//! - No statement is applied twice, whatever its answer: a DDL statement takes effect once, an INSERT writes no more rows than it has,
+//!   and an UPDATE or DELETE changes each row once.
+//! - A write is committed when the frame that acknowledges it leaves. A TRUNCATE has emptied each region once when meta decides it.
+//!
+//! [`results`] compares the rows that a statement returned or wrote with the meaning of its SQL.
+//!
+//! A statement in a node's session has names that the harness cannot see. Its entries are recognized by their table. If several such
+//! statements on one table may still take effect, they are not checked.
+
+mod history;
+mod results;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::Error;
+use engine::event::Event;
+use engine::frontend::Output;
+use engine::meta::{self, Answer, MetaState, Outcome, StatementId};
+use engine::protocol::region::WriteAnswer;
+use engine::region::command::Command;
+use engine::sql::{Setting, Statement, parse};
+use engine::types::{Key, NodeId, ProcedureId, RegionId, Sequence};
+
+use self::history::History;
+use self::results::{Comparison, Write};
+use super::Violation;
+use super::clients::NAME;
+use super::evidence::{key_text, schema_of};
+use super::model::Model;
+use super::reference::{Reference, Skip, Tally};
+use crate::text::counted;
+
+/// The codes of errors after which a statement may have been applied, from `engine/docs/errors.md`.
+const UNCERTAIN: [&str; 4] = ["unknown_outcome", "partial", "session_expired", "io"];
+
+/// The client that reads all tables at the end of a run. Its results have their own comparison.
+const FINAL_READER: &str = "oracle";
+
+/// Evidence shows this many characters of a statement.
+const SHOWN: usize = 600;
+
+/// Identifies a statement of the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(u64);
+
+/// What the checks may read when a statement is answered.
+pub struct Scene<'a> {
+    /// Virtual time.
+    pub now: Duration,
+    /// The rows of all regions.
+    pub model: &'a Model,
+    /// The catalog.
+    pub meta: &'a MetaState,
+    /// Runs queries.
+    pub reference: &'a Reference,
+}
+
+/// See the module.
+#[derive(Default)]
+pub struct Statements {
+    /// The names of the workloads. Their clients check their own results.
+    workloads: Vec<String>,
+    begun: u64,
+    /// The statements that are open or may have an effect.
+    records: BTreeMap<Ticket, Record>,
+    /// The statement of each name. None: it may be one of several.
+    owners: BTreeMap<StatementId, Option<Ticket>>,
+    /// The statements in sessions of nodes, by what they change.
+    at_nodes: BTreeMap<Subject, Vec<Ticket>>,
+    /// The DDL statements that meta has started and not decided.
+    running: BTreeSet<StatementId>,
+    /// The table of each TRUNCATE that meta has not decided.
+    truncating: BTreeMap<StatementId, (ProcedureId, String)>,
+    truncated: BTreeSet<(RegionId, ProcedureId)>,
+    staleness: BTreeMap<Reader, Duration>,
+    history: History,
+    tally: Tally,
+}
+
+/// What a statement changes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Rows(String),
+    Definition(String),
+}
+
+/// Whose `read_staleness` applies. A node may give a client any of its sessions after a restart.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Reader {
+    Client(String),
+    Node(NodeId),
+}
+
+struct Record {
+    client: String,
+    /// The SQL, or a description of a load.
+    text: String,
+    reader: Reader,
+    began: Duration,
+    /// The reader's staleness when the statement began.
+    staleness: Duration,
+    /// Its rows are compared with its SQL.
+    is_compared: bool,
+    /// The rows that it was given, if they are known.
+    given: Option<u64>,
+    is_file: bool,
+    /// It has sent a request under a name of its own.
+    is_named: bool,
+    /// Some of its effects may not have been recognized.
+    is_blurred: bool,
+    told: Told,
+    writes: Vec<Write>,
+    /// The keys that it has changed on condition.
+    changed: BTreeSet<Key>,
+    /// What meta did for each of its names.
+    decisions: BTreeMap<StatementId, Decided>,
+}
+
+/// What the client knows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Told {
+    /// The statement is open, or its outcome is unknown.
+    Nothing,
+    Written(u64),
+    Done,
+    /// With the error.
+    NotApplied(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Decided {
+    Running,
+    Applied,
+    /// It failed, or meta has forgotten its result.
+    Otherwise,
+}
+
+/// The statement that an entry of meta asks for.
+pub struct Ddl {
+    name: StatementId,
+    table: Option<String>,
+    is_truncate: bool,
+}
+
+impl Ddl {
+    /// None: no statement of a client asks for `command`.
+    pub fn of(command: &meta::Command) -> Option<Ddl> {
+        use meta::Command::*;
+        let (name, table) = match command {
+            StartCreate { table, request } | StartRedefine { table, request, .. } => (request, Some(&table.name)),
+            StartDrop { name, request, .. }
+            | StartRefill { name, request }
+            | StartAlter { name, request, .. }
+            | StartTruncate { name, request }
+            | StartMove { name, request, .. } => (request, Some(name)),
+            StartControl { request, .. } => (request, None),
+            _ => return None,
+        };
+        Some(Ddl { name: *name, table: table.cloned(), is_truncate: matches!(command, StartTruncate { .. }) })
+    }
+}
+
+impl Statements {
+    /// For a run with workloads of these names.
+    pub fn new(workloads: Vec<String>) -> Statements {
+        Statements { workloads, ..Statements::default() }
+    }
+
+    /// How many results were compared, and why others were not.
+    pub fn counts(&self) -> impl Iterator<Item = (String, u64)> {
+        self.tally.counts()
+    }
+
+    /// The counts, for another comparison with the reference.
+    pub fn tally(&mut self) -> &mut Tally {
+        &mut self.tally
+    }
+
+    /// `client` begins `sql`, in a session of its own or in one of `node`.
+    pub fn begin(&mut self, at: Duration, client: &str, node: Option<NodeId>, sql: &str) -> Ticket {
+        self.begun += 1;
+        let ticket = Ticket(self.begun);
+        let reader = node.map_or_else(|| Reader::Client(client.to_string()), Reader::Node);
+        if node.is_some() {
+            match parse(sql) {
+                // It may take effect without an answer.
+                Ok(Statement::Set(Setting::ReadStaleness(staleness))) => {
+                    let longest = self.staleness.entry(reader.clone()).or_default();
+                    *longest = staleness.max(*longest);
+                }
+                Ok(statement) => subject(statement).into_iter().for_each(|subject| {
+                    self.at_nodes.entry(subject).or_default().push(ticket);
+                }),
+                Err(_) => {}
+            }
+        }
+        let workload = client.rsplit_once('/').map_or(client, |(workload, _)| workload);
+        let record = Record {
+            client: client.to_string(),
+            text: sql.to_string(),
+            began: at,
+            staleness: self.staleness.get(&reader).copied().unwrap_or_default(),
+            reader,
+            is_compared: client != FINAL_READER && self.workloads.iter().all(|name| name != workload),
+            given: None,
+            is_file: false,
+            is_named: false,
+            is_blurred: false,
+            told: Told::Nothing,
+            writes: Vec::new(),
+            changed: BTreeSet::new(),
+            decisions: BTreeMap::new(),
+        };
+        self.records.insert(ticket, record);
+        ticket
+    }
+
+    /// `client` begins to insert `rows` rows below the parser.
+    pub fn begin_load(&mut self, at: Duration, client: &str, table: &str, rows: u64, is_file: bool) -> Ticket {
+        let ticket = self.begin(at, client, None, &format!("a load of {} into {table}", counted(rows, "row")));
+        let record = self.record(ticket);
+        (record.given, record.is_file, record.is_compared) = (Some(rows), is_file, false);
+        ticket
+    }
+
+    /// The statement sends requests under `name`.
+    pub fn name(&mut self, ticket: Ticket, name: StatementId) {
+        self.record(ticket).is_named = true;
+        self.owners.insert(name, Some(ticket));
+    }
+
+    /// The client has its answer.
+    pub fn answer(&mut self, ticket: Ticket, answer: Result<&Output, &Error>, scene: &Scene) -> Result<(), Violation> {
+        let mut record = self.records.remove(&ticket).expect("a statement is answered once");
+        record.told = match answer {
+            Ok(Output::Affected(rows)) => Told::Written(*rows),
+            Ok(Output::Done) => Told::Done,
+            Ok(Output::Rows { .. }) => Told::Nothing,
+            Err(err) if UNCERTAIN.contains(&err.code()) => Told::Nothing,
+            Err(err) => Told::NotApplied(err.to_string()),
+        };
+        if let (Told::Done, false, Reader::Client(_)) = (&record.told, record.is_named, &record.reader)
+            && let Ok(Statement::Set(Setting::ReadStaleness(staleness))) = parse(&record.text)
+        {
+            self.staleness.insert(record.reader.clone(), staleness);
+        }
+        let checked = record.check().and_then(|()| self.compare(&mut record, answer, scene));
+        if record.is_named || matches!(record.reader, Reader::Node(_)) {
+            self.records.insert(ticket, record);
+        }
+        checked
+    }
+
+    /// Notes an event that the model has received.
+    pub fn on_event(&mut self, at: Duration, event: &Event, model: &Model) -> Result<(), Violation> {
+        let Event::Applied { region, command, sequence, .. } = event else { return Ok(()) };
+        let Some(before) = self.history.advance(at, *region, *sequence) else { return Ok(()) };
+        let Some(table) = model.table(region.table()).filter(|table| table.view.is_none()) else { return Ok(()) };
+        let write = match Command::decode(command) {
+            Ok(Command::Write { write, .. }) => write,
+            Ok(Command::Truncate { by }) if !self.truncated.insert((*region, by)) => {
+                let evidence = vec![format!("procedure {by} emptied region {region} of table {} again", table.name)];
+                return Err(violation("a DDL statement was applied twice", evidence));
+            }
+            _ => return Ok(()),
+        };
+        let name = write.request.map(|request| (request.session, request.statement));
+        let Some(ticket) = name.and_then(|name| self.owner(name, || Some(Subject::Rows(table.name.clone())))) else {
+            return Ok(());
+        };
+        let record = self.record(ticket);
+        record.writes.push(Write { at, region: *region, before, after: *sequence });
+        if let Some(rows) = model.region(*region).filter(|_| !write.expected.is_empty())
+            && let Some(key) = rows.written(before, *sequence).find(|key| !record.changed.insert((*key).clone()))
+        {
+            let key = key_text(schema_of(model, *region), key);
+            return Err(record.violation("a write was applied again", format!("it changed the row {key} twice")));
+        }
+        record.check()
+    }
+
+    /// Meta has applied an entry, which asked for `ddl` and had this outcome.
+    pub fn on_meta(
+        &mut self,
+        at: Duration,
+        meta: &MetaState,
+        ddl: Option<Ddl>,
+        outcome: &Outcome,
+    ) -> Result<(), Violation> {
+        self.history.follow_catalog(at, meta);
+        if let Some(ddl) = ddl {
+            self.on_ddl(ddl, outcome)?;
+        }
+        let is_decided = |name: &StatementId| !matches!(meta.answer(*name), Some(Answer::Running(_)));
+        for name in self.running.extract_if(.., is_decided).collect::<Vec<_>>() {
+            let is_applied = matches!(meta.answer(name), Some(Answer::Decided(Ok(_))));
+            if let Some((by, table)) = self.truncating.remove(&name).filter(|_| is_applied) {
+                let mut regions = meta.table(&table).into_iter().flat_map(|table| &table.regions);
+                if let Some(region) = regions.find(|region| !self.truncated.contains(&(region.id, by))) {
+                    let evidence =
+                        vec![format!("TRUNCATE of {table} succeeds, and region {} was not emptied", region.id)];
+                    return Err(violation("an acknowledged DDL statement was not applied", evidence));
+                }
+            }
+            self.decide(name, if is_applied { Decided::Applied } else { Decided::Otherwise })?;
+        }
+        Ok(())
+    }
+
+    /// A frame that acknowledges a write to `region` leaves `node`.
+    pub fn check_acknowledgement(&self, node: NodeId, region: RegionId, answer: WriteAnswer) -> Result<(), Violation> {
+        let committed = self.history.newest(region);
+        if answer.sequence <= committed && answer.rows <= committed.0 {
+            return Ok(());
+        }
+        let evidence = vec![
+            format!("{node} acknowledged {} up to sequence {}", counted(answer.rows, "row"), answer.sequence),
+            format!("region {region} has applied rows up to sequence {committed}"),
+        ];
+        Err(violation("an acknowledged write is not in the log", evidence))
+    }
+
+    fn on_ddl(&mut self, Ddl { name, table, is_truncate }: Ddl, outcome: &Outcome) -> Result<(), Violation> {
+        if matches!(outcome, Outcome::Started { .. } | Outcome::Decided(Ok(_))) {
+            self.owner(name, || table.clone().map(Subject::Definition));
+        }
+        match outcome {
+            Outcome::Started { procedure, .. } => {
+                self.running.insert(name);
+                self.truncating.extend(table.filter(|_| is_truncate).map(|table| (name, (*procedure, table))));
+                self.decide(name, Decided::Running)
+            }
+            Outcome::Decided(Ok(_)) => self.decide(name, Decided::Applied),
+            Outcome::Decided(Err(_)) | Outcome::Refused(_) => self.decide(name, Decided::Otherwise),
+            _ => Ok(()),
+        }
+    }
+
+    fn decide(&mut self, name: StatementId, decided: Decided) -> Result<(), Violation> {
+        let Some(ticket) = self.owners.get(&name).copied().flatten() else { return Ok(()) };
+        let record = self.record(ticket);
+        match (record.decisions.get(&name), decided) {
+            (Some(Decided::Applied), Decided::Running) => {
+                return Err(record.violation("a DDL statement was applied twice", "meta started it again".to_string()));
+            }
+            (Some(Decided::Applied), _) => {}
+            _ => drop(record.decisions.insert(name, decided)),
+        }
+        record.check()
+    }
+
+    /// The statement that sent the requests of `name`. A name that no client took belongs to a statement at a node.
+    fn owner(&mut self, name: StatementId, subject: impl FnOnce() -> Option<Subject>) -> Option<Ticket> {
+        if let Some(owner) = self.owners.get(&name) {
+            return *owner;
+        }
+        let all = subject().and_then(|subject| self.at_nodes.get(&subject).cloned()).unwrap_or_default();
+        let open: Vec<Ticket> =
+            all.iter().copied().filter(|ticket| self.records[ticket].told == Told::Nothing).collect();
+        let owner = match open[..] {
+            // None of them may have an effect now, so the check of the latest one fails.
+            [] => all.last().copied(),
+            [only] => Some(only),
+            _ => {
+                open.iter().for_each(|ticket| self.record(*ticket).is_blurred = true);
+                None
+            }
+        };
+        self.owners.insert(name, owner);
+        owner
+    }
+
+    /// Compares the rows that the statement returned or wrote with its SQL.
+    fn compare(
+        &mut self,
+        record: &mut Record,
+        answer: Result<&Output, &Error>,
+        scene: &Scene,
+    ) -> Result<(), Violation> {
+        let has_rows = matches!(answer, Ok(Output::Rows { .. } | Output::Affected(_))) || !record.writes.is_empty();
+        if !record.is_compared || !has_rows {
+            return Ok(());
+        }
+        let Ok(statement @ (Statement::Query(_) | Statement::Insert(_) | Statement::Change(_))) = parse(&record.text)
+        else {
+            return Ok(());
+        };
+        record.given = results::given_rows(&statement);
+        let staleness = match statement {
+            Statement::Query(_) => {
+                record.staleness.max(self.staleness.get(&record.reader).copied().unwrap_or_default())
+            }
+            _ => Duration::ZERO,
+        };
+        let comparison = Comparison {
+            scene,
+            history: &self.history,
+            since: record.began.saturating_sub(staleness),
+            is_stale: !staleness.is_zero(),
+            writes: &record.writes,
+            is_complete: answer.is_ok(),
+        };
+        let verdict = match record.is_blurred {
+            true => Err(Skip::Unattributed),
+            false => comparison.check(&statement, &record.text, answer.ok(), &mut self.tally),
+        };
+        let Some(difference) = self.tally.note(verdict) else { return Ok(()) };
+        let signature = match (&statement, difference.is_of_planner) {
+            (_, true) => "the planner changes the result of a statement",
+            (Statement::Query(_), false) => "a SELECT returns rows of no state that it may read",
+            (_, false) => "a statement writes other rows than its SQL means",
+        };
+        let window = format!("it may read the states from {:?} to {:?}", comparison.since, scene.now);
+        let mut violation = record.violation(signature, window);
+        violation.evidence.extend(difference.lines);
+        Err(violation)
+    }
+
+    fn record(&mut self, ticket: Ticket) -> &mut Record {
+        self.records.get_mut(&ticket).expect("a statement that may have an effect is kept")
+    }
+}
+
+impl Record {
+    /// Compares its effects so far with what its client was told.
+    fn check(&self) -> Result<(), Violation> {
+        let rows: u64 = self.writes.iter().map(|write| write.after.0 - write.before.0).sum();
+        let count = |wanted: Decided| self.decisions.values().filter(|decided| **decided == wanted).count();
+        let (applied, wrote) = (count(Decided::Applied), || format!("it wrote {}", counted(rows, "row")));
+        let (signature, what) = match &self.told {
+            _ if self.is_blurred => return Ok(()),
+            Told::NotApplied(_) if rows > 0 => ("a refused write was applied", wrote()),
+            Told::NotApplied(_) if applied > 0 => {
+                ("a refused DDL statement was applied", "meta applied it".to_string())
+            }
+            Told::Written(told) if rows > *told => ("a write was applied again", wrote()),
+            Told::Written(told) if rows < *told && !self.is_file => {
+                ("an acknowledged statement did not write its rows", wrote())
+            }
+            Told::Done if self.is_named && count(Decided::Running) == self.decisions.len() => {
+                ("an acknowledged DDL statement was not applied", "meta has not decided it".to_string())
+            }
+            _ if self.given.is_some_and(|given| rows > given) => ("a write was applied again", wrote()),
+            _ if applied > 1 => ("a DDL statement was applied twice", format!("meta applied it {applied} times")),
+            _ => return Ok(()),
+        };
+        // It pauses and resumes the view, also if it fails in between.
+        if let Ok(Statement::CheckView { .. }) = parse(&self.text) {
+            return Ok(());
+        }
+        Err(self.violation(signature, what))
+    }
+
+    fn violation(&self, signature: &str, what: String) -> Violation {
+        let text = self.text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let end = text.char_indices().nth(SHOWN).map_or(text.len(), |(end, _)| end);
+        let more = if end < text.len() { " .." } else { "" };
+        let mut evidence = vec![format!("client {} at {:?}: {}{more}", self.client, self.began, &text[..end])];
+        evidence.extend(match &self.told {
+            Told::Nothing => None,
+            Told::Written(rows) => Some(format!("it was acknowledged with {}", counted(*rows, "row"))),
+            Told::Done => Some("it was acknowledged".to_string()),
+            Told::NotApplied(err) => Some(format!("its error promises that nothing was applied: {err}")),
+        });
+        evidence.push(what);
+        let place = |write: &Write| {
+            let first = Sequence(write.before.0 + 1);
+            format!("at {:?} region {} applied its sequences {first} to {}", write.at, write.region, write.after)
+        };
+        evidence.extend(self.writes.last().map(place));
+        violation(signature, evidence)
+    }
+}
+
+fn subject(statement: Statement) -> Option<Subject> {
+    Some(match statement {
+        Statement::Insert(insert) => Subject::Rows(insert.table),
+        Statement::Change(change) => Subject::Rows(change.table),
+        Statement::CreateTable(table) => Subject::Definition(table.name),
+        Statement::CreateView(view) => Subject::Definition(view.name),
+        Statement::AlterTable(alter) => Subject::Definition(alter.name),
+        Statement::DropTable { name, .. }
+        | Statement::DropView { name, .. }
+        | Statement::RefillView { name }
+        | Statement::TruncateTable { name }
+        | Statement::CreateIndex { table: name, .. }
+        | Statement::DropIndex { table: name, .. }
+        | Statement::MoveReplica { table: name, .. } => Subject::Definition(name),
+        _ => return None,
+    })
+}
+
+fn violation(signature: &str, evidence: Vec<String>) -> Violation {
+    Violation { oracle: NAME, signature: signature.to_string(), evidence }
+}

@@ -1,0 +1,64 @@
+//! Follows each statement of a client from its start to its answer, for the oracle `clients`.
+
+use std::future::poll_fn;
+use std::pin::pin;
+
+use engine::Error;
+use engine::frontend::{Output, Session};
+use engine::types::NodeId;
+
+use super::{Hub, now};
+use crate::oracle::statements::{Scene, Ticket};
+
+/// A statement that a client has begun. Without an answer its outcome is unknown.
+pub struct Followed {
+    hub: Hub,
+    /// None: the run started from stores, so no model exists.
+    ticket: Option<Ticket>,
+}
+
+impl Hub {
+    /// `client` begins `sql`, in a session of its own or in one of `node`.
+    pub fn statement(&self, client: &str, node: Option<NodeId>, sql: &str) -> Followed {
+        let mut state = self.state();
+        let ticket = state.knows_history.then(|| state.statements.begin(now(), client, node, sql));
+        Followed { hub: self.clone(), ticket }
+    }
+
+    /// `client` begins to insert `rows` rows into `table` below the parser. A file may have been ingested before.
+    pub fn load(&self, client: &str, table: &str, rows: u64, is_file: bool) -> Followed {
+        let mut state = self.state();
+        let ticket = state.knows_history.then(|| state.statements.begin_load(now(), client, table, rows, is_file));
+        Followed { hub: self.clone(), ticket }
+    }
+}
+
+impl Followed {
+    /// Runs `work`, which executes the statement in `session`, and notes the names that it takes for its requests.
+    ///
+    /// Statements of one session may overlap, so a name belongs to the statement that was being polled when the name was taken.
+    pub async fn run<T>(&self, session: &Session, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|cx| {
+            let before = session.last_statement().map_or(0, |(_, number)| number);
+            let polled = work.as_mut().poll(cx);
+            if let (Some(ticket), Some((id, last))) = (self.ticket, session.last_statement()) {
+                (before + 1..=last).for_each(|number| self.hub.state().statements.name(ticket, (id, number)));
+            }
+            polled
+        })
+        .await
+    }
+
+    /// The client has its answer.
+    pub fn answered(self, answer: Result<&Output, &Error>) {
+        let Some(ticket) = self.ticket else { return };
+        let checked = {
+            let state = &mut *self.hub.state();
+            let scene =
+                Scene { now: now(), model: &state.model, meta: &state.meta, reference: state.views.reference() };
+            state.statements.answer(ticket, answer, &scene)
+        };
+        self.hub.fail_on(checked);
+    }
+}
