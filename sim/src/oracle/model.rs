@@ -281,6 +281,21 @@ impl RegionModel {
         self.versions.get(key)?.values().next_back()?.as_ref()
     }
 
+    /// The row that a read by key finds at `upto`.
+    pub fn row_at(&self, key: &Key, upto: Sequence) -> Option<Row> {
+        self.rows_of(self.versions.get(key)?, upto).into_iter().next().map(|(_, row)| row)
+    }
+
+    /// The row that was written at `sequence`. None: a tombstone, or no version of this key.
+    pub fn version(&self, key: &Key, sequence: Sequence) -> Option<&Row> {
+        self.versions.get(key)?.get(&sequence)?.as_ref()
+    }
+
+    /// The number of keys that a full read visits, or of rows if the table appends.
+    pub fn size(&self) -> usize {
+        if self.mode() == MergeMode::Append { self.order.len() } else { self.versions.len() }
+    }
+
     /// The keys that got a version behind `since`, up to `upto`; some of them several times.
     pub fn written(&self, since: Sequence, upto: Sequence) -> impl Iterator<Item = &Key> {
         let first = self.order.partition_point(|(sequence, _)| *sequence <= since);

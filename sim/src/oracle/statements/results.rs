@@ -1,0 +1,366 @@
+//! Compares the rows that a statement returned or wrote with what its SQL means over the model.
+//!
+//! - A query reads each region in one state that the region had between the start of the statement and its answer. With
+//!   `read_staleness` the window starts earlier, and each scan may read another state. The result must be that of one such choice.
+//! - An INSERT writes the rows of its VALUES or of its query, and the defaults of the other columns. Of two VALUES with one key, the later
+//!   one is written later.
+//! - An UPDATE or DELETE changes a row only if its WHERE holds of the version that the change replaces, and computes the new row from that
+//!   version. If it is acknowledged, it has changed every matching row that no other statement changed meanwhile.
+//!
+//! The conversion of a value to the type of its column is the engine's own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use arrow::array::{ArrayRef, RecordBatch};
+use arrow::compute::cast;
+use arrow::datatypes::SchemaRef;
+use datafusion::sql::sqlparser::ast::{self, SelectItem, SetExpr};
+use engine::catalog::TableDef;
+use engine::frontend::Output;
+use engine::sql::{self, Change, Insert, Source, Statement, TARGET, Values};
+use engine::types::{Column, ColumnDefault, Key, RegionId, Schema, Sequence, Value};
+
+use super::Scene;
+use super::history::{History, have_same_rows};
+use crate::oracle::evidence::row_text;
+use crate::oracle::model::{RegionModel, Row};
+use crate::oracle::reference::rows::{self, Cells, Expected, Found};
+use crate::oracle::reference::{Difference, Skip, Sums, Tally, Verdict};
+use crate::oracle::views::is_shown;
+
+/// A longer statement is not compared.
+const SQL_BYTES: usize = 8 << 10;
+/// A statement whose scans cover more keys is not compared.
+const KEYS: usize = 2_000;
+/// The most combinations of states that are tried. If there are more, only the oldest and the newest are.
+const STATES: usize = 32;
+
+/// A committed write of a statement: its rows have the sequences after `before`, up to `after`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Write {
+    pub(super) at: Duration,
+    pub(super) region: RegionId,
+    pub(super) before: Sequence,
+    pub(super) after: Sequence,
+}
+
+/// The comparison of one statement.
+pub(super) struct Comparison<'a> {
+    pub(super) scene: &'a Scene<'a>,
+    pub(super) history: &'a History,
+    /// The time of the oldest state that it may read.
+    pub(super) since: Duration,
+    pub(super) is_stale: bool,
+    pub(super) writes: &'a [Write],
+    /// It was acknowledged. Otherwise it may have written only some of its rows.
+    pub(super) is_complete: bool,
+}
+
+/// A row that the statement wrote.
+struct Version<'a> {
+    key: &'a Key,
+    /// What a read found just before.
+    replaced: Option<Row>,
+    /// None: a tombstone.
+    row: Option<&'a Row>,
+}
+
+/// A region that a query reads, and the states in which it may have read it.
+struct Choice {
+    /// None: all scans read the same state.
+    scan: Option<usize>,
+    region: RegionId,
+    states: Vec<Sequence>,
+}
+
+/// The number of rows of an INSERT with VALUES.
+pub(super) fn given_rows(statement: &Statement) -> Option<u64> {
+    match statement {
+        Statement::Insert(Insert { source: Source::Values(values), .. }) => Some(values.rows() as u64),
+        _ => None,
+    }
+}
+
+impl<'a> Comparison<'a> {
+    /// Compares `statement`, which was parsed from `sql`.
+    pub(super) fn check(
+        &self,
+        statement: &Statement,
+        sql: &str,
+        output: Option<&Output>,
+        tally: &mut Tally,
+    ) -> Verdict {
+        if sql.len() > SQL_BYTES {
+            return Err(Skip::TooLarge);
+        }
+        tally.has_budget()?;
+        if self.scene.reference.is_volatile(sql) {
+            return Err(Skip::Volatile);
+        }
+        match (statement, output) {
+            (Statement::Query(query), Some(Output::Rows { schema, batches })) => {
+                self.select(query, schema, batches, tally)
+            }
+            (Statement::Insert(insert), _) => self.insert(insert, tally),
+            (Statement::Change(change), _) => self.change(change, tally),
+            _ => Err(Skip::NotInModel),
+        }
+    }
+
+    fn select(&self, query: &ast::Query, schema: &SchemaRef, batches: &[RecordBatch], tally: &mut Tally) -> Verdict {
+        if batches.iter().map(RecordBatch::num_rows).sum::<usize>() > rows::MOST {
+            return Err(Skip::TooLarge);
+        }
+        let mut found = Vec::new();
+        for batch in batches {
+            found.extend(rows::of(batch.columns(), batch.num_rows()).ok_or(Skip::Failed)?);
+        }
+        let convert = |at: usize, cells: &ArrayRef| cast(cells, schema.fields().get(at)?.data_type()).ok();
+        let names = schema.fields().iter().map(|field| field.name().clone()).collect();
+        let found = Found { names, rows: found, is_ordered: true, is_complete: true, convert: &convert };
+        self.query(query, None, self.scene.now, &found, tally)
+    }
+
+    fn insert(&self, insert: &Insert, tally: &mut Tally) -> Verdict {
+        let table = self.table(&insert.table)?;
+        let schema = &table.schema;
+        let given: Vec<&Column> = match &insert.columns {
+            None => schema.columns().iter().collect(),
+            Some(names) => {
+                let columns = names.iter().map(|name| schema.column(name).map(|(_, column)| column));
+                columns.collect::<Option<_>>().ok_or(Skip::Redefined)?
+            }
+        };
+        let versions = self.versions(table)?;
+        let Some(written) = versions.iter().map(|version| version.row).collect::<Option<Vec<&Row>>>() else {
+            return Ok(Some(Difference::of("the INSERT deleted a row")));
+        };
+        if let Some(difference) = wrong_default(schema, &given, &written) {
+            return Ok(Some(difference));
+        }
+        match &insert.source {
+            Source::Values(values) => self.values(values, table, &given, &written),
+            Source::Query(query) => {
+                let convert = |at: usize, cells: &ArrayRef| sql::to_column(cells, given.get(at)?, &table.name).ok();
+                let found = found(&given, &written, self.is_complete, &convert);
+                self.query(query, None, self.first_write(), &found, tally)
+            }
+        }
+    }
+
+    fn values(&self, values: &Values, table: &TableDef, given: &[&Column], written: &[&Row]) -> Verdict {
+        if values.width() != given.len() {
+            return Err(Skip::Redefined);
+        }
+        // A cell of such a column may be the word DEFAULT.
+        let is_known = |(_, column): &(usize, &Column)| !matches!(column.default, Some(ColumnDefault::Impure(_)));
+        let (positions, columns): (Vec<usize>, Vec<&Column>) =
+            given.iter().copied().enumerate().filter(is_known).unzip();
+        let evaluator = self.scene.reference.evaluator();
+        let arrays = positions.iter().map(|at| values.column(*at, given[*at], &table.name, &evaluator).ok());
+        let arrays: Vec<ArrayRef> = arrays.collect::<Option<_>>().ok_or(Skip::Failed)?;
+        let expected = rows::of(&arrays, values.rows()).ok_or(Skip::Failed)?;
+        let convert = |_: usize, cells: &ArrayRef| Some(cells.clone());
+        let found = found(&columns, written, self.is_complete, &convert);
+        let all = Expected::unordered(expected.clone());
+        if !all.admits(&found) {
+            return Ok(Some(Difference { lines: all.difference(&found), is_of_planner: false }));
+        }
+        let position = |at: &usize| columns.iter().position(|column| column.id == table.schema.columns()[*at].id);
+        let Some(key) = table.schema.key().iter().map(position).collect::<Option<Vec<usize>>>() else {
+            return Ok(None);
+        };
+        let by_key = |mut rows: Vec<Cells>| {
+            rows.sort_by_cached_key(|row| key.iter().map(|at| row[*at].clone()).collect::<Cells>());
+            rows
+        };
+        let is_in_order = !self.is_complete || by_key(expected) == by_key(found.rows);
+        Ok((!is_in_order)
+            .then(|| Difference::of("rows with the same key were written in another order than they were given")))
+    }
+
+    fn change(&self, change: &Change, tally: &mut Tally) -> Verdict {
+        let table = self.table(&change.table)?;
+        let (schema, versions) = (&table.schema, self.versions(table)?);
+        let is_update = change.set.is_some();
+        if versions.iter().any(|version| version.replaced.is_none() || version.row.is_some() != is_update) {
+            return Ok(Some(Difference::of("it changed a row that did not exist, or made the wrong kind of change")));
+        }
+        let mut target: Vec<Row> = versions.iter().filter_map(|version| version.replaced.clone()).collect();
+        let own: BTreeSet<&Key> = versions.iter().map(|version| version.key).collect();
+        let mut is_alone = true;
+        for (id, region) in self.regions(table) {
+            let first = self.history.between(id, self.since, self.since)[0];
+            let touched: Vec<&Key> = region.written(first, region.sequence()).collect();
+            let touched_keys: BTreeSet<&Key> = touched.iter().copied().collect();
+            is_alone &= touched.len() == touched_keys.len() && touched_keys.is_subset(&own);
+            if self.is_complete {
+                let untouched = region.visible(region.sequence()).filter(|(key, ..)| !touched_keys.contains(key));
+                target.extend(untouched.map(|(_, _, row)| row));
+            }
+        }
+        let (query, given) = query_of(change, schema).ok_or(Skip::Failed)?;
+        let written: Vec<&Row> =
+            versions.iter().filter_map(|version| version.row.or(version.replaced.as_ref())).collect();
+        if let Some(difference) = wrong_default(schema, &given, &written).filter(|_| is_update) {
+            return Ok(Some(difference));
+        }
+        let convert = |at: usize, cells: &ArrayRef| sql::to_column(cells, given.get(at)?, &table.name).ok();
+        // After a conflict it reads again, and may then read a region for the first time.
+        let until = if is_alone { self.first_write() } else { self.scene.now };
+        self.query(&query, Some((table, &target[..])), until, &found(&given, &written, true, &convert), tally)
+    }
+
+    /// Compares `found` with the results of `query` over the states until `until`. [`TARGET`] stands for the rows of `target`.
+    fn query(
+        &self,
+        query: &ast::Query,
+        target: Option<(&'a TableDef, &[Row])>,
+        until: Duration,
+        found: &Found,
+        tally: &mut Tally,
+    ) -> Verdict {
+        let mut tables: BTreeMap<String, &TableDef> = BTreeMap::new();
+        for name in self.scene.reference.tables(query)? {
+            let table = match target {
+                Some((table, _)) if name == TARGET => table,
+                _ => self.table(&name)?,
+            };
+            if self.keys(table) > KEYS {
+                return Err(Skip::TooLarge);
+            }
+            tables.insert(name, table);
+        }
+        let schemas: BTreeMap<_, _> = tables.iter().map(|(name, table)| (name.clone(), &table.schema)).collect();
+        let prepared = self.scene.reference.prepare(query, &schemas, Sums::Rounded, tally)?;
+        let mut choices: Vec<Choice> = Vec::new();
+        for (scan, name) in prepared.scans().iter().enumerate().filter(|(_, name)| *name != TARGET) {
+            let scan = self.is_stale.then_some(scan);
+            for (region, _) in self.regions(tables[name]) {
+                if !choices.iter().any(|choice| (choice.scan, choice.region) == (scan, region)) {
+                    choices.push(Choice { scan, region, states: self.history.between(region, self.since, until) });
+                }
+            }
+        }
+        let total = choices.iter().fold(1_usize, |total, choice| total.saturating_mul(choice.states.len()));
+        let inputs = |attempt: usize| -> Vec<Vec<Row>> {
+            let chosen = choose(&choices, attempt);
+            let rows_of = |(scan, name): (usize, &String)| match target {
+                Some((_, rows)) if name == TARGET => rows.to_vec(),
+                _ => {
+                    let (table, scan) = (tables[name], self.is_stale.then_some(scan));
+                    let rows = self.regions(table).flat_map(|(id, region)| region.visible(chosen[&(scan, id)]));
+                    rows.map(|(_, _, row)| row).filter(|row| is_shown(&table.schema, row)).collect()
+                }
+            };
+            prepared.scans().iter().enumerate().map(rows_of).collect()
+        };
+        match prepared.check(if total > STATES { 2 } else { total }, &inputs, found, tally)? {
+            Some(_) if total > STATES => Err(Skip::TooManyStates),
+            verdict => Ok(verdict),
+        }
+    }
+
+    /// The table of this name, if the model can say what it held during the whole statement.
+    fn table(&self, name: &str) -> Result<&'a TableDef, Skip> {
+        let table = self.scene.meta.table(name).ok_or(Skip::NotInModel)?;
+        let is_altered = |region: &RegionModel| region.newest().is_some_and(|own| !have_same_rows(own, &table.schema));
+        match self.history.was_redefined(name, self.since) || self.regions(table).any(|(_, region)| is_altered(region))
+        {
+            true => Err(Skip::Redefined),
+            false => Ok(table),
+        }
+    }
+
+    fn regions(&self, table: &'a TableDef) -> impl Iterator<Item = (RegionId, &'a RegionModel)> + use<'a> {
+        let model = self.scene.model;
+        table.regions.iter().filter_map(move |region| Some((region.id, model.region(region.id)?)))
+    }
+
+    fn keys(&self, table: &'a TableDef) -> usize {
+        self.regions(table).map(|(_, region)| region.size()).sum()
+    }
+
+    /// The rows that the statement wrote to `table`, in the order of their commits.
+    fn versions(&self, table: &TableDef) -> Result<Vec<Version<'a>>, Skip> {
+        if self.writes.iter().map(|write| write.after.0 - write.before.0).sum::<u64>() > KEYS as u64 {
+            return Err(Skip::TooLarge);
+        }
+        let mut versions = Vec::new();
+        for write in self.writes {
+            let region = self.scene.model.region(write.region).filter(|_| write.region.table() == table.id);
+            let region = region.ok_or(Skip::Redefined)?;
+            for (key, before) in region.written(write.before, write.after).zip(write.before.0..) {
+                let (replaced, row) = (region.row_at(key, Sequence(before)), region.version(key, Sequence(before + 1)));
+                versions.push(Version { key, replaced, row });
+            }
+        }
+        Ok(versions)
+    }
+
+    /// The latest time at which it can have read what it computed its first write from.
+    fn first_write(&self) -> Duration {
+        self.writes.first().map_or(self.scene.now, |write| write.at.saturating_sub(Duration::from_nanos(1)))
+    }
+}
+
+/// The state of each choice in an attempt. Attempt 0 takes the oldest states, attempt 1 the newest, and the others all in between.
+fn choose(choices: &[Choice], attempt: usize) -> BTreeMap<(Option<usize>, RegionId), Sequence> {
+    let mut number = attempt.saturating_sub(1);
+    let mut state = |states: &[Sequence]| {
+        let at = if attempt == 1 { states.len() - 1 } else { number % states.len() };
+        number /= states.len();
+        states[at]
+    };
+    choices.iter().map(|choice| ((choice.scan, choice.region), state(&choice.states))).collect()
+}
+
+/// The query that gives the new rows of an UPDATE, or the keys of a DELETE, and the columns that it gives.
+fn query_of<'a>(change: &Change, schema: &'a Schema) -> Option<(ast::Query, Vec<&'a Column>)> {
+    let name = |name: &str| ast::Ident::with_quote('"', name);
+    let template = format!("SELECT 1 FROM {TARGET} AS \"{}\"", change.alias.replace('"', "\"\""));
+    let Statement::Query(mut query) = sql::parse(&template).ok()? else { return None };
+    let SetExpr::Select(select) = query.body.as_mut() else { return None };
+    let (mut columns, mut projection) = (Vec::new(), Vec::new());
+    for (at, column) in schema.columns().iter().enumerate() {
+        let assigned = change.set.iter().flatten().find(|(name, _)| *name == column.name);
+        let expr = match assigned {
+            Some((_, expr)) if sql::is_default(expr) => continue,
+            Some((_, expr)) => sql::for_column(expr.clone(), column.column_type),
+            None if change.set.is_none() && !schema.is_key(at) => continue,
+            None => ast::Expr::CompoundIdentifier(vec![name(&change.alias), name(&column.name)]),
+        };
+        columns.push(column);
+        projection.push(SelectItem::ExprWithAlias { expr, alias: name(&format!("__new_{at}")) });
+    }
+    (select.projection, select.selection) = (projection, change.selection.clone());
+    Some((*query, columns))
+}
+
+/// The cells of the `written` rows in `columns`.
+fn found<'a>(
+    columns: &[&Column],
+    written: &[&Row],
+    is_complete: bool,
+    convert: &'a dyn Fn(usize, &ArrayRef) -> Option<ArrayRef>,
+) -> Found<'a> {
+    let cells = |row: &&Row| columns.iter().map(|column| rows::cell(row, column)).collect();
+    let names = columns.iter().map(|column| column.name.clone()).collect();
+    Found { names, rows: written.iter().map(cells).collect(), is_ordered: false, is_complete, convert }
+}
+
+/// A written row that lacks the constant default of a column that was not `given`.
+fn wrong_default(schema: &Schema, given: &[&Column], written: &[&Row]) -> Option<Difference> {
+    let mut others = schema.columns().iter().filter(|column| given.iter().all(|given| given.id != column.id));
+    others.find_map(|column| {
+        let default = match &column.default {
+            None => Value::Null,
+            Some(ColumnDefault::Constant(value)) => rows::normalized(value.clone()),
+            Some(ColumnDefault::Impure(_)) => return None,
+        };
+        let row = written.iter().find(|row| rows::cell(row, column) != default)?;
+        let row = row_text(Some(schema), row);
+        Some(Difference::of(&format!("column {} must have its default {default} in {row}", column.name)))
+    })
+}
