@@ -6,7 +6,7 @@
 //! by it. When a first round is through, when the region becomes READY, and at each [`STRIDE`]th batch: all its rows are what the query
 //! gives over all that it has. At calm: the whole of each view is what its query gives over all rows of its feeders, and what SELECT
 //! returns of it. No SELECT returns rows of a view before a region of it is READY. No view fails, unless the scenario claims that one
-//! does.
+//! does, and then only for one of the [`CAUSES`]. At calm a small view is also compared with the [plain plan](super::reference) of its query.
 //!
 //! The query is run by DataFusion over the model's rows ([`query`]); nothing of the engine's own way of computing a view is used, except
 //! that floats are added by `ExactSum`, which has property tests of its own: a rounded sum is no reference where large terms cancel.
@@ -37,14 +37,22 @@ use super::Violation;
 use super::evidence::{Diff, Differing, position_text, schema_of, source_text, value_text};
 use super::fills::FillOracle;
 use super::model::{Frontier, Model, Row};
+use super::reference::rows::{Found, normalized};
+use super::reference::{Reference, Skip, Sums, Tally, Verdict};
 use absorbed::Absorbed;
 pub(crate) use absorbed::rows_routed_to;
+pub(super) use float_sum::with_exact_sums;
 use query::Queries;
 
 pub(super) const NAME: &str = "views";
 
 /// The whole of a region is judged at one batch in so many.
 const STRIDE: u64 = 64;
+/// A view whose sources have more keys is not compared with the plain plan.
+const PLAIN_KEYS: usize = 5_000;
+/// What the reasons contain for which a correct engine gives a view up: a row or a group that cannot be computed, too much lag, and a row
+/// that is too large.
+const CAUSES: [&str; 4] = [" cannot be computed ", " of group ", "stale: ", "does not fit in a frame"];
 /// The signature of a region with a wrong row.
 const WRONG: &str = "a region of a view is not what its query gives";
 /// Floats that differ by less than this part of them are the same.
@@ -144,14 +152,13 @@ impl ViewOracle {
             }
             Event::ViewFailed { region, reason, .. } => {
                 let judged = self.regions.entry(*region).or_default();
-                // Whatever its query cannot compute, no row goes that was not there.
-                let may_fail = self.may_fail && !reason.starts_with("more rows go");
+                let may_fail = self.may_fail_for(reason);
                 match std::mem::replace(&mut judged.has_failed, true) || may_fail {
                     true => Ok(()),
                     false => Err(violation("a view has failed", vec![format!("region {region}: {reason}")])),
                 }
             }
-            Event::LegFailed { region, view, reason, .. } if !self.may_fail => {
+            Event::LegFailed { region, view, reason, .. } if !self.may_fail_for(reason) => {
                 Err(violation("a view has failed", vec![format!("view {view}, source region {region}: {reason}")]))
             }
             _ => Ok(()),
@@ -180,14 +187,66 @@ impl ViewOracle {
 
     /// At calm, when the view has all that is in its feeders: its rows are those of its query.
     pub fn judge_whole(&mut self, model: &Model, view: &TableDef) -> Result<(), Violation> {
-        let newest = |source: Source| {
-            let since = model.region(source.feeder).map(|region| region.sequence());
-            Frontier { since: Some(since.unwrap_or_default()), within: None }
-        };
-        let result = self.result(model, view, &newest)?;
+        let result = self.result(model, view, &|source| newest(model, source))?;
         self.evaluations += 1;
         let rows = view.regions.iter().flat_map(|region| content(model, view, region.id)).collect();
         compare("a view is not what its query gives", view, None, rows_of(view, &result), rows)
+    }
+
+    /// As [`ViewOracle::judge_whole`], with a reference that shares neither the engine's rewrites nor DataFusion's optimizer.
+    pub(crate) fn check_plainly(&self, model: &Model, view: &TableDef, tally: &mut Tally) -> Result<(), Violation> {
+        let verdict = self.plain_verdict(model, view, tally);
+        let Some(difference) = tally.note(verdict) else { return Ok(()) };
+        let evidence =
+            [vec![format!("view {}", view.name)], difference.lines, vec![format!("query: {}", query_of(view))]];
+        Err(violation("the planner changes the result of a view's query", evidence.concat()))
+    }
+
+    /// Runs queries over the model.
+    pub(crate) fn reference(&self) -> &Reference {
+        &self.queries.reference
+    }
+
+    fn may_fail_for(&self, reason: &str) -> bool {
+        self.may_fail && CAUSES.iter().any(|cause| reason.contains(cause))
+    }
+
+    fn plain_verdict(&self, model: &Model, view: &TableDef, tally: &mut Tally) -> Verdict {
+        let def = view.view.as_ref().expect("it is a view");
+        let feeders =
+            sources(model, view).into_iter().filter_map(|source| Some((source.leg, model.region(source.feeder)?)));
+        let mut keys = 0;
+        for (leg, region) in feeders {
+            let now = region.newest().map_or(&[][..], Schema::columns);
+            let is_retyped = |was: &Column| now.iter().any(|is| is.id == was.id && is.column_type != was.column_type);
+            if def.legs[leg as usize].schema.columns().iter().any(is_retyped) {
+                return Err(Skip::Redefined);
+            }
+            keys += region.size();
+        }
+        if keys > PLAIN_KEYS {
+            return Err(Skip::TooLarge);
+        }
+        let Ok(Statement::Query(query)) = parse(def.sql()) else { return Err(Skip::Failed) };
+        let schemas: BTreeMap<_, _> = def.legs.iter().map(|leg| (leg.name.clone(), &leg.schema)).collect();
+        let prepared = self.reference().prepare(&query, &schemas, Sums::Exact, tally)?;
+        if !prepared.scans().iter().eq(def.legs.iter().map(|leg| &leg.name)) {
+            return Err(Skip::Failed);
+        }
+        let legs = || (0..).zip(&def.legs);
+        let inputs = |_: usize| -> Vec<Vec<Row>> {
+            legs().map(|(number, leg)| read(model, number, leg, &|source| newest(model, source))).collect()
+        };
+        let columns: Vec<&Column> = shown(&view.schema).collect();
+        let rows = view.regions.iter().flat_map(|region| content(model, view, region.id));
+        let found = Found {
+            names: columns.iter().map(|column| column.name.clone()).collect(),
+            rows: rows.map(|row| row.into_iter().map(normalized).collect()).collect(),
+            is_ordered: false,
+            is_complete: true,
+            convert: &|at, cells| cast(cells, &columns.get(at)?.column_type.to_arrow()).ok(),
+        };
+        prepared.check(1, &inputs, &found, tally)
     }
 
     /// What SELECT returned of all rows of `view`.
@@ -260,6 +319,12 @@ impl ViewOracle {
         let contents = def.legs.iter().enumerate().map(|(number, leg)| read(model, number as u32, leg, frontier));
         self.queries.run(view, &contents.collect::<Vec<_>>()).map_err(|err| unable(view, &err))
     }
+}
+
+/// The frontier of a reader that has all of `source`.
+fn newest(model: &Model, source: Source) -> Frontier {
+    let since = model.region(source.feeder).map(|region| region.sequence());
+    Frontier { since: Some(since.unwrap_or_default()), within: None }
 }
 
 /// The columns that SELECT shows.
@@ -400,7 +465,7 @@ fn query_of(view: &TableDef) -> String {
     view.view.as_ref().map(|def| def.sql().to_string()).unwrap_or_default()
 }
 
-fn is_about(a: &Value, b: &Value) -> bool {
+pub(super) fn is_about(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Float(a), Value::Float(b)) => {
             (a.is_nan() && b.is_nan()) || a == b || (a - b).abs() <= TOLERANCE * a.abs().max(b.abs()).max(1.0)

@@ -1,4 +1,4 @@
-//! The oracle's own exact SUM and AVG of floats.
+//! The oracle's own exact SUM and AVG of floats, and AVG of 64-bit integers.
 //!
 //! A view adds floats exactly and rounds once. DataFusion rounds after each addition, so it is no reference where terms cancel.
 //! The engine adds into a wide fixed-point number. This file keeps a list of partial sums instead, so the two share no mistake.
@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray};
-use arrow::datatypes::{DataType, Float64Type};
+use arrow::datatypes::{DataType, Float64Type, Int64Type, UInt64Type};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::Result;
 use datafusion::logical_expr::function::AccumulatorFactoryFunction;
@@ -14,24 +14,26 @@ use datafusion::logical_expr::{Accumulator, Expr, ExprSchemable, LogicalPlan, Vo
 use datafusion::scalar::ScalarValue;
 
 /// `plan` with each SUM and AVG of floats computed exactly.
-pub(super) fn with_exact_sums(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(in crate::oracle) fn with_exact_sums(plan: LogicalPlan) -> Result<LogicalPlan> {
     let rewritten = plan.transform_up(|node| {
         let LogicalPlan::Aggregate(aggregate) = &node else { return Ok(Transformed::no(node)) };
         let input = aggregate.input.schema().clone();
         node.map_expressions(|expr| {
             expr.transform_up(|part| match part {
-                Expr::AggregateFunction(mut call)
-                    if matches!(call.func.name(), "sum" | "avg")
-                        && call.params.args[0].get_type(&*input)?.is_floating() =>
-                {
-                    let name = call.func.name().to_string();
+                Expr::AggregateFunction(mut call) if matches!(call.func.name(), "sum" | "avg") => {
+                    let (name, argument) = (call.func.name().to_string(), &call.params.args[0]);
                     let is_mean = name == "avg";
+                    // The analyzer may still give a CASE another type.
+                    let is_typed = !argument.exists(|part| Ok(matches!(part, Expr::Case(_))))?;
+                    let (term, parts) = match argument.get_type(&*input)? {
+                        of if of.is_floating() => (DataType::Float64, 1),
+                        of @ (DataType::Int64 | DataType::UInt64) if is_mean && is_typed => (of, 2),
+                        _ => return Ok(Transformed::no(Expr::AggregateFunction(call))),
+                    };
                     let terms: AccumulatorFactoryFunction =
-                        Arc::new(move |_| Ok(Box::new(Terms { values: Vec::new(), is_mean })));
-                    let (float, state) = (DataType::Float64, Arc::new(vec![DataType::Binary]));
-                    let exact =
-                        create_udaf(&name, vec![float.clone()], Arc::new(float), Volatility::Immutable, terms, state);
-                    call.func = Arc::new(exact);
+                        Arc::new(move |_| Ok(Box::new(Terms { values: Vec::new(), parts, is_mean })));
+                    let (float, state) = (Arc::new(DataType::Float64), Arc::new(vec![DataType::Binary]));
+                    call.func = Arc::new(create_udaf(&name, vec![term], float, Volatility::Immutable, terms, state));
                     Ok(Transformed::yes(Expr::AggregateFunction(call)))
                 }
                 part => Ok(Transformed::no(part)),
@@ -45,12 +47,25 @@ pub(super) fn with_exact_sums(plan: LogicalPlan) -> Result<LogicalPlan> {
 #[derive(Debug)]
 struct Terms {
     values: Vec<f64>,
+    /// The number of values that one term is split into. A 64-bit integer needs two.
+    parts: usize,
     is_mean: bool,
 }
 
 impl Accumulator for Terms {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        self.values.extend(values[0].as_primitive::<Float64Type>().iter().flatten());
+        let halves = |number: i128| [(number >> 32 << 32) as f64, (number & 0xffff_ffff) as f64];
+        let terms = &values[0];
+        match terms.data_type() {
+            DataType::Int64 => {
+                self.values.extend(terms.as_primitive::<Int64Type>().iter().flatten().map(i128::from).flat_map(halves));
+            }
+            DataType::UInt64 => {
+                self.values
+                    .extend(terms.as_primitive::<UInt64Type>().iter().flatten().map(i128::from).flat_map(halves));
+            }
+            _ => self.values.extend(terms.as_primitive::<Float64Type>().iter().flatten()),
+        }
         Ok(())
     }
 
@@ -65,7 +80,7 @@ impl Accumulator for Terms {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        let divisor = if self.is_mean { self.values.len() as f64 } else { 1.0 };
+        let divisor = if self.is_mean { (self.values.len() / self.parts) as f64 } else { 1.0 };
         Ok(ScalarValue::Float64((!self.values.is_empty()).then(|| exact_sum(&self.values) / divisor)))
     }
 

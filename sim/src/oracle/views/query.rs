@@ -18,12 +18,13 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::physical_plan::{ExecutionPlan, collect};
 use engine::meta::catalog::{LegDef, TableDef, ViewDef};
-use engine::sql::{Planner, Statement, Tables, parse};
+use engine::sql::{Statement, Tables, parse};
 use engine::types::{Column, TableId, Timestamp, Value};
 
 use super::float_sum::with_exact_sums;
 use super::shown;
 use crate::oracle::model::Row;
+use crate::oracle::reference::Reference;
 
 /// What a query may take of memory.
 const MEMORY: usize = 1 << 30;
@@ -31,7 +32,7 @@ const MEMORY: usize = 1 << 30;
 /// Runs the queries of views.
 #[derive(Default)]
 pub(super) struct Queries {
-    planner: Planner,
+    pub(super) reference: Reference,
     prepared: BTreeMap<TableId, Prepared>,
 }
 
@@ -75,7 +76,7 @@ impl Queries {
         let plan = reset_plan_states(plan.clone()).map_err(|err| err.to_string())?;
         let schema = plan.schema();
         let memory = Arc::new(GreedyMemoryPool::new(MEMORY));
-        let batches = futures::executor::block_on(collect(plan, self.planner.task(memory)));
+        let batches = futures::executor::block_on(collect(plan, self.reference.planner().task(memory)));
         let batches = batches.map_err(|err| err.to_string())?;
         named(view, &arrow::compute::concat_batches(&schema, &batches).map_err(|err| err.to_string())?)
     }
@@ -86,8 +87,9 @@ impl Queries {
         };
         let empty = |leg: &LegDef| (leg.name.clone(), Arc::new(EmptyTable::new(shown_schema(leg))) as _);
         let tables: Tables = def.legs.iter().map(empty).collect();
-        let state = self.planner.at(Timestamp(0));
-        let plan = self.planner.plan(&state, &query, &tables).map_err(|err| err.to_string())?;
+        let planner = self.reference.planner();
+        let state = planner.at(Timestamp(0));
+        let plan = planner.plan(&state, &query, &tables).map_err(|err| err.to_string())?;
         let plan = with_exact_sums(plan).map_err(|err| err.to_string())?;
         let feed = |leg| Arc::new(Feed { schema: shown_schema(leg), rows: Mutex::default() });
         let scans: Vec<Arc<Feed>> = def.legs.iter().map(feed).collect();
@@ -104,7 +106,7 @@ impl Queries {
             .map_err(|err| err.to_string())?
             .data;
         assert!(rest.next().is_none(), "a view has as many legs as its query has scans");
-        let plan = futures::executor::block_on(self.planner.physical(&state, &plan)).map_err(|err| err.to_string())?;
+        let plan = futures::executor::block_on(planner.physical(&state, &plan)).map_err(|err| err.to_string())?;
         Ok(Prepared { scans, plan })
     }
 }

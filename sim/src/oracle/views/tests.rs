@@ -332,8 +332,8 @@ fn a_view_is_not_read_before_it_is_ready() {
 
 #[test]
 fn a_view_that_fails_is_seen_unless_the_scenario_says_so() {
-    let at_view = Event::ViewFailed { region: PLACE, replica: ReplicaId(1), reason: "x".into() };
-    let (view, reason) = ("v".to_string(), "x".to_string());
+    let (view, reason) = ("v".to_string(), "1 / n cannot be computed for row (1): division by zero".to_string());
+    let at_view = Event::ViewFailed { region: PLACE, replica: ReplicaId(1), reason: reason.clone() };
     let at_feeder = Event::LegFailed { region: FEEDER, replica: ReplicaId(1), view, leg: 0, reason };
     for event in [at_view, at_feeder] {
         let mut logs = Logs::begun(ROWS);
@@ -341,4 +341,9 @@ fn a_view_that_fails_is_seen_unless_the_scenario_says_so() {
         logs.views = ViewOracle::new(true);
         logs.hear(&event).unwrap();
     }
+    let mut logs = Logs::begun(ROWS);
+    logs.views = ViewOracle::new(true);
+    let reason = "region 2/0 is at 5, but the current window ends at 7".to_string();
+    let broken = Event::ViewFailed { region: PLACE, replica: ReplicaId(1), reason };
+    assert_eq!(logs.hear(&broken).unwrap_err(), "a view has failed", "no claim excuses a broken fill");
 }
