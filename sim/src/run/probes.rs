@@ -16,7 +16,7 @@ use engine::types::{
 };
 
 use super::hub::Hub;
-use crate::disk::FileInfo;
+use crate::disk::{FileInfo, Keep};
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::{IndexOracle, ReplicaOracle, Scanned, images, or_nothing};
 use crate::run::cluster::Cluster;
@@ -30,12 +30,19 @@ const FEW: u64 = 8;
 /// What looks at one replica waits at most so long for an answer: it may be paused, or its disk may stall.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// Opens what a power failure would leave of the node's disk now, and holds it against what the node has promised.
+/// Opens what a power loss could leave of the node's disk now, and compares it with the node's promises. One image keeps nothing that
+/// is unsynced. If something is, a second image keeps a drawn part of it.
 pub async fn look_at_disk(cluster: &Cluster, hub: &Hub, node: NodeId) {
-    let image = cluster.disk(node).power_failure_image();
+    let disk = cluster.disk(node);
+    let image = disk.power_failure_image();
+    let drawn = (disk.unsynced() != (0, 0)).then(|| disk.copy());
     let promises = hub.state().images.promises(node);
     let options = cluster.options().clone();
-    let checked = images::check(node, image.mount(), &image.rotten(), &options, &promises).await;
+    let mut checked = images::check(node, image.mount(), &image.rotten(), &options, &promises).await;
+    if let Some(drawn) = drawn.filter(|_| checked.is_ok()) {
+        drawn.power_loss_named(Keep::Drawn, &format!("image/{}", hub.state().images.evaluations()));
+        checked = images::check(node, drawn.mount(), &drawn.rotten(), &options, &promises).await;
+    }
     if !promises.is_empty() {
         hub.state().images.evaluated();
     }
