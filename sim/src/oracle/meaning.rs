@@ -84,6 +84,11 @@ const MEANINGS: &[(&str, &str)] = &[
     ("an entry gives its rows other sequences than the next ones", "a log entry skipped or reused sequence numbers"),
     ("a replica was mended with an older state", "a replica was repaired from a peer with an older state"),
     ("the log starts behind what is in files", "the log was purged beyond the last flushed entry"),
+    ("a file is damaged, and no fault did it", "a node found a damaged or missing file, and no fault explains it"),
+    (
+        "a SELECT returns rows of no state that it may read",
+        "a SELECT returned stale or wrong rows: its query gives others in every state between its start and its answer",
+    ),
     ("damage of a log is called something else", "a corrupted log was reported with another error than `damaged`"),
 ];
 

@@ -5,6 +5,7 @@
 //! checks, and an oracle that was due and checked nothing makes the run vacuous.
 
 mod clients;
+pub(crate) mod damage;
 pub mod evidence;
 mod fills;
 pub mod images;
@@ -12,9 +13,12 @@ mod indexes;
 mod liveness;
 mod meaning;
 pub mod model;
+pub(crate) mod promises;
 mod raft;
+pub(crate) mod reference;
 mod replicas;
 mod scans;
+pub(crate) mod statements;
 mod views;
 
 use std::any::Any;

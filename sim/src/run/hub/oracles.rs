@@ -45,6 +45,10 @@ impl State {
             violations.extend(oracle.observe(&Context { at, node, model, earlier: &earlier }, event).err());
             earlier.push(oracle);
         }
+        violations.extend(self.disks.check(node, event, knows_history).err());
+        if knows_history {
+            violations.extend(self.statements.on_event(at, event, &self.model).err());
+        }
         for (region, at_position) in self.fills.take_resumed() {
             self.story.resumed(region, at_position);
         }
@@ -134,6 +138,9 @@ impl State {
         for (table, view) in self.views() {
             if view.state == ViewState::Ready && self.fills.lag(&self.model, &table, &BTreeMap::new()).is_none() {
                 self.views.judge_whole(&self.model, &table)?;
+                if self.knows_history {
+                    self.views.check_plainly(&self.model, &table, self.statements.tally())?;
+                }
             }
         }
         Ok(())
