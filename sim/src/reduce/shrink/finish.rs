@@ -247,7 +247,9 @@ fn move_to(scenario: &mut Scenario, folder: &Path) -> Result<(), String> {
         }
     };
     each_step(&mut scenario.steps, &mut |step| {
-        if let Action::Load(load) = &mut step.action {
+        if let Action::Load(load) = &mut step.action
+            && load.dialect.content.is_none()
+        {
             change(&mut load.file);
         }
     });

@@ -15,6 +15,8 @@ use crate::text::{as_text, one_of};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Dialect {
+    /// The text of the file, if the scenario holds it. The file is then not read.
+    pub content: Option<String>,
     /// The kind of file.
     pub format: Option<Format>,
     /// The character encoding of a text file.

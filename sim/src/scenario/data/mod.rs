@@ -75,7 +75,13 @@ impl Mistake {
 /// # Errors
 /// The message names the file and the cause, and the line and the column of a wrong value.
 pub fn read(directory: &Path, load: &Load, table: &TableDef) -> Result<Vec<RecordBatch>, String> {
-    let (format, content) = open(directory, &load.file, load.dialect.format)?;
+    let (format, content) = match &load.dialect.content {
+        Some(text) => {
+            let format = Format::of(Path::new(&load.file), text.as_bytes(), load.dialect.format);
+            (format.map_err(|message| format!("{}: {message}", load.file))?, text.as_bytes().to_vec())
+        }
+        None => open(directory, &load.file, load.dialect.format)?,
+    };
     let batches = match format {
         Format::Parquet => parquet::read(content, load, table),
         text => read_text(text, &content, load, table),

@@ -29,7 +29,7 @@ impl Decoder<'_> {
         let rows = self.number(&load.rows, 1, i64::MAX);
         let file =
             self.required(&load.file, span, "`file`: a CSV, TSV, JSON Lines or Parquet file, relative to the scenario");
-        let parquet = file.as_ref().and_then(|file| {
+        let parquet = file.as_ref().filter(|_| dialect.content.is_none()).and_then(|file| {
             let inspected = match Path::new(file).is_absolute() {
                 true => Err("expected a path relative to the scenario".to_string()),
                 false => data::inspect(self.directory, file, dialect.format),
@@ -66,6 +66,7 @@ impl Decoder<'_> {
 
     fn dialect(&mut self, raw: &raw::Load) -> Dialect {
         Dialect {
+            content: raw.content.as_ref().map(|content| content.get_ref().clone()),
             format: self.parsed(&raw.format),
             encoding: self.parsed(&raw.encoding),
             delimiter: self.parsed(&raw.delimiter),

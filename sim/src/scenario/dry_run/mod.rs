@@ -16,7 +16,7 @@ use engine::Error;
 use engine::sql::{self, Planner};
 
 use super::answer::{Answer, check_types};
-use super::{Load, Statement, Unknown, data};
+use super::{Load, Statement, Unknown, data, job};
 use catalog::{Catalog, Effect};
 
 /// The planner recurses over a statement, and the engine's limit on its depth assumes this much stack.
@@ -73,7 +73,7 @@ fn replay(tasks: &[Task], directory: &Path) -> Findings {
     let mut catalog = Catalog::new(&PLANNER);
     for task in tasks {
         match task {
-            Task::Anytime(text) => sql::parse(text).iter().for_each(|statement| catalog.may_change(statement)),
+            Task::Anytime(text) => sql::parse(&job::with_id(text, |_| 1)).iter().for_each(|statement| catalog.may_change(statement)),
             Task::Churn(prefix) => catalog.forget_all_beginning_with(prefix),
             _ => {}
         }
@@ -99,7 +99,7 @@ fn replay(tasks: &[Task], directory: &Path) -> Findings {
     // Where tables were only added, a statement that the last catalog refuses is refused at any time.
     for (at, task) in tasks.iter().enumerate().filter(|_| replay.catalog.has_only_grown()) {
         if let Task::Anytime(text) = task
-            && let Err(err) = sql::parse(text).and_then(|statement| replay.catalog.plan(&statement))
+            && let Err(err) = sql::parse(&job::with_id(text, |_| 1)).and_then(|statement| replay.catalog.plan(&statement))
         {
             replay.findings.insert(at, refused(&err));
         }
@@ -118,7 +118,7 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     fn statement(&mut self, step: &Statement) -> Result<(), String> {
-        let Ok(statement) = sql::parse(&step.sql) else { return Ok(()) };
+        let Ok(statement) = sql::parse(&job::with_id(&step.sql, |_| 1)) else { return Ok(()) };
         let answers = step.answers();
         // A statement that is refused as invalid has no effect.
         let invalid_codes = Error::CODES.iter().take_while(|code| **code != "not_leader");
