@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::run::Run;
 use super::{Ended, Failure, say};
-use crate::fuzz;
+use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::sweep::seeds::{END, Wanted};
 
@@ -21,26 +21,30 @@ pub(super) struct Fuzz {
     /// Print the scenario of this seed and run nothing.
     #[arg(long, value_name = "SEED", value_parser = clap::value_parser!(u64).range(..END))]
     print: Option<u64>,
+    /// Generate short scenarios: a few dozen statements of every kind on a few keys, with tiny limits.
+    #[arg(long)]
+    short: bool,
     #[command(flatten)]
     run: Run,
 }
 
 impl Fuzz {
     pub(super) fn run(self) -> Ended {
-        let Fuzz { print, mut run } = self;
+        let Fuzz { print, short, mut run } = self;
+        let generator = if short { Generator::Short } else { Generator::Long };
         if !run.scenarios.is_empty() || run.pinned || run.update_snapshots {
             return Err(Failure::usage(
                 "`fuzz` generates its scenarios, so it takes no names, pinned seeds or snapshots; `run` does",
             ));
         }
         if let Some(seed) = print {
-            say(fuzz::text(seed).trim_end());
+            say(generator.text(seed).trim_end());
             return Ok(Outcome::Pass);
         }
         if run.seeds.is_none() && run.time.is_none() {
             run.seeds = Some(Wanted::Fresh(SOME));
         }
-        run.generated = true;
+        run.generator = Some(generator);
         run.run()
     }
 }

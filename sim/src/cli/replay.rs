@@ -26,7 +26,7 @@ use crate::text::{command, quoted};
 
 #[derive(Debug, Args)]
 pub(super) struct Replay {
-    /// A run directory, a plan (a TOML file), or a scenario with --seed. The scenario `fuzz` is the generated one.
+    /// A run directory, a plan (a TOML file), or a scenario with --seed. `fuzz` and `swarm` are the generated ones.
     what: String,
     /// The seed of a scenario.
     #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(..crate::sweep::seeds::END))]
@@ -117,8 +117,9 @@ impl Replay {
         };
         let kept = directory.seed(&subject.plan.scenario, subject.plan.seed).map_err(Failure::harness)?;
         if let Some(text) = &subject.text {
-            write(&kept.join(fuzz::FILE), text).map_err(Failure::harness)?;
-            subject.source = project.shown(&kept.join(fuzz::FILE));
+            let file = kept.join(format!("{}.toml", subject.plan.scenario));
+            write(&file, text).map_err(Failure::harness)?;
+            subject.source = project.shown(&file);
         }
         let recording =
             Recording { directory: Some(&kept), trace: self.trace.clone(), until: self.until, disks: self.disks };
@@ -226,15 +227,15 @@ impl Replay {
     }
 
     fn of_scenario(&self, project: &Project, seed: u64) -> Result<Subject, Failure> {
-        let is_generated = self.what == fuzz::NAME;
-        let scenario = match is_generated {
-            true => fuzz::scenario(seed, &project.root).map_err(Failure::harness)?,
-            false => super::scenario(project, &self.what)?,
+        let generator = fuzz::Generator::named(&self.what);
+        let scenario = match generator {
+            Some(generator) => generator.scenario(seed, &project.root).map_err(Failure::harness)?,
+            None => super::scenario(project, &self.what)?,
         };
-        let name = if is_generated { scenario.name.clone() } else { project.argument(&scenario) };
+        let name = if generator.is_some() { scenario.name.clone() } else { project.argument(&scenario) };
         Ok(Subject {
             plan: Plan::resolve_as(&scenario, seed, self.work.profile),
-            text: is_generated.then(|| fuzz::text(seed)),
+            text: generator.map(|generator| generator.text(seed)),
             data: scenario.directory.clone(),
             source: project.shown(&scenario.directory.join(format!("{}.toml", scenario.name))),
             command: command(&["replay", &name, "--seed", &seed.to_string()])
@@ -253,7 +254,7 @@ impl Replay {
         let source = project.root.join(&repro.source);
         let data = source.parent().unwrap_or(&project.root).to_path_buf();
         let same = scenario.filter(|one| is_of(&plan, one));
-        if same.is_none() && plan.scenario != fuzz::NAME {
+        if same.is_none() && fuzz::Generator::named(&plan.scenario).is_none() {
             note(format!("{} is gone or differs from the kept plan: the kept plan is replayed", repro.source));
         }
         let (command, was_cut_short) = match repro.command.split_once(UNTIL) {

@@ -60,7 +60,7 @@ pub(super) struct Run {
     work: Work,
     /// Each seed is a scenario of its own.
     #[arg(skip)]
-    pub(super) generated: bool,
+    pub(super) generator: Option<fuzz::Generator>,
 }
 
 /// Seeds of one scenario that are listed one by one at most.
@@ -79,11 +79,12 @@ struct Choice {
 
 impl Run {
     pub(super) fn run(self) -> Ended {
-        let project = project_for(&self.scenarios).or_else(|none| if self.generated { here() } else { Err(none) })?;
-        let scenarios = match self.generated {
+        let project =
+            project_for(&self.scenarios).or_else(|none| if self.generator.is_some() { here() } else { Err(none) })?;
+        let scenarios = match self.generator {
             // What all of them have in common.
-            true => vec![fuzz::scenario(0, &project.root).map_err(Failure::harness)?],
-            false => scenarios(&project, &self.scenarios)?,
+            Some(generator) => vec![generator.scenario(0, &project.root).map_err(Failure::harness)?],
+            None => scenarios(&project, &self.scenarios)?,
         };
         let choice = self.choose(&project, &scenarios)?;
         if self.update_snapshots && self.work.profile != Profile::Default {
@@ -93,12 +94,13 @@ impl Run {
             true => (Snapshots::Ignore, Destination::Reviewed),
             false => (Snapshots::Compare, Destination::Pending),
         };
-        let mut collector = Collector::new(&project, if self.generated { &[] } else { &scenarios }, destination);
+        let mut collector =
+            Collector::new(&project, if self.generator.is_some() { &[] } else { &scenarios }, destination);
         collector.check().map_err(Failure::usage)?;
         let junit = report_file("--junit", self.junit.as_deref())?;
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
-        let sweep = Sweep { generated: self.generated, ..self.work.sweep(&project, &scenarios, &directory)? };
+        let sweep = Sweep { generated: self.generator.is_some(), ..self.work.sweep(&project, &scenarios, &directory)? };
         let run = RunFile {
             v: 1,
             command: self.command(&choice),
@@ -113,7 +115,7 @@ impl Run {
         let total = (!choice.endless).then(|| seeds::count(&choice.seeds, self.shard));
         if format != Format::Json {
             let count = total.map_or_else(|| "seeds".to_string(), |total| counted(total, "seed"));
-            let of = match self.generated {
+            let of = match self.generator.is_some() {
                 true => "generated scenarios".to_string(),
                 false => counted(scenarios.len() as u64, "scenario"),
             };
@@ -233,7 +235,9 @@ impl Run {
 
     /// The command that runs the same seeds.
     fn command(&self, choice: &Choice) -> String {
-        let mut words = vec![if self.generated { "fuzz" } else { "run" }.to_string()];
+        let mut words = Vec::from_iter(
+            self.generator.map_or(&["run"][..], fuzz::Generator::command).iter().map(ToString::to_string),
+        );
         words.extend(self.scenarios.iter().cloned());
         words.extend(["--seeds".to_string(), choice.range.clone()]);
         words.extend(choice.pinned.then(|| "--pinned".to_string()));

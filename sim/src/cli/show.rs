@@ -81,7 +81,9 @@ impl Show {
 pub(super) fn replay(stored: &str, scenario: &str, directory: &Path) -> String {
     let words = shlex::split(without_program(stored)).unwrap_or_default();
     let is_at_home = || Project::of_run(directory).is_some_and(|project| project.is_current());
-    let works = |what: &String| what == fuzz::NAME || ((what == scenario || Path::new(what).exists()) && is_at_home());
+    let works = |what: &String| {
+        fuzz::Generator::named(what).is_some() || ((what == scenario || Path::new(what).exists()) && is_at_home())
+    };
     match words.get(1).is_some_and(works) {
         true => recalled(stored),
         false => command(&["replay", &near(&absolute(directory))]),

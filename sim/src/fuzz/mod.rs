@@ -15,9 +15,11 @@ mod changes;
 mod clients;
 mod faults;
 mod options;
+pub mod swarm;
 mod tables;
 mod views;
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 
@@ -30,13 +32,75 @@ pub const NAME: &str = "fuzz";
 /// The file that the scenario of a seed is kept in. Its stem is [`NAME`]: the data of workloads is drawn by it.
 pub const FILE: &str = "fuzz.toml";
 
+/// One of the two generators.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Generator {
+    /// This module's: hundreds of rows, workloads and storms.
+    Long,
+    /// That of [`swarm`]: a few dozen statements on a few keys.
+    Short,
+}
+
+impl Generator {
+    /// The generator whose scenarios have this name.
+    pub fn named(name: &str) -> Option<Generator> {
+        [Generator::Long, Generator::Short].into_iter().find(|generator| generator.name() == name)
+    }
+
+    /// The name of its scenarios.
+    pub fn name(self) -> &'static str {
+        match self {
+            Generator::Long => NAME,
+            Generator::Short => swarm::NAME,
+        }
+    }
+
+    /// The file that keeps a scenario in its run directory.
+    pub fn file(self) -> &'static str {
+        match self {
+            Generator::Long => FILE,
+            Generator::Short => swarm::FILE,
+        }
+    }
+
+    /// The words of the command that runs its scenarios.
+    pub fn command(self) -> &'static [&'static str] {
+        match self {
+            Generator::Long => &["fuzz"],
+            Generator::Short => &["fuzz", "--short"],
+        }
+    }
+
+    /// The scenario of `seed` as a file that runs by itself.
+    pub fn text(self, seed: u64) -> String {
+        match self {
+            Generator::Long => text(seed),
+            Generator::Short => swarm::text(seed),
+        }
+    }
+
+    /// What the scenario of `seed` contains; see [`swarm::features`]. Long scenarios list nothing.
+    pub fn features(self, seed: u64) -> BTreeSet<String> {
+        match self {
+            Generator::Long => BTreeSet::new(),
+            Generator::Short => swarm::features(seed),
+        }
+    }
+
+    /// The scenario of `seed`, as if it had been read from a file in `directory`.
+    pub fn scenario(self, seed: u64, directory: &Path) -> Result<Scenario, String> {
+        let wrong = |err| {
+            let number = seed.to_string();
+            let print = crate::text::command(&[self.command(), &["--print", number.as_str()][..]].concat());
+            format!("the generated scenario of seed {seed} is invalid (`{print}` shows it)\n{err}")
+        };
+        parse(&self.text(seed), self.file(), self.name(), directory).map_err(wrong)
+    }
+}
+
 /// The scenario of `seed`, as if it had been read from a file in `directory`.
 pub fn scenario(seed: u64, directory: &Path) -> Result<Scenario, String> {
-    let wrong = |err| {
-        let print = crate::text::command(&["fuzz", "--print", &seed.to_string()]);
-        format!("the generated scenario of seed {seed} is invalid (`{print}` shows it)\n{err}")
-    };
-    parse(&text(seed), FILE, NAME, directory).map_err(wrong)
+    Generator::Long.scenario(seed, directory)
 }
 
 /// The scenario of `seed` as a file that runs by itself.

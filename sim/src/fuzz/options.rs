@@ -101,21 +101,26 @@ const ORDER: &[(&str, &str, i64)] = &[
 /// The line of the cluster's options; nothing if all are as usual.
 pub(super) fn draw(dice: &Dice) -> String {
     let usual = toml::Table::try_from(default_options()).unwrap_or_default();
-    let number = |table: &toml::Table, name: &str| table.get(name).and_then(toml::Value::as_integer).unwrap_or(0);
     let mut drawn = usual.clone();
     for (name, least, most) in RANGES.iter().filter(|(name, ..)| dice.has("option", name)) {
         let value = dice.spread(format_args!("option/{name}"), *least, *most);
         drawn.insert((*name).to_string(), toml::Value::Integer(value as i64));
     }
-    for (lower, upper, halves) in ORDER {
-        let least = (number(&drawn, lower) * halves + 1) / 2;
-        if number(&drawn, upper) < least {
-            drawn.insert((*upper).to_string(), toml::Value::Integer(least));
-        }
-    }
+    put_in_order(&mut drawn);
     let changed = drawn.iter().filter(|(name, value)| usual.get(*name) != Some(value));
     let changed: Vec<String> = changed.map(|(name, value)| format!("{name} = {value}")).collect();
     if changed.is_empty() { String::new() } else { format!("options = {{ {} }}\n", changed.join(", ")) }
+}
+
+/// Raises each option that [`ORDER`] bounds by another one.
+pub(super) fn put_in_order(options: &mut toml::Table) {
+    let number = |table: &toml::Table, name: &str| table.get(name).and_then(toml::Value::as_integer).unwrap_or(0);
+    for (lower, upper, halves) in ORDER {
+        let least = (number(options, lower) * halves + 1) / 2;
+        if number(options, upper) < least {
+            options.insert((*upper).to_string(), toml::Value::Integer(least));
+        }
+    }
 }
 
 #[cfg(test)]

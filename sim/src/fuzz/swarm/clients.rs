@@ -1,0 +1,175 @@
+//! Who sends a statement and how: named clients, their frontends, deadlines, background statements and workloads.
+
+use std::collections::BTreeSet;
+
+use super::catalog::{Column, Relation, Role};
+use super::dice::Dice;
+use super::options::Settings;
+use super::script::{FORGOTTEN, NODE_FAILED, RACED, Statement};
+use super::topics;
+use super::values::Term;
+use super::walk::Walk;
+
+/// The client whose reads may be stale.
+const STALE: &str = "stale";
+
+#[derive(Debug)]
+pub(super) struct Clients {
+    /// The clients are `c1`, `c2`, .. beside the default one, which changes the catalog.
+    pub count: u64,
+    /// Each client has its own frontend and route cache.
+    pub have_frontends: bool,
+    /// Client `cN` is on the side of node N in a partition.
+    are_beside_nodes: bool,
+    /// A client opens a new session after this many statements.
+    session_statements: Option<u64>,
+    impatient_percent: u64,
+    background_percent: u64,
+    at_node_percent: u64,
+    stale_percent: u64,
+    used: BTreeSet<u64>,
+    has_stale_client: bool,
+}
+
+impl Clients {
+    pub(super) fn draw(dice: &Dice, nodes: u64, settings: &Settings) -> Clients {
+        let are_beside_nodes = dice.percent(50);
+        let least = if settings.forget_writes() { 3 } else { 1 };
+        Clients {
+            count: if are_beside_nodes { nodes.max(least) } else { dice.range(least, 4) },
+            have_frontends: are_beside_nodes || dice.percent(40),
+            are_beside_nodes,
+            session_statements: (settings.forget_writes() && dice.percent(30)).then(|| dice.range(1, 4)),
+            impatient_percent: dice.pick(&[0, 0, 15, 50]),
+            background_percent: dice.pick(&[0, 10, 30, 70]),
+            at_node_percent: dice.pick(&[0, 0, 0, 0, 30]),
+            stale_percent: dice.pick(&[0, 0, 0, 50]),
+            used: BTreeSet::new(),
+            has_stale_client: false,
+        }
+    }
+
+    /// The table `[cluster.clients]`, or nothing.
+    pub(super) fn text(&self, nodes: u64) -> String {
+        if !self.have_frontends || self.used.is_empty() {
+            return String::new();
+        }
+        let line = |client: &u64| {
+            let beside = self.are_beside_nodes.then(|| format!(" beside = \"n{}\"", (client - 1) % nodes + 1));
+            let sessions = self.session_statements.map(|count| format!(" session_statements = {count}"));
+            format!("c{client} = {{{} }}\n", beside.into_iter().chain(sessions).collect::<Vec<_>>().join(","))
+        };
+        format!("[cluster.clients]\n{}", self.used.iter().map(line).collect::<String>())
+    }
+}
+
+impl Walk {
+    /// Sends a statement whose outcome the later steps do not depend on.
+    pub(super) fn send(&mut self, mut statement: Statement) {
+        if statement.client.is_none() {
+            let client = self.dice.range(1, self.clients.count);
+            statement = self.by_client(client, statement);
+        }
+        if statement.within_ms.is_none() && self.dice.percent(self.clients.impatient_percent) {
+            statement = statement.within(self.deadline_ms());
+            self.note("client", "short deadline");
+        }
+        if self.dice.percent(self.clients.background_percent) {
+            statement.start = Some(self.name("s"));
+            self.note("client", "background");
+        }
+        let statement = statement.or_if(self.is_racing, RACED);
+        self.push(statement);
+    }
+
+    /// Sends an INSERT, UPDATE or DELETE.
+    pub(super) fn send_write(&mut self, table: &str, statement: Statement) {
+        let topic = match self.dice.range(0, 5) {
+            0 if self.settings.least("memtable_rows") < 50 => &topics::FLUSH,
+            1 if self.settings.least("memtable_rows") < 50 => &topics::COMPACTION,
+            2 if !self.catalog.readers(table).is_empty() => &topics::LIVE_VIEW,
+            _ => &topics::WRITE,
+        };
+        self.aim(topic, table);
+        let statement = self.maybe_at_node(statement.or_if(self.settings.forget_writes(), FORGOTTEN));
+        self.send(statement);
+    }
+
+    pub(super) fn send_query(&mut self, relation: &Relation, statement: Statement) {
+        if !self.dice.percent(self.clients.stale_percent) {
+            self.aim(&topics::READ, &relation.name);
+            let statement = self.maybe_at_node(statement);
+            return self.send(statement);
+        }
+        let client = Some(STALE.to_string());
+        if !self.clients.has_stale_client {
+            self.clients.has_stale_client = true;
+            let sql = format!("SET read_staleness = '{}ms'", self.dice.spread(1, 5_000));
+            self.push(Statement { client: client.clone(), ..Statement::new(sql) });
+            self.note("client", "stale reads");
+        }
+        self.aim(&topics::STALE_READ, &relation.name);
+        self.send(Statement { client, ..statement }.or_if(relation.is_view(), &["view_not_ready"]));
+    }
+
+    /// Sends a statement that meta runs as a procedure, and that changes no definition.
+    pub(super) fn send_procedure(&mut self, statement: Statement) {
+        // Its result must not push out that of a statement which has to succeed.
+        if self.settings.forget_results() { self.push(statement) } else { self.send(statement) }
+    }
+
+    pub(super) fn by_client(&mut self, client: u64, statement: Statement) -> Statement {
+        self.clients.used.insert(client);
+        Statement { client: Some(format!("c{client}")), ..statement }
+    }
+
+    fn maybe_at_node(&mut self, statement: Statement) -> Statement {
+        if !self.dice.percent(self.clients.at_node_percent) {
+            return statement;
+        }
+        self.note("client", "frontend of a node");
+        // The node may get the statement after the client has given up, and so after later changes of the catalog.
+        Statement { node: Some(self.node()), ..statement }.within(self.deadline_ms().max(500)).or(NODE_FAILED)
+    }
+
+    /// A deadline that ends within a request, within its first retries, or within an election.
+    fn deadline_ms(&self) -> u64 {
+        let timeout = self.settings.most("rpc_timeout_ms");
+        match self.dice.range(0, 3) {
+            0 => self.dice.range(1, 20),
+            1 => self.dice.range(20, timeout),
+            _ => self.dice.range(timeout, timeout + self.settings.most("election_max_ms")),
+        }
+    }
+
+    /// In some runs, adds clients that keep writing while the steps wait for a fault to end.
+    pub(super) fn add_workload(&mut self) {
+        // A workload fails when the outcome of one of its statements is unknown.
+        if self.settings.forget_writes() || !self.dice.percent(15) {
+            return;
+        }
+        let column = |id, name: &str, of, role| {
+            let term = Term::computed(name.to_string(), of, false);
+            Column { id, term, role, is_nullable: role == Role::Field, default: None }
+        };
+        let columns = vec![column(1, "k", "BIGINT", Role::Key), column(2, "n", "INT", Role::Field)];
+        let (name, regions, replicas) = (self.name("w"), self.dice.range(1, 2), self.replicas());
+        let options = format!("regions = {regions}, replicas = {replicas}");
+        self.push(Statement::new(format!("CREATE TABLE {name} (k BIGINT PRIMARY KEY, n INT) WITH ({options})")));
+        let kind = self.dice.pick(&["mutate", "mutate", "increment"]);
+        let keys = match kind {
+            "mutate" => "mix = { insert = 4, update = 2, delete = 2, read = 2 }",
+            _ => {
+                self.push(Statement::new(format!("INSERT INTO {name} VALUES (1, 0), (2, 0)")));
+                "column = \"n\""
+            }
+        };
+        let (clients, ops, load) = (self.dice.range(1, 3), self.dice.range(12, 28), self.dice.spread(1, 50));
+        self.sections.push(format!(
+            "[[workload]]\nkind = \"{kind}\"\ntable = \"{name}\"\nclients = {clients}\nops = {ops}\nload_percent = {load}\n{keys}\n"
+        ));
+        self.note("workload", kind);
+        let table = Relation { name, columns, regions, replicas, ..Relation::default() };
+        self.catalog.put(Relation { is_frozen: true, has_workload: true, ..table });
+    }
+}

@@ -1,0 +1,259 @@
+//! Views, indexes and their jobs.
+
+use super::catalog::{Column, Job, Merge, Relation, Role};
+use super::queries::Query;
+use super::script::{JOB_FAILED, Statement, VIEW_FAILED};
+use super::tables::GROUPS_MAX;
+use super::topics;
+use super::values::{Family, Term};
+use super::walk::Walk;
+use crate::fuzz::with;
+
+const VIEWS_MAX: usize = 3;
+const INDEXES_MAX: usize = 2;
+
+impl Walk {
+    pub(super) fn create_view(&mut self) -> bool {
+        let views = self.catalog.relations.iter().filter(|relation| relation.is_view()).count();
+        if views >= VIEWS_MAX || (views > 0 && self.catalog.groups() >= GROUPS_MAX) {
+            return false;
+        }
+        let Some(feeder) = self.relation(|_| true) else { return false };
+        self.shape_history(&feeder);
+        let name = self.name("v");
+        // An oracle needs one view that is filled, so only a later one may fail.
+        let failing = self.failing_query(&feeder).filter(|_| views > 0 && self.dice.percent(12));
+        let may_fail = failing.is_some();
+        let query = failing.unwrap_or_else(|| self.query(&feeder, true));
+        self.aim_at_progress(&name, &feeder);
+        self.create_view_of(name, query, may_fail);
+        true
+    }
+
+    /// A view that fails when a row has a zero.
+    fn failing_query(&self, feeder: &Relation) -> Option<Query> {
+        let divisor = self.dice.any(feeder.terms().into_iter().filter(|term| term.of.family == Family::Signed))?;
+        Some(Query {
+            sql: format!("SELECT 12 / {} AS c1 FROM {}", divisor.sql, feeder.name),
+            columns: vec![Term::computed("c1".to_string(), "BIGINT", true)],
+            feeders: [feeder.name.clone()].into(),
+            has_one_row: false,
+            shapes: vec!["may fail"],
+        })
+    }
+
+    /// Gives a table tombstones before a fill reads it.
+    fn shape_history(&mut self, table: &Relation) {
+        if table.is_writable() && table.merge != Merge::Append && self.dice.percent(30) {
+            self.delete_run(table);
+            self.note("action", "tombstones");
+        }
+    }
+
+    fn create_view_of(&mut self, name: String, query: Query, may_fail: bool) {
+        let (regions, replicas) = (if query.has_one_row { 1 } else { self.regions() }, self.replicas());
+        let mut options = vec![format!("replicas = {replicas}")];
+        let number = query.columns.iter().find(|term| term.is_row_number && term.sql == "k");
+        let mut partition = String::new();
+        match number.filter(|_| regions > 1 && query.feeders.iter().all(|feeder| feeder.starts_with('t'))) {
+            Some(number) => partition = self.ranges(&number.sql, regions),
+            None => options.push(format!("regions = {regions}")),
+        }
+        if self.dice.percent(25) {
+            options.push(format!("fill_chunk_rows = {}", self.dice.spread(1, 8)));
+        }
+        let is_limited = self.dice.percent(45);
+        if is_limited {
+            options.push(format!("fill_rate_limit = {}", self.rate()));
+        }
+        let feeders: Vec<Relation> = query.feeders.iter().filter_map(|name| self.catalog.get(name).cloned()).collect();
+        let has_fragile_feeder = feeders.iter().any(|feeder| feeder.is_fragile);
+        for shape in query.shapes.iter().chain(feeders.iter().any(Relation::is_view).then_some(&"of a view")) {
+            self.note("view", shape);
+        }
+        let column = |(id, term): (u64, &Term)| Column {
+            id,
+            term: term.clone(),
+            role: Role::Field,
+            is_nullable: true,
+            default: None,
+        };
+        let sql = format!("CREATE MATERIALIZED VIEW {name}{partition}{} AS {}", with(&options), query.sql);
+        let view = Relation {
+            name: name.clone(),
+            columns: (0..).zip(&query.columns).map(column).collect(),
+            regions,
+            replicas,
+            feeders: query.feeders,
+            query: query.sql,
+            is_fragile: may_fail || has_fragile_feeder || self.settings.fail_views(),
+            ..Relation::default()
+        };
+        let topic = if self.dice.percent(25) { &topics::CREATE } else { &topics::VIEW_FILL };
+        self.aim(topic, &feeders[0].name);
+        self.faults.created(&view);
+        self.faults.has_had_a_view = true;
+        let is_fragile = view.is_fragile;
+        self.catalog.put(view);
+        self.catalog.put_job(Job { name, is_limited, since: self.steps.len(), ..Job::default() });
+        self.define(Statement::new(sql).or_if(is_fragile, VIEW_FAILED));
+    }
+
+    /// Rows a second, so that a fill takes from a tenth of a second to a few seconds.
+    fn rate(&self) -> u64 {
+        (self.data.rows * self.dice.pick(&[3_u64, 10, 30, 100]) / 10).max(3)
+    }
+
+    /// A run that has had a view ends with one. Otherwise the `views` oracle might check nothing, which is vacuous.
+    pub(super) fn keep_a_view(&mut self) {
+        let has_view = self.catalog.relations.iter().any(|view| view.is_view() && !view.is_fragile);
+        let Some(table) = self.relation(|table| !table.is_view()) else { return };
+        if self.faults.has_had_a_view && !has_view {
+            let (name, query) = (self.name("v"), self.query(&table, true));
+            self.create_view_of(name, query, false);
+        }
+    }
+
+    pub(super) fn create_index(&mut self) -> bool {
+        let fits = |table: &Relation| {
+            !table.is_view() && table.merge != Merge::Append && self.catalog.indexes(&table.name).len() < INDEXES_MAX
+        };
+        let Some(table) = self.relation(fits) else { return false };
+        self.shape_history(&table);
+        let name = self.name("x");
+        self.aim_at_progress(&name, &table);
+        self.create_index_on(name, &table);
+        true
+    }
+
+    fn create_index_on(&mut self, name: String, table: &Relation) {
+        let mut columns = self.dice.shuffled(table.columns.clone());
+        if self.dice.percent(75) {
+            columns.sort_by_key(|column| column.role != Role::Field);
+        }
+        columns.truncate(self.dice.pick(&[1, 1, 2, 3]));
+        let names = columns.iter().map(Column::name).collect::<Vec<_>>().join(", ");
+        let sql = format!("CREATE INDEX {}{name} ON {} ({names})", self.dice.pick(&["", "IF NOT EXISTS "]), table.name);
+        let index = Some((table.name.clone(), columns.iter().map(|column| column.id).collect()));
+        let job = Job { name, index, since: self.steps.len(), ..Job::default() };
+        self.aim(&topics::INDEX_FILL, &table.name);
+        self.catalog.put_job(job.clone());
+        self.define(Statement::new(sql));
+        self.note("fill", "index");
+        // An index has no option for its rate.
+        if self.dice.percent(35) {
+            self.limit(job);
+        }
+    }
+
+    fn job(&self) -> Option<Job> {
+        self.dice.any(self.catalog.jobs.iter()).cloned()
+    }
+
+    fn is_fragile(&self, job: &Job) -> bool {
+        self.catalog.get(&job.name).is_some_and(|view| view.is_fragile)
+    }
+
+    /// Drops a view or an index. Another one may take its name.
+    pub(super) fn drop_fill(&mut self) -> bool {
+        let Some(job) = self.job() else { return false };
+        let table = self.catalog.get(job.relation()).cloned();
+        self.drop_job(&job);
+        match (table, self.relation(|table| !table.is_view())) {
+            _ if self.dice.percent(50) => {}
+            (Some(table), _) if job.index.is_some() => self.create_index_on(job.name, &table),
+            (_, Some(feeder)) => {
+                let query = self.query(&feeder, true);
+                self.create_view_of(job.name, query, false);
+            }
+            _ => {}
+        }
+        true
+    }
+
+    fn drop_job(&mut self, job: &Job) {
+        let sql = match &job.index {
+            Some((table, _)) => format!("DROP INDEX IF EXISTS {} ON {table}", job.name),
+            None => format!("DROP MATERIALIZED VIEW IF EXISTS {} CASCADE", job.name),
+        };
+        self.aim(if job.index.is_some() { &topics::ALTER } else { &topics::DROP }, job.relation());
+        self.catalog.remove(&job.name);
+        self.define(Statement::new(sql));
+    }
+
+    pub(super) fn refill(&mut self) -> bool {
+        let view = self.relation(|view| view.is_view() && self.catalog.readers(&view.name).is_empty());
+        let Some(view) = view else { return false };
+        let Some(job) = self.catalog.jobs.iter().find(|job| job.name == view.name).cloned() else { return false };
+        self.aim(&topics::VIEW_FILL, &view.name);
+        self.faults.created(&view);
+        self.catalog.put_job(Job { is_ready: false, since: self.steps.len(), ..job });
+        self.define(
+            Statement::new(format!("REFILL MATERIALIZED VIEW {}", view.name)).or_if(view.is_fragile, VIEW_FAILED),
+        );
+        true
+    }
+
+    pub(super) fn control_job(&mut self) -> bool {
+        let Some(job) = self.job() else { return false };
+        self.aim(if job.index.is_some() { &topics::ALTER } else { &topics::JOB }, job.relation());
+        match self.dice.range(0, 9) {
+            _ if job.is_paused && self.dice.percent(70) => self.control(Job { is_paused: false, ..job }, "RESUME", ""),
+            0 => {
+                // The engine refuses to cancel a fill that is ready, or a view that another one reads.
+                let cancel =
+                    Statement::new(format!("CANCEL JOB OF {}", job.name)).or(&["unsupported", "has_dependants"]);
+                let cancel = cancel.or_if(self.is_fragile(&job), JOB_FAILED);
+                self.join_all();
+                self.push(cancel);
+                self.drop_job(&job);
+            }
+            1 | 2 => self.limit(job),
+            3 => self.control(Job { is_limited: false, ..job }, "ALTER", " UNSET rate_limit"),
+            _ => self.control(Job { is_paused: true, ..job }, "PAUSE", ""),
+        }
+        true
+    }
+
+    fn limit(&mut self, job: Job) {
+        let setting = format!(" SET rate_limit = {}", self.rate());
+        self.control(Job { is_limited: true, ..job }, "ALTER", &setting);
+    }
+
+    /// Sends a job statement that leaves the job as `job` says.
+    fn control(&mut self, job: Job, verb: &str, setting: &str) {
+        let statement = Statement::new(format!("{verb} JOB OF {}{setting}", job.name));
+        let statement = statement.or_if(self.is_fragile(&job), JOB_FAILED);
+        self.catalog.put_job(job);
+        self.push(statement);
+    }
+
+    pub(super) fn wait_for_fill(&mut self) -> bool {
+        let Some(job) = self.dice.any(self.catalog.jobs.iter().filter(|job| !job.is_ready)).cloned() else {
+            return false;
+        };
+        self.wait_for(&job);
+        true
+    }
+
+    /// Resumes the paused jobs, on which this one may depend, and waits until it is ready.
+    pub(super) fn wait_for(&mut self, job: &Job) {
+        for paused in self.catalog.jobs.clone().into_iter().filter(|job| job.is_paused) {
+            self.control(Job { is_paused: false, ..paused }, "RESUME", "");
+        }
+        let statement = Statement::new(format!("WAIT FOR {} TIMEOUT '8m'", job.object()));
+        let statement = statement.or_if(self.is_fragile(job), VIEW_FAILED);
+        self.catalog.put_job(Job { is_ready: true, is_paused: false, ..job.clone() });
+        self.push(statement);
+    }
+
+    /// Has the engine compare a view with its query, or an index with its rows.
+    pub(super) fn check_fill(&mut self) -> bool {
+        let Some(job) = self.job().filter(|job| !self.is_fragile(job)) else { return false };
+        self.wait_for(&job);
+        self.aim(&topics::CHECK, job.relation());
+        let check = Statement::new(format!("ADMIN CHECK {}", job.object()));
+        self.push(if job.index.is_some() { check } else { check.without_rows() });
+        true
+    }
+}

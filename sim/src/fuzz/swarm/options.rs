@@ -1,0 +1,200 @@
+//! The options of the nodes. Limits on rows, bytes and counts go down to their legal minimum.
+//!
+//! Timeouts stay above the time that a message and an fsync take: shorter ones are legal, but no statement would end.
+
+use engine::options::Options;
+use toml::{Table, Value};
+
+use super::dice::Dice;
+use crate::fuzz::options::put_in_order;
+use crate::scenario::default_options;
+
+/// Options that are drawn together, because a run reaches one's limit only with the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Group {
+    Timing,
+    Log,
+    Flush,
+    Files,
+    Memory,
+    Fill,
+    Requests,
+    Sessions,
+    Meta,
+    Staleness,
+}
+
+/// Each group with the percentage of runs that draw its options.
+const GROUPS: &[(Group, u64)] = &[
+    (Group::Timing, 35),
+    (Group::Log, 70),
+    (Group::Flush, 65),
+    (Group::Files, 80),
+    (Group::Memory, 15),
+    (Group::Fill, 90),
+    (Group::Requests, 45),
+    (Group::Sessions, 25),
+    (Group::Meta, 50),
+    (Group::Staleness, 4),
+];
+
+/// An option, its group, its least value, the greatest one that a short run still reaches, and its greatest value.
+const RANGES: &[(&str, Group, u64, u64, u64)] = &[
+    ("heartbeat_ms", Group::Timing, 100, 1_000, 2_000),
+    ("election_min_ms", Group::Timing, 300, 3_000, 6_000),
+    ("election_max_ms", Group::Timing, 600, 6_000, 12_000),
+    ("rpc_timeout_ms", Group::Timing, 300, 2_000, 5_000),
+    ("statement_timeout_ms", Group::Timing, 1_000, 10_000, 60_000),
+    ("retry_min_ms", Group::Timing, 1, 50, 200),
+    ("retry_max_ms", Group::Timing, 50, 1_000, 3_000),
+    ("mend_pause_max_ms", Group::Timing, 100, 5_000, 3_600_000),
+    ("raft_batch_entries", Group::Log, 1, 4, 1_000),
+    ("raft_keep_entries", Group::Log, 0, 4, 20_000),
+    ("log_segment_bytes", Group::Log, 4_096, 16_384, 1 << 26),
+    ("log_segments", Group::Log, 1, 3, 32),
+    ("log_cache_bytes", Group::Log, 0, 4_096, 1 << 26),
+    ("snapshot_chunk_bytes", Group::Log, 64, 8_192, 1 << 20),
+    ("memtable_rows", Group::Flush, 1, 24, 5_000),
+    ("memtable_bytes", Group::Flush, 1_024, 8_192, 1 << 26),
+    ("flush_interval_ms", Group::Flush, 50, 5_000, 3_600_000),
+    ("block_cache_bytes", Group::Files, 0, 8_192, 1 << 27),
+    ("version_keep_ms", Group::Files, 0, 50, 60_000),
+    ("compaction_active_runs", Group::Files, 1, 3, 64),
+    ("compaction_inactive_runs", Group::Files, 1, 3, 64),
+    ("compaction_small_files", Group::Files, 2, 4, 64),
+    ("compaction_max_inputs", Group::Files, 2, 4, 64),
+    ("compaction_output_bytes", Group::Files, 1, 4_096, 1 << 29),
+    ("compaction_jobs", Group::Files, 1, 2, 4),
+    ("manifest_checkpoint_edits", Group::Files, 1, 4, 100),
+    ("sst_row_group_rows", Group::Files, 1, 8, 100_000),
+    ("scan_batch_rows", Group::Files, 1, 8, 8_192),
+    ("open_jobs", Group::Files, 1, 2, 16),
+    ("expire_interval_ms", Group::Files, 100, 2_000, 60_000),
+    ("expire_step_ms", Group::Files, 1_000, 1 << 28, 1 << 42),
+    ("write_buffer_bytes", Group::Memory, 1_024, 16_384, 1 << 30),
+    ("write_buffer_stall_bytes", Group::Memory, 1_024, 32_768, 1 << 30),
+    ("write_buffer_reject_bytes", Group::Memory, 1_024, 65_536, 1 << 31),
+    ("region_buffer_stall_bytes", Group::Memory, 1_024, 16_384, 1 << 28),
+    ("region_buffer_reject_bytes", Group::Memory, 1_024, 32_768, 1 << 29),
+    // The harness's own final queries must fit.
+    ("query_memory_bytes", Group::Memory, 1 << 24, 1 << 25, 1 << 28),
+    ("queries_memory_bytes", Group::Memory, 1 << 28, 1 << 29, 1 << 30),
+    ("fill_chunk_rows", Group::Fill, 1, 6, 131_072),
+    ("fill_chunk_bytes", Group::Fill, 1, 4_096, 1 << 21),
+    ("fill_window", Group::Fill, 1, 4, 8),
+    ("fill_live_rows", Group::Fill, 0, 6, 8_192),
+    ("fill_advance_ms", Group::Fill, 10, 500, 5_000),
+    ("fill_silent_pages", Group::Fill, 0, 3, 64),
+    ("fill_slow_min_ms", Group::Fill, 0, 20, 100),
+    ("fill_slow_max_ms", Group::Fill, 0, 100, 1_000),
+    ("index_keys", Group::Requests, 0, 16, 65_536),
+    ("write_batch_rows", Group::Requests, 1, 8, 8_192),
+    ("write_window", Group::Requests, 1, 3, 256),
+    // The heartbeats of a node's raft groups take some places.
+    ("rpc_window", Group::Requests, 4, 16, 256),
+    ("rpc_frame_bytes", Group::Requests, 1 << 16, 1 << 17, 1 << 26),
+    ("session_window", Group::Sessions, 1, 3, 10_000),
+    ("session_requests", Group::Sessions, 1, 8, 1_024),
+    ("ingested_files", Group::Sessions, 1, 3, 10_000),
+    ("meta_results", Group::Sessions, 1, 4, 10_000),
+    // A generated table has at most four regions.
+    ("table_regions", Group::Meta, 4, 5, 1_024),
+    ("meta_flush_entries", Group::Meta, 1, 16, 1_000),
+    ("node_dead_ms", Group::Meta, 2_000, 10_000, 600_000),
+    ("node_repairs", Group::Meta, 1, 2, 8),
+    ("move_patience_ms", Group::Meta, 5_000, 20_000, 3_600_000),
+    ("balance_interval_ms", Group::Meta, 300, 10_000, 600_000),
+    ("fill_stale_bytes", Group::Staleness, 256, 16_384, 1 << 20),
+    ("fill_stale_ms", Group::Staleness, 500, 5_000, 600_000),
+];
+
+/// Options that a restart does not change: they are fixed at bootstrap, or the log may hold larger entries.
+const FIXED_AT_BOOTSTRAP: &[&str] = &["meta_results", "table_regions", "rpc_frame_bytes"];
+
+/// The options at the start of a run, and after a restart with other options.
+#[derive(Debug)]
+pub(super) struct Settings {
+    pub first: Table,
+    pub second: Table,
+    pub are_server_defaults: bool,
+}
+
+impl Settings {
+    pub(super) fn draw(dice: &Dice) -> Settings {
+        let are_server_defaults = dice.percent(4);
+        let first = if are_server_defaults { as_table(Options::default()) } else { drawn(dice, &usual(), |_, _| true) };
+        let keeps_timing = dice.percent(70);
+        let can_change = |name: &str, group: Group| {
+            !FIXED_AT_BOOTSTRAP.contains(&name)
+                && group != Group::Staleness
+                && (group != Group::Timing || !keeps_timing)
+        };
+        let second = if dice.percent(25) { drawn(dice, &first, can_change) } else { first.clone() };
+        Settings { first, second, are_server_defaults }
+    }
+
+    /// The least value that the option has during the run.
+    pub(super) fn least(&self, name: &str) -> u64 {
+        number(&self.first, name).min(number(&self.second, name))
+    }
+
+    /// The greatest value that the option has during the run.
+    pub(super) fn most(&self, name: &str) -> u64 {
+        number(&self.first, name).max(number(&self.second, name))
+    }
+
+    /// Whether nodes with the first and the second options would disagree on when a leader is late.
+    pub(super) fn change_timing(&self) -> bool {
+        RANGES.iter().any(|(name, group, ..)| *group == Group::Timing && self.least(name) != self.most(name))
+    }
+
+    /// Whether a region may forget a session while its client still resends a write.
+    pub(super) fn forget_writes(&self) -> bool {
+        self.least("session_window") < 1_000 || self.least("session_requests") < 1_000
+    }
+
+    /// Whether meta may forget a statement's result while its client still resends it.
+    pub(super) fn forget_results(&self) -> bool {
+        self.least("meta_results") < 1_000
+    }
+
+    /// Whether a view that lags may fail.
+    pub(super) fn fail_views(&self) -> bool {
+        self.most("fill_stale_bytes") > 0 || self.least("fill_stale_ms") < 3_600_000
+    }
+}
+
+/// The options of a simulated node where a scenario sets none.
+pub(super) fn usual() -> Table {
+    as_table(default_options())
+}
+
+/// The options of `to` that differ from `from`.
+pub(super) fn changes(from: &Table, to: &Table) -> Table {
+    to.clone().into_iter().filter(|(name, value)| from.get(name) != Some(value)).collect()
+}
+
+fn drawn(dice: &Dice, base: &Table, can_change: impl Fn(&str, Group) -> bool) -> Table {
+    let groups: Vec<Group> = GROUPS.iter().filter(|(_, percent)| dice.percent(*percent)).map(|(one, _)| *one).collect();
+    let mut options = base.clone();
+    for (name, group, least, reached, most) in RANGES {
+        if groups.contains(group) && can_change(name, *group) && dice.percent(75) {
+            let value = match dice.range(0, 9) {
+                0 => dice.spread(*least, *most),
+                1..=3 => dice.spread(*least, *reached),
+                _ => dice.range(*least, *reached),
+            };
+            options.insert((*name).to_string(), Value::Integer(value as i64));
+        }
+    }
+    put_in_order(&mut options);
+    options
+}
+
+fn as_table(options: Options) -> Table {
+    Table::try_from(options).expect("options are a table of integers")
+}
+
+fn number(options: &Table, name: &str) -> u64 {
+    options.get(name).and_then(Value::as_integer).expect("the generator names only options that exist") as u64
+}

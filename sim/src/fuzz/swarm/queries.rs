@@ -1,0 +1,263 @@
+//! The grammar of queries: those that a view can have, and the reads that only a SELECT can do.
+
+use std::collections::BTreeSet;
+
+use super::catalog::{Relation, Role};
+use super::script::{Statement, VIEW_FAILED};
+use super::values::{Family, Term};
+use super::walk::Walk;
+
+/// A query that a view can have.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Query {
+    pub sql: String,
+    /// Its output, by name.
+    pub columns: Vec<Term>,
+    pub feeders: BTreeSet<String>,
+    /// It has aggregates and no GROUP BY.
+    pub has_one_row: bool,
+    /// The constructs that it uses.
+    pub shapes: Vec<&'static str>,
+}
+
+impl Walk {
+    /// A query over `relation`. A UNION ALL may also read another relation.
+    pub(super) fn query(&self, relation: &Relation, is_view: bool) -> Query {
+        let mut query = Query { feeders: BTreeSet::from([relation.name.clone()]), ..Query::default() };
+        let shape = self.dice.weighted(&[
+            ("rows", 5),
+            ("groups", 11),
+            ("total", 3),
+            ("distinct", 2),
+            ("union", 2),
+            ("star", 1),
+        ]);
+        query.shapes.push(shape);
+        // An output must not hide an input of the same name from GROUP BY and HAVING.
+        let prefix = if relation.is_view() { format!("{}c", relation.name) } else { "c".to_string() };
+        (query.sql, query.columns) = match shape {
+            "star" => {
+                (format!("SELECT * FROM {}{}", relation.name, self.filter(&relation.terms(), 60)), relation.terms())
+            }
+            "union" => self.union(relation, &prefix, &mut query),
+            _ => {
+                let (with, from, terms) = self.source(relation, &mut query);
+                let from = format!("FROM {from}{}", self.filter(&terms, 30));
+                let (sql, columns) = match shape {
+                    "rows" => select("SELECT", &self.projection(&terms), &prefix, &from),
+                    "distinct" => select("SELECT DISTINCT", &self.projection(&terms), &prefix, &from),
+                    _ => {
+                        let (items, tail) = self.grouping(&terms, shape == "groups", is_view, &mut query);
+                        select("SELECT", &items, &prefix, &(from + &tail))
+                    }
+                };
+                (with + &sql, columns)
+            }
+        };
+        query.has_one_row = shape == "total";
+        query
+    }
+
+    /// What a query reads: its WITH clause, the item of its FROM clause, and the terms that the item offers.
+    fn source(&self, relation: &Relation, query: &mut Query) -> (String, String, Vec<Term>) {
+        let shape =
+            self.dice.weighted(&[("table", 12), ("alias", 2), ("subquery", 2), ("with", 1), ("nested union", 2)]);
+        query.shapes.push(shape);
+        let (inner, terms) = match shape {
+            "table" => return (String::new(), relation.name.clone(), relation.terms()),
+            "alias" => return (String::new(), format!("{} AS a", relation.name), qualified("a", &relation.terms())),
+            "nested union" => self.union(relation, "e", query),
+            _ => {
+                let terms = relation.terms();
+                select(
+                    "SELECT",
+                    &self.projection(&terms),
+                    "e",
+                    &format!("FROM {}{}", relation.name, self.filter(&terms, 40)),
+                )
+            }
+        };
+        match shape {
+            "with" => (format!("WITH q AS ({inner}) "), "q".to_string(), terms),
+            _ => (String::new(), format!("({inner}) AS q"), terms),
+        }
+    }
+
+    fn projection(&self, terms: &[Term]) -> Vec<Term> {
+        (0..self.dice.range(1, 3)).map(|_| self.expression(terms, 2)).collect()
+    }
+
+    /// Two branches with columns of the same types. The second often reads the same relation again.
+    fn union(&self, relation: &Relation, prefix: &str, query: &mut Query) -> (String, Vec<Term>) {
+        let other = self.relation(|_| true);
+        let other =
+            other.filter(|other| !other.is_fragile && self.dice.percent(50)).unwrap_or_else(|| relation.clone());
+        query.feeders.insert(other.name.clone());
+        let (terms, others) = (relation.terms(), other.terms());
+        let mut left = self.projection(&terms);
+        let mut right = Vec::new();
+        for term in &mut left {
+            // The common type of two decimals may not hold the extremes of both.
+            let fits =
+                |one: &&Term| one.of == term.of && (one.of.family != Family::Decimal || one.is_small && term.is_small);
+            let partner = self.dice.any(others.iter().filter(fits)).cloned();
+            let partner = partner.unwrap_or_else(|| term.spelled("NULL".to_string()));
+            term.is_small &= partner.is_small;
+            term.has_extremes &= partner.has_extremes;
+            right.push(partner);
+        }
+        let (left, columns) =
+            select("SELECT", &left, prefix, &format!("FROM {}{}", relation.name, self.filter(&terms, 30)));
+        let (right, _) = select("SELECT", &right, prefix, &format!("FROM {}{}", other.name, self.filter(&others, 50)));
+        (format!("{left} UNION ALL {right}"), columns)
+    }
+
+    /// The items and the last clauses of a query with aggregates. Keys and aggregates may repeat, and a key need not be selected.
+    fn grouping(&self, terms: &[Term], has_keys: bool, is_view: bool, query: &mut Query) -> (Vec<Term>, String) {
+        let count = if has_keys { self.dice.pick(&[1, 1, 1, 2]) } else { 0 };
+        let keys: Vec<Term> = (0..count).map(|_| self.expression(terms, 1)).collect();
+        let mut items: Vec<Term> = keys.iter().filter(|_| self.dice.percent(90)).cloned().collect();
+        for _ in 0..self.dice.pick(&[1, 1, 2, 3]) {
+            let aggregate = self.aggregate(terms, is_view);
+            items.push(if self.dice.percent(25) { self.expression(&[aggregate], 1) } else { aggregate });
+        }
+        let mut tail = String::new();
+        if has_keys {
+            tail += &format!(" GROUP BY {}", keys.iter().map(|key| key.sql.as_str()).collect::<Vec<_>>().join(", "));
+        }
+        if self.dice.percent(20) {
+            tail += &format!(" HAVING {}", self.comparison(&self.aggregate(terms, false)));
+            query.shapes.push("having");
+        }
+        (self.dice.shuffled(items), tail)
+    }
+
+    pub(super) fn read(&mut self) -> bool {
+        let Some(relation) = self.relation(|_| true) else { return false };
+        let statement = self.any_read(&relation);
+        self.send_query(&relation, statement);
+        true
+    }
+
+    /// A query of `relation` with its legal errors.
+    pub(super) fn any_read(&mut self, relation: &Relation) -> Statement {
+        let has_index = !self.catalog.indexes(&relation.name).is_empty();
+        let lookups = if has_index { 14 } else { 4 };
+        let shapes = [("all", 2), ("lookup", lookups), ("top", 2), ("grammar", 2), ("self-reference", 4)];
+        let shape = self.dice.weighted(&shapes);
+        self.note("read", shape);
+        let (name, terms) = (&relation.name, relation.terms());
+        let mut feeders = BTreeSet::from([name.clone()]);
+        let sql = match shape {
+            "all" => format!("SELECT {} FROM {name}", names(&terms)),
+            "lookup" => format!("SELECT {} FROM {name} WHERE {}", self.some_names(&terms), self.lookup(relation)),
+            "top" => {
+                // Ordering by all selected columns leaves no tie between different rows.
+                let mut shown = self.dice.shuffled(terms.clone());
+                shown.truncate(self.dice.range(1, 3) as usize);
+                let direction = || self.dice.pick(&["", " DESC", " NULLS FIRST"]);
+                let order: Vec<String> = shown.iter().map(|term| format!("{}{}", term.sql, direction())).collect();
+                let (filter, limit, offset) =
+                    (self.filter(&terms, 40), self.dice.range(1, 5), self.dice.pick(&[0, 0, 2]));
+                format!(
+                    "SELECT {} FROM {name}{filter} ORDER BY {} LIMIT {limit} OFFSET {offset}",
+                    names(&shown),
+                    order.join(", ")
+                )
+            }
+            "grammar" => {
+                let query = self.query(relation, false);
+                feeders = query.feeders;
+                query.sql
+            }
+            _ => self.self_reference(relation),
+        };
+        feeders.iter().fold(Statement::new(sql), |statement, feeder| self.reading(feeder, statement))
+    }
+
+    /// Adds the errors that a read of the table or view may get.
+    pub(super) fn reading(&self, name: &str, statement: Statement) -> Statement {
+        let is_filling = self.catalog.jobs.iter().any(|job| job.name == name && !job.is_ready);
+        let is_fragile = self.catalog.get(name).is_some_and(|relation| relation.is_fragile);
+        statement.or_if(is_filling || is_fragile, &["view_not_ready"]).or_if(is_fragile, VIEW_FAILED)
+    }
+
+    /// A condition on a prefix of an index or of the row key: equalities, and then any comparison.
+    pub(super) fn lookup(&self, relation: &Relation) -> String {
+        let key = relation.columns.iter().filter(|column| column.role != Role::Field).map(|column| column.id);
+        let index = self.dice.any(self.catalog.indexes(&relation.name)).filter(|_| self.dice.percent(85));
+        let ids = index.unwrap_or_else(|| key.collect());
+        let column = |id: &u64| relation.columns.iter().find(|column| column.id == *id);
+        let mut terms: Vec<Term> = ids.iter().filter_map(column).map(|column| column.term.clone()).collect();
+        terms.truncate(self.dice.range(1, 3) as usize);
+        let last = terms.pop().unwrap_or_else(|| self.dice.pick(&relation.terms()));
+        let mut parts: Vec<String> =
+            terms.iter().map(|term| format!("{} = {}", term.sql, self.literal(term))).collect();
+        parts.push(self.comparison(&last));
+        parts.extend(self.dice.percent(25).then(|| self.condition(&relation.terms(), 0)));
+        parts.join(" AND ")
+    }
+
+    fn some_names(&self, terms: &[Term]) -> String {
+        let mut shown = self.dice.shuffled(terms.to_vec());
+        shown.truncate(self.dice.range(1, terms.len() as u64) as usize);
+        names(&shown)
+    }
+
+    /// A query that scans the relation twice.
+    fn self_reference(&self, relation: &Relation) -> String {
+        let (name, terms) = (&relation.name, relation.terms());
+        let (link, shown) = (self.dice.pick(&terms).sql, self.dice.pick(&terms).sql);
+        let (all, inner) = (names(&terms), self.filter(&terms, 60));
+        match self.dice.range(0, 4) {
+            0 => {
+                let (join, number) = (self.dice.pick(&["JOIN", "LEFT JOIN"]), relation.number());
+                let filter = self.filter(&qualified("a", &terms), 40);
+                format!(
+                    "SELECT a.{link} AS c1, b.{shown} AS c2 FROM {name} a {join} {name} b ON a.{number} = b.{number}{filter}"
+                )
+            }
+            1 => format!("SELECT {all} FROM {name} WHERE {link} IN (SELECT {link} FROM {name}{inner})"),
+            2 => format!("SELECT {all} FROM {name} WHERE {link} = (SELECT max({link}) FROM {name}{inner})"),
+            3 => {
+                let (exists, test) =
+                    (self.dice.pick(&["EXISTS", "NOT EXISTS"]), self.condition(&qualified("b", &terms), 0));
+                format!(
+                    "SELECT {all} FROM {name} a WHERE {exists} (SELECT 1 FROM {name} b WHERE b.{link} = a.{link} AND {test})"
+                )
+            }
+            _ => format!("SELECT {all} FROM {name}{inner} UNION ALL SELECT {all} FROM {name}"),
+        }
+    }
+
+    /// A query that must return no row, whatever the rows are: a statement reads each region at one moment.
+    pub(super) fn self_check(&mut self) -> bool {
+        let Some(relation) = self.relation(|_| true) else { return false };
+        let (name, condition) = (&relation.name, self.lookup(&relation));
+        // A scan cannot push CASE down, so the second count uses no index and skips no file.
+        let sql = format!(
+            "SELECT a.n, b.n FROM (SELECT count(*) AS n FROM {name} WHERE {condition}) a, \
+             (SELECT count(CASE WHEN {condition} THEN 1 END) AS n FROM {name}) b WHERE a.n <> b.n"
+        );
+        let statement = self.reading(name, Statement::new(sql).without_rows());
+        self.send_query(&relation, statement);
+        true
+    }
+}
+
+/// `SELECT` with the items named `PREFIX1`, `PREFIX2`, .., and the terms under those names.
+fn select(verb: &str, items: &[Term], prefix: &str, tail: &str) -> (String, Vec<Term>) {
+    let columns: Vec<Term> =
+        (1..).zip(items).map(|(at, item): (u64, _)| item.spelled(format!("{prefix}{at}"))).collect();
+    let list: Vec<String> =
+        items.iter().zip(&columns).map(|(item, column)| format!("{} AS {}", item.sql, column.sql)).collect();
+    (format!("{verb} {} {tail}", list.join(", ")), columns)
+}
+
+fn qualified(alias: &str, terms: &[Term]) -> Vec<Term> {
+    terms.iter().map(|term| term.spelled(format!("{alias}.{}", term.sql))).collect()
+}
+
+pub(super) fn names(terms: &[Term]) -> String {
+    terms.iter().map(|term| term.sql.as_str()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,180 @@
+//! Faults that wait for a state: an event, a durable step, a message or a place in a fill. Also the occasional storm.
+
+use engine::event::Event;
+
+use super::catalog::Relation;
+use super::faults::{Cause, Class, Fault, Place};
+use super::topics;
+use super::walk::Walk;
+use crate::fuzz::quoted;
+use crate::scenario::durable::{FileKind, When};
+use crate::scenario::fault::{Side, StormKind};
+
+const PROGRESS: &[&str] = &[
+    "0%",
+    "first batch",
+    "first batch",
+    "30%",
+    "50%",
+    "80%",
+    "100%",
+    "end of round 1",
+    "first batch of round 2",
+    "50% of round 2",
+    "going live",
+];
+
+impl Walk {
+    /// May add a rule at a place in the fill of the new view or index `name`.
+    pub(super) fn aim_at_progress(&mut self, name: &str, feeder: &Relation) {
+        let trigger = |walk: &Walk| {
+            let each = if walk.dice.percent(30) { "each = \"region\"\n" } else { "" };
+            format!("fill = \"{name}\"\nprogress = \"{}\"\n{each}", walk.dice.pick(PROGRESS))
+        };
+        // A rule's statement must succeed, so its outcome must stay known.
+        let is_certain = !self.settings.forget_writes() && !self.settings.forget_results();
+        if feeder.is_writable() && is_certain && self.dice.percent(20) {
+            let sql = match self.dice.range(0, 5) {
+                0 => format!("TRUNCATE TABLE {}", feeder.name),
+                1 => format!("ALTER TABLE {} SET (memtable_rows = {})", feeder.name, self.dice.range(1, 8)),
+                _ => self.certain_write(feeder),
+            };
+            self.sections.push(format!("[[on]]\n{}do = {{ sql = {} }}\n", trigger(self), quoted(&sql)));
+            self.note("trigger", "progress with a statement");
+            if let Some(table) = self.catalog.relations.iter_mut().find(|table| table.name == feeder.name) {
+                table.is_frozen = true;
+            }
+        }
+        if self.faults.are_injected() && self.dice.percent(50) {
+            let node = self.dice.pick(&["leader of it", "leader of it", "leader of it", "meta leader", "random node"]);
+            let target = format!("leader of {name}/0");
+            let node = if name.starts_with('v') && self.dice.percent(25) { target } else { node.to_string() };
+            let fault = self.rule_fault(&topics::VIEW_FILL, &Place { node, region: "it".to_string() });
+            self.sections.push(format!("[[on]]\n{}do = {{ {} }}\n", trigger(self), fault.keys.join(", ")));
+            self.note("trigger", "progress");
+            self.expect_recovery(&fault, &feeder.name);
+        }
+    }
+
+    /// A fault for a rule. Damage is left to steps and storms, because a rule may fire more than once.
+    fn rule_fault(&mut self, topic: &'static topics::Topic, place: &Place) -> Fault {
+        let class = match self.dice.pick(&self.faults.classes) {
+            Class::Damage | Class::Clock => Class::Death,
+            _ if self.dice.percent(25) => Class::Death,
+            class => class,
+        };
+        self.fault(class, topic, place)
+    }
+
+    fn expect_recovery(&mut self, fault: &Fault, relation: &str) {
+        if let Some(last) = self.faults.causes.last().cloned() {
+            self.faults.causes.push(Cause { topic: fault.recovery, relation: relation.to_string(), ..last });
+        }
+    }
+
+    /// Adds rules for the work that the steps cause, and for the recovery from their faults and from earlier rules.
+    pub(super) fn add_rules(&mut self) {
+        if !self.faults.are_injected() {
+            return;
+        }
+        for _ in 0..self.dice.pick(&[0, 1, 1, 2, 2, 3]) {
+            // Each topic is as likely as another, however often it occurs.
+            let mut distinct: Vec<&'static topics::Topic> = Vec::new();
+            for cause in &self.faults.causes {
+                if !distinct.contains(&cause.topic) {
+                    distinct.push(cause.topic);
+                }
+            }
+            let topic = self.dice.pick(&distinct);
+            let causes: Vec<Cause> = self.faults.causes.iter().filter(|cause| cause.topic == topic).cloned().collect();
+            self.add_rule(&self.dice.pick(&causes), causes.len() as u64);
+        }
+    }
+
+    /// `count`: how often the run causes the topic.
+    fn add_rule(&mut self, cause: &Cause, count: u64) {
+        let (topic, when) = (cause.topic, self.dice.pick(When::WORDS));
+        let mut nth = self.dice.range(1, count * self.dice.range(1, self.nodes));
+        let mut has_region = false;
+        let mut is_event = false;
+        let (trigger, name) = match self.dice.range(0, 9) {
+            0 | 1 if self.nodes > 1 => {
+                let (kind, side) = (self.message_kind(topic), self.dice.pick(Side::WORDS));
+                nth += if kind == "vote" { cause.replicas - cause.groups } else { 0 };
+                (
+                    format!("sending = {{ kind = \"{kind}\", side = \"{side}\", when = \"{when}\" }}"),
+                    format!("sending {kind}"),
+                )
+            }
+            2..=4 if !topic.files.is_empty() => {
+                let file = self.dice.pick(if self.dice.percent(90) { topic.files } else { FileKind::WORDS });
+                let step = self.dice.pick(file.parse::<FileKind>().expect("topics name kinds of file").steps());
+                (
+                    format!("durable = {{ file = \"{file}\", step = \"{step}\", when = \"{when}\" }}"),
+                    format!("durable {file}"),
+                )
+            }
+            _ => {
+                let event =
+                    if self.dice.percent(90) { self.dice.pick(topic.events) } else { self.dice.pick(Event::SCHEMA).0 };
+                let mut fields =
+                    Event::SCHEMA.iter().filter(|(name, _)| *name == event).flat_map(|(_, fields)| fields.iter());
+                has_region = fields.any(|(field, _)| *field == "region");
+                is_event = true;
+                // The start of the cluster and the creation of regions emit these too.
+                nth += match event {
+                    "NodeStarted" | "LogOpened" => self.nodes,
+                    "BecameLeader" => cause.groups,
+                    "VoteSaved" | "ReplicaOpened" | "ReplicaCreated" | "MembershipEffective" => cause.replicas,
+                    "Appended" | "Durable" | "Committed" | "Applied" => {
+                        4 * cause.replicas + self.dice.range(0, 3 * count)
+                    }
+                    "ProcedureStep" => self.dice.range(0, 3 * cause.groups),
+                    _ => 0,
+                };
+                (format!("event = \"{event}\""), event.to_string())
+            }
+        };
+        let node = match self.dice.range(0, 9) {
+            0 => "meta leader",
+            1 | 2 if has_region => "leader of it",
+            _ => "it",
+        };
+        let region = if has_region { "it" } else { "*" };
+        let fault = self.rule_fault(topic, &Place { node: node.to_string(), region: region.to_string() });
+        let is_death = ["power_loss = \"it\"", "crash = \"it\""].contains(&fault.keys[0].as_str());
+        let timing = match self.dice.range(0, 9) {
+            0 | 1 => format!("after = \"{}ms\"\n", self.dice.spread(1, 50)),
+            2..=6 if is_death && is_event => "at_once = true\n".to_string(),
+            7 => "times = 2\n".to_string(),
+            _ => String::new(),
+        };
+        self.sections.push(format!("[[on]]\n{trigger}\nnth = {nth}\n{timing}do = {{ {} }}\n", fault.keys.join(", ")));
+        self.note("trigger", &name);
+        self.expect_recovery(&fault, &cause.relation);
+    }
+
+    /// In some runs, one or two faults at times that have nothing to do with the steps.
+    pub(super) fn add_storm(&mut self) {
+        let damages = self.faults.destroy_data() && self.faults.storm_damages;
+        if !damages && !(self.faults.are_injected() && self.dice.percent(10)) {
+            return;
+        }
+        let fits = |word: &&str| {
+            word.parse::<StormKind>().is_ok_and(|kind| {
+                let destroys = kind.is_damage() || kind == StormKind::BadSector;
+                u64::from(kind.least_nodes()) <= self.nodes && destroys == damages
+            })
+        };
+        let mut kinds = self.dice.shuffled(StormKind::WORDS.iter().copied().filter(fits).collect());
+        kinds.truncate(self.dice.range(1, 2) as usize);
+        let (from, length) = (self.dice.range(50, 400), self.dice.spread(100, 5_000));
+        let until = from + length;
+        self.sections.push(format!(
+            "[[storm]]\nkinds = {kinds:?}\nfrom = \"{from}ms\"\nuntil = \"{until}ms\"\nevery = \"{length}ms\"\n"
+        ));
+        for kind in kinds {
+            self.note("storm", kind);
+        }
+    }
+}

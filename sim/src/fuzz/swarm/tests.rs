@@ -1,0 +1,111 @@
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use engine::protocol::Kind;
+use engine::sql::{AdminVerb, JobVerb, Statement};
+use engine::types::TableOptions;
+
+use super::script::Step;
+use super::walk::Walk;
+use super::*;
+use crate::plan::Plan;
+use crate::scenario::fault::{DiskEffect, MessageEffect, StormKind};
+use crate::scenario::{VERBS, dry_run, job};
+
+/// Enough seeds for the rarest feature. They are only generated, not run.
+const MANY: u64 = 6_000;
+
+#[test]
+fn every_seed_parses_and_passes_the_sql_check() {
+    for seed in 0..200 {
+        let scenario = dry_run(&text(seed), FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
+        let plan = Plan::resolve(&scenario, seed);
+        assert_eq!(Plan::read(&plan.to_toml().unwrap(), "plan.toml").unwrap_or_else(|err| panic!("{err}")), plan);
+    }
+}
+
+#[test]
+fn a_seed_is_one_text() {
+    assert_eq!(text(7), text(7));
+    assert_eq!((0..50).filter(|seed| text(*seed).lines().skip(4).eq(text(7).lines().skip(4))).count(), 1);
+}
+
+#[test]
+fn every_option_message_type_and_fault_is_generated() {
+    let found: BTreeSet<String> = (0..MANY).flat_map(features).collect();
+    let mut wanted: Vec<String> = options::usual().keys().map(|name| format!("option:{name}")).collect();
+    wanted.extend(Walk::action_names().map(|name| format!("action:{name}")));
+    wanted.extend(values::TYPES.iter().map(|of| format!("type:{}", of.sql)));
+    let table_options = TableOptions::NAMES.iter().filter(|name| **name != "merge_mode");
+    wanted.extend(table_options.map(|name| format!("table option:{name}")));
+    wanted.extend(["last_row", "last_non_null", "append"].map(|mode| format!("mode:{mode}")));
+    wanted.extend(VERBS.iter().skip_while(|verb| **verb != "power_loss").map(|verb| format!("fault:{verb}")));
+    wanted.extend(StormKind::WORDS.iter().map(|kind| format!("storm:{kind}")));
+    wanted.extend(MessageEffect::WORDS.iter().map(|effect| format!("message:every kind {effect}")));
+    wanted.retain(|feature| !found.contains(feature));
+    let kinds = Kind::ALL.iter().map(|(_, kind)| format!("message:{kind} "));
+    wanted.extend(kinds.filter(|kind| !found.iter().any(|feature| feature.starts_with(kind))));
+    // A disk that lies loses acknowledged rows, so only the storm kind has it, under `--profile lying`.
+    let effects = DiskEffect::WORDS.iter().filter(|effect| **effect != "lie");
+    let effects = effects.map(|effect| format!("effect = \"{effect}\""));
+    wanted.extend(effects.filter(|effect| !(0..MANY).any(|seed| text(seed).contains(effect))));
+    assert!(wanted.is_empty(), "never generated: {wanted:?}");
+}
+
+/// Defines `kind_of` and `KINDS` from one list. A new kind of statement does not compile until it is listed.
+macro_rules! kinds {
+    ($($pattern:pat),* $(,)?) => {
+        const KINDS: &[&str] = &[$(stringify!($pattern)),*];
+
+        fn kind_of(statement: &Statement) -> &'static str {
+            match statement { $($pattern => stringify!($pattern)),* }
+        }
+    };
+}
+
+kinds! {
+    Statement::CreateTable(_),
+    Statement::DropTable { .. },
+    Statement::CreateView(_),
+    Statement::DropView { .. },
+    Statement::RefillView { .. },
+    Statement::CreateIndex { .. },
+    Statement::DropIndex { .. },
+    Statement::AlterTable(_),
+    Statement::TruncateTable { .. },
+    Statement::Insert(_),
+    Statement::Change(_),
+    Statement::Query(_),
+    Statement::Explain(_),
+    Statement::Set(_),
+    Statement::ShowTables,
+    Statement::ShowJobs,
+    Statement::Job { verb: JobVerb::Pause, .. },
+    Statement::Job { verb: JobVerb::Resume, .. },
+    Statement::Job { verb: JobVerb::Cancel, .. },
+    Statement::Job { verb: JobVerb::RateLimit(_), .. },
+    Statement::WaitFor { .. },
+    Statement::CheckView { .. },
+    Statement::CheckIndex { .. },
+    Statement::Checksum { .. },
+    Statement::Admin { verb: AdminVerb::Flush, .. },
+    Statement::Admin { verb: AdminVerb::Compact { .. }, .. },
+    Statement::Admin { verb: AdminVerb::Pin { .. }, .. },
+    Statement::Admin { verb: AdminVerb::Unpin { .. }, .. },
+    Statement::Admin { verb: AdminVerb::Transfer { .. }, .. },
+    Statement::Admin { verb: AdminVerb::Close { .. }, .. },
+    Statement::Admin { verb: AdminVerb::Open { .. }, .. },
+    Statement::MoveReplica { .. },
+}
+
+#[test]
+fn every_kind_of_statement_is_generated() {
+    let mut missing: BTreeSet<&str> = KINDS.iter().copied().collect();
+    for step in (0..600).flat_map(|seed| Walk::of(seed).steps) {
+        if let Step::Statement(step) = step {
+            let parsed = engine::sql::parse(&job::with_id(&step.sql, |_| 1));
+            missing.remove(kind_of(&parsed.unwrap_or_else(|err| panic!("{}: {err}", step.sql))));
+        }
+    }
+    assert!(missing.is_empty(), "never generated: {missing:?}");
+}

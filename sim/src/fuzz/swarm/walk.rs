@@ -1,0 +1,310 @@
+//! The random walk: it draws what a run is like, then takes one action after the other and writes down its steps.
+//!
+//! The walk keeps the catalog certain. A statement that changes it is resent until it succeeds ([`Walk::define`]). Every other
+//! statement may be sent by any client, in the background or with a short deadline, and lists its legal errors ([`Walk::send`]).
+
+use std::collections::BTreeSet;
+
+use super::catalog::{Catalog, Relation};
+use super::clients::Clients;
+use super::dice::Dice;
+use super::faults::Faults;
+use super::options::Settings;
+use super::script::{RACED, Statement, Step};
+
+/// Appends its steps and returns true, or returns false if the catalog has nothing that it applies to.
+type Action = fn(&mut Walk) -> bool;
+
+/// An action, the percentage of runs that have it, its weight in them, and whether it leaves the catalog alone.
+const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
+    ("insert", Walk::insert_some, 85, 6, true),
+    ("near duplicates", Walk::near_duplicates, 75, 6, true),
+    ("hot key", Walk::hot_key, 45, 3, true),
+    ("range of rows", Walk::insert_range, 50, 2, true),
+    ("tombstones", Walk::tombstones, 60, 3, true),
+    ("delete and insert", Walk::delete_and_insert, 45, 3, true),
+    ("swap", Walk::swap_rows, 35, 2, true),
+    ("update", Walk::update, 60, 3, true),
+    ("updates that cancel", Walk::updates_that_cancel, 25, 2, true),
+    ("delete", Walk::delete, 50, 2, true),
+    ("insert select", Walk::insert_select, 25, 2, true),
+    ("ingest", Walk::ingest, 25, 3, false),
+    ("truncate", Walk::truncate, 30, 2, true),
+    ("read", Walk::read, 80, 5, true),
+    ("self check", Walk::self_check, 40, 2, true),
+    ("inspect", Walk::inspect, 30, 2, true),
+    ("flush", Walk::flush, 60, 4, true),
+    ("compact", Walk::compact, 50, 3, true),
+    ("pin", Walk::pin, 25, 3, true),
+    ("transfer", Walk::transfer, 35, 2, true),
+    ("move", Walk::move_replica, 60, 3, true),
+    ("close", Walk::close_replica, 15, 2, false),
+    ("create table", Walk::create_table, 25, 1, false),
+    ("alter", Walk::alter, 45, 4, false),
+    ("drop table", Walk::drop_table, 15, 1, false),
+    ("create view", Walk::create_view, 55, 2, false),
+    ("create index", Walk::create_index, 35, 2, false),
+    ("drop fill", Walk::drop_fill, 25, 1, false),
+    ("refill", Walk::refill, 25, 2, false),
+    ("job", Walk::control_job, 40, 3, false),
+    ("wait", Walk::wait_for_fill, 60, 2, false),
+    ("check", Walk::check_fill, 15, 1, false),
+    ("race", Walk::race_definitions, 12, 1, false),
+    ("refused", Walk::refused, 10, 1, false),
+    ("other options", Walk::restart_with_other_options, 100, 2, false),
+    ("sleep", Walk::idle, 70, 3, true),
+];
+
+/// The walk stops when it has about this many steps.
+const STEPS: (u64, u64) = (14, 48);
+
+/// Statements that run in the background at most.
+const STARTED_MAX: usize = 4;
+
+/// What the values and keys of a run are like.
+#[derive(Debug)]
+pub(super) struct Data {
+    /// Row numbers run from `first` to `first + rows - 1`.
+    pub first: i64,
+    pub rows: u64,
+    /// How many of each type's values are used.
+    pub values: usize,
+    pub null_percent: u64,
+    /// The percentage of columns with extreme values.
+    pub extreme_percent: u64,
+}
+
+pub(super) struct Walk {
+    pub dice: Dice,
+    pub nodes: u64,
+    pub settings: Settings,
+    pub data: Data,
+    pub catalog: Catalog,
+    pub clients: Clients,
+    pub faults: Faults,
+    pub steps: Vec<Step>,
+    /// Rules, storms and workloads.
+    pub sections: Vec<String>,
+    pub features: BTreeSet<String>,
+    /// A change of the catalog runs in the background.
+    pub is_racing: bool,
+    /// The actions of this run with their weights, as indexes into [`ACTIONS`].
+    actions: Vec<(usize, u64)>,
+    /// The percentage of catalog changes that other statements overlap.
+    overlap_percent: u64,
+    /// The indexes of the steps that were started and not joined.
+    started: Vec<usize>,
+    names: u64,
+}
+
+impl Walk {
+    /// The finished walk of a seed.
+    pub(super) fn of(seed: u64) -> Walk {
+        let mut walk = Walk::new(Dice::new(seed));
+        walk.begin();
+        walk.wander();
+        walk.end();
+        walk
+    }
+
+    fn new(dice: Dice) -> Walk {
+        let nodes: u64 = dice.weighted(&[(1, 14), (2, 4), (3, 58), (4, 20), (5, 4)]);
+        let settings = Settings::draw(&dice);
+        let data = Data {
+            first: dice.pick(&[0, 0, -3, 250]),
+            rows: dice.pick(&[3, 6, 8, 12, 16, 24, 32]),
+            values: dice.pick(&[1, 2, 2, 3, 4, 8]),
+            null_percent: dice.pick(&[0, 15, 30, 50]),
+            extreme_percent: dice.pick(&[0, 0, 30, 80]),
+        };
+        let mut actions = vec![(0, 1)];
+        for (at, (_, _, percent, weight, _)) in ACTIONS.iter().enumerate() {
+            if dice.percent(*percent) {
+                actions.push((at, *weight * dice.pick(&[1_u64, 1, 2, 5])));
+            }
+        }
+        Walk {
+            clients: Clients::draw(&dice, nodes, &settings),
+            faults: Faults::draw(&dice, nodes, &settings),
+            overlap_percent: if settings.forget_results() { 0 } else { dice.pick(&[0, 0, 30, 70]) },
+            dice,
+            nodes,
+            settings,
+            data,
+            catalog: Catalog::default(),
+            steps: Vec::new(),
+            sections: Vec::new(),
+            features: BTreeSet::new(),
+            is_racing: false,
+            actions,
+            started: Vec::new(),
+            names: 0,
+        }
+    }
+
+    fn begin(&mut self) {
+        self.create_table();
+        self.first_rows();
+        self.add_workload();
+        self.lasting_faults();
+    }
+
+    fn wander(&mut self) {
+        let length = self.steps.len() + self.dice.range(STEPS.0, STEPS.1) as usize;
+        // Most runs have a fill, after some history and with steps left to overlap it.
+        let mut fills: Vec<(usize, Action)> = Vec::new();
+        for (percent, action) in [(65, Walk::create_view as Action), (35, Walk::create_index as Action)] {
+            if self.dice.percent(percent) {
+                fills.push((self.dice.range(0, length as u64 / 2) as usize, action));
+            }
+        }
+        while self.steps.len() < length || !fills.is_empty() {
+            match fills.iter().position(|(at, _)| *at <= self.steps.len()) {
+                Some(due) => _ = (fills.remove(due).1)(self),
+                None => self.act(false),
+            }
+            self.between_actions();
+            if self.started.len() > STARTED_MAX || self.dice.percent(30) {
+                self.join_all();
+            }
+        }
+    }
+
+    fn end(&mut self) {
+        self.join_all();
+        self.keep_a_view();
+        self.last_faults();
+        for job in self.catalog.jobs.clone().into_iter().filter(|job| !job.is_ready || job.is_paused) {
+            self.wait_for(&job);
+        }
+        self.join_all();
+    }
+
+    /// Takes one action of this run. With `keeps_catalog`, one that changes no definition.
+    pub(super) fn act(&mut self, keeps_catalog: bool) {
+        for _ in 0..20 {
+            let (name, action, _, _, is_plain) = ACTIONS[self.dice.weighted(&self.actions)];
+            let is_filling = self.is_filling();
+            if (is_plain || !keeps_catalog) && action(self) {
+                self.note("action", name);
+                if is_filling {
+                    self.note("during fill", name);
+                }
+                return;
+            }
+        }
+        self.idle();
+    }
+
+    /// Whether this run may take the action of that name.
+    pub(super) fn has_action(&self, name: &str) -> bool {
+        self.actions.iter().any(|(at, _)| ACTIONS[*at].0 == name)
+    }
+
+    /// The names of all actions.
+    #[cfg(test)]
+    pub(super) fn action_names() -> impl Iterator<Item = &'static str> {
+        ACTIONS.iter().map(|(name, ..)| *name)
+    }
+
+    /// Whether a fill is probably running.
+    fn is_filling(&self) -> bool {
+        let mut open = self.catalog.jobs.iter().filter(|job| !job.is_ready);
+        open.any(|job| job.is_paused || job.is_limited || self.steps.len() < job.since + 3)
+    }
+
+    fn idle(&mut self) -> bool {
+        let ms = self.dice.pick(&[5, 30, 150, 600, 1_200, 3_000]);
+        self.sleep(ms);
+        true
+    }
+
+    /// Sends a statement that changes the catalog. The caller has already changed the walk's catalog.
+    pub(super) fn define(&mut self, statement: Statement) {
+        if self.settings.forget_results() {
+            self.join_all();
+        }
+        for at in &self.started {
+            if let Step::Statement(started) = &mut self.steps[*at] {
+                started.errors.extend(RACED);
+            }
+        }
+        if self.is_racing || !self.dice.percent(self.overlap_percent) {
+            return self.push(statement);
+        }
+        let name = self.name("s");
+        self.steps.push(Step::Statement(Statement { start: Some(name.clone()), ..statement }));
+        self.note("client", "overlaps a definition");
+        self.is_racing = true;
+        self.short_sleep();
+        self.act(true);
+        self.is_racing = false;
+        self.step(format!("join = \"{name}\""));
+    }
+
+    /// Appends the statement as it is. A fault that was aimed at it is injected while it runs.
+    pub(super) fn push(&mut self, mut statement: Statement) {
+        let Some(relation) = self.faults.interrupts.take() else {
+            self.started.extend(statement.start.is_some().then_some(self.steps.len()));
+            return self.steps.push(Step::Statement(statement));
+        };
+        let join = statement.start.is_none().then(|| self.name("s"));
+        self.started.extend(statement.start.is_some().then_some(self.steps.len()));
+        statement.start = statement.start.take().or(join.clone());
+        self.steps.push(Step::Statement(statement));
+        self.short_sleep();
+        self.disturb(&relation);
+        if let Some(name) = join {
+            self.step(format!("join = \"{name}\""));
+        }
+    }
+
+    pub(super) fn join_all(&mut self) {
+        for at in std::mem::take(&mut self.started) {
+            if let Step::Statement(Statement { start: Some(name), .. }) = &self.steps[at] {
+                let join = format!("join = \"{name}\"");
+                self.step(join);
+            }
+        }
+    }
+
+    /// Appends a step with one key.
+    pub(super) fn step(&mut self, key: String) {
+        self.steps.push(Step::Keys(vec![key]));
+    }
+
+    pub(super) fn sleep(&mut self, ms: u64) {
+        self.step(format!("sleep = \"{ms}ms\""));
+    }
+
+    /// Sleeps for a part of the time that a statement takes.
+    pub(super) fn short_sleep(&mut self) {
+        let most = self.dice.pick(&[8, 25, 80]);
+        let ms = self.dice.range(1, most);
+        self.sleep(ms);
+    }
+
+    /// A number that no name or column of the run has.
+    pub(super) fn fresh_number(&mut self) -> u64 {
+        self.names += 1;
+        self.names
+    }
+
+    /// A name that the run has not used.
+    pub(super) fn name(&mut self, prefix: &str) -> String {
+        format!("{prefix}{}", self.fresh_number())
+    }
+
+    pub(super) fn note(&mut self, family: &str, name: &str) {
+        self.features.insert(format!("{family}:{name}"));
+    }
+
+    /// A copy of a table or view that `fits`.
+    pub(super) fn relation(&self, fits: impl Fn(&Relation) -> bool) -> Option<Relation> {
+        self.dice.any(self.catalog.relations.iter().filter(|relation| fits(relation))).cloned()
+    }
+
+    pub(super) fn node(&self) -> u64 {
+        self.dice.range(1, self.nodes)
+    }
+}

@@ -1,0 +1,303 @@
+//! Writes, and the shaped histories that they make: near duplicates, hot keys, runs of tombstones, changes that cancel.
+
+use super::catalog::{Column, Merge, Relation, Role, Row};
+use super::queries::names;
+use super::script::{FORGOTTEN, RACED, Statement, Step};
+use super::topics;
+use super::values::Family;
+use super::walk::Walk;
+use crate::fuzz::quoted;
+
+impl Walk {
+    fn writable(&self) -> Option<Relation> {
+        self.relation(Relation::is_writable)
+    }
+
+    /// A table whose rows UPDATE and DELETE can change.
+    fn changeable(&self) -> Option<Relation> {
+        self.relation(|table| table.is_writable() && table.merge != Merge::Append)
+    }
+
+    fn cell(&self, column: &Column) -> String {
+        let is_null = column.is_nullable && self.dice.percent(self.data.null_percent);
+        if is_null { "NULL".to_string() } else { self.literal(&column.term) }
+    }
+
+    /// A row with new fields. It usually has the row key that its number had before.
+    fn row(&self, table: &Relation, number: i64) -> Row {
+        let before = table.rows.get(&number).filter(|_| self.dice.percent(85));
+        let cell = |column: &Column| match before.and_then(|row| row.get(&column.id)) {
+            _ if column.term.is_row_number => number.to_string(),
+            Some(cell) if column.role != Role::Field => cell.clone(),
+            _ => self.cell(column),
+        };
+        table.columns.iter().map(|column| (column.id, cell(column))).collect()
+    }
+
+    /// The row that was last inserted under `number`, with at most one field changed.
+    fn near_duplicate(&self, table: &Relation, number: i64) -> Row {
+        let mut row = self.row(table, number);
+        row.extend(table.rows.get(&number).cloned().unwrap_or_default());
+        if let Some(field) = self.dice.any(table.fields()) {
+            // A second draw makes a change likely, and still allows none.
+            let (first, second) = (self.cell(field), self.cell(field));
+            let cell = if row.get(&field.id) == Some(&first) { second } else { first };
+            row.insert(field.id, cell);
+        }
+        row
+    }
+
+    /// The INSERT of `rows`. It may omit columns, and name them in any order.
+    fn insert_sql(&self, table: &Relation, rows: &[(i64, Row)]) -> String {
+        let omits = self.dice.percent(15);
+        let given = table.columns.iter().filter(|column| !(omits && column.can_be_omitted() && self.dice.percent(50)));
+        let mut given: Vec<&Column> = given.collect();
+        if self.dice.percent(15) {
+            given = self.dice.shuffled(given);
+        }
+        let values = |(_, row): &(i64, Row)| {
+            format!("({})", given.iter().map(|column| row[&column.id].as_str()).collect::<Vec<_>>().join(", "))
+        };
+        let columns = given.iter().map(|column| column.name()).collect::<Vec<_>>().join(", ");
+        format!(
+            "INSERT INTO {} ({columns}) VALUES {}",
+            table.name,
+            rows.iter().map(values).collect::<Vec<_>>().join(", ")
+        )
+    }
+
+    fn insert(&mut self, table: &mut Relation, rows: Vec<(i64, Row)>) {
+        let sql = self.insert_sql(table, &rows);
+        table.rows.extend(rows);
+        self.catalog.put(table.clone());
+        self.send_write(&table.name, Statement::new(sql));
+    }
+
+    fn rows(&self, table: &Relation, numbers: impl IntoIterator<Item = i64>) -> Vec<(i64, Row)> {
+        numbers.into_iter().map(|number| (number, self.row(table, number))).collect()
+    }
+
+    /// The first and the last number of a run of rows. Many runs touch an end of the table.
+    fn run_of_rows(&self) -> (i64, i64) {
+        let (one, other) = (self.row_number(), self.row_number());
+        match self.dice.range(0, 3) {
+            0 => (self.data.first, one.max(other)),
+            1 => (one.min(other), self.data.first + self.data.rows as i64 - 1),
+            _ => (one.min(other), one.max(other)),
+        }
+    }
+
+    /// Fills the newest table, so that every run has rows.
+    pub(super) fn first_rows(&mut self) {
+        let Some(mut table) = self.catalog.relations.iter().rfind(|table| table.is_writable()).cloned() else { return };
+        let density = self.dice.pick(&[100, 100, 60]);
+        let numbers = (0..self.data.rows as i64).filter(|at| *at == 0 || self.dice.percent(density));
+        let rows = self.rows(&table, numbers.map(|at| self.data.first + at).collect::<Vec<_>>());
+        let statement = Statement::new(self.insert_sql(&table, &rows)).or_if(self.settings.forget_writes(), FORGOTTEN);
+        table.rows.extend(rows);
+        self.catalog.put(table);
+        self.push(statement);
+    }
+
+    /// A statement that changes one of the table's rows and must succeed.
+    pub(super) fn certain_write(&self, table: &Relation) -> String {
+        let ((from, to), name, number) = (self.run_of_rows(), &table.name, table.number());
+        match self.dice.range(0, 2) {
+            0 if table.merge != Merge::Append => format!("DELETE FROM {name} WHERE {number} BETWEEN {from} AND {to}"),
+            _ => self.insert_sql(table, &self.rows(table, from..=to)),
+        }
+    }
+
+    /// A few rows. One statement may have a row key twice.
+    pub(super) fn insert_some(&mut self) -> bool {
+        let Some(mut table) = self.writable() else { return false };
+        let numbers: Vec<i64> = (0..self.dice.spread(1, 6)).map(|_| self.row_number()).collect();
+        let rows = self.rows(&table, numbers);
+        self.insert(&mut table, rows);
+        true
+    }
+
+    pub(super) fn insert_range(&mut self) -> bool {
+        let Some(mut table) = self.writable() else { return false };
+        let (from, to) = self.run_of_rows();
+        let rows = self.rows(&table, from..=to);
+        self.insert(&mut table, rows);
+        true
+    }
+
+    pub(super) fn near_duplicates(&mut self) -> bool {
+        let Some(mut table) = self.writable() else { return false };
+        for _ in 0..self.dice.range(1, 3) {
+            let numbers: Vec<i64> = (0..self.dice.pick(&[1, 1, 2, 6])).map(|_| self.row_number()).collect();
+            let rows = numbers.into_iter().map(|number| (number, self.near_duplicate(&table, number))).collect();
+            self.insert(&mut table, rows);
+        }
+        true
+    }
+
+    /// Many versions of one row, within statements and across flushes.
+    pub(super) fn hot_key(&mut self) -> bool {
+        let Some(mut table) = self.writable() else { return false };
+        let number = self.row_number();
+        for _ in 0..self.dice.range(2, 4) {
+            let rows = (0..self.dice.spread(1, 10)).map(|_| (number, self.near_duplicate(&table, number))).collect();
+            self.insert(&mut table, rows);
+            self.maybe_flush(&table);
+        }
+        true
+    }
+
+    pub(super) fn tombstones(&mut self) -> bool {
+        let Some(table) = self.changeable() else { return false };
+        self.delete_run(&table);
+        true
+    }
+
+    /// Deletes a run of rows, possibly with a flush on either side. Returns the run.
+    pub(super) fn delete_run(&mut self, table: &Relation) -> (i64, i64) {
+        let ((from, to), name, number) = (self.run_of_rows(), &table.name, table.number());
+        self.maybe_flush(table);
+        self.send_write(name, Statement::new(format!("DELETE FROM {name} WHERE {number} BETWEEN {from} AND {to}")));
+        self.maybe_flush(table);
+        (from, to)
+    }
+
+    /// Deletes rows and brings some of them back, as they were or nearly so.
+    pub(super) fn delete_and_insert(&mut self) -> bool {
+        let Some(mut table) = self.changeable() else { return false };
+        let (from, to) = self.delete_run(&table);
+        let back = (from..=to).filter(|number| *number == to || self.dice.percent(60));
+        let rows = back.map(|number| (number, self.near_duplicate(&table, number))).collect();
+        self.insert(&mut table, rows);
+        true
+    }
+
+    /// Two rows exchange their fields in one write, which leaves many aggregates as they were.
+    pub(super) fn swap_rows(&mut self) -> bool {
+        let Some(mut table) = self.writable() else { return false };
+        let (one, other) = (self.row_number(), self.row_number());
+        let (mut left, mut right) = (self.near_duplicate(&table, one), self.near_duplicate(&table, other));
+        for field in table.fields() {
+            if let (Some(left), Some(right)) = (left.get_mut(&field.id), right.get_mut(&field.id)) {
+                std::mem::swap(left, right);
+            }
+        }
+        self.insert(&mut table, vec![(one, left), (other, right)]);
+        true
+    }
+
+    /// The WHERE clause of an UPDATE or DELETE.
+    fn selection(&self, table: &Relation) -> String {
+        let (name, number, terms) = (&table.name, table.number(), table.terms());
+        match self.dice.range(0, 9) {
+            0 => String::new(),
+            1 => format!(" WHERE {number} IN (SELECT {number} FROM {name}{})", self.filter(&terms, 100)),
+            2 => format!(" WHERE {number} = (SELECT min({number}) FROM {name}{})", self.filter(&terms, 50)),
+            3 | 4 => self.filter(&terms, 100),
+            5 | 6 => format!(" WHERE {}", self.lookup(table)),
+            _ => format!(" WHERE {number} = {}", self.row_number()),
+        }
+    }
+
+    pub(super) fn update(&mut self) -> bool {
+        let Some(table) = self.changeable() else { return false };
+        let Some(field) = self.dice.any(table.fields()) else { return false };
+        let (name, literal) = (field.name(), field.term.of.cast(&self.literal(&field.term)));
+        let value = match self.dice.range(0, 7) {
+            0 => name.to_string(),
+            1 if field.can_be_omitted() => "DEFAULT".to_string(),
+            2 => format!("coalesce({name}, {literal})"),
+            3 if field.is_nullable => format!("nullif({name}, {literal})"),
+            4 | 5 if field.term.of.is_integer() && field.term.is_small => format!("{name} + 1"),
+            _ => self.cell(field),
+        };
+        let sql = format!("UPDATE {} SET {name} = {value}{}", table.name, self.selection(&table));
+        // With last_non_null, an UPDATE to NULL is refused. It may have written other rows before it met a changed one.
+        let statement = Statement::new(sql).or_if(table.merge == Merge::LastNonNull, &["unsupported", "partial"]);
+        self.send_write(&table.name, statement);
+        true
+    }
+
+    pub(super) fn updates_that_cancel(&mut self) -> bool {
+        let Some(table) = self.changeable() else { return false };
+        let is_signed = |field: &&Column| {
+            field.term.is_small && matches!(field.term.of.family, Family::Signed | Family::Float | Family::Decimal)
+        };
+        let Some(field) = self.dice.any(table.fields().filter(is_signed)) else { return false };
+        let (from, to) = self.run_of_rows();
+        for value in self.dice.pick(&[["@ + 1", "@ - 1"], ["- @", "- @"]]) {
+            let set = format!("{} = {}", field.name(), value.replace('@', field.name()));
+            let sql = format!("UPDATE {} SET {set} WHERE {} BETWEEN {from} AND {to}", table.name, table.number());
+            self.send_write(&table.name, Statement::new(sql));
+        }
+        true
+    }
+
+    pub(super) fn delete(&mut self) -> bool {
+        let Some(table) = self.changeable() else { return false };
+        let sql = format!("DELETE FROM {}{}", table.name, self.selection(&table));
+        self.send_write(&table.name, Statement::new(sql));
+        true
+    }
+
+    /// Copies some rows of a table to the row numbers at its other end.
+    pub(super) fn insert_select(&mut self) -> bool {
+        let Some(table) = self.writable() else { return false };
+        let (name, terms) = (&table.name, table.terms());
+        let ends = 2 * self.data.first + self.data.rows as i64 - 1;
+        let mut values = terms.clone();
+        for term in values.iter_mut().filter(|term| term.is_row_number) {
+            term.sql = format!("{ends} - {} AS mirrored", term.sql);
+        }
+        let (columns, values, from) = (names(&terms), names(&values), self.row_number());
+        let run = format!("{} BETWEEN {from} AND {}", table.number(), from + 3);
+        self.send_write(
+            name,
+            Statement::new(format!("INSERT INTO {name} ({columns}) SELECT {values} FROM {name} WHERE {run}")),
+        );
+        true
+    }
+
+    /// Ingests a small CSV file, or the previous one again.
+    pub(super) fn ingest(&mut self) -> bool {
+        // A `load` step accepts no error.
+        let Some(mut table) = self.writable().filter(|_| !self.settings.forget_writes()) else { return false };
+        let load = table.last_load.clone().filter(|_| self.dice.percent(50)).unwrap_or_else(|| {
+            let (from, to) = self.run_of_rows();
+            let line = |number: i64| {
+                table.columns.iter().map(|column| self.csv_cell(column, number)).collect::<Vec<_>>().join(",") + "\n"
+            };
+            let content = format!("{}\n{}", names(&table.terms()).replace(' ', ""), (from..=to).map(line).collect::<String>());
+            format!(
+                "load = {{ table = \"{}\", file = \"rows.csv\", content = {content:?}, delimiter = \",\", decimal = \".\", batch = {}, ingest = {} }}",
+                table.name,
+                self.dice.pick(&[4, 500]),
+                quoted(&format!("file{}", self.steps.len())),
+            )
+        });
+        table.last_load = Some(load.clone());
+        self.aim(&topics::WRITE, &table.name);
+        self.catalog.put(table);
+        self.steps.push(Step::Keys(vec![load, "unknown = \"retry\"".to_string()]));
+        true
+    }
+
+    fn csv_cell(&self, column: &Column, number: i64) -> String {
+        match column.term.of.family {
+            _ if column.term.is_row_number => number.to_string(),
+            _ if column.is_nullable && self.dice.percent(self.data.null_percent) => String::new(),
+            Family::Binary => "a".to_string(),
+            _ => self.dice.pick(column.term.of.ordinary()).replace('\'', "\""),
+        }
+    }
+
+    pub(super) fn truncate(&mut self) -> bool {
+        let Some(table) = self.writable() else { return false };
+        self.aim(&topics::TRUNCATE, &table.name);
+        self.send_procedure(Statement::new(format!("TRUNCATE TABLE {}", table.name)).or_if(self.is_racing, RACED));
+        if self.dice.percent(60) {
+            self.insert_range();
+        }
+        true
+    }
+}
