@@ -53,7 +53,11 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
     ),
     (
         "fuzz",
-        &[("fuzz --for 10m", "run generated scenarios for ten minutes"), ("fuzz --print 7", "print the one of seed 7")],
+        &[
+            ("fuzz --for 10m", "run generated scenarios for ten minutes"),
+            ("fuzz --short --seeds 500", "run 500 short ones"),
+            ("fuzz --print 7", "print the one of seed 7"),
+        ],
         EXIT_CODES,
     ),
     (
