@@ -121,6 +121,8 @@ impl fmt::Display for InjectedFault {
         match &self.source {
             Source::Step(line) => write!(f, " (step on line {line}")?,
             Source::Storm(name) => write!(f, " ({name}")?,
+            // A rule without a name is called `rule 2`.
+            Source::Rule(name) if name.starts_with("rule ") => write!(f, " ({name}")?,
             source => write!(f, " ({source}")?,
         }
         if self.nth > 1 {

@@ -212,9 +212,13 @@ impl<'a> Failed<'a> {
         let fewest =
             search.earliest_failing().filter(|probe| fails.is_some_and(|fails| faults_in(*probe) < faults_in(fails)));
         let failing = |probe| (probe, Ending::Failed);
+        let before = match avoids {
+            Some((_, Ending::Other)) => "A run that is reseeded before the window and fails in another way",
+            _ => "A run that is reseeded before the window and avoids the failure",
+        };
         let mut plans = Vec::new();
         for (file, shows, found) in [
-            (AVOIDS, "A run that is reseeded before the window and avoids the failure", avoids),
+            (AVOIDS, before, avoids),
             (FAILS, "A reseeded run that still fails", fails.map(failing)),
             (FEWEST_FAULTS, "A run that fails without the faults that are not needed", fewest.map(failing)),
         ] {

@@ -185,7 +185,7 @@ impl Answer {
             Some(end) => ("likely", format!(" From there {} of {} runs fail.", end.failed, end.runs)),
         };
         let is_decided_by_cause = self.cause.as_ref().is_some_and(|cause| window.to_event <= cause.events_after);
-        match (fault, end) {
+        let verdict = match (fault, end) {
             (Some(fault), _) if is_decided_by_cause => format!("The failure was {certainty} after {fault}.{share}"),
             (Some(fault), _) => format!("No run failed without {fault}. The failure became {certainty} {span}.{share}"),
             (None, _) if window.to_event > 0 => {
@@ -195,6 +195,13 @@ impl Answer {
             (None, Some(end)) => {
                 format!("The failure needs no fault: {} of {} schedules fail without one.", end.failed, end.runs)
             }
+        };
+        let start = self.points.iter().find(|point| point.event == window.from_event && point.other > 0);
+        match start.filter(|_| window.to_event > 0) {
+            Some(Measured { other, runs, .. }) => {
+                format!("{verdict} Before that, {other} of {runs} runs already fail with another signature.")
+            }
+            None => verdict,
         }
     }
 
