@@ -100,6 +100,7 @@ fn the_report_lists_each_fault_with_its_source_victim_and_anchor() {
 fn a_muted_fault_changes_nothing_before_it() {
     let project = project();
     let usual = replay(&project, "faults --seed 1", 0);
+    assert_eq!(usual.report.faults.len(), 4);
     for fault in usual.report.faults.iter().filter(|fault| fault.disrupts) {
         let muted = usual.with(&project, &format!("[[mute]]\nsource = \"{}\"", fault.source), 0);
         let common = usual.common(&muted);
