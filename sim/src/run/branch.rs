@@ -130,12 +130,13 @@ impl Branches {
         }
     }
 
-    /// Changes the harness's draws and the scheduler's stream.
+    /// Changes all three sources of randomness: the harness's draws, the scheduler's stream and raft's generator.
     fn reseed(&self, salt: u64) {
         self.0.draws.reseed(salt);
         for _ in 0..=self.0.draws.range("reseed/skipped", 0..MOST_SKIPPED) {
             let _: u64 = madsim::rand::random();
         }
+        rand::rng().reseed().expect("madsim supplies the seed from the scheduler's stream");
     }
 
     fn numbered(&self) -> impl Iterator<Item = (usize, &Branch)> {
