@@ -54,6 +54,8 @@ pub struct Entry {
     pub node: u64,
     /// The last one.
     pub what: What,
+    /// The first one, if there were several.
+    opening: Option<Box<What>>,
 }
 
 /// What an [`Entry`] records.
@@ -296,7 +298,7 @@ type Kind = (u64, &'static str, Option<RegionId>, u64, String);
 impl Entry {
     /// A single event.
     pub fn new(at: Duration, node: u64, what: What) -> Entry {
-        Entry { first: at, last: at, count: 1, node, what }
+        Entry { first: at, last: at, count: 1, node, what, opening: None }
     }
 
     fn kind(&self) -> Kind {
@@ -319,7 +321,9 @@ impl Entry {
     }
 
     fn absorb(&mut self, later: Entry) {
-        *self = Entry { first: self.first, count: self.count + later.count, ..later };
+        let earlier = std::mem::replace(&mut self.what, later.what);
+        self.opening.get_or_insert_with(|| Box::new(earlier));
+        (self.last, self.count) = (later.last, self.count + later.count);
     }
 }
 

@@ -76,7 +76,9 @@ pub fn select(logbook: &Logbook, model: &Model, selection: Selection<'_>) -> Vec
             count if shown == other => format!(" ({count} times)"),
             count => format!(" ({count} times {word} {})", seconds(other)),
         };
-        let text = match &entry.what {
+        // The fields belong to the repeat whose time is shown.
+        let what = entry.opening.as_deref().filter(|_| entry.last > moment).unwrap_or(&entry.what);
+        let text = match what {
             What::Event(event) => format!("{}{repeats} {}", event.name(), wording::brief(event, logbook, model)),
             What::Note(_, text) => format!("{text}{repeats}"),
         };
@@ -94,10 +96,7 @@ fn fold(entries: Vec<(Entry, Reach)>, is_before: bool) -> Vec<(Entry, Reach)> {
     let mut open: BTreeMap<&Kind, usize> = BTreeMap::new();
     for ((entry, reach), kind) in entries.into_iter().zip(&kinds) {
         if let Some(at) = open.get(kind) {
-            let earlier = &mut folded[*at].0;
-            // A line shows the repeat that is nearest to the moment.
-            let what = if is_before { entry.what.clone() } else { earlier.what.clone() };
-            earlier.absorb(Entry { what, ..entry });
+            folded[*at].0.absorb(entry);
             continue;
         }
         if is_before && reach >= Reach::Turn && counts[kind] <= FREQUENT {

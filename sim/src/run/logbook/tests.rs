@@ -57,6 +57,20 @@ fn a_stall_shows_its_beginning_and_folds_the_repeats_of_a_long_run() {
 }
 
 #[test]
+fn a_folded_line_has_the_fields_of_the_repeat_whose_time_it_shows() {
+    let mut logbook = Logbook::default();
+    for term in 1..=50_000 {
+        logbook.hear(ms(term), NodeId(1), &Event::BecameLeader { region: region(0), replica: ReplicaId(4), term });
+    }
+    let after = ["1 BecameLeader (50000 times until 50.000 s) t1/0 r4 term=1"];
+    assert_eq!(selected(&logbook, "", ms(0), 9), after);
+    assert_eq!(
+        selected(&logbook, "", ms(50_000), 9)[0],
+        "49999 BecameLeader (49999 times since 0.001 s) t1/0 r4 term=49999"
+    );
+}
+
+#[test]
 fn a_fault_outranks_later_noise_and_repeats_are_not_folded_across_it() {
     let mut logbook = Logbook::default();
     let refreshed = Event::RouteRefreshed { region: region(0) };
