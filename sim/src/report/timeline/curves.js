@@ -120,7 +120,13 @@ function drawWhy() {
   const all = run.why.points.filter(point => point.runs > 0), measured = all.filter(point => point.runs > 1);
   const at = (point, share = point.failed / point.runs) => [x(point.at_us), up(share)];
   area(pen, "bad", [...measured.map(point => at(point, point.high)), ...measured.map(point => at(point, point.low)).reverse()], .12);
-  stroke(pen, "bad", (measured.length > 1 ? measured : all).map(point => at(point)), { thick: 2 });
+  const line = (measured.length > 1 ? measured : all).map(point => at(point));
+  stroke(pen, "bad", line, { thick: 2 });
+  // Nothing was measured outside the points, so the curve continues dashed.
+  if (line.length) {
+    stroke(pen, "bad", [[nearX(0), line[0][1]], line[0]], { dash: [4, 4] });
+    stroke(pen, "bad", [line.at(-1), [nearX(end), line.at(-1)[1]]], { dash: [4, 4] });
+  }
   for (const point of all) dot(pen, point.runs > 1 ? "bad" : "plain", ...at(point), point.runs > 1 ? 3.5 : 2);
   document.body.dataset.why = all.length;
 }
