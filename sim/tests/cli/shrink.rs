@@ -85,3 +85,25 @@ fn a_run_without_a_failure_is_refused_with_the_reason() {
         assert!(refusal(&project, "shrink kept").contains(reason));
     }
 }
+
+#[test]
+fn a_step_that_fails_only_under_a_fault_keeps_the_statements_that_its_expectation_needs() {
+    let project = Project::new();
+    let text = r#"# Goal: fail, because the node is cut off for longer than the query waits.
+        title = "an impatient query"
+        cluster = { nodes = 1 }
+        step = [
+            { sql = "CREATE TABLE t (k BIGINT PRIMARY KEY)" },
+            { sql = "INSERT INTO t VALUES (1)" },
+            { sleep = "2s" },
+            { sql = "SELECT * FROM t", rows = 1, within = "1s" },
+        ]
+        storm = [{ kinds = ["isolate"], from = "1s", until = "1100ms", targets = ["n1"] }]
+        expect = { happened = ["NodeStarted"] }"#;
+    project.write("scenarios/impatient.toml", &text.replace("        ", ""));
+    project.sim("run impatient --seeds 1..1 --out failed", 11);
+    project.sim("shrink failed --out small.toml", 0);
+    let small = fs::read_to_string(project.path("small.toml")).unwrap();
+    assert!(small.contains("INSERT") && small.contains("[[step]]\nisolate = \"n1\""), "{small}");
+    project.sim("replay small.toml --seed 1", 11);
+}
