@@ -79,6 +79,7 @@ fn in_shell_line(line: &str) -> Vec<Vec<String>> {
             (Some("cargo"), "real") => "seedbed",
             (_, "sim" | "seedbed") if is_first => word,
             (_, "bin/sim" | "target/debug/sim") if is_first => "sim",
+            (Some("run"), "/tmp/sim") => "sim",
             (_, "bin/seedbed" | "target/real/release/seedbed") if is_first => "seedbed",
             (Some("--wrap"), quoted) => {
                 found.extend(in_shell_line(quoted));
@@ -161,14 +162,19 @@ fn every_command_in_the_workflows_scripts_and_docs_is_accepted() {
     let mut with_commands = Vec::new();
     for path in documents(root()) {
         let name = path.strip_prefix(root()).unwrap().display().to_string();
-        for written in commands(&fs::read_to_string(&path).unwrap(), name.ends_with(".md")) {
+        let text = fs::read_to_string(&path).unwrap();
+        for mut written in commands(&text, name.ends_with(".md")) {
+            // The tutorial's reader writes its scenario, so it is not in this project.
+            let is_quoted = |word: &&mut String| text.contains(&format!("project file: scenarios/{word}.toml"));
+            written.words.iter_mut().filter(is_quoted).for_each(|word| word.push_str(".toml"));
             let refusal = refusal(&written, &root().join("scenarios"));
             refused.extend(refusal.map(|why| format!("{name}:{}: {}: {why}", written.line, written.words.join(" "))));
             with_commands.push(name.clone());
         }
     }
     assert!(refused.is_empty(), "{}", refused.join("\n"));
-    for name in ["README.md", "engine/README.md", "sim/README.md", ".ci/run", ".github/workflows/ci.yml"] {
+    let pages = ["README.md", "engine/docs/operations.md", "sim/docs/tutorial.md", "sim/docs/debugging.md"];
+    for name in pages.into_iter().chain([".ci/run", ".github/workflows/ci.yml"]) {
         assert!(with_commands.iter().any(|found| found == name), "no command was found in {name}");
     }
 }

@@ -1,0 +1,78 @@
+//! Relative links resolve, and the README lists every page.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::page::{Page, root};
+
+/// The targets of the page's relative links and images, with their lines.
+fn links(page: &Page) -> Vec<(usize, String)> {
+    let mut links = Vec::new();
+    for (line, text) in page.prose() {
+        let without_code: String = text.split('`').step_by(2).collect();
+        let targets = without_code.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
+        links.extend(targets.filter(|target| !target.contains("://")).map(|target| (line, target.to_string())));
+    }
+    links
+}
+
+/// The anchors that GitHub gives to the page's headings.
+fn anchors(page: &Page) -> BTreeSet<String> {
+    let anchor = |heading: &str| {
+        let kept = heading.trim_start_matches('#').trim().chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+        kept.collect::<String>().to_lowercase().replace(' ', "-")
+    };
+    page.prose().filter(|(_, text)| text.starts_with('#')).map(|(_, text)| anchor(text)).collect()
+}
+
+fn resolve(page: &Page, path: &str) -> PathBuf {
+    root().join(Path::new(&page.name).with_file_name(path))
+}
+
+fn broken_links(page: &Page) -> Vec<String> {
+    let resolves = |target: &str| match target.split_once('#') {
+        None => resolve(page, target).exists(),
+        Some(("", anchor)) => anchors(page).contains(anchor),
+        Some((path, anchor)) => std::fs::read_to_string(resolve(page, path))
+            .is_ok_and(|text| anchors(&Page { name: path.to_string(), text }).contains(anchor)),
+    };
+    let broken = links(page).into_iter().filter(|(_, target)| !resolves(target));
+    broken.map(|(line, target)| format!("{}:{line}: {target}", page.name)).collect()
+}
+
+#[test]
+fn every_relative_link_resolves() {
+    let broken: Vec<String> = Page::all().iter().flat_map(broken_links).collect();
+    assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn a_missing_file_or_anchor_is_found() {
+    let text = "# The `sim` tool, v2\n[a](#the-sim-tool-v2) [b](../README.md#install) [`c`](src) `[d](code)`\n\
+                ```\n# Comment [e](block)\n```\n[f](#comment) ![g](no.png) [h](../README.md#no) [i](https://x.y)\n";
+    let broken = broken_links(&Page { name: "sim/x.md".to_string(), text: text.to_string() });
+    assert_eq!(broken, ["sim/x.md:6: #comment", "sim/x.md:6: no.png", "sim/x.md:6: ../README.md#no"]);
+}
+
+/// The pages below `folder` that no table of the page `index` links to.
+fn unlisted(index: &str, folder: &str) -> Vec<String> {
+    let mut index = Page::read(index);
+    index.text = index.text.lines().filter(|line| line.starts_with('|')).collect::<Vec<_>>().join("\n");
+    let listed: Vec<PathBuf> = links(&index).iter().map(|(_, target)| resolve(&index, target)).collect();
+    let names = Page::all().into_iter().map(|page| page.name);
+    names.filter(|name| name.starts_with(folder) && !listed.contains(&root().join(name))).collect()
+}
+
+#[test]
+fn every_page_is_in_the_tables_of_the_readmes() {
+    for (index, folder) in [
+        ("README.md", "engine/docs"),
+        ("README.md", "sim/docs"),
+        ("README.md", "sim/world"),
+        ("engine/README.md", "engine/docs"),
+        ("sim/README.md", "sim/docs"),
+    ] {
+        let unlisted = unlisted(index, folder);
+        assert!(unlisted.is_empty(), "no table of {index} lists {unlisted:?}");
+    }
+}
