@@ -159,7 +159,7 @@ impl Plan {
         });
         let mut expect = scenario.expect.clone();
         if profile == Profile::Unbounded && expect.exempt.iter().all(|exempt| exempt.oracle != LIVENESS) {
-            let reason = "nobody can repair unbounded damage".to_string();
+            let reason = "unbounded damage cannot be repaired".to_string();
             expect.exempt.push(Exempt { oracle: LIVENESS.to_string(), reason });
         }
         for oracle in NEED_HISTORY.iter().filter(|_| scenario.cluster.store.is_some()) {

@@ -146,6 +146,22 @@ mod tests {
     const SEEDS: u64 = 400;
 
     #[test]
+    fn a_generated_scenario_and_every_fault_of_its_storms_is_written_and_read_back() {
+        use crate::scenario::{Action, Step};
+        for seed in 0..30 {
+            let mut scenario = scenario(seed, Path::new(".")).unwrap();
+            let faults = Plan::resolve(&scenario, seed).faults.into_iter();
+            scenario.steps.extend(faults.map(|planned| Step { line: 0, action: Action::Fault(planned.fault) }));
+            crate::scenario::write::tests::assert_read_back(&scenario);
+        }
+    }
+
+    #[test]
+    fn some_seeds_have_a_rule_at_a_place_in_a_fill() {
+        assert!((0..SEEDS).any(|seed| text(seed).contains("\nprogress = ")));
+    }
+
+    #[test]
     fn every_seed_is_a_scenario_that_the_language_takes() {
         for seed in 0..SEEDS {
             let scenario = scenario(seed, Path::new(".")).unwrap_or_else(|err| panic!("{err}\n{}", text(seed)));

@@ -272,7 +272,7 @@ fn variant(of: &impl Serialize) -> Result<(String, Value), String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::path::Path;
 
     use super::*;
@@ -295,7 +295,7 @@ mod tests {
         scenario
     }
 
-    fn assert_read_back(scenario: &Scenario) {
+    pub(crate) fn assert_read_back(scenario: &Scenario) {
         let written = text(scenario).unwrap();
         let again = parse(&written, &scenario.name, &scenario.name, &scenario.directory);
         let again = again.unwrap_or_else(|problems| panic!("{problems}\n{written}"));
@@ -312,16 +312,6 @@ mod tests {
                 read_quickly(&file, &file.display().to_string()).unwrap_or_else(|problems| panic!("{problems}"));
             assert_read_back(&scenario);
             scenario.cells.iter().for_each(|(_, cell)| assert_read_back(cell));
-        }
-    }
-
-    #[test]
-    fn generated_scenarios_and_every_fault_of_their_storms_are_read_back() {
-        for seed in 0..30 {
-            let mut scenario = crate::fuzz::scenario(seed, Path::new(".")).unwrap();
-            let faults = crate::plan::Plan::resolve(&scenario, seed).faults.into_iter();
-            scenario.steps.extend(faults.map(|planned| Step { line: 0, action: Action::Fault(planned.fault) }));
-            assert_read_back(&scenario);
         }
     }
 

@@ -8,6 +8,7 @@ mod ci;
 mod command;
 mod doctor;
 mod documented;
+mod fills;
 mod init;
 mod inputs;
 mod language;

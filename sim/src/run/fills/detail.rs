@@ -178,7 +178,7 @@ mod tests {
         assert_eq!(detail(&[wait, write], ""), Some(FillDetail::Exact));
         assert_eq!(detail(&[write, wait], ""), Some(FillDetail::Bounds));
         assert_eq!(detail(&[write, wait], "fills = \"exact\""), Some(FillDetail::Exact));
-        let workload = "[[workload]]\nkind = \"mutate\"\ntable = \"t\"\nops = 5";
+        let workload = "[[workload]]\nkind = \"mutate\"\ntable = \"t\"\nops = 5\nmix = { insert = 1 }";
         assert_eq!(detail(&[wait], workload), Some(FillDetail::Bounds));
     }
 }

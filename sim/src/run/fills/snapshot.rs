@@ -3,13 +3,13 @@
 //! Each line states what the journal recorded. A bound is printed only if the recorded value lies within it; otherwise the value
 //! is printed, and the snapshot differs.
 
-use arrow::util::display::array_value_to_string;
 use engine::meta::catalog::{TableDef, columns};
-use engine::types::{Key, RegionId, Source, Value, decode_key};
+use engine::types::{Key, RegionId, Source, decode_key};
 
 use super::course::{Course, Resume};
 use super::detail::{self, Impact};
 use super::{Fill, FillId, Interruption, Journal, Subject};
+use crate::oracle::evidence::value_text;
 use crate::oracle::model::Model;
 use crate::oracle::rows_routed_to;
 use crate::plan::Plan;
@@ -364,14 +364,6 @@ fn key_text(table: &TableDef, key: &Key) -> Option<String> {
     let types: Vec<_> = key_columns.iter().map(|column| column.column_type).collect();
     let values = decode_key(key, &types).ok()?;
     let shown = values.into_iter().zip(key_columns).filter(|(_, column)| !columns::is_hidden(&column.name));
-    let cells: Vec<String> = shown
-        .map(|(value, column)| match value {
-            Value::Date(_) | Value::Timestamp(_) | Value::Decimal(_) => {
-                let cell = Value::to_array(std::slice::from_ref(&value), column.column_type);
-                array_value_to_string(&cell, 0).unwrap_or_else(|_| value.to_string())
-            }
-            _ => value.to_string(),
-        })
-        .collect();
-    (!cells.is_empty()).then(|| format!("({})", printable_line(&cells.join(", "))))
+    let cells: Vec<String> = shown.map(|(value, column)| value_text(&value, column.column_type)).collect();
+    (!cells.is_empty()).then(|| format!("({})", cells.join(", ")))
 }

@@ -187,7 +187,7 @@ impl Injector {
 
     fn end(&self, injection: &Injection, hit: bool) {
         let Injection { name, fault, .. } = injection;
-        let missed = if hit { "" } else { ": nobody to hit" };
+        let missed = if hit { "" } else { ": no target" };
         self.hub.note("fault", &format!("fault {name}: {fault}{missed}"));
         let events = self.hub.trace().events();
         self.record(|record| {

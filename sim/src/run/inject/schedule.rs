@@ -16,7 +16,7 @@ impl Injector {
     pub async fn inject_step(&self, line: u32, fault: &Fault) -> String {
         match self.inject(&Injection::of_step(line, fault)).await {
             Injected::Hit => fault.to_string(),
-            Injected::NoTarget => format!("{fault}: nobody to hit"),
+            Injected::NoTarget => format!("{fault}: no target"),
             Injected::Muted => format!("{fault}: muted"),
         }
     }
