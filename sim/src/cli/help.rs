@@ -15,7 +15,7 @@ Exit codes (the worst seed counts, in the order 130, 13, 10, 12, 11, 15, 16, 14)
    13  nondeterminism  the same seed ran differently the second time
    14  vacuous         nothing failed, but a fault had no effect or an expected event did not happen
    15  snapshot        a snapshot differs from its reviewed file, or --deny unreviewed found one missing
-   16  harness         a worker was killed, a file could not be written, or a shard is missing
+   16  harness         a worker was killed, a file or a shard is missing, or a step's SQL is wrong
   130  interrupted     Ctrl-C stopped the command";
 
 const PLAIN_CODES: &str = "Exit codes: 0 success, 2 the command or its input is wrong, 16 a file could not be written.";
