@@ -151,8 +151,8 @@ impl ViewOracle {
                 }
             }
             Event::ViewFailed { region, reason, .. } => {
-                let judged = self.regions.entry(*region).or_default();
                 let may_fail = self.may_fail_for(reason);
+                let judged = self.regions.entry(*region).or_default();
                 match std::mem::replace(&mut judged.has_failed, true) || may_fail {
                     true => Ok(()),
                     false => Err(violation("a view has failed", vec![format!("region {region}: {reason}")])),
