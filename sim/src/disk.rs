@@ -39,12 +39,13 @@ impl Class {
     /// The class of the file, or folder, at `path`. A temporary name has the class of its final name.
     pub fn of(path: &str) -> Class {
         let path = path.strip_suffix(".tmp").unwrap_or(path);
-        let parts = || path.split('/');
-        if parts().any(|part| part == "log") {
+        let parts = || path.as_bytes().split(|byte| *byte == b'/');
+        let is_manifest = |part: &[u8]| part.get(..8).is_some_and(|start| start.eq_ignore_ascii_case(b"manifest"));
+        if parts().any(|part| part == b"log") {
             Class::Log
-        } else if parts().any(|part| part.to_ascii_lowercase().starts_with("manifest") || part == "CURRENT") {
+        } else if parts().any(|part| is_manifest(part) || part == b"CURRENT") {
             Class::Manifest
-        } else if path.ends_with(".sst") || path.ends_with(".parquet") || parts().any(|part| part == "sst") {
+        } else if path.ends_with(".sst") || path.ends_with(".parquet") || parts().any(|part| part == b"sst") {
             Class::Sst
         } else {
             Class::Other

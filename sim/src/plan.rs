@@ -81,6 +81,9 @@ pub struct PlannedWorkload {
     pub ops: u64,
     /// See [`Workload::load_percent`](crate::scenario::Workload::load_percent).
     pub load_percent: Option<u64>,
+    /// See [`Workload::sleep`](crate::scenario::Workload::sleep).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sleep: Option<Period>,
     /// One a client: what it does is a function of it, so that a client taken out changes no other.
     pub clients: Vec<u64>,
     /// What they do.
@@ -141,6 +144,7 @@ impl Plan {
             name: workload.name.clone(),
             ops: workload.ops,
             load_percent: workload.load_percent,
+            sleep: workload.sleep,
             clients: (1..=workload.clients)
                 .map(|client| {
                     let name = workload.data.as_ref().unwrap_or(&scenario.name);

@@ -12,6 +12,7 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamReader;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
+use datafusion::common::utils::normalize_float_zero;
 use engine::frontend::{Output, Session};
 use engine::meta::catalog::{TableDef, columns};
 use engine::meta::request::{MetaAnswer, MetaRequest};
@@ -64,7 +65,8 @@ struct Asked<'a> {
 impl Clients {
     /// Clients of `cluster`, whose data files are in `directory`.
     pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &Plan) -> Clients {
-        let written_scenario = crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
+        let written_scenario =
+            crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
         let shared = Shared { sessions: Sessions::new(plan.cluster.clients.clone()), ..Shared::default() };
         Clients { cluster, hub, directory, written_scenario, shared: Arc::new(Mutex::new(shared)) }
     }
@@ -300,7 +302,9 @@ impl Clients {
         let answer = inserted.as_ref().map_or_else(|err| err.code().to_string(), |rows| format!("{rows} rows"));
         self.answered_with(asked, &answer, &inserted);
         let told = inserted.as_ref().map(|_| ()).map_err(Clone::clone);
-        for (key, row) in keyed(table, &batch) {
+        // A table stores -0.0 as 0.0.
+        let stored = batch.columns().iter().map(normalize_float_zero).collect();
+        for (key, row) in keyed(table, &RecordBatch::try_new(batch.schema(), stored).unwrap_or(batch)) {
             self.told(table, &key, Some(&row), &told);
         }
         followed.answered(inserted.clone().map(Output::Affected).as_ref());

@@ -369,6 +369,9 @@ pub struct Workload {
     pub ops: u64,
     /// How fast they come, in percent of what the cluster is measured to take; none: as fast as they are answered.
     pub load_percent: Option<u64>,
+    /// How long a client waits before each statement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sleep: Option<Period>,
     /// The name that its statements are drawn by. None: the scenario's name, so renaming the file changes them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,

@@ -250,6 +250,7 @@ pub(super) struct Workload {
     pub clients: Number,
     pub ops: Number,
     pub load_percent: Number,
+    pub sleep: Text,
     pub data: Text,
     pub mix: Option<Spanned<Mix>>,
     pub staleness: Text,

@@ -373,6 +373,7 @@ fn workload() -> Value {
             "data": text("The name that seeds the workload's statements. Default: the scenario's name."),
             "load_percent": percent(100, "The first quarter of `ops` measures the cluster's throughput, and the rest runs at this \
                 share of it. Default: full speed."),
+            "sleep": time("How long a client waits before each statement. Default: none."),
             "mix": object("For `mutate` and `transfer`: the weight of each kind of statement.", json!({
                 "insert": count(0, "The weight of inserts."), "update": count(0, "The weight of updates."),
                 "delete": count(0, "The weight of deletes."), "read": count(0, "The weight of reads."),

@@ -164,9 +164,9 @@ impl Walk {
                 "column = \"n\""
             }
         };
-        let (clients, ops, load) = (self.dice.range(1, 3), self.dice.range(12, 28), self.dice.spread(1, 50));
+        let (clients, ops, sleep) = (self.dice.range(1, 3), self.dice.range(12, 28), self.dice.spread(5, 800));
         self.sections.push(format!(
-            "[[workload]]\nkind = \"{kind}\"\ntable = \"{name}\"\nclients = {clients}\nops = {ops}\nload_percent = {load}\n{keys}\n"
+            "[[workload]]\nkind = \"{kind}\"\ntable = \"{name}\"\nclients = {clients}\nops = {ops}\nsleep = \"{sleep}ms\"\n{keys}\n"
         ));
         self.note("workload", kind);
         let table = Relation { name, columns, regions, replicas, ..Relation::default() };

@@ -32,6 +32,7 @@ pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -
             clients,
             ops: planned.ops,
             load_percent: planned.load_percent,
+            sleep: planned.sleep,
             data,
         });
     }

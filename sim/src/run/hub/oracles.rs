@@ -67,14 +67,17 @@ impl State {
 
     /// Oracles that had something to check in this run, checked nothing, and are not exempt.
     ///
-    /// With `lasting`, an index that was dropped does not count: it may have come and gone between two probes.
+    /// With `lasting`, an index that was dropped does not count: it may have come and gone between two probes. Neither do rows that
+    /// were deleted.
     pub fn idle_oracles(&self, lasting: bool) -> Vec<String> {
         let has_index = self.meta.tables().any(|table| !table.schema.indexes().is_empty());
         let indexes = has_index || (self.indexes.is_due() && !lasting);
         let contents = Contents { rows: self.rows() > 0, views: self.views.is_due(), indexes };
         let idle = self.oracles().filter(|oracle| oracle.evaluations() == 0 && oracle.is_required(contents));
         let mut idle: Vec<String> = idle.map(|oracle| oracle.name().to_string()).collect();
-        idle.retain(|oracle| !self.is_exempt(oracle));
+        let are_rows_gone =
+            lasting && contents.rows && self.meta.tables().all(|table| self.model.rows(table).is_empty());
+        idle.retain(|oracle| !self.is_exempt(oracle) && !(are_rows_gone && oracle == self.scans.name()));
         idle.sort_unstable();
         idle
     }

@@ -51,6 +51,7 @@ pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, besid
             of: count,
             draws: Draws::new(*seed),
             pace: pace.clone(),
+            sleep: workload.sleep.map(|sleep| sleep.duration()),
         };
         running.push(beside.spawn(client.run(workload.kind.clone(), ops)));
     }
@@ -85,6 +86,8 @@ struct Client {
     draws: Draws,
     /// Of all clients of the workload; none: each goes on when it is answered.
     pace: Option<Arc<Mutex<Pace>>>,
+    /// Its wait before each statement.
+    sleep: Option<Duration>,
 }
 
 impl Client {
@@ -102,6 +105,9 @@ impl Client {
 
     /// Waits until its next operation is due.
     async fn turn(&self) {
+        if let Some(sleep) = self.sleep {
+            madsim::time::sleep(sleep).await;
+        }
         let Some(pace) = &self.pace else { return };
         let (due, plateau) = {
             let mut pace = pace.lock().unwrap_or_else(PoisonError::into_inner);

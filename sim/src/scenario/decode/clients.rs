@@ -35,6 +35,7 @@ impl Decoder<'_> {
         let clients = self.number(&raw.clients, 1, 1_000).unwrap_or(1) as u32;
         let ops = self.number(&raw.ops, 1, MANY);
         let load_percent = self.number(&raw.load_percent, 1, 100);
+        let sleep = self.parsed(&raw.sleep);
         if raw.ops.is_none() {
             self.source.wrong(span.clone(), "expected `ops`: the number of statements after which the workload ends");
         }
@@ -94,7 +95,7 @@ impl Decoder<'_> {
             }
             _ => WorkloadKind::Increment { table: table?, column: raw.column?.into_inner(), rows },
         };
-        Some(Workload { name, kind, clients, ops: ops?, load_percent, data: raw.data.map(Spanned::into_inner) })
+        Some(Workload { name, kind, clients, ops: ops?, load_percent, sleep, data: raw.data.map(Spanned::into_inner) })
     }
 
     pub(super) fn clients(

@@ -126,7 +126,7 @@ pub(super) fn shorten(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
         }
     }
     for Workload { name, ops, .. } in &best.scenario.workloads {
-        edits.push(change_workload(name, |workload| workload.load_percent = None));
+        edits.push(change_workload(name, |workload| (workload.load_percent, workload.sleep) = (None, None)));
         edits.push(change_workload(name, |workload| {
             (workload.ops, workload.clients) = (workload.ops.div_ceil(u64::from(workload.clients)), 1);
         }));
