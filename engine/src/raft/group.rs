@@ -112,7 +112,8 @@ impl Group {
             max_payload_entries: options.raft_batch_entries,
             // A flush is the snapshot: the region says when.
             snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: options.raft_keep_entries,
+            // The group asks for each purge itself. Openraft's policy would take back a further purge that still waits for a follower.
+            max_in_snapshot_log_to_keep: u64::MAX,
             purge_batch_size: 1,
             replication_lag_threshold: options.raft_keep_entries.max(options.raft_batch_entries),
             enable_pre_vote: Some(true),
@@ -432,7 +433,12 @@ impl Group {
         while self.needs_log() {
             sleep(self.stall.patience()).await;
         }
-        self.raft.trigger().snapshot().await.map_err(fatal)
+        let Some(flushed) = self.machine.flushed().0 else { return Ok(()) };
+        self.announce(flushed).await?;
+        match flushed.index.checked_sub(self.keep) {
+            Some(upto) => self.raft.trigger().purge_log(upto).await.map_err(fatal),
+            None => Ok(()),
+        }
     }
 
     fn needs_log(&self) -> bool {
@@ -452,6 +458,13 @@ impl Group {
             return Err(Error::Busy { what: format!("replica {} is sending a snapshot", self.replica) });
         }
         let Some(flushed) = self.machine.flushed().0 else { return Ok(false) };
+        self.announce(flushed).await?;
+        self.raft.trigger().purge_log(upto).await.map_err(fatal)?;
+        Ok(flushed.index >= upto)
+    }
+
+    /// Returns when raft knows that the machine's files reach to `flushed`.
+    async fn announce(&self, flushed: LogId) -> Result<()> {
         let mut metrics = self.raft.metrics();
         let knows = |known: Option<LogId>| known.is_some_and(|known| known.index >= flushed.index);
         while !knows(metrics.borrow_watched().snapshot.as_ref().map(log_id)) {
@@ -466,8 +479,7 @@ impl Group {
             };
             timeout(self.stall.patience(), told).await.unwrap_or(Ok(()))?;
         }
-        self.raft.trigger().purge_log(upto).await.map_err(fatal)?;
-        Ok(flushed.index >= upto)
+        Ok(())
     }
 
     /// What this replica believes of its group.
