@@ -100,18 +100,19 @@ pub async fn compare(cluster: &Cluster, hub: &Hub, node: NodeId, region: RegionI
     }
 }
 
-/// Holds the indexes of the replica that have all rows against its rows, and what is found by them against the model.
+/// Compares the complete indexes of the replica with its rows, and what a read by any index finds with the model.
 async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
     let (region, replica) = (status.region, status.replica);
     let known = hub.state().model.region(region).and_then(|region| region.schema(status.schema_version).cloned());
     let Some(schema) = known else { return };
     for index in schema.indexes() {
         let request = Request::CheckIndex { region, index: index.id, here: true };
-        // It is being filled, or the replica is on its way down.
-        let Ok(Response::IndexChecked(found)) = cluster.ask(node, request, LOOK).await else { continue };
-        let judged = hub.state().indexes.judge_entries(&index.name, node, replica, &found);
-        if let Err(violation) = judged {
-            return hub.fail(violation);
+        // Its entries cannot be checked while it is being filled. A read that asks for it must be right all the same.
+        if let Ok(Response::IndexChecked(found)) = cluster.ask(node, request, LOOK).await {
+            let judged = hub.state().indexes.judge_entries(&index.name, node, replica, &found);
+            if let Err(violation) = judged {
+                return hub.fail(violation);
+            }
         }
         let first = index.columns.first();
         let Some(column) = schema.columns().iter().find(|column| Some(&column.id) == first) else { continue };

@@ -36,10 +36,10 @@ impl Clients {
         let are_beside_nodes = dice.percent(50);
         let least = if settings.forget_writes() { 3 } else { 1 };
         Clients {
-            count: if are_beside_nodes { nodes.max(least) } else { dice.range(least, 4) },
+            count: if are_beside_nodes { nodes.max(least) } else { dice.range(least, least + 3) },
             have_frontends: are_beside_nodes || dice.percent(40),
             are_beside_nodes,
-            session_statements: (settings.forget_writes() && dice.percent(30)).then(|| dice.range(1, 4)),
+            session_statements: (settings.forget_writes() && dice.percent(50)).then(|| dice.range(2, 5)),
             impatient_percent: dice.pick(&[0, 0, 15, 50]),
             background_percent: dice.pick(&[0, 10, 30, 70]),
             at_node_percent: dice.pick(&[0, 0, 0, 0, 30]),

@@ -2,10 +2,13 @@
 //!
 //! Every fault ends by itself. At most one destroys data, and only in a run whose regions all have three replicas or more.
 
+use std::collections::BTreeSet;
+
 use engine::protocol::Kind;
 
 use super::catalog::Relation;
 use super::dice::Dice;
+use super::focus::Focus;
 use super::options::Settings;
 use super::script::{FORGOTTEN, Statement, Step};
 use super::topics::{self, Topic};
@@ -57,21 +60,25 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    pub(super) fn draw(dice: &Dice, nodes: u64, settings: &Settings) -> Faults {
+    pub(super) fn draw(dice: &Dice, focus: &Focus, nodes: u64, is_single: bool, settings: &Settings) -> Faults {
         let weights = [
             (Class::Death, 10),
             (Class::Network, if nodes > 1 { 7 } else { 1 }),
-            (Class::Leadership, if nodes > 1 { 3 } else { 0 }),
+            (Class::Leadership, if is_single { 0 } else { 3 }),
             // Only a resent or repeated request tests what a region remembers of it.
             (Class::Messages, if settings.forget_writes() { 30 } else { 7 }),
             (Class::DiskError, 7),
             (Class::Delay, 3),
             (Class::Clock, 1),
-            (Class::Damage, if nodes > 2 { 3 } else { 0 }),
+            (Class::Damage, if nodes > 2 && !is_single { 3 } else { 0 }),
         ];
-        let count = dice.weighted(&[(0, 1), (1, 3), (2, 5), (3, 3)]);
+        let is_possible = |class: &Class| weights.iter().any(|(known, weight)| known == class && *weight > 0);
+        let mut classes = Vec::from_iter(dice.any(focus.classes.iter().copied().filter(is_possible)));
+        let count = dice.weighted(&[(0, 1), (1, 6), (2, 10), (3, 5)]);
+        classes.extend((classes.len()..count).map(|_| dice.weighted(&weights)));
+        classes.truncate(count);
         Faults {
-            classes: (0..count).map(|_| dice.weighted(&weights)).collect(),
+            classes,
             storm_damages: dice.percent(30),
             percent: dice.pick(&[10, 20, 35]),
             left: dice.range(2, 8),
@@ -121,6 +128,7 @@ impl Walk {
         // Writes and reads are many, and the rarer work would get few of the faults.
         let is_common = [&topics::WRITE, &topics::READ].contains(&topic);
         let percent = if is_common { self.faults.percent / 2 } else { self.faults.percent * 3 / 2 };
+        let percent = if self.focus.is_on(topic) { 3 * percent / 2 } else { percent };
         let Some(class) = self.next_class(percent) else { return };
         match class {
             Class::Messages | Class::DiskError => {
@@ -218,19 +226,49 @@ impl Walk {
         }
     }
 
-    /// Faults that last for the whole run: messages of any kind are lost, late or repeated.
+    /// Faults that last for the whole run: messages of any kind, or those of the work in focus, are lost, late or repeated.
     pub(super) fn lasting_faults(&mut self) {
-        if !self.faults.classes.contains(&Class::Messages) || !self.dice.percent(60) {
+        if !self.faults.classes.contains(&Class::Messages) || !self.dice.percent(80) {
             return;
         }
-        let effect = self.dice.pick(MessageEffect::WORDS);
+        let effect = if self.dice.percent(25) { "repeat" } else { self.dice.pick(MessageEffect::WORDS) };
         let mut keys = vec![format!("effect = \"{effect}\"")];
-        keys.push(format!("percent = {}, times = {}", self.dice.pick(&[20, 50, 100]), self.dice.pick(&[1, 2, 4, 8])));
+        let topic = self.dice.any(self.focus.topics.iter()).filter(|_| self.dice.percent(70));
+        if let Some(topic) = topic {
+            let kinds = BTreeSet::from_iter(topic.messages.iter().filter(|kind| **kind != "append"));
+            let percent = if effect == "repeat" { 100 } else { self.dice.pick(&[15, 30, 50]) };
+            keys.push(format!("kinds = {:?}", Vec::from_iter(kinds)));
+            keys.push(format!("percent = {percent}, times = {}", if effect == "repeat" { 40 } else { 8 }));
+        } else {
+            keys.push(format!(
+                "percent = {}, times = {}",
+                self.dice.pick(&[20, 50, 100]),
+                self.dice.pick(&[1, 2, 4, 8])
+            ));
+            self.note("message", &format!("every kind {effect}"));
+        }
         let delay = ["late", "repeat"].contains(&effect).then(|| self.lateness());
         keys.extend(delay.map(|ms| format!("delay = \"{ms}ms\"")));
         self.step(format!("messages = {{ {} }}", keys.join(", ")));
         self.note("fault", "messages");
-        self.note("message", &format!("every kind {effect}"));
+    }
+
+    /// Single operations fail, or kill their node, anywhere in the flushes, compactions and log writes of the run.
+    pub(super) fn scattered_disk_errors(&mut self) {
+        if !self.faults.classes.contains(&Class::DiskError) || !self.dice.percent(70) {
+            return;
+        }
+        for _ in 0..self.dice.range(2, 6) {
+            let files = self.dice.pick(&["manifest", "manifest", "manifest", "sst", "log", "any"]);
+            let ops = [("fsync", 10), ("write", 2), ("rename", 2), ("remove", 1), ("any", 2)];
+            let (op, nth) = (self.dice.weighted(&ops), self.dice.range(1, 30));
+            let effect = self.dice.pick(&["eio", "eio", "eio", "eio", "crash_before", "power_loss_after"]);
+            let node = self.place("").node;
+            self.step(format!(
+                "disk = {{ node = \"{node}\", files = \"{files}\", op = \"{op}\", nth = {nth}, effect = \"{effect}\", times = 1 }}"
+            ));
+        }
+        self.note("fault", "disk");
     }
 
     /// The end of the steps: rules and a storm for what the run does, and often a restart of all nodes.
@@ -258,7 +296,7 @@ impl Walk {
             (0, _) => "random node".to_string(),
             (1..=3, "meta") => "meta follower".to_string(),
             (_, "meta") => "meta leader".to_string(),
-            (1..=3, _) if self.nodes > 1 => format!("random follower of {region}"),
+            (1..=3, _) if !self.is_single => format!("random follower of {region}"),
             _ => format!("leader of {region}"),
         };
         Place { node, region }
@@ -318,7 +356,7 @@ impl Walk {
 
     fn death(&self, place: &Place) -> Fault {
         let ms = self.outage_ms();
-        let log_ends = if self.nodes > 2 && !self.faults.destroy_data() { 2 } else { 0 };
+        let log_ends = if self.nodes > 2 && !self.is_single && !self.faults.destroy_data() { 2 } else { 0 };
         let verb =
             self.dice.weighted(&[("power_loss", 9), ("crash", 5), ("crash_loop", 1), ("lose_log_end", log_ends)]);
         let is_whole = ["power_loss", "crash"].contains(&verb) && self.dice.percent(15);

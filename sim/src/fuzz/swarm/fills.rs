@@ -21,8 +21,7 @@ impl Walk {
         let Some(feeder) = self.relation(|_| true) else { return false };
         self.shape_history(&feeder);
         let name = self.name("v");
-        // An oracle needs one view that is filled, so only a later one may fail.
-        let failing = self.failing_query(&feeder).filter(|_| views > 0 && self.dice.percent(12));
+        let failing = self.failing_query(&feeder).filter(|_| self.dice.percent(15));
         let may_fail = failing.is_some();
         let query = failing.unwrap_or_else(|| self.query(&feeder, true));
         self.aim_at_progress(&name, &feeder);
@@ -30,12 +29,18 @@ impl Walk {
         true
     }
 
-    /// A view that fails when a row has a zero.
+    /// A view that fails when a row has a zero, or when the result of a group is zero.
     fn failing_query(&self, feeder: &Relation) -> Option<Query> {
-        let divisor = self.dice.any(feeder.terms().into_iter().filter(|term| term.of.family == Family::Signed))?;
+        let is_number = |term: &Term| term.of.family == Family::Signed && term.has_room();
+        let (divisor, name) = (self.dice.any(feeder.terms().into_iter().filter(is_number))?.sql, &feeder.name);
+        let (key, aggregate) = (self.dice.pick(&feeder.terms()).sql, self.dice.pick(&["sum", "min", "max"]));
+        let sql = match self.dice.percent(30) {
+            true => format!("SELECT 12 / {divisor} AS q1 FROM {name}"),
+            false => format!("SELECT 12 / {aggregate}({divisor}) AS q1 FROM {name} GROUP BY {key}"),
+        };
         Some(Query {
-            sql: format!("SELECT 12 / {} AS c1 FROM {}", divisor.sql, feeder.name),
-            columns: vec![Term::computed("c1".to_string(), "BIGINT", true)],
+            sql,
+            columns: vec![Term::computed("q1".to_string(), "BIGINT", true)],
             feeders: [feeder.name.clone()].into(),
             has_one_row: false,
             shapes: vec!["may fail"],
@@ -51,7 +56,7 @@ impl Walk {
     }
 
     fn create_view_of(&mut self, name: String, query: Query, may_fail: bool) {
-        let (regions, replicas) = (if query.has_one_row { 1 } else { self.regions() }, self.replicas());
+        let (regions, replicas) = (if query.has_one_row { 1 } else { self.regions(true) }, self.replicas());
         let mut options = vec![format!("replicas = {replicas}")];
         let number = query.columns.iter().find(|term| term.is_row_number && term.sql == "k");
         let mut partition = String::new();

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `walk` | draws the actions of a run and takes them |
 //! | `catalog`, `script` | the state of the walk, and its steps |
-//! | `options`, `clients`, `values` | what a run is like |
+//! | `focus`, `options`, `clients`, `values` | what a run is like |
 //! | `tables`, `writes`, `fills`, `admin` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
 //! | `faults`, `rules`, `topics` | which faults are injected, and when |
@@ -22,6 +22,7 @@ mod dice;
 mod expressions;
 mod faults;
 mod fills;
+mod focus;
 mod options;
 mod queries;
 mod rules;
@@ -79,6 +80,7 @@ pub fn features(seed: u64) -> BTreeSet<String> {
     let mut walk = Walk::of(seed);
     let (nodes, options) = (walk.nodes, options::changes(&options::usual(), &walk.settings.first));
     walk.note("nodes", &nodes.to_string());
+    walk.note("focus", walk.focus.name);
     if walk.settings.are_server_defaults {
         walk.note("options", "the server's defaults");
     } else {

@@ -11,7 +11,7 @@ use crate::scenario::default_options;
 
 /// Options that are drawn together, because a run reaches one's limit only with the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Group {
+pub(super) enum Group {
     Timing,
     Log,
     Flush,
@@ -27,14 +27,14 @@ enum Group {
 /// Each group with the percentage of runs that draw its options.
 const GROUPS: &[(Group, u64)] = &[
     (Group::Timing, 35),
-    (Group::Log, 70),
-    (Group::Flush, 65),
-    (Group::Files, 80),
+    (Group::Log, 50),
+    (Group::Flush, 45),
+    (Group::Files, 70),
     (Group::Memory, 15),
     (Group::Fill, 90),
     (Group::Requests, 45),
-    (Group::Sessions, 25),
-    (Group::Meta, 50),
+    (Group::Sessions, 12),
+    (Group::Meta, 35),
     (Group::Staleness, 4),
 ];
 
@@ -120,16 +120,21 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub(super) fn draw(dice: &Dice) -> Settings {
+    /// `certain`: the groups that are drawn in any case.
+    pub(super) fn draw(dice: &Dice, certain: &[Group]) -> Settings {
         let are_server_defaults = dice.percent(4);
-        let first = if are_server_defaults { as_table(Options::default()) } else { drawn(dice, &usual(), |_, _| true) };
+        let first = if are_server_defaults {
+            as_table(Options::default())
+        } else {
+            drawn(dice, &usual(), certain, |_, _| true)
+        };
         let keeps_timing = dice.percent(70);
         let can_change = |name: &str, group: Group| {
             !FIXED_AT_BOOTSTRAP.contains(&name)
                 && group != Group::Staleness
                 && (group != Group::Timing || !keeps_timing)
         };
-        let second = if dice.percent(25) { drawn(dice, &first, can_change) } else { first.clone() };
+        let second = if dice.percent(25) { drawn(dice, &first, &[], can_change) } else { first.clone() };
         Settings { first, second, are_server_defaults }
     }
 
@@ -174,11 +179,12 @@ pub(super) fn changes(from: &Table, to: &Table) -> Table {
     to.clone().into_iter().filter(|(name, value)| from.get(name) != Some(value)).collect()
 }
 
-fn drawn(dice: &Dice, base: &Table, can_change: impl Fn(&str, Group) -> bool) -> Table {
+fn drawn(dice: &Dice, base: &Table, certain: &[Group], can_change: impl Fn(&str, Group) -> bool) -> Table {
     let groups: Vec<Group> = GROUPS.iter().filter(|(_, percent)| dice.percent(*percent)).map(|(one, _)| *one).collect();
     let mut options = base.clone();
     for (name, group, least, reached, most) in RANGES {
-        if groups.contains(group) && can_change(name, *group) && dice.percent(75) {
+        let percent = if certain.contains(group) { 90 } else { 75 * u64::from(groups.contains(group)) };
+        if can_change(name, *group) && dice.percent(percent) {
             let value = match dice.range(0, 9) {
                 0 => dice.spread(*least, *most),
                 1..=3 => dice.spread(*least, *reached),

@@ -45,7 +45,10 @@ impl Walk {
                 table.is_frozen = true;
             }
         }
-        if self.faults.are_injected() && self.dice.percent(50) {
+        let is_in_focus =
+            self.focus.is_on(if name.starts_with('v') { &topics::VIEW_FILL } else { &topics::INDEX_FILL });
+        let rules = self.dice.range(0, if is_in_focus { 2 } else { 1 });
+        for _ in 0..rules * u64::from(self.faults.are_injected()) {
             let node = self.dice.pick(&["leader of it", "leader of it", "leader of it", "meta leader", "random node"]);
             let target = format!("leader of {name}/0");
             let node = if name.starts_with('v') && self.dice.percent(25) { target } else { node.to_string() };
@@ -77,7 +80,7 @@ impl Walk {
         if !self.faults.are_injected() {
             return;
         }
-        for _ in 0..self.dice.pick(&[0, 1, 1, 2, 2, 3]) {
+        for _ in 0..self.dice.pick(&[0, 1, 2, 2, 3, 4]) {
             // Each topic is as likely as another, however often it occurs.
             let mut distinct: Vec<&'static topics::Topic> = Vec::new();
             for cause in &self.faults.causes {
@@ -85,7 +88,8 @@ impl Walk {
                     distinct.push(cause.topic);
                 }
             }
-            let topic = self.dice.pick(&distinct);
+            let in_focus = self.dice.any(self.focus.topics.iter().copied().filter(|topic| distinct.contains(topic)));
+            let topic = in_focus.filter(|_| self.dice.percent(65)).unwrap_or_else(|| self.dice.pick(&distinct));
             let causes: Vec<Cause> = self.faults.causes.iter().filter(|cause| cause.topic == topic).cloned().collect();
             self.add_rule(&self.dice.pick(&causes), causes.len() as u64);
         }
@@ -100,7 +104,12 @@ impl Walk {
         let (trigger, name) = match self.dice.range(0, 9) {
             0 | 1 if self.nodes > 1 => {
                 let (kind, side) = (self.message_kind(topic), self.dice.pick(Side::WORDS));
-                nth += if kind == "vote" { cause.replicas - cause.groups } else { 0 };
+                nth += match kind {
+                    "vote" => cause.replicas - cause.groups,
+                    "absorb" => self.dice.spread(0, self.data.rows),
+                    "append" => self.dice.range(0, 40 * cause.replicas),
+                    _ => 0,
+                };
                 (
                     format!("sending = {{ kind = \"{kind}\", side = \"{side}\", when = \"{when}\" }}"),
                     format!("sending {kind}"),
@@ -109,6 +118,7 @@ impl Walk {
             2..=4 if !topic.files.is_empty() => {
                 let file = self.dice.pick(if self.dice.percent(90) { topic.files } else { FileKind::WORDS });
                 let step = self.dice.pick(file.parse::<FileKind>().expect("topics name kinds of file").steps());
+                nth += if file == "log segment" { self.dice.range(0, 20 * cause.replicas) } else { 0 };
                 (
                     format!("durable = {{ file = \"{file}\", step = \"{step}\", when = \"{when}\" }}"),
                     format!("durable {file}"),
@@ -129,14 +139,19 @@ impl Walk {
                     "Appended" | "Durable" | "Committed" | "Applied" => {
                         4 * cause.replicas + self.dice.range(0, 3 * count)
                     }
+                    "BatchSent" | "BatchAbsorbed" | "BatchAcknowledged" | "IndexBackfilled" => {
+                        self.dice.spread(0, self.data.rows)
+                    }
                     "ProcedureStep" => self.dice.range(0, 3 * cause.groups),
                     _ => 0,
                 };
                 (format!("event = \"{event}\""), event.to_string())
             }
         };
+        let leader = format!("leader of {}/0", cause.relation);
         let node = match self.dice.range(0, 9) {
             0 => "meta leader",
+            3 | 4 if topic == &topics::VIEW_FILL || topic == &topics::LIVE_VIEW => &leader,
             1 | 2 if has_region => "leader of it",
             _ => "it",
         };
@@ -146,7 +161,7 @@ impl Walk {
         let timing = match self.dice.range(0, 9) {
             0 | 1 => format!("after = \"{}ms\"\n", self.dice.spread(1, 50)),
             2..=6 if is_death && is_event => "at_once = true\n".to_string(),
-            7 => "times = 2\n".to_string(),
+            7 | 8 => format!("times = {}\n", self.dice.range(2, 3)),
             _ => String::new(),
         };
         self.sections.push(format!("[[on]]\n{trigger}\nnth = {nth}\n{timing}do = {{ {} }}\n", fault.keys.join(", ")));

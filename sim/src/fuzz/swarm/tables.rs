@@ -21,17 +21,18 @@ const TABLE_OPTIONS: &[(&str, &[&str])] = &[
 ];
 
 impl Walk {
-    pub(super) fn regions(&self) -> u64 {
-        self.dice
-            .weighted(&[(1_u64, 12), (2, 6), (3, 1), (4, 1)])
-            .min(GROUPS_MAX.saturating_sub(self.catalog.groups()))
-            .max(1)
+    pub(super) fn regions(&self, is_view: bool) -> u64 {
+        // The regions of a view get each batch at different times, so a fault leaves them at different positions.
+        let alone = if is_view && self.focus.is_on(&topics::VIEW_FILL) { 4 } else { 12 };
+        let room = if self.is_single { 2 * GROUPS_MAX } else { GROUPS_MAX }.saturating_sub(self.catalog.groups());
+        self.dice.weighted(&[(1_u64, alone), (2, 6), (3, 2), (4, 1)]).min(room).max(1)
     }
 
     pub(super) fn replicas(&self) -> u64 {
         // A region must survive the loss of one replica's data.
         let least = if self.faults.destroy_data() { 3 } else { 1 };
-        if self.dice.percent(75) { self.nodes.min(3) } else { self.dice.range(least, self.nodes) }
+        let usual = if self.is_single { 1 } else { self.nodes.min(3) };
+        if self.dice.percent(80) { usual } else { self.dice.range(least, self.nodes) }
     }
 
     /// `PARTITION ON COLUMNS` with ranges of row numbers.
@@ -101,7 +102,7 @@ impl Walk {
 
     fn create(&mut self, name: String, columns: Vec<Column>) {
         let merge = self.dice.weighted(&[(Merge::LastRow, 6), (Merge::LastNonNull, 3), (Merge::Append, 1)]);
-        let (regions, replicas) = (self.regions(), self.replicas());
+        let (regions, replicas) = (self.regions(false), self.replicas());
         let table = Relation { name, columns, regions, replicas, merge, ..Relation::default() };
         let mut parts: Vec<String> = table.columns.iter().map(Column::definition).collect();
         if self.dice.percent(20) {

@@ -9,6 +9,7 @@ use super::catalog::{Catalog, Relation};
 use super::clients::Clients;
 use super::dice::Dice;
 use super::faults::Faults;
+use super::focus::Focus;
 use super::options::Settings;
 use super::script::{RACED, Statement, Step};
 
@@ -76,7 +77,10 @@ pub(super) struct Data {
 
 pub(super) struct Walk {
     pub dice: Dice,
+    pub focus: &'static Focus,
     pub nodes: u64,
+    /// Most regions have one replica.
+    pub is_single: bool,
     pub settings: Settings,
     pub data: Data,
     pub catalog: Catalog,
@@ -108,27 +112,31 @@ impl Walk {
     }
 
     fn new(dice: Dice) -> Walk {
-        let nodes: u64 = dice.weighted(&[(1, 14), (2, 4), (3, 58), (4, 20), (5, 4)]);
-        let settings = Settings::draw(&dice);
+        let focus = Focus::draw(&dice);
+        let (nodes, settings) = (dice.weighted(focus.nodes), Settings::draw(&dice, focus.groups));
+        let is_single = nodes == 1 || dice.percent(focus.single_percent);
         let data = Data {
             first: dice.pick(&[0, 0, -3, 250]),
-            rows: dice.pick(&[3, 6, 8, 12, 16, 24, 32]),
+            rows: dice.pick(&[3, 6, 8, 8, 12, 12, 16, 24, 32]),
             values: dice.pick(&[1, 2, 2, 3, 4, 8]),
             null_percent: dice.pick(&[0, 15, 30, 50]),
             extreme_percent: dice.pick(&[0, 0, 30, 80]),
         };
         let mut actions = vec![(0, 1)];
-        for (at, (_, _, percent, weight, _)) in ACTIONS.iter().enumerate() {
-            if dice.percent(*percent) {
-                actions.push((at, *weight * dice.pick(&[1_u64, 1, 2, 5])));
+        for (at, (name, _, percent, weight, _)) in ACTIONS.iter().enumerate() {
+            let (percent, weight) = if focus.actions.contains(name) { (80, 4 + weight) } else { (*percent, *weight) };
+            if dice.percent(percent) {
+                actions.push((at, weight * dice.pick(&[1_u64, 1, 2, 5])));
             }
         }
         Walk {
             clients: Clients::draw(&dice, nodes, &settings),
-            faults: Faults::draw(&dice, nodes, &settings),
+            faults: Faults::draw(&dice, focus, nodes, is_single, &settings),
             overlap_percent: if settings.forget_results() { 0 } else { dice.pick(&[0, 0, 30, 70]) },
             dice,
+            focus,
             nodes,
+            is_single,
             settings,
             data,
             catalog: Catalog::default(),
@@ -147,13 +155,15 @@ impl Walk {
         self.first_rows();
         self.add_workload();
         self.lasting_faults();
+        self.scattered_disk_errors();
     }
 
     fn wander(&mut self) {
         let length = self.steps.len() + self.dice.range(STEPS.0, STEPS.1) as usize;
         // Most runs have a fill, after some history and with steps left to overlap it.
         let mut fills: Vec<(usize, Action)> = Vec::new();
-        for (percent, action) in [(65, Walk::create_view as Action), (35, Walk::create_index as Action)] {
+        let (views, indexes) = self.focus.fill_percents;
+        for (percent, action) in [(views, Walk::create_view as Action), (indexes, Walk::create_index as Action)] {
             if self.dice.percent(percent) {
                 fills.push((self.dice.range(0, length as u64 / 2) as usize, action));
             }

@@ -1,0 +1,133 @@
+//! The part of the engine that a run concentrates on.
+//!
+//! A bug usually needs several things at once: a kind of work, a limit that the work reaches, and a fault in the middle of it. Drawn
+//! independently, they rarely meet. A focus makes them likely together, and excludes nothing.
+
+use super::dice::Dice;
+use super::faults::Class;
+use super::options::Group;
+use super::topics::{self, Topic};
+
+#[derive(Debug)]
+pub(super) struct Focus {
+    pub name: &'static str,
+    /// How often it is drawn, relative to the others.
+    weight: u64,
+    /// The sizes of the cluster, with their weights.
+    pub nodes: &'static [(u64, u64)],
+    /// The percentage of runs whose regions have one replica. They cost a third, and no peer hides a loss.
+    pub single_percent: u64,
+    /// The percentages of runs that create a view and an index in their first half.
+    pub fill_percents: (u64, u64),
+    /// Actions that most runs have, and take more often.
+    pub actions: &'static [&'static str],
+    /// Options that every run draws.
+    pub groups: &'static [Group],
+    /// Every run has one of these classes of faults.
+    pub classes: &'static [Class],
+    /// The work that gets more faults.
+    pub topics: &'static [&'static Topic],
+}
+
+const ALL: &[Focus] = &[
+    Focus {
+        name: "view fills",
+        weight: 27,
+        nodes: &[(1, 15), (2, 25), (3, 55), (4, 5)],
+        single_percent: 60,
+        fill_percents: (100, 5),
+        actions: &["near duplicates", "update", "tombstones", "delete and insert", "range of rows", "flush"],
+        groups: &[Group::Fill],
+        classes: &[Class::Death, Class::Death, Class::Messages, Class::Messages, Class::Leadership, Class::Network],
+        topics: &[&topics::VIEW_FILL, &topics::VIEW_FILL, &topics::LIVE_VIEW],
+    },
+    Focus {
+        name: "index fills",
+        weight: 12,
+        nodes: &[(1, 40), (3, 55), (4, 5)],
+        single_percent: 30,
+        fill_percents: (5, 100),
+        actions: &["near duplicates", "hot key", "tombstones", "read", "compact", "create index", "drop fill"],
+        groups: &[Group::Fill, Group::Files],
+        classes: &[Class::Death, Class::Death, Class::Leadership, Class::Network],
+        topics: &[&topics::INDEX_FILL, &topics::INDEX_FILL, &topics::FLUSH],
+    },
+    Focus {
+        name: "storage",
+        weight: 20,
+        nodes: &[(1, 70), (2, 5), (3, 25)],
+        single_percent: 40,
+        fill_percents: (25, 20),
+        actions: &["near duplicates", "hot key", "tombstones", "delete and insert", "flush", "compact", "pin"],
+        groups: &[Group::Flush, Group::Files, Group::Log],
+        classes: &[Class::DiskError, Class::DiskError, Class::Death],
+        topics: &[&topics::FLUSH, &topics::COMPACTION, &topics::COMPACTION, &topics::WRITE],
+    },
+    Focus {
+        name: "replication",
+        weight: 12,
+        nodes: &[(3, 75), (4, 15), (5, 10)],
+        single_percent: 0,
+        fill_percents: (40, 25),
+        actions: &["insert", "read", "flush", "transfer"],
+        groups: &[Group::Log, Group::Meta],
+        classes: &[Class::Network, Class::Network, Class::Death, Class::Death, Class::Damage],
+        topics: &[&topics::WRITE, &topics::ELECTION, &topics::RESTART],
+    },
+    Focus {
+        name: "catalog",
+        weight: 14,
+        nodes: &[(2, 30), (3, 35), (4, 35)],
+        single_percent: 60,
+        fill_percents: (60, 30),
+        actions: &["move", "alter", "truncate", "job", "refill", "drop fill", "create view", "drop table"],
+        groups: &[Group::Meta],
+        classes: &[Class::Death, Class::Messages, Class::Network],
+        topics: &[&topics::MOVE, &topics::ALTER, &topics::CREATE, &topics::DROP, &topics::TRUNCATE, &topics::JOB],
+    },
+    Focus {
+        name: "retries",
+        weight: 8,
+        nodes: &[(1, 50), (3, 50)],
+        single_percent: 20,
+        fill_percents: (15, 5),
+        actions: &["insert", "near duplicates", "update", "ingest"],
+        groups: &[Group::Sessions, Group::Requests],
+        classes: &[Class::Messages],
+        topics: &[&topics::WRITE],
+    },
+    Focus {
+        name: "everything",
+        weight: 7,
+        nodes: &[(1, 14), (2, 4), (3, 58), (4, 20), (5, 4)],
+        single_percent: 0,
+        fill_percents: (65, 35),
+        actions: &[],
+        groups: &[],
+        classes: &[],
+        topics: &[],
+    },
+];
+
+impl Focus {
+    pub(super) fn draw(dice: &Dice) -> &'static Focus {
+        dice.weighted(&ALL.iter().map(|focus| (focus, focus.weight)).collect::<Vec<_>>())
+    }
+
+    pub(super) fn is_on(&self, topic: &Topic) -> bool {
+        self.topics.contains(&topic)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::walk::Walk;
+    use super::*;
+
+    #[test]
+    fn a_focus_names_only_actions_that_exist() {
+        for action in ALL.iter().flat_map(|focus| focus.actions) {
+            assert!(Walk::action_names().any(|name| name == *action), "{action}");
+        }
+    }
+}
