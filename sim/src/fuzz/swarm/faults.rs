@@ -262,10 +262,13 @@ impl Walk {
             let files = self.dice.pick(&["manifest", "manifest", "manifest", "sst", "log", "any"]);
             let ops = [("fsync", 10), ("write", 2), ("rename", 2), ("remove", 1), ("any", 2)];
             let (op, nth) = (self.dice.weighted(&ops), self.dice.range(1, 30));
-            let effect = self.dice.pick(&["eio", "eio", "eio", "eio", "crash_before", "power_loss_after"]);
+            let effect = match self.dice.percent(70) {
+                true => "effect = \"eio\", times = 1",
+                false => self.dice.pick(&["effect = \"crash_before\"", "effect = \"power_loss_after\""]),
+            };
             let node = self.place("").node;
             self.step(format!(
-                "disk = {{ node = \"{node}\", files = \"{files}\", op = \"{op}\", nth = {nth}, effect = \"{effect}\", times = 1 }}"
+                "disk = {{ node = \"{node}\", files = \"{files}\", op = \"{op}\", nth = {nth}, {effect} }}"
             ));
         }
         self.note("fault", "disk");
