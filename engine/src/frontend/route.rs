@@ -420,6 +420,7 @@ impl Routes {
         let mut pauses = self.options.pauses();
         let mut hops = 0;
         let mut missing = 0;
+        let mut has_failed_early = false;
         let mut last: Option<Error> = None;
         loop {
             if deadline.is_over() {
@@ -458,8 +459,8 @@ impl Routes {
                         patience = patience.saturating_mul(2);
                     }
                     self.cache().was_silent(node);
-                    // The wait for the answer was long enough.
-                    wait = false;
+                    // A timeout was wait enough. A node whose log has failed answers at once, again and again.
+                    wait = asked.elapsed() < within && std::mem::replace(&mut has_failed_early, true);
                 }
                 // The replica may have moved, or the table is gone: meta knows. If all say so of a region that is there, their
                 // replicas are closed until they are mended.

@@ -90,9 +90,16 @@ impl Session {
                 // What a subquery read was truncated before the first row was written.
                 Err(err @ Error::TooOld { .. }) => err,
                 Err(err @ Error::Invalid { code, .. }) => {
-                    let is_changed = self.frontend.routes().forget_changed(deadline).await.unwrap_or(false);
                     // Another statement may have found that out meanwhile. What fails by its values does not for that.
                     let by_values = matches!(code, Invalid::Evaluation | Invalid::OutOfRange | Invalid::QueryTooLarge);
+                    let is_changed = match self.frontend.routes().forget_changed(deadline).await {
+                        // The statement may be valid under definitions that this frontend has not seen.
+                        Err(Error::Deadline { .. }) if !by_values => {
+                            let waiting_for = format!("the current table definitions (with the cached ones: {err})");
+                            return Err(Error::Deadline { waiting_for });
+                        }
+                        checked => checked.unwrap_or(false),
+                    };
                     if !is_changed && (by_values || self.frontend.routes().changes() == changes) {
                         return Err(err);
                     }

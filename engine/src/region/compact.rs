@@ -206,7 +206,14 @@ pub(super) async fn work(region: Weak<Region>) {
         let options = &region.spec.options;
         let is_strict = asked.iter().any(|asked| asked.is_strict);
         let strategy = region.strategy(!asked.is_empty(), is_strict);
-        let done = region.compact_by(&strategy).await.map_err(|err| region.noticed(err));
+        let compacted = async {
+            // The failed one may be in the manifest already. Taking the files publishes it, so that its inputs are not picked again.
+            if failing.is_some() {
+                drop(region.files().await?);
+            }
+            region.compact_by(&strategy).await
+        };
+        let done = compacted.await.map_err(|err| region.noticed(err));
         failing = match &done {
             Ok(()) => None,
             Err(err) => {

@@ -95,6 +95,8 @@ pub struct Pressure {
     writes: BTreeMap<Ticket, Write>,
     /// Those of the writes that wait.
     queue: BTreeSet<Ticket>,
+    /// The last write was refused at this limit. It needs a flush as a waiting one does, or each retry is refused too.
+    refused: Option<(Share, Scope)>,
     next_share: u64,
     next_ticket: u64,
 }
@@ -158,6 +160,7 @@ impl Pressure {
             node: Sums::default(),
             writes: BTreeMap::new(),
             queue: BTreeSet::new(),
+            refused: None,
             next_share: 1,
             next_ticket: 1,
         }
@@ -204,6 +207,7 @@ impl Pressure {
         for (scope, sums) in [(Scope::Region, sizes.sums), (Scope::Node, self.node)] {
             let (used, limit) = (sums.held + sums.let_in, self.limits.reject.of(scope));
             if used + sums.waiting > 0 && used + sums.waiting + bytes > limit {
+                self.refused = Some((share, scope));
                 return Some(Verdict::Rejected(Full { scope, used, waiting: sums.waiting, limit }));
             }
         }
@@ -268,12 +272,12 @@ impl Pressure {
     pub fn due(&mut self) -> Vec<Due> {
         let mut due = BTreeMap::new();
         let mut node_waits = false;
-        for ticket in &self.queue {
-            let write = self.writes[ticket];
-            match self.blocked(write) {
-                Some(Scope::Region) => drop(due.insert(write.share, Scope::Region)),
-                Some(Scope::Node) => node_waits = true,
-                None => {}
+        let refused = self.refused.take().filter(|(share, _)| self.shares.contains_key(share));
+        let waiting = self.queue.iter().map(|ticket| self.writes[ticket]);
+        for (share, scope) in waiting.filter_map(|write| Some((write.share, self.blocked(write)?))).chain(refused) {
+            match scope {
+                Scope::Region => drop(due.insert(share, Scope::Region)),
+                Scope::Node => node_waits = true,
             }
         }
         if node_waits || self.node.held > self.limits.flush {
