@@ -62,20 +62,20 @@ impl Source {
         }
     }
 
-    /// The least share of the time. Coverage saturates long before bugs do, so the floors add up to more than half.
+    /// The least share of the time. Coverage saturates long before bugs do, so the floors take most of it.
     fn floor(self) -> f64 {
         match self {
-            Source::Swarm => 0.35,
-            Source::Scenarios => 0.15,
-            Source::Explore => 0.10,
-            Source::Fuzz => 0.05,
+            Source::Swarm => 0.70,
+            Source::Scenarios => 0.12,
+            Source::Explore => 0.05,
+            Source::Fuzz => 0.01,
         }
     }
 
     /// The expected cost of its first run.
     fn first_cost_ms(self) -> f64 {
         match self {
-            Source::Swarm => 300.0,
+            Source::Swarm => 600.0,
             Source::Scenarios | Source::Explore => 700.0,
             Source::Fuzz => 4_000.0,
         }
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn the_source_that_finds_new_coverage_gets_all_time_above_the_floors() {
-        assert_eq!(percents(3_600_000, |source, _| (500, u64::from(source == Source::Explore))), [35, 15, 45, 5]);
+        assert_eq!(percents(3_600_000, |source, _| (500, u64::from(source == Source::Explore))), [70, 12, 17, 1]);
     }
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
             Source::Fuzz => (4_000, 10),
             _ => (500, 0),
         };
-        assert_eq!(percents(3_600_000, run), [63, 15, 10, 12]);
+        assert_eq!(percents(3_600_000, run), [80, 12, 5, 3]);
     }
 
     #[test]
@@ -190,13 +190,13 @@ mod tests {
         let run =
             |source, now| (500, u64::from(source == if now < 300_000 { Source::Fuzz } else { Source::Scenarios }));
         let [_, scenarios, _, fuzz] = percents(6_000_000, run);
-        assert!(scenarios >= 45 && fuzz <= 9, "{scenarios} {fuzz}");
+        assert!(scenarios >= 22 && fuzz <= 3, "{scenarios} {fuzz}");
     }
 
     #[test]
     fn a_long_run_is_paid_for_and_none_starts_shortly_before_the_end() {
-        let [.., fuzz] = percents(120_000, |source, _| (if source == Source::Fuzz { 12_000 } else { 300 }, 0));
-        assert_eq!(fuzz, 10, "one run");
+        let [.., fuzz] = percents(600_000, |source, _| (if source == Source::Fuzz { 12_000 } else { 300 }, 0));
+        assert_eq!(fuzz, 2, "one run");
         let mut scheduler = Scheduler::new(&[Source::Swarm, Source::Fuzz]);
         assert!((0..1_000).all(|_| scheduler.start(1_000).unwrap().source == Source::Swarm));
         assert_eq!(scheduler.start(60_000).unwrap().source, Source::Fuzz);

@@ -157,7 +157,7 @@ impl Clients {
         };
         self.answered_with(asked, &told.unwrap_or_else(|err| err.to_string()), &output);
         if let Ok(Output::Rows { batches, .. }) = &output {
-            self.selected(sql);
+            self.selected(sql, batches.iter().map(|batch| batch.num_rows() as u64).sum());
             if let Ok(Statement::ShowJobs) = parse(sql) {
                 self.told_of_jobs(batches);
             }
@@ -203,7 +203,11 @@ impl Clients {
     }
 
     /// A client got rows.
-    fn selected(&self, sql: &str) {
+    fn selected(&self, sql: &str, rows: u64) {
+        // The planner answers a condition that is never true without reading anything. An aggregate then still has one row.
+        if rows <= 1 && sql.split_whitespace().any(|word| ["WHERE", "HAVING"].contains(&word.to_uppercase().as_str())) {
+            return;
+        }
         let judged = {
             let mut state = self.hub.state();
             let state = &mut *state;
@@ -272,7 +276,7 @@ impl Clients {
             self.shared().at_nodes.insert(place, answer.session);
             match answer.rows {
                 Some(rows) => {
-                    self.selected(sql);
+                    self.selected(sql, count_rows(&rows)?);
                     decoded(&rows)
                 }
                 None => Ok(answer.affected.map_or(Output::Done, Output::Affected)),

@@ -231,9 +231,10 @@ impl Walk {
         if !self.faults.classes.contains(&Class::Messages) || !self.dice.percent(80) {
             return;
         }
-        let effect = if self.dice.percent(25) { "repeat" } else { self.dice.pick(MessageEffect::WORDS) };
+        let repeats = self.dice.percent(if self.settings.forget_writes() { 60 } else { 15 });
+        let effect = if repeats { "repeat" } else { self.dice.pick(MessageEffect::WORDS) };
         let mut keys = vec![format!("effect = \"{effect}\"")];
-        let topic = self.dice.any(self.focus.topics.iter()).filter(|_| self.dice.percent(70));
+        let topic = self.dice.any(self.focus.topics.iter()).filter(|_| self.dice.percent(80));
         if let Some(topic) = topic {
             let kinds = BTreeSet::from_iter(topic.messages.iter().filter(|kind| **kind != "append"));
             let percent = if effect == "repeat" { 100 } else { self.dice.pick(&[15, 30, 50]) };
@@ -318,9 +319,9 @@ impl Walk {
     /// A message arrives among the next few statements, around its retry, or long after.
     fn lateness(&self) -> u64 {
         let timeout = self.settings.most("rpc_timeout_ms");
-        match self.dice.range(0, 2) {
-            0 => self.dice.range(5, 300),
-            1 => self.dice.range(timeout / 2, 2 * timeout),
+        match self.dice.range(0, 3) {
+            0 | 1 => self.dice.range(5, 200),
+            2 => self.dice.range(timeout / 2, 2 * timeout),
             _ => self.dice.range(2 * timeout, 2 * timeout + 20_000),
         }
     }

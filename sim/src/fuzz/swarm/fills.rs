@@ -49,7 +49,7 @@ impl Walk {
 
     /// Gives a table tombstones before a fill reads it.
     fn shape_history(&mut self, table: &Relation) {
-        if table.is_writable() && table.merge != Merge::Append && self.dice.percent(30) {
+        if table.is_writable() && table.merge != Merge::Append && self.dice.percent(45) {
             self.delete_run(table);
             self.note("action", "tombstones");
         }
@@ -60,7 +60,10 @@ impl Walk {
         let mut options = vec![format!("replicas = {replicas}")];
         let number = query.columns.iter().find(|term| term.is_row_number && term.sql == "k");
         let mut partition = String::new();
-        match number.filter(|_| regions > 1 && query.feeders.iter().all(|feeder| feeder.starts_with('t'))) {
+        // Only a table that keeps one row for each key passes its key on to a view.
+        let has_key =
+            |name: &String| self.catalog.get(name).is_some_and(|one| one.is_writable() && one.merge != Merge::Append);
+        match number.filter(|_| regions > 1 && query.feeders.iter().all(has_key)) {
             Some(number) => partition = self.ranges(&number.sql, regions),
             None => options.push(format!("regions = {regions}")),
         }

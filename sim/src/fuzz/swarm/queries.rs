@@ -115,7 +115,11 @@ impl Walk {
     /// The items and the last clauses of a query with aggregates. Keys and aggregates may repeat, and a key need not be selected.
     fn grouping(&self, terms: &[Term], has_keys: bool, is_view: bool, query: &mut Query) -> (Vec<Term>, String) {
         let count = if has_keys { self.dice.pick(&[1, 1, 1, 2]) } else { 0 };
-        let keys: Vec<Term> = (0..count).map(|_| self.expression(terms, 1)).collect();
+        let mut keys: Vec<Term> = (0..count).map(|_| self.expression(terms, 1)).collect();
+        // DataFusion names a cast after its operand, and refuses two keys of one name.
+        if keys.iter().any(|key| key.sql.starts_with("CAST(")) {
+            keys.truncate(1);
+        }
         let mut items: Vec<Term> = keys.iter().filter(|_| self.dice.percent(90)).cloned().collect();
         for _ in 0..self.dice.pick(&[1, 1, 2, 3]) {
             let aggregate = self.aggregate(terms, is_view);

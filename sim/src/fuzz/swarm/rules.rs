@@ -80,7 +80,8 @@ impl Walk {
         if !self.faults.are_injected() {
             return;
         }
-        for _ in 0..self.dice.pick(&[0, 1, 2, 2, 3, 4]) {
+        self.interrupt_requests();
+        for _ in 0..self.dice.pick(&[0, 1, 1, 2, 2, 3]) {
             // Each topic is as likely as another, however often it occurs.
             let mut distinct: Vec<&'static topics::Topic> = Vec::new();
             for cause in &self.faults.causes {
@@ -93,6 +94,21 @@ impl Walk {
             let causes: Vec<Cause> = self.faults.causes.iter().filter(|cause| cause.topic == topic).cloned().collect();
             self.add_rule(&self.dice.pick(&causes), causes.len() as u64);
         }
+    }
+
+    /// May kill the sender of the requests in focus between two of them, so that only some regions get theirs. The recovery sends
+    /// more, and is interrupted too.
+    fn interrupt_requests(&mut self) {
+        let topic = self.dice.any(self.focus.topics.iter().filter(|topic| topic.fans_out));
+        let Some(topic) = topic.filter(|_| self.nodes > 1 && self.dice.percent(60)) else { return };
+        let kind = self.dice.pick(topic.messages);
+        let nth = self.dice.spread(1, if kind == "absorb" { self.data.rows } else { 6 });
+        let (times, ms) = (self.dice.range(1, if self.is_single { 5 } else { 2 }), self.dice.spread(5, 300));
+        self.sections.push(format!(
+            "[[on]]\nsending = {{ kind = \"{kind}\", side = \"request\", when = \"after\" }}\nnth = {nth}\ntimes = {times}\n\
+             do = {{ crash = \"it\", restart_after = \"{ms}ms\" }}\n"
+        ));
+        self.note("trigger", &format!("sending {kind}"));
     }
 
     /// `count`: how often the run causes the topic.

@@ -11,25 +11,35 @@ pub(super) struct Topic {
     pub files: &'static [&'static str],
     /// The classes of file that it reads or writes.
     pub classes: &'static [&'static str],
+    /// One node sends its requests to several regions.
+    pub fans_out: bool,
 }
 
 const STORED: &[&str] = &["sst", "sst folder", "manifest delta", "manifest folder", "manifest checkpoint", "current"];
-const LOGGED: Topic = Topic { events: &["Applied"], messages: &["append"], files: &["log segment"], classes: &["log"] };
+const LOGGED: Topic =
+    Topic { events: &["Applied"], messages: &["append"], files: &["log segment"], classes: &["log"], fans_out: true };
 
 pub(super) const WRITE: Topic = Topic {
     events: &["Appended", "Durable", "Committed", "Applied", "WriteProposed", "WriteAnswered"],
     messages: &["write", "write", "write", "append"],
     files: &["log segment", "log segment", "log folder"],
+    fans_out: false,
     ..LOGGED
 };
-pub(super) const READ: Topic =
-    Topic { events: &["PageRead"], messages: &["scan", "scan", "moment", "append"], files: &[], classes: &["sst"] };
+pub(super) const READ: Topic = Topic {
+    events: &["PageRead"],
+    messages: &["scan", "scan", "moment", "append"],
+    files: &[],
+    classes: &["sst"],
+    fans_out: false,
+};
 pub(super) const STALE_READ: Topic = Topic { events: &["FollowerRead"], messages: &["scan", "read_index"], ..READ };
 pub(super) const FLUSH: Topic = Topic {
     events: &["FlushStarted", "FlushFinished", "ManifestEdited", "ManifestCheckpointed", "VersionSwapped", "Purged"],
     messages: &["flush"],
     files: STORED,
     classes: &["sst", "manifest", "manifest"],
+    fans_out: false,
 };
 pub(super) const COMPACTION: Topic =
     Topic { events: &["CompactionStarted", "CompactionFinished", "ManifestEdited"], messages: &["compact"], ..FLUSH };
@@ -38,12 +48,14 @@ pub(super) const CREATE: Topic = Topic {
     messages: &["meta", "create_replica", "init_group", "vote"],
     files: &["replica folder", "replicas folder", "current", "catalog"],
     classes: &["any", "manifest"],
+    fans_out: true,
 };
 pub(super) const DROP: Topic = Topic {
     events: &["ProcedureStep", "ReplicaDropping", "ReplicaDropped"],
     messages: &["meta", "drop_replica"],
     files: &["dropped list", "replica folder", "catalog"],
     classes: &["any"],
+    fans_out: true,
 };
 pub(super) const ALTER: Topic =
     Topic { events: &["ProcedureStep", "VersionSwapped", "WriteOutdated"], messages: &["meta", "alter"], ..LOGGED };
@@ -59,7 +71,7 @@ pub(super) const VIEW_FILL: Topic = Topic {
         "ViewReady",
         "ProcedureStep",
     ],
-    messages: &["absorb", "absorb", "greet", "view", "legs"],
+    messages: &["absorb", "absorb", "absorb", "absorb", "absorb", "greet", "view", "legs"],
     classes: &["log", "sst"],
     ..LOGGED
 };
@@ -86,6 +98,7 @@ pub(super) const MOVE: Topic = Topic {
     messages: &["create_replica", "add_learner", "snapshot", "change_members", "remove_learner", "drop_replica"],
     files: &["incoming file", "incoming folder", "replica folder", "dropped list", "sst"],
     classes: &["any", "sst", "manifest"],
+    fans_out: true,
 };
 
 /// The recovery from a lost leader.
@@ -101,6 +114,7 @@ pub(super) const ELECTION: Topic = Topic {
     ],
     messages: &["pre_vote", "vote", "vote", "greet", "snapshot"],
     files: &["incoming file", "incoming folder"],
+    fans_out: false,
     ..LOGGED
 };
 /// The recovery from a crash.
@@ -109,6 +123,7 @@ pub(super) const RESTART: Topic = Topic {
     messages: &["append", "snapshot", "ping"],
     files: &["incoming file", "incoming folder"],
     classes: &["any", "log", "manifest"],
+    fans_out: false,
 };
 /// The recovery from a disk error or from damage.
 pub(super) const REPAIR: Topic = Topic {

@@ -38,7 +38,7 @@ const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
     ("compact", Walk::compact, 50, 3, true),
     ("pin", Walk::pin, 25, 3, true),
     ("transfer", Walk::transfer, 35, 2, true),
-    ("move", Walk::move_replica, 60, 3, true),
+    ("move", Walk::move_replica, 60, 5, true),
     ("close", Walk::close_replica, 15, 2, false),
     ("create table", Walk::create_table, 25, 1, false),
     ("alter", Walk::alter, 45, 4, false),
@@ -124,7 +124,12 @@ impl Walk {
         };
         let mut actions = vec![(0, 1)];
         for (at, (name, _, percent, weight, _)) in ACTIONS.iter().enumerate() {
-            let (percent, weight) = if focus.actions.contains(name) { (80, 4 + weight) } else { (*percent, *weight) };
+            let (percent, weight) = match focus.actions {
+                [] => (*percent, *weight),
+                named if named.contains(name) => (75, 5 + weight),
+                _ if *percent == 100 => (100, 2 * weight),
+                _ => (2 * percent / 3, *weight),
+            };
             if dice.percent(percent) {
                 actions.push((at, weight * dice.pick(&[1_u64, 1, 2, 5])));
             }

@@ -1,6 +1,7 @@
 //! Writes, and the shaped histories that they make: near duplicates, hot keys, runs of tombstones, changes that cancel.
 
 use super::catalog::{Column, Merge, Relation, Role, Row};
+use super::options::Group;
 use super::queries::names;
 use super::script::{FORGOTTEN, RACED, Statement, Step};
 use super::topics;
@@ -153,9 +154,16 @@ impl Walk {
         true
     }
 
-    /// Deletes a run of rows, possibly with a flush on either side. Returns the run.
+    /// Deletes a run of rows, possibly after many versions of each, and with a flush on either side. Returns the run.
     pub(super) fn delete_run(&mut self, table: &Relation) -> (i64, i64) {
         let ((from, to), name, number) = (self.run_of_rows(), &table.name, table.number());
+        if self.dice.percent(if self.focus.groups.contains(&Group::Fill) { 40 } else { 10 }) {
+            let rows = (from..=to).map(|number| (number, self.near_duplicate(table, number)));
+            let rows: Vec<(i64, Row)> = rows.collect();
+            let versions: Vec<(i64, Row)> = rows.into_iter().cycle().take(self.dice.range(20, 80) as usize).collect();
+            self.send_write(name, Statement::new(self.insert_sql(table, &versions)));
+            self.note("history", "many dead versions");
+        }
         self.maybe_flush(table);
         self.send_write(name, Statement::new(format!("DELETE FROM {name} WHERE {number} BETWEEN {from} AND {to}")));
         self.maybe_flush(table);
