@@ -29,7 +29,7 @@ pub struct Options {
     pub log_segments: u64,
     /// Size of a node's cache of recent log entries.
     pub log_cache_bytes: u64,
-    /// Size of a node's cache of decoded SST rows, which serves reads by key. 0 disables the cache.
+    /// Size of a node's cache of decoded SST rows, which serves reads by key and scans of overlapping files. 0 disables the cache.
     pub block_cache_bytes: u64,
     /// A region flushes when its memtable reaches this many row versions.
     pub memtable_rows: u64,

@@ -1,7 +1,7 @@
 //! Pages of columns: what a query gets, which needs neither the keys of the rows nor their versions.
 //!
 //! Where a file has a stretch of rows for itself, of which each comes out as it is, only the columns are decoded
-//! ([`Stretch`]). What is between such stretches is [merged](Merge).
+//! ([`Stretch`]). What is between such stretches is [merged](Merge), or [replayed](replay) from an earlier merge.
 //!
 //! Files of different times mostly have keys of the same hosts, say, and so none would have a stretch for itself. A reader that
 //! does not mind the [order](ReadOrder) gets the rows in slices of time, each of which has few files.
@@ -14,13 +14,16 @@ use super::memtable::Memtable;
 use super::merge::{Limit, Merge, Page};
 use super::rows::{Rows, cell_bytes};
 use super::scan::{Plan, Scan};
-use super::sst::{Block, Sst, Stretch};
+use super::sst::{Block, Sst, Stretch, replay};
 use super::version::Version;
 use crate::error::Result;
 use crate::types::{Condition, Key, Position, Predicate, ReadOrder, Sequence, Value};
 
 /// Blocks that a stretch has at least, unless its file ends with it: to end one costs the other sources a new beginning.
 const LEAST_BLOCKS: usize = 4;
+
+/// Batches that overlapping files must fill, and a page must have room for, before the order of their merge is worth recording.
+const REPLAY_BATCHES: usize = 4;
 
 /// Some rows, and where to go on.
 #[derive(Debug, Default)]
@@ -144,10 +147,12 @@ impl Version {
             };
             below.iter().for_each(|key| plan.end_before(key));
             let memtables: Vec<_> = self.memtables().filter(|one| plan.can_be_in(one.times())).cloned().collect();
-            let merge = Merge::new(plan, memtables, self.ssts.values().cloned());
-            let merged = merge.rest_of_page(paper.left, paper.page.next.take()).await?;
-            let is_through = merged.next.is_none();
-            paper.add(merged);
+            if !self.replay_files(paper, &rest, &plan, &memtables).await? {
+                let merge = Merge::new(plan, memtables, self.ssts.values().cloned());
+                let merged = merge.rest_of_page(paper.left, paper.page.next.take()).await?;
+                paper.add(merged);
+            }
+            let is_through = paper.page.next.is_none();
             let Some(key) = below.filter(|_| is_through) else { return Ok(()) };
             paper.page.next = Some(Position { key, sequence: Sequence(u64::MAX) });
             if !paper.has_room(limit) {
@@ -155,6 +160,42 @@ impl Version {
             }
             rest.after = paper.page.next.clone();
         }
+    }
+
+    /// Adds what the merge for `plan` would add to the page, without a merge. False: nothing was added, and the merge is needed.
+    async fn replay_files(
+        &self,
+        paper: &mut Paper,
+        scan: &Scan,
+        plan: &Plan,
+        memtables: &[Arc<Memtable>],
+    ) -> Result<bool> {
+        let (most, least) = (paper.left.rows.min(paper.left.taken), plan.batch_rows.saturating_mul(REPLAY_BATCHES));
+        let ssts: Vec<&Arc<Sst>> = self.ssts.values().filter(|sst| sst.is_wanted(plan)).collect();
+        let is_in_range =
+            |memtable: &Arc<Memtable>| memtable.keys().is_some_and(|(first, last)| plan.range.meets(&first, &last));
+        // Each file counts at least one block, however narrow the range is.
+        let beyond_a_block = |sst: &&Arc<Sst>| sst.rows_in(&plan.range).saturating_sub(sst.block_rows());
+        if ssts.len() < 2
+            || most < least
+            || ssts.iter().map(beyond_a_block).sum::<usize>() < least
+            || memtables.iter().any(is_in_range)
+        {
+            return Ok(false);
+        }
+        let mut without_keys = Plan::without_keys(scan, &self.rules, plan.batch_rows)?;
+        without_keys.range = plan.range.clone();
+        let Some(replayed) = replay(&ssts, &without_keys, most, paper.left.bytes).await? else { return Ok(false) };
+        let (rows, bytes) =
+            (replayed.batches.iter().map(RecordBatch::num_rows).sum(), replayed.batches.iter().map(cell_bytes).sum());
+        if bytes > paper.left.bytes {
+            return Ok(false);
+        }
+        paper.take(rows, bytes, replayed.taken);
+        paper.page.next = replayed.next.map(|key| Position { key, sequence: Sequence(u64::MAX) });
+        paper.page.rows += rows;
+        paper.page.batches.extend(replayed.batches);
+        Ok(true)
     }
 
     /// Whether no source has anything for `plan`, so that nobody needs to ask for an empty page.

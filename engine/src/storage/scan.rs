@@ -309,6 +309,14 @@ impl Plan {
     /// Of rows that are visible as they are, `read` (the read columns), those that satisfy all conditions, with the columns that are
     /// asked for.
     pub(crate) fn shown(&self, read: &RecordBatch) -> Result<RecordBatch, ArrowError> {
+        match self.with_mask(read)? {
+            (returned, Some(mask)) => filter_record_batch(&returned, &mask.into()),
+            (returned, None) => Ok(returned),
+        }
+    }
+
+    /// The columns that are asked for of all rows of `read`, and which rows satisfy all conditions. None: all do.
+    pub(crate) fn with_mask(&self, read: &RecordBatch) -> Result<(RecordBatch, Option<BooleanBuffer>), ArrowError> {
         let gathered = read.project(&self.gathered)?;
         let on_keys = mask(&self.key_filters, read)?;
         let on_fields = mask(&self.field_filters, &gathered)?;
@@ -316,11 +324,7 @@ impl Plan {
             (Some(a), Some(b)) => Some(&a & &b),
             (a, b) => a.or(b),
         };
-        let returned = gathered.project(&self.returned)?;
-        match all {
-            Some(mask) => filter_record_batch(&returned, &mask.into()),
-            None => Ok(returned),
-        }
+        Ok((gathered.project(&self.returned)?, all))
     }
 
     /// Whether all of `rows`, which no other source has versions of, come out of the merge as they are.

@@ -1,6 +1,7 @@
 //! Memtables, files and their merge against the simplest model: a map from key to versions.
 
 mod modes;
+mod overlap;
 mod schemas;
 mod scripts;
 

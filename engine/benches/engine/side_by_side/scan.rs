@@ -31,17 +31,29 @@ pub fn run() {
     }
     // The same carriers fly in each month: the keys of all files lie among each other.
     let months = date_part(&year["sched_dep"], DatePart::Month).unwrap();
-    in_files(&year, partition(&[months]).unwrap().ranges(), "a file for each month");
+    in_files(
+        &year,
+        partition(&[months]).unwrap().ranges(),
+        Options::default().block_cache_bytes,
+        "a file for each month",
+    );
     // Several flights leave in one minute: for all that is known of two such files, they have versions of one row.
     let rows = year.num_rows();
     let twelfths = (0..12).map(|at| at * rows / 12..(at + 1) * rows / 12);
-    in_files(&year, twelfths.collect(), "twelve files whose times overlap");
+    in_files(
+        &year,
+        twelfths.clone().collect(),
+        Options::default().block_cache_bytes,
+        "twelve files whose times overlap",
+    );
+    // Without the cache each scan merges the keys, as the first one after a flush or a compaction does.
+    in_files(&year, twelfths.collect(), 0, "the same files, without a cache");
 }
 
 /// Each of these parts of the year is flushed to a file, and none is compacted.
-fn in_files(year: &RecordBatch, parts: Vec<Range<usize>>, what: &str) {
+fn in_files(year: &RecordBatch, parts: Vec<Range<usize>>, block_cache_bytes: u64, what: &str) {
     let apart = Options { compaction_active_runs: 100, compaction_inactive_runs: 100, ..one_file() };
-    let one = One::start(Options { compaction_small_files: 100, ..apart }, Events::of(NODE));
+    let one = One::start(Options { compaction_small_files: 100, block_cache_bytes, ..apart }, Events::of(NODE));
     one.sql(&flights::create("flights", 1));
     for part in &parts {
         one.load("flights", &year.slice(part.start, part.len()));

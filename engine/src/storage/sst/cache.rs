@@ -4,6 +4,8 @@
 //! A node has one cache for all its files. Only reads of certain keys and of few blocks use it: whoever reads a table from one end
 //! to the other would push out what others need, and find nothing himself.
 //!
+//! A sixteenth of the cache keeps the [order](super::overlap) in which overlapping files merge.
+//!
 //! Blocks of a file that is gone stay until others need their room.
 
 use std::fmt;
@@ -14,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
+use super::overlap::{MergeOrder, OrderId};
 use crate::storage::rows::Rows;
 use crate::types::Key;
 
@@ -27,6 +30,7 @@ const SHARDS: usize = 8;
 pub struct BlockCache {
     // The hasher has no seed, for the same reason.
     blocks: Cache<BlockId, Arc<Rows>, Bytes, BuildHasherDefault<DefaultHasher>>,
+    orders: Cache<OrderId, Arc<MergeOrder>, Bytes, BuildHasherDefault<DefaultHasher>>,
     /// How many files were opened.
     files: AtomicU64,
 }
@@ -53,17 +57,27 @@ impl Weighter<BlockId, Arc<Rows>> for Bytes {
     }
 }
 
+impl Weighter<OrderId, Arc<MergeOrder>> for Bytes {
+    fn weight(&self, id: &OrderId, order: &Arc<MergeOrder>) -> u64 {
+        (id.bytes() + order.bytes()) as u64
+    }
+}
+
 impl BlockCache {
     /// A cache for so many bytes of decoded rows; 0: it keeps nothing.
     pub fn new(bytes: u64) -> Arc<BlockCache> {
-        let options = OptionsBuilder::new()
-            .weight_capacity(bytes)
-            .estimated_items_capacity((bytes / BLOCK_BYTES) as usize)
-            .shards(SHARDS)
-            .build()
-            .expect("both capacities are given");
-        let blocks = Cache::with_options(options, Bytes, BuildHasherDefault::default(), DefaultLifecycle::default());
-        Arc::new(BlockCache { blocks, files: AtomicU64::default() })
+        let options = |bytes: u64, shards: usize| {
+            OptionsBuilder::new()
+                .weight_capacity(bytes)
+                .estimated_items_capacity((bytes / BLOCK_BYTES) as usize)
+                .shards(shards)
+                .build()
+                .expect("both capacities are given")
+        };
+        let (of_blocks, of_orders) = (options(bytes - bytes / 16, SHARDS), options(bytes / 16, 1));
+        let blocks = Cache::with_options(of_blocks, Bytes, BuildHasherDefault::default(), DefaultLifecycle::default());
+        let orders = Cache::with_options(of_orders, Bytes, BuildHasherDefault::default(), DefaultLifecycle::default());
+        Arc::new(BlockCache { blocks, orders, files: AtomicU64::default() })
     }
 
     /// A number that no other file has here.
@@ -77,6 +91,14 @@ impl BlockCache {
 
     pub(super) fn put(&self, id: BlockId, rows: Arc<Rows>) {
         self.blocks.insert(id, rows);
+    }
+
+    pub(super) fn order(&self, id: &OrderId) -> Option<Arc<MergeOrder>> {
+        self.orders.get(id)
+    }
+
+    pub(super) fn put_order(&self, id: OrderId, order: Arc<MergeOrder>) {
+        self.orders.insert(id, order);
     }
 }
 

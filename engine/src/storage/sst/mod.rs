@@ -11,11 +11,13 @@
 //! A file does not know its own id or its replica, so that a snapshot sends it as it is.
 
 mod cache;
+mod overlap;
 mod reader;
 mod stretch;
 mod writer;
 
 pub use cache::BlockCache;
+pub(crate) use overlap::replay;
 pub(crate) use reader::SstScan;
 pub use reader::{Sst, verify};
 pub(crate) use stretch::{Block, Stretch};

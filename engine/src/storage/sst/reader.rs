@@ -79,14 +79,14 @@ pub struct Sst {
 
 /// An open file: its footer is in memory, and its bytes stay readable while this lives, whatever happens to its name.
 pub(super) struct Content {
-    path: String,
+    pub(super) path: String,
     file: Arc<dyn File>,
     footer: ArrowReaderMetadata,
     pub(super) index: Index,
     /// Of key columns, by position in the table: one a row group.
     statistics: BTreeMap<usize, Vec<Bounds>>,
     /// The node's, and the number of this file there.
-    cache: (Arc<BlockCache>, u64),
+    pub(super) cache: (Arc<BlockCache>, u64),
 }
 
 impl fmt::Debug for Sst {
@@ -208,7 +208,7 @@ impl Content {
     }
 
     /// The row groups, and the blocks of them, that have rows which `plan` may want.
-    fn spans(&self, plan: &Plan) -> Vec<Span> {
+    pub(super) fn spans(&self, plan: &Plan) -> Vec<Span> {
         let mut spans = Vec::new();
         // All of it stood on the pages before.
         let is_passed = |group: &Group| {
@@ -237,7 +237,7 @@ impl Content {
     }
 
     /// The columns at `columns`, then sequence and op.
-    fn with_versions(&self, columns: &[usize]) -> Vec<usize> {
+    pub(super) fn with_versions(&self, columns: &[usize]) -> Vec<usize> {
         let width = self.index.schema.columns().len();
         columns.iter().copied().chain([width, width + 1]).collect()
     }
@@ -245,12 +245,16 @@ impl Content {
     /// How many rows to decode at once where `wanted` are asked for: whole blocks, for to decode one row by row takes a hundred times
     /// as long; and no more than memory is meant for.
     pub(super) fn batch_rows(&self, wanted: usize) -> usize {
-        let groups = self.footer.metadata().row_groups().iter();
-        // Where the widest rows are: no array has more than 2 GiB.
-        let width = groups.map(|group| group.total_byte_size() / group.num_rows().max(1)).max().unwrap_or(0) as usize;
         let block = self.index.block_rows as usize;
-        let most = BATCH_BYTES / width.max(1);
+        // No array has more than 2 GiB.
+        let most = BATCH_BYTES / self.row_bytes().max(1);
         (wanted.min(most) / block).max(1) * block
+    }
+
+    /// The bytes of a row before compression, in the row group with the widest rows.
+    pub(super) fn row_bytes(&self) -> usize {
+        let groups = self.footer.metadata().row_groups().iter();
+        groups.map(|group| group.total_byte_size() / group.num_rows().max(1)).max().unwrap_or(0) as usize
     }
 
     /// A decoder of the file's columns at `columns` (ascending), of the rows in `spans`.
@@ -351,7 +355,7 @@ impl Content {
     }
 
     /// The rows of `batch`, which has the columns at `columns` of the file and their versions, as `schema` has them.
-    fn with_keys(&self, batch: &RecordBatch, columns: &[usize], schema: &SchemaRef) -> Result<Rows> {
+    pub(super) fn with_keys(&self, batch: &RecordBatch, columns: &[usize], schema: &SchemaRef) -> Result<Rows> {
         let (sequences, ops) = self.versions(batch)?;
         let place = |at: &usize| columns.binary_search(at).expect("the key columns are read");
         let keys = encode_keys(batch, &self.index.schema.key().iter().map(place).collect::<Vec<_>>());
@@ -375,7 +379,7 @@ impl Content {
 }
 
 /// Consecutive blocks of a row group.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Span {
     pub(super) group: usize,
     pub(super) blocks: Range<usize>,

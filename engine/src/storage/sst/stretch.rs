@@ -73,6 +73,11 @@ impl Sst {
         content.index.groups.iter().map(blocks).sum::<usize>() * content.index.block_rows as usize
     }
 
+    /// The rows of a whole block.
+    pub(crate) fn block_rows(&self) -> usize {
+        self.content().map_or(0, |content| content.index.block_rows as usize)
+    }
+
     /// Whether it may have a row with a key from `first` to `last`, both included.
     pub(crate) fn may_have(&self, first: &Key, last: &Key) -> bool {
         let Ok(content) = self.content() else { return true };

@@ -44,7 +44,7 @@ fn steps(mode: MergeMode) -> impl Strategy<Value = Vec<Step>> {
     )
 }
 
-fn modes() -> impl Strategy<Value = (MergeMode, Sequence, Vec<Step>)> {
+pub(super) fn modes() -> impl Strategy<Value = (MergeMode, Sequence, Vec<Step>)> {
     let mode = prop_oneof![Just(MergeMode::LastRow), Just(MergeMode::LastNonNull), Just(MergeMode::Append)];
     (mode, 0..6_u64).prop_flat_map(|(mode, after)| (Just(mode), Just(Sequence(after)), steps(mode)))
 }
@@ -189,7 +189,7 @@ pub(super) fn build(
     (version, history, last)
 }
 
-fn whole_rows(version: &Version, upto: Sequence) -> Scan {
+pub(super) fn whole_rows(version: &Version, upto: Sequence) -> Scan {
     let columns = version.schema().columns().iter().map(|column| column.name.clone()).collect();
     Scan { columns, upto, ..Scan::default() }
 }
