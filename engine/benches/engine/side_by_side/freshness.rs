@@ -2,6 +2,9 @@
 //!
 //! First as many rows as the node can take with their views: the plateau. Then writes that come at a fixed rate, whatever becomes of
 //! those before them, at 10 % and at 80 % of it.
+//!
+//! The plateau is measured for as long as each rate, so that it includes flushes and compactions. A short burst has neither, and gives
+//! a rate that the node cannot keep up.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -22,6 +25,8 @@ use crate::one::{NODE, One};
 const BATCH: usize = 100;
 /// Batches under way while the plateau is measured.
 const WRITERS: usize = 8;
+/// Batches from which the number for the plateau is estimated.
+const BURST: usize = 400;
 /// How long writes come at each rate.
 const LASTS: Duration = Duration::from_secs(8);
 
@@ -45,8 +50,10 @@ pub fn run() {
     let (feeder, views) = fed(&one);
     let mut source =
         Source { january: January::read(), version: one.table("fed").schema.version, months: 0, left: Vec::new() };
-    plateau(&one, &mut source, feeder, &views);
-    let plateau = plateau(&one, &mut source, feeder, &views);
+    plateau(&one, &mut source, feeder, &views, BURST);
+    let burst = plateau(&one, &mut source, feeder, &views, BURST);
+    say(format_args!("  a burst of {BURST} batches: {burst:.0} rows/s"));
+    let plateau = plateau(&one, &mut source, feeder, &views, (burst * LASTS.as_secs_f64()) as usize / BATCH);
     say(format_args!(
         "  plateau, in batches of {BATCH} rows, {WRITERS} at a time: {plateau:.0} rows/s written and in all three views"
     ));
@@ -103,12 +110,12 @@ impl Source {
 }
 
 /// Rows a second that the node can take with the views.
-fn plateau(one: &One, source: &mut Source, feeder: RegionId, views: &[RegionId]) -> f64 {
-    let writes = source.take(400);
+fn plateau(one: &One, source: &mut Source, feeder: RegionId, views: &[RegionId], batches: usize) -> f64 {
+    let writes = source.take(batches);
     let begun = Instant::now();
     one.wait(async {
         let mut writing = Vec::new();
-        for share in writes.chunks(writes.len() / WRITERS) {
+        for share in writes.chunks(writes.len().div_ceil(WRITERS)) {
             let (node, share) = (one.node.clone(), share.to_vec());
             writing.push(tokio::spawn(async move {
                 for write in share {

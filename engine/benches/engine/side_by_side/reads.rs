@@ -19,9 +19,9 @@ use crate::one::{NODE, One, WITHIN, one_file};
 /// In the table.
 const ROWS: usize = 200_000;
 /// Rows that are read by their keys in a turn of ours.
-const KEYS: usize = 200;
+const KEYS: usize = 1_000;
 /// The same of fjall, which needs more of them for a time that can be measured.
-const MORE_KEYS: usize = 100 * KEYS;
+const MORE_KEYS: usize = 20 * KEYS;
 
 pub fn point() {
     let both = Both::load();
@@ -35,7 +35,7 @@ pub fn point() {
         }
         rate(MORE_KEYS, begun.elapsed())
     };
-    let ours = || {
+    let mut request = || {
         let begun = Instant::now();
         for _ in 0..KEYS {
             let id = ids.draw();
@@ -44,8 +44,8 @@ pub fn point() {
         }
         rate(KEYS, begun.elapsed())
     };
-    Turns::of(ours, &mut theirs).print("rows", "request for a row", "fjall: get", None);
-    let ours = || {
+    Turns::of(&mut request, &mut theirs).print("rows", "request for a row", "fjall: get", None);
+    let mut select = || {
         let begun = Instant::now();
         for _ in 0..KEYS {
             let id = other_ids.draw();
@@ -54,7 +54,8 @@ pub fn point() {
         }
         rate(KEYS, begun.elapsed())
     };
-    Turns::of(ours, theirs).print("rows", "SELECT of a row", "fjall: get", None);
+    Turns::of(&mut select, theirs).print("rows", "SELECT of a row", "fjall: get", None);
+    Turns::of(select, request).print("rows", "SELECT of a row", "request for a row", Some(0.5));
 }
 
 pub fn ordered() {
