@@ -3,6 +3,8 @@
 //! Each leg's reader publishes the sequence that all its destinations have. At intervals, one entry records it for all
 //! legs that made progress. The entry is repeated now and then for an idle table. The age of retained versions counts
 //! from that entry, and not from a last write that may be weeks old.
+//!
+//! `FLUSH` waits for these entries, so progress that it waits for is logged at once.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -46,10 +48,13 @@ impl Reader<'_> {
                 }
                 () = again => true,
             };
-            if !again {
-                // Wait, so that one entry covers the progress of several legs.
-                sleep(Duration::from_millis(options.fill_advance_ms)).await;
-            }
+            let is_awaited = !again
+                && tokio::select! {
+                    biased;
+                    // Wait, so that one entry covers the progress of several legs.
+                    () = sleep(Duration::from_millis(options.fill_advance_ms)) => false,
+                    () = self.awaited_progress() => true,
+                };
             let legs = self.region.unlogged(&self.reached.borrow(), again);
             if legs.is_empty() {
                 continue;
@@ -57,6 +62,28 @@ impl Reader<'_> {
             let command = Command::Advance { legs, at: self.context.clock.now() };
             if let Err(err) = self.group.propose(command.encode()).await {
                 tracing::debug!(region = %self.region.region(), %err, "cannot log the progress of views");
+                if is_awaited {
+                    sleep(Duration::from_millis(options.retry_min_ms)).await;
+                }
+            }
+        }
+    }
+
+    /// Resolves when a leg that a FLUSH waits for has progress that the log lacks.
+    async fn awaited_progress(&self) {
+        let (mut awaited, mut reached) = (self.region.watch_awaited(), self.reached.subscribe());
+        loop {
+            let upto = *awaited.borrow_and_update();
+            let is_behind = |id: &LegId| self.region.leg(*id).is_some_and(|leg| leg.done < Some(upto));
+            let unlogged = self.region.unlogged(&reached.borrow_and_update(), false);
+            if upto > Sequence(0) && unlogged.keys().any(is_behind) {
+                return;
+            }
+            // Both senders outlive this call.
+            tokio::select! {
+                biased;
+                _ = awaited.changed() => {}
+                _ = reached.changed(), if upto > Sequence(0) => {}
             }
         }
     }

@@ -75,7 +75,7 @@ use crate::frontend::Frontend;
 use crate::options::Options;
 use crate::raft::Group;
 use crate::region::Region;
-use crate::types::TableId;
+use crate::types::{Sequence, TableId};
 
 /// What a fill needs from its node.
 #[derive(Clone, Copy)]
@@ -112,5 +112,23 @@ pub async fn until_level(group: &Group, region: &Region, view: TableId, within: 
         biased;
         () = group.deposed() => {}
         _ = timeout(within, level) => {}
+    }
+}
+
+/// Waits until the log of `region` says that `view` has its changes up to `upto`, or that a leg which lacks them has
+/// failed. Also returns after `within`, and when the replica no longer leads.
+pub async fn until_caught_up(group: &Group, region: &Region, view: TableId, upto: Sequence, within: Duration) {
+    let mut changes = region.watch_legs();
+    region.set_awaited(upto);
+    let is_moving = || {
+        let mut legs = region.leg_status();
+        legs.retain(|leg| leg.leg.view == view && leg.done < Some(upto));
+        !legs.is_empty() && legs.iter().all(|leg| leg.failed.is_none())
+    };
+    let caught_up = async { while is_moving() && changes.changed().await.is_ok() {} };
+    tokio::select! {
+        biased;
+        () = group.deposed() => {}
+        _ = timeout(within, caught_up) => {}
     }
 }

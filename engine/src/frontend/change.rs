@@ -212,8 +212,8 @@ impl super::Frontend {
                 let mut set: Vec<New> = Vec::with_capacity(table.schema.columns().len());
                 let keeps = table.schema.options().merge_mode == MergeMode::LastNonNull;
                 for (name, _) in assignments {
-                    let Some((at, _)) = table.schema.column(name) else {
-                        let known = suggest(name, table.schema.columns().iter().map(|column| column.name.as_str()));
+                    let Some((at, _)) = table.schema.visible_column(name) else {
+                        let known = suggest(name, table.schema.visible_columns().map(|column| column.name.as_str()));
                         let message = format!("table {} has no column {name:?}{known}", table.name);
                         return Err(Error::invalid(Invalid::UnknownColumn, message));
                     };

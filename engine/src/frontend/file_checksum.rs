@@ -16,8 +16,9 @@ use arrow::util::display::{ArrayFormatter, FormatOptions};
 use crc32fast::Hasher;
 
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::load::Piece;
 use crate::protocol::region::FileName;
-use crate::types::{try_encode_batch, with_one_nan};
+use crate::types::{TableId, try_encode_batch, with_one_nan};
 
 /// Rows that are converted and hashed at a time.
 const ROWS: usize = 1_024;
@@ -31,6 +32,8 @@ pub(super) struct IngestedFile {
     checksum: u32,
     /// The checksum that store format 1 has for it.
     format_1_checksum: u32,
+    /// Of a file in pieces: the piece, and the table that got the earlier ones.
+    pub piece: Option<(Piece, TableId)>,
 }
 
 impl IngestedFile {
@@ -40,37 +43,77 @@ impl IngestedFile {
             Error::invalid(Invalid::WrongType, format!("file {name:?} has a column of an unsupported type: {err}"))
         };
         let format_1_checksum = crc32fast::hash(&try_encode_batch(format_1_rows).map_err(|err| refused(&err))?);
-        let checksum = checksum(rows).map_err(|err| refused(&err))?;
-        Ok(IngestedFile { name: name.to_string(), checksum, format_1_checksum })
+        let mut checksum = Checksum::of_columns(rows.schema_ref().fields().iter().map(|field| field.name().as_str()));
+        checksum.add(rows).map_err(|err| refused(&err))?;
+        Ok(IngestedFile { name: name.to_string(), checksum: checksum.finish(), format_1_checksum, piece: None })
+    }
+
+    /// A piece of a file for `table`.
+    pub fn piece(piece: Piece, table: TableId) -> IngestedFile {
+        let (name, checksum) = (piece.name.clone(), piece.checksum);
+        IngestedFile { name, checksum, format_1_checksum: checksum, piece: Some((piece, table)) }
     }
 
     /// How a write names it.
     pub fn named(&self) -> FileName {
-        FileName { name: self.name.clone(), checksum: self.checksum }
+        match &self.piece {
+            Some((piece, _)) => piece.file_name(),
+            None => FileName { name: self.name.clone(), checksum: self.checksum },
+        }
     }
 
-    /// How a write of format 1 named it.
-    pub fn named_in_format_1(&self) -> FileName {
-        FileName { name: self.name.clone(), checksum: self.format_1_checksum }
+    /// How a write of format 1 named it. That format had no pieces.
+    pub fn named_in_format_1(&self) -> Option<FileName> {
+        self.piece.is_none().then(|| FileName { name: self.name.clone(), checksum: self.format_1_checksum })
+    }
+
+    /// The ids of its `rows` rows in a table without a key.
+    pub fn row_ids(&self, rows: usize) -> Result<ArrayRef> {
+        let first = self.piece.as_ref().map_or(0, |(piece, _)| piece.rows.start);
+        super::row_id::of_file(&self.name, self.checksum, first, rows)
     }
 }
 
-fn checksum(rows: &RecordBatch) -> Result<u32, ArrowError> {
-    let mut columns: Vec<_> = rows.schema_ref().fields().iter().map(|field| field.name()).zip(rows.columns()).collect();
-    columns.sort_by_key(|(name, _)| *name);
-    let mut hasher = Hasher::new();
-    hasher.update(&(rows.num_rows() as u64).to_le_bytes());
-    for (name, cells) in columns {
-        let mut bytes = Vec::new();
-        put(&mut bytes, b'c', Some(name));
-        for start in (0..cells.len()).step_by(ROWS) {
-            put_cells(&mut bytes, &cells.slice(start, ROWS.min(cells.len() - start)))?;
+/// Computes the checksum of a file batch by batch. The result does not depend on where the batches end.
+pub(super) struct Checksum {
+    columns: Vec<(String, Hasher)>,
+    rows: u64,
+}
+
+impl Checksum {
+    /// For batches with columns of these names, in this order.
+    pub fn of_columns<'a>(names: impl IntoIterator<Item = &'a str>) -> Checksum {
+        let column = |name: &str| {
+            let (mut bytes, mut hasher) = (Vec::new(), Hasher::new());
+            put(&mut bytes, b'c', Some(name));
             hasher.update(&bytes);
-            bytes.clear();
-        }
-        hasher.update(&bytes);
+            (name.to_string(), hasher)
+        };
+        Checksum { columns: names.into_iter().map(column).collect(), rows: 0 }
     }
-    Ok(hasher.finalize())
+
+    /// Adds the next rows, which have no dictionary.
+    pub fn add(&mut self, rows: &RecordBatch) -> Result<(), ArrowError> {
+        let mut bytes = Vec::new();
+        for ((_, hasher), cells) in self.columns.iter_mut().zip(rows.columns()) {
+            for start in (0..cells.len()).step_by(ROWS) {
+                put_cells(&mut bytes, &cells.slice(start, ROWS.min(cells.len() - start)))?;
+                hasher.update(&bytes);
+                bytes.clear();
+            }
+        }
+        self.rows += rows.num_rows() as u64;
+        Ok(())
+    }
+
+    /// The checksum of all rows.
+    pub fn finish(mut self) -> u32 {
+        self.columns.sort_by(|(one, _), (other, _)| one.cmp(other));
+        let mut hasher = Hasher::new();
+        hasher.update(&self.rows.to_le_bytes());
+        self.columns.iter().for_each(|(_, column)| hasher.combine(column));
+        hasher.finalize()
+    }
 }
 
 /// Appends a zero for NULL; for a value its kind, its length and its bytes.

@@ -12,13 +12,14 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use super::deadline::Deadline;
 use super::file_checksum::IngestedFile;
 use super::parquet_file::parquet_reader;
+use super::row_id;
 use super::session::Session;
 use super::view::refuse_view;
-use super::write::{Images, Written};
+use super::write::{Images, Written, another_table};
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::{Evaluator, Insert, Source, invalid, suggest, to_column};
-use crate::types::{Column, Op};
+use crate::types::{Column, Op, ROW_ID};
 
 impl Session {
     /// Inserts (or replaces) the rows of `batch`, within the time that the options give; says how many.
@@ -46,7 +47,7 @@ impl Session {
         self.ingest(table, file, &batch, &batch, within).await
     }
 
-    /// The same for the content of a Parquet file.
+    /// The same for the content of a Parquet file. [`ingest::Loader`](super::ingest::Loader) takes files of any size.
     pub async fn ingest_parquet(&self, table: &str, file: &str, content: Bytes, within: Duration) -> Result<u64> {
         let most = self.frontend().options().query_memory_bytes;
         let rows = read_rows(file, parquet_reader(content.clone()), most)?;
@@ -66,12 +67,7 @@ impl Session {
         format_1_rows: &RecordBatch,
         within: Duration,
     ) -> Result<u64> {
-        if file.is_empty() {
-            return Err(Error::invalid(
-                Invalid::Request,
-                "a file to ingest needs a name, which identifies it for deduplication",
-            ));
-        }
+        check_file_name(file)?;
         let batch = without_dictionaries(rows)?;
         // Of the rows as they are given: defaults may differ from time to time.
         let file = IngestedFile::new(file, &batch, &without_dictionaries(format_1_rows)?)?;
@@ -79,7 +75,7 @@ impl Session {
         self.again_if_changed(deadline, || self.insert_batch(table, &batch, Some(&file), deadline)).await
     }
 
-    async fn insert_batch(
+    pub(super) async fn insert_batch(
         &self,
         table: &str,
         batch: &RecordBatch,
@@ -88,6 +84,9 @@ impl Session {
     ) -> Result<u64> {
         let table = self.frontend().routes().table(table, deadline).await?;
         refuse_view(&table, "INSERT INTO")?;
+        if file.and_then(|file| file.piece.as_ref()).is_some_and(|(_, id)| *id != table.id) {
+            return Err(another_table(&table.name));
+        }
         let names: Vec<String> = batch.schema().fields().iter().map(|field| field.name().clone()).collect();
         let positions = positions(&names, &table)?;
         let mut given = vec![None; table.schema.columns().len()];
@@ -96,7 +95,9 @@ impl Session {
         }
         // The region remembers the file, so a row has to find the same one each time; a default may be another one then.
         let places = table.partition.columns();
-        let is_open = |(column, cells): (&Column, &Option<ArrayRef>)| cells.is_none() && places.contains(&column.name);
+        let is_open = |(column, cells): (&Column, &Option<ArrayRef>)| {
+            cells.is_none() && places.contains(&column.name) && column.name != ROW_ID
+        };
         let open = table.schema.columns().iter().zip(&given).position(|(column, cells)| is_open((column, cells)));
         if let Some(at) = open.filter(|_| file.is_some() && table.regions.len() > 1) {
             let message = format!(
@@ -114,7 +115,7 @@ impl Session {
     pub(super) async fn insert_statement(&self, insert: &Insert, deadline: Deadline) -> Result<u64> {
         let table = self.frontend().routes().table(&insert.table, deadline).await?;
         refuse_view(&table, "INSERT INTO")?;
-        let all = || table.schema.columns().iter().map(|column| column.name.clone()).collect();
+        let all = || table.schema.visible_columns().map(|column| column.name.clone()).collect();
         let positions = positions(&insert.columns.clone().unwrap_or_else(all), &table)?;
         let columns = table.schema.columns();
         let snapshot = self.frontend().snapshot();
@@ -153,11 +154,37 @@ impl Session {
             return Ok(0);
         }
         let open = self.begin(deadline).await?;
+        let rows = match table.schema.row_id() {
+            None => rows,
+            Some(at) => {
+                let (schema, mut columns, count) = rows.into_parts();
+                columns[at] =
+                    file.map_or_else(|| row_id::of_statement(open.name(), count), |file| file.row_ids(count))?;
+                RecordBatch::try_new(schema, columns).map_err(|err| invalid(err.into()))?
+            }
+        };
         let mut written = Written::default();
         let images = Images { rows, op: Op::Put, expected: None, file: file.cloned() };
         self.frontend().write(&open, table, images, &mut written, deadline).await?;
         Ok(written.rows)
     }
+}
+
+/// Refuses a name that cannot identify a file. NUL separates the parts of a piece's name.
+pub(super) fn check_file_name(name: &str) -> Result<()> {
+    let message = match name {
+        "" => "a file to ingest needs a name, which identifies it for deduplication".to_string(),
+        _ if name.contains('\0') => format!("the file name {name:?} contains a NUL character"),
+        _ => return Ok(()),
+    };
+    Err(Error::invalid(Invalid::Request, message))
+}
+
+/// The checksum that store format 1 has for a Parquet file. None: that format cannot have taken it within `most` bytes.
+pub(super) fn format_1_checksum(file: &str, content: Bytes, most: u64) -> Option<u32> {
+    let rows = read_rows(file, ParquetRecordBatchReaderBuilder::try_new(content), most).ok()?;
+    let rows = without_dictionaries(&rows).ok()?;
+    Some(IngestedFile::new(file, &rows, &rows).ok()?.named_in_format_1()?.checksum)
 }
 
 /// All rows of the Parquet file called `file`, unless they take more than `most` bytes: a short file may have many rows.
@@ -177,7 +204,7 @@ fn read_rows(
         bytes += batch.get_array_memory_size() as u64;
         if bytes > most {
             let message =
-                format!("file {file:?} has more than {most} bytes of rows (query_memory_bytes): ingest it in parts");
+                format!("file {file:?} has more than {most} bytes of rows (query_memory_bytes): use `seedbed ingest`");
             return Err(Error::invalid(Invalid::OutOfRange, message));
         }
         batches.push(batch);
@@ -205,8 +232,8 @@ fn without_dictionaries(batch: &RecordBatch) -> Result<RecordBatch> {
 fn positions(names: &[String], table: &TableDef) -> Result<Vec<usize>> {
     let mut positions = Vec::with_capacity(names.len());
     for name in names {
-        let Some((at, _)) = table.schema.column(name) else {
-            let known = suggest(name, table.schema.columns().iter().map(|column| column.name.as_str()));
+        let Some((at, _)) = table.schema.visible_column(name) else {
+            let known = suggest(name, table.schema.visible_columns().map(|column| column.name.as_str()));
             let message = format!("table {} has no column {name:?}{known}", table.name);
             return Err(Error::invalid(Invalid::UnknownColumn, message));
         };
@@ -234,6 +261,11 @@ fn width(given: usize, columns: usize, table: &TableDef) -> Result<()> {
 fn complete(table: &TableDef, given: Vec<Option<ArrayRef>>, rows: usize, evaluator: &Evaluator) -> Result<RecordBatch> {
     let mut columns = Vec::with_capacity(given.len());
     for (at, (column, cells)) in table.schema.columns().iter().zip(given).enumerate() {
+        if table.schema.row_id() == Some(at) {
+            // Placeholders. The ids are assigned when the statement has a name.
+            columns.push(row_id::consecutive(0, rows));
+            continue;
+        }
         let missing = cells.is_none();
         let cells = match cells {
             Some(cells) => cells,

@@ -24,14 +24,18 @@ mod check;
 mod checksum;
 mod deadline;
 mod file_checksum;
+mod flush;
 mod index;
+pub mod ingest;
 mod insert;
 mod jobs;
+mod lookup;
 mod memory;
 mod parquet_file;
 mod partition;
 mod query;
 mod route;
+mod row_id;
 mod scan;
 #[cfg(test)]
 mod scripts;

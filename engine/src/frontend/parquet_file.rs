@@ -8,23 +8,29 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, FieldRef, Schema, TimeUnit};
 use bytes::Bytes;
-use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use parquet::basic::Type;
 use parquet::column::reader::get_typed_column_reader;
 use parquet::data_type::Int96Type;
 use parquet::errors::Result;
-use parquet::file::reader::{FileReader, SerializedFileReader};
+use parquet::file::reader::{ChunkReader, FileReader, SerializedFileReader};
 
 /// Values of an INT96 column that are examined at a time.
 const RECORDS: usize = 8_192;
 
 /// A reader of the Parquet file `content` that keeps the dates of INT96 timestamps.
 pub fn parquet_reader(content: Bytes) -> Result<ParquetRecordBatchReaderBuilder<Bytes>> {
-    let reader = ParquetRecordBatchReaderBuilder::try_new(content.clone())?;
+    let footer = footer(&content)?;
+    Ok(ParquetRecordBatchReaderBuilder::new_with_metadata(content, footer))
+}
+
+/// The footer of the Parquet file `content`, with types that keep the dates of INT96 timestamps.
+pub(super) fn footer<R: ChunkReader + Clone + 'static>(content: &R) -> Result<ArrowReaderMetadata> {
+    let reader = ArrowReaderMetadata::load(content, ArrowReaderOptions::new())?;
     let mut units = Vec::new();
     for (leaf, column) in reader.parquet_schema().columns().iter().enumerate() {
         let is_int96 = column.physical_type() == Type::INT96;
-        units.push(if is_int96 { finest_unit(&content, leaf)? } else { TimeUnit::Nanosecond });
+        units.push(if is_int96 { finest_unit(content, leaf)? } else { TimeUnit::Nanosecond });
     }
     if units.iter().all(|unit| *unit == TimeUnit::Nanosecond) {
         return Ok(reader);
@@ -32,14 +38,11 @@ pub fn parquet_reader(content: Bytes) -> Result<ParquetRecordBatchReaderBuilder<
     let mut units = units.into_iter();
     let fields: Vec<FieldRef> = reader.schema().fields().iter().map(|field| coarsened(field, &mut units)).collect();
     let schema = Schema::new_with_metadata(fields, reader.schema().metadata().clone());
-    ParquetRecordBatchReaderBuilder::try_new_with_options(
-        content,
-        ArrowReaderOptions::new().with_schema(Arc::new(schema)),
-    )
+    ArrowReaderMetadata::try_new(reader.metadata().clone(), ArrowReaderOptions::new().with_schema(Arc::new(schema)))
 }
 
 /// The finest unit in which each value of the INT96 column `leaf` fits 64 bits. Seconds always do.
-fn finest_unit(content: &Bytes, leaf: usize) -> Result<TimeUnit> {
+fn finest_unit<R: ChunkReader + Clone + 'static>(content: &R, leaf: usize) -> Result<TimeUnit> {
     let file = SerializedFileReader::new(content.clone())?;
     let (mut least, mut greatest) = (0, 0);
     for group in 0..file.num_row_groups() {

@@ -9,7 +9,7 @@ use arrow::array::{Array, ArrayRef, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Field, Schema as ArrowSchema, SchemaRef};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
-use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use datafusion::physical_plan::displayable;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::sql::sqlparser::ast;
@@ -24,6 +24,7 @@ use super::write::another_table;
 use super::{Frontend, Output};
 use crate::catalog;
 use crate::error::{Error, Invalid, Result};
+use crate::options::Options;
 use crate::sql::{Insert, Planner, Source, Statement, TARGET, Tables, explain_view, invalid};
 use crate::view::use_exact_sums;
 
@@ -34,6 +35,45 @@ pub(super) enum Sums {
     Rounded,
     /// Rounds once, as a view does.
     Exact,
+}
+
+/// The rows that a query has returned so far. They count as its memory.
+pub(super) struct Collected<'a> {
+    options: &'a Options,
+    memory: Arc<QueryMemory>,
+    taken: MemoryReservation,
+    batches: Vec<RecordBatch>,
+}
+
+impl Collected<'_> {
+    /// Adds rows, if the query may take their memory.
+    pub fn push(&mut self, batch: RecordBatch) -> Result<()> {
+        self.taken.try_grow(bytes(&batch)).map_err(|err| self.with_limit(err))?;
+        self.batches.push(batch);
+        Ok(())
+    }
+
+    /// All rows.
+    pub fn into_batches(self) -> Vec<RecordBatch> {
+        self.batches
+    }
+
+    /// `err`, with the option that is its cause if the query ran out of memory.
+    fn with_limit(&self, err: DataFusionError) -> Error {
+        let (limit, together) = (self.options.query_memory_bytes, self.options.queries_memory_bytes);
+        match invalid(err) {
+            Error::Invalid { code: Invalid::QueryTooLarge, .. } if self.memory.is_crowded() => {
+                let what = format!(
+                    "the queries on this node have reached their memory limit: queries_memory_bytes = {together}"
+                );
+                Error::Busy { what }
+            }
+            Error::Invalid { code: Invalid::QueryTooLarge, message } => {
+                Error::invalid(Invalid::QueryTooLarge, format!("{message}; query_memory_bytes = {limit}"))
+            }
+            err => err,
+        }
+    }
 }
 
 impl Frontend {
@@ -103,6 +143,11 @@ impl Frontend {
         staleness: Duration,
         deadline: Deadline,
     ) -> Result<(SchemaRef, Vec<RecordBatch>)> {
+        if tables.is_empty()
+            && let Some(result) = self.look_up(query, snapshot, staleness, deadline).await?
+        {
+            return Ok(result);
+        }
         let tables = self.tables(query, tables, snapshot, staleness, deadline).await?;
         let (mut state, budget) = (self.planner().at(snapshot.now()), deadline.budget());
         if sums == Sums::Exact {
@@ -122,31 +167,22 @@ impl Frontend {
 
     /// The rows of `plan`, as long as they fit into what a query may take.
     async fn collect(&self, plan: Arc<dyn ExecutionPlan>) -> Result<Vec<RecordBatch>> {
-        let (limit, together) = (self.options().query_memory_bytes, self.options().queries_memory_bytes);
-        let memory = usize::try_from(limit).unwrap_or(usize::MAX);
-        let memory = Arc::new(QueryMemory::new(memory, self.shared.memory.clone()));
-        let with_limit = |err: DataFusionError| match invalid(err) {
-            Error::Invalid { code: Invalid::QueryTooLarge, .. } if memory.is_crowded() => {
-                let what = format!(
-                    "the queries on this node have reached their memory limit: queries_memory_bytes = {together}"
-                );
-                Error::Busy { what }
-            }
-            Error::Invalid { code: Invalid::QueryTooLarge, message } => {
-                Error::invalid(Invalid::QueryTooLarge, format!("{message}; query_memory_bytes = {limit}"))
-            }
-            err => err,
-        };
-        let task = self.planner().task(memory.clone());
-        let taken = MemoryConsumer::new("result").register(task.memory_pool());
-        let mut rows = execute_stream(plan, task).map_err(with_limit)?;
-        let mut batches = Vec::new();
+        let mut result = self.result();
+        let task = self.planner().task(result.memory.clone());
+        let mut rows = execute_stream(plan, task).map_err(|err| result.with_limit(err))?;
         while let Some(batch) = rows.next().await {
-            let batch = batch.map_err(with_limit)?;
-            taken.try_grow(bytes(&batch)).map_err(with_limit)?;
-            batches.push(batch);
+            result.push(batch.map_err(|err| result.with_limit(err))?)?;
         }
-        Ok(batches)
+        Ok(result.into_batches())
+    }
+
+    /// An empty result, with the memory of a new query.
+    pub(super) fn result(&self) -> Collected<'_> {
+        let options = self.options();
+        let memory = usize::try_from(options.query_memory_bytes).unwrap_or(usize::MAX);
+        let memory = Arc::new(QueryMemory::new(memory, self.shared.memory.clone()));
+        let taken = MemoryConsumer::new("result").register(&(memory.clone() as Arc<dyn MemoryPool>));
+        Collected { options, memory, taken, batches: Vec::new() }
     }
 
     /// The tables that `query` names, added to `tables`.
@@ -254,11 +290,8 @@ fn bytes(batch: &RecordBatch) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use datafusion::execution::memory_pool::MemoryPool;
-
     use super::super::testing::Cluster;
     use super::*;
-    use crate::options::Options;
 
     async fn rows(session: &super::super::Session, sql: &str) -> Result<usize> {
         match session.execute(sql).await? {

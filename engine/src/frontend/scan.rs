@@ -29,8 +29,7 @@ use super::index::choose;
 use super::partition::prune;
 use super::route::mismatch;
 use super::snapshot::Snapshot;
-use crate::catalog::columns::{self, is_hidden};
-use crate::catalog::{RegionDef, TableDef};
+use crate::catalog::{RegionDef, TableDef, columns};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::region::{ScanAnswer, ScanRequest};
 use crate::protocol::{Request, Response};
@@ -69,11 +68,23 @@ impl RegionTable {
         staleness: Duration,
         deadline: Deadline,
     ) -> RegionTable {
-        let schema = Arc::new(ArrowSchema::new(fields(&table)));
+        let schema = Arc::new(ArrowSchema::new(table.schema.visible_columns().map(field).collect::<Vec<_>>()));
+        RegionTable::of_columns(frontend, table, schema, snapshot, staleness, deadline)
+    }
+
+    /// The columns of `table` that `schema` has.
+    pub fn of_columns(
+        frontend: Frontend,
+        table: Arc<TableDef>,
+        schema: SchemaRef,
+        snapshot: Arc<Snapshot>,
+        staleness: Duration,
+        deadline: Deadline,
+    ) -> RegionTable {
         RegionTable { frontend, table, schema, keys: None, staleness, snapshot, deadline }
     }
 
-    /// `table` as UPDATE and DELETE read it: with the sequences of its rows; all rows, or those with these keys.
+    /// `table` as UPDATE and DELETE read it: with the ids and sequences of its rows; all rows, or those with these keys.
     pub fn target(
         frontend: Frontend,
         table: Arc<TableDef>,
@@ -81,7 +92,7 @@ impl RegionTable {
         snapshot: Arc<Snapshot>,
         deadline: Deadline,
     ) -> RegionTable {
-        let mut fields = fields(&table);
+        let mut fields: Vec<Field> = table.schema.columns().iter().map(field).collect();
         fields.push(Field::new(SEQUENCE, DataType::UInt64, false));
         let schema = Arc::new(ArrowSchema::new(fields));
         let (keys, staleness) = (keys.map(Arc::new), Duration::ZERO);
@@ -125,10 +136,9 @@ fn among(column: &Column, values: BTreeSet<Value>) -> Vec<Predicate> {
     conditions.into_iter().map(|condition| Predicate { column: column.name.clone(), condition }).collect()
 }
 
-/// The columns with what the table says about NULL, so that the optimizer knows.
-fn fields(table: &TableDef) -> Vec<Field> {
-    let field = |column: &Column| Field::new(&column.name, column.column_type.to_arrow(), column.nullable);
-    table.schema.columns().iter().filter(|column| !is_hidden(&column.name)).map(field).collect()
+/// The column with what the table says about NULL, so that the optimizer knows.
+pub(super) fn field(column: &Column) -> Field {
+    Field::new(&column.name, column.column_type.to_arrow(), column.nullable)
 }
 
 /// Of a view with aggregates the rows that are shown.
@@ -151,10 +161,20 @@ impl RegionTable {
         let mut predicates: Vec<Predicate> =
             filters.iter().filter_map(|filter| self.predicates(filter)).flatten().collect();
         predicates.extend(self.key_predicates().map_err(external)?);
+        Ok(Arc::new(self.clone().into_scan(schema, predicates, limit)))
+    }
+
+    /// Reads the rows that may satisfy `predicates`, without a plan.
+    pub fn read(self, predicates: Vec<Predicate>) -> impl futures::Stream<Item = Result<RecordBatch>> + Send + use<> {
+        let schema = self.schema.clone();
+        batches(Arc::new(self.into_scan(schema, predicates, None)))
+    }
+
+    fn into_scan(self, schema: SchemaRef, mut predicates: Vec<Predicate>, limit: Option<usize>) -> RegionScan {
         predicates.extend(shown(&self.table));
         let regions = prune(&self.table, &predicates);
         regions.iter().for_each(|at| self.snapshot.planned(&self.table.regions[*at]));
-        Ok(Arc::new(RegionScan::new(self.clone(), schema, predicates, regions, limit)))
+        RegionScan::new(self, schema, predicates, regions, limit)
     }
 }
 
@@ -487,41 +507,44 @@ impl ExecutionPlan for RegionScan {
             limit: self.limit,
             properties: self.properties.clone(),
         });
-        // Many regions are asked side by side; the first page of each is in memory until its turn comes.
-        let options = scan.source.frontend.options();
-        let together = options.query_memory_bytes / (options.rpc_frame_bytes / 2).max(1);
-        let together = usize::try_from(together).unwrap_or(usize::MAX).max(1);
-        let some: Vec<Vec<usize>> = scan.regions.chunks(together).map(<[usize]>::to_vec).collect();
-        let first = {
-            let scan = scan.clone();
-            move |some: Vec<usize>| {
-                let scan = scan.clone();
-                async move {
-                    let first = some.iter().map(|at| scan.page(&scan.source.table.regions[*at], None));
-                    let first = try_join_all(first).await?;
-                    Ok::<_, Error>(some.into_iter().zip(first).collect::<Vec<_>>())
-                }
-            }
-        };
-        let pages = futures::stream::iter(some)
-            .then(first)
-            .map_ok(|first| futures::stream::iter(first.into_iter().map(Ok::<_, Error>)))
-            .try_flatten()
-            .map_ok({
-                let scan = scan.clone();
-                move |(at, first)| region_pages(scan.clone(), at, first)
-            })
-            .try_flatten();
-        let batches = pages
-            .and_then({
-                let scan = scan.clone();
-                move |page| std::future::ready(scan.rows(&page))
-            })
-            .map_ok(|batches| futures::stream::iter(batches.into_iter().map(Ok)))
-            .try_flatten()
-            .map_err(external);
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), batches.boxed())))
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema.clone(), batches(scan).map_err(external).boxed())))
     }
+}
+
+/// The rows of all regions of `scan`.
+fn batches(scan: Arc<RegionScan>) -> impl futures::Stream<Item = Result<RecordBatch>> + Send {
+    // Many regions are asked side by side; the first page of each is in memory until its turn comes.
+    let options = scan.source.frontend.options();
+    let together = options.query_memory_bytes / (options.rpc_frame_bytes / 2).max(1);
+    let together = usize::try_from(together).unwrap_or(usize::MAX).max(1);
+    let some: Vec<Vec<usize>> = scan.regions.chunks(together).map(<[usize]>::to_vec).collect();
+    let first = {
+        let scan = scan.clone();
+        move |some: Vec<usize>| {
+            let scan = scan.clone();
+            async move {
+                let first = some.iter().map(|at| scan.page(&scan.source.table.regions[*at], None));
+                let first = try_join_all(first).await?;
+                Ok::<_, Error>(some.into_iter().zip(first).collect::<Vec<_>>())
+            }
+        }
+    };
+    let pages = futures::stream::iter(some)
+        .then(first)
+        .map_ok(|first| futures::stream::iter(first.into_iter().map(Ok::<_, Error>)))
+        .try_flatten()
+        .map_ok({
+            let scan = scan.clone();
+            move |(at, first)| region_pages(scan.clone(), at, first)
+        })
+        .try_flatten();
+    pages
+        .and_then({
+            let scan = scan.clone();
+            move |page| std::future::ready(scan.rows(&page))
+        })
+        .map_ok(|batches| futures::stream::iter(batches.into_iter().map(Ok)))
+        .try_flatten()
 }
 
 /// `first` and the pages behind it.

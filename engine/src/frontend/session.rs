@@ -127,6 +127,7 @@ impl Session {
             Statement::ShowJobs => self.frontend.show_jobs(deadline).await,
             Statement::Job { id, verb } => self.control_job(*id, *verb, deadline).await,
             Statement::WaitFor { what, timeout } => self.wait_for(what, *timeout, deadline).await,
+            Statement::Flush { view, timeout } => self.frontend.flush(view.as_deref(), *timeout, deadline).await,
             Statement::CreateIndex { name, table, columns, if_not_exists } => {
                 self.create_index(name, table, columns, *if_not_exists, deadline).await
             }

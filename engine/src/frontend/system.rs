@@ -20,7 +20,7 @@ use crate::protocol::meta::ProcedureStatus;
 use crate::protocol::region::{PinStatus, ReplicaStatus, SstStatus};
 use crate::sql::partition::show_rule;
 use crate::sql::{invalid, suggest};
-use crate::types::{IndexId, NodeId, RegionId, ReplicaId};
+use crate::types::{IndexId, NodeId, ROW_ID, RegionId, ReplicaId};
 
 const TABLES: [&str; 11] = [
     "tables",
@@ -258,11 +258,13 @@ struct Replica {
 fn tables(tables: &[TableDef]) -> Result<(SchemaRef, RecordBatch)> {
     let name = |table: &TableDef, at: usize| table.schema.columns()[at].name.clone();
     let primary_key = |table: &TableDef| {
-        let names: Vec<String> = table.schema.primary_key().iter().map(|at| name(table, *at)).collect();
+        let own = table.schema.primary_key().iter().filter(|at| Some(**at) != table.schema.row_id());
+        let names: Vec<String> = own.map(|at| name(table, *at)).collect();
         names.join(", ")
     };
     let columns = |table: &TableDef| {
-        let shown = table.schema.columns().iter().map(|column| format!("{} {}", column.name, column.column_type));
+        let own = table.schema.columns().iter().filter(|column| column.name != ROW_ID);
+        let shown = own.map(|column| format!("{} {}", column.name, column.column_type));
         shown.collect::<Vec<_>>().join(", ")
     };
     batch(vec![

@@ -316,7 +316,7 @@ impl Frontend {
             None => Vec::new(),
         };
         let mut file = images.file.as_ref().map(IngestedFile::named);
-        let mut in_format_1 = images.file.as_ref().map(IngestedFile::named_in_format_1);
+        let mut in_format_1 = images.file.as_ref().and_then(IngestedFile::named_in_format_1);
         loop {
             let write = WriteRequest {
                 schema_version: table.schema.version,

@@ -5,6 +5,7 @@
 //!
 //! Not here: framing and connections ([`rpc`](crate::rpc)), and the handlers ([`server`](crate::server)).
 
+pub mod load;
 pub mod meta;
 pub mod region;
 
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use self::load::{FileProgress, LoadAnswer, LoadRequest};
 use self::meta::{MetaAnswer, MetaRequest};
 use self::region::{
     Absorb, Checksum, IndexCheck, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanAnswer,
@@ -21,7 +23,9 @@ use self::region::{
 use crate::catalog::TableDef;
 use crate::error::Result;
 use crate::metrics::Sample;
-use crate::types::{IndexId, LogId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, Source, TableId, Timestamp};
+use crate::types::{
+    IndexId, LogId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, Sequence, Source, TableId, Timestamp,
+};
 
 /// A request from a node or a client to a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -293,6 +297,27 @@ pub enum Request {
         /// The point at which the checksum is computed.
         at: Moment,
     },
+    /// A step of ingesting a file piece by piece. A client sends it to any node.
+    Load(LoadRequest),
+    /// Returns how much of a file a region has. Sent to the leader. Linearizable.
+    Ingested {
+        /// The region.
+        region: RegionId,
+        /// The file's name.
+        name: String,
+        /// See [`Piece::alias`](load::Piece::alias).
+        alias: String,
+    },
+    /// Waits until a view has a feeder region's changes, for at most half of the timeout. Returns the progress of the region's
+    /// legs. Sent to the leader.
+    CatchUp {
+        /// The feeder region.
+        region: RegionId,
+        /// The view.
+        view: TableId,
+        /// The sequence of the last change to wait for.
+        upto: Sequence,
+    },
 }
 
 /// The replacement of one replica of a region by another.
@@ -365,6 +390,9 @@ pub enum Response {
     IndexChecked(IndexCheck),
     Moment(Moment),
     Checksum(Checksum),
+    Load(LoadAnswer),
+    /// None: the region does not know the file.
+    Ingested(Option<FileProgress>),
 }
 
 /// The result of a client's statement.
@@ -517,18 +545,18 @@ impl Request {
             Request::ChangeMembers { .. } => Kind::ChangeMembers,
             Request::RemoveLearner { .. } => Kind::RemoveLearner,
             Request::Ping => Kind::Ping,
-            Request::Ingest { .. } => Kind::Ingest,
+            Request::Ingest { .. } | Request::Load(_) => Kind::Ingest,
             Request::Metrics => Kind::Metrics,
             Request::View { .. } => Kind::View,
             Request::Greet { .. } => Kind::Greet,
             Request::Absorb { .. } => Kind::Absorb,
-            Request::Legs { .. } => Kind::Legs,
+            Request::Legs { .. } | Request::CatchUp { .. } => Kind::Legs,
             Request::Positions { .. } => Kind::Positions,
             Request::Indexes { .. } => Kind::Indexes,
             Request::CheckIndex { .. } => Kind::CheckIndex,
             Request::Lend { .. } => Kind::Lend,
             Request::LentPiece { .. } => Kind::LentPiece,
-            Request::Moment { .. } => Kind::Moment,
+            Request::Moment { .. } | Request::Ingested { .. } => Kind::Moment,
             Request::Checksum { .. } => Kind::Checksum,
             Request::Close { .. } => Kind::Close,
             Request::Open { .. } => Kind::Open,

@@ -25,6 +25,7 @@ pub mod expire;
 mod files;
 mod flush;
 pub mod index;
+mod ingested;
 mod pin;
 mod pressure;
 mod read;
@@ -137,6 +138,8 @@ pub struct Region {
     slow: Mutex<BTreeMap<LegId, Duration>>,
     /// Counts the changes of legs.
     legs: watch::Sender<u64>,
+    /// The greatest sequence that a FLUSH has asked this replica to wait for.
+    awaited: watch::Sender<Sequence>,
     workers: Mutex<Vec<JoinHandle<()>>>,
     /// A file that is damaged, once one is found that other replicas can help with.
     damaged: watch::Sender<Option<String>>,
@@ -286,6 +289,7 @@ impl Region {
             program,
             slow: Mutex::default(),
             legs: watch::Sender::new(0),
+            awaited: watch::Sender::new(Sequence(0)),
             workers: Mutex::default(),
             damaged: watch::Sender::new(None),
             unread: watch::Sender::new(None),
@@ -335,6 +339,16 @@ impl Region {
     /// Follows the changes of the legs.
     pub fn watch_legs(&self) -> watch::Receiver<u64> {
         self.legs.subscribe()
+    }
+
+    /// Notes that a FLUSH waits until views have the changes up to `upto`.
+    pub fn set_awaited(&self, upto: Sequence) {
+        self.awaited.send_modify(|awaited| *awaited = upto.max(*awaited));
+    }
+
+    /// The greatest sequence that a FLUSH has waited for.
+    pub fn watch_awaited(&self) -> watch::Receiver<Sequence> {
+        self.awaited.subscribe()
     }
 
     /// Follows the last entry that is in files.

@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::command::Outcome;
-use crate::error::{Error, Invalid};
-use crate::protocol::region::{FileName, WriteAnswer};
+pub use super::ingested::Ingested;
 use crate::types::{RequestId, SessionId};
 
 /// The outcomes of clients' requests, so that a resent write is answered and not applied again.
@@ -37,36 +36,6 @@ struct Session {
     answered: BTreeMap<(u64, u32), Outcome>,
     /// The tick of its last request.
     used: u64,
-}
-
-/// The ingested files, so that no file is applied twice, regardless of its sender.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ingested {
-    /// For each name: the number of earlier files, the checksum of its rows, and the answer.
-    files: BTreeMap<String, (u64, u32, WriteAnswer)>,
-    count: u64,
-}
-
-impl Ingested {
-    /// The outcome for a file name that was applied before. None: it was not applied, or has been forgotten.
-    pub fn look(&self, file: &FileName) -> Option<Outcome> {
-        let (_, checksum, answer) = self.files.get(&file.name)?;
-        if *checksum == file.checksum {
-            return Some(Ok(*answer));
-        }
-        let message = format!("file {:?} was ingested with other rows: give this one another name", file.name);
-        Some(Err(Error::invalid(Invalid::DuplicateFile, message)))
-    }
-
-    /// Remembers a file, and forgets the oldest ones while there are more than `limit`.
-    pub fn record(&mut self, file: FileName, answer: WriteAnswer, limit: u64) {
-        self.files.insert(file.name, (self.count, file.checksum, answer));
-        self.count += 1;
-        while self.files.len() as u64 > limit.max(1) {
-            let oldest = self.files.iter().min_by_key(|(_, (number, ..))| *number).map(|(file, _)| file.clone());
-            oldest.and_then(|oldest| self.files.remove(&oldest));
-        }
-    }
 }
 
 /// What the region knows of a request.
@@ -122,6 +91,7 @@ impl Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::region::WriteAnswer;
     use crate::types::Sequence;
 
     fn request(session: u64, statement: u64, part: u32) -> RequestId {
@@ -145,18 +115,6 @@ mod tests {
         assert_eq!(sessions.look(request(1, 1, 0)), Seen::Forgotten, "a late duplicate must not be applied again");
         assert_eq!(sessions.look(request(1, 2, 0)), Seen::Answered(answer(20)));
         assert_eq!([0, 2, 3, 4].map(|acknowledged| sessions.remembered(SessionId(1), acknowledged)), [3, 3, 1, 0]);
-    }
-
-    #[test]
-    fn the_files_that_came_last_are_remembered() {
-        let mut ingested = Ingested::default();
-        let answer = |rows| WriteAnswer { rows, sequence: Sequence(rows) };
-        for (number, file) in ["c", "a", "b"].into_iter().enumerate() {
-            ingested.record(FileName { name: file.to_string(), checksum: 5 }, answer(number as u64), 2);
-        }
-        let look = |name: &str, checksum| ingested.look(&FileName { name: name.to_string(), checksum });
-        assert_eq!(["c", "a", "b"].map(|file| look(file, 5)), [None, Some(Ok(answer(1))), Some(Ok(answer(2)))]);
-        assert_eq!(look("a", 6).unwrap().unwrap_err().code(), "duplicate_file");
     }
 
     #[test]

@@ -95,6 +95,8 @@ pub(super) struct Shared {
     frontend: Frontend,
     /// Sessions of clients that speak SQL over the network, by number, and how often the map was used.
     sessions: Mutex<Sessions>,
+    /// Writes the pieces of all files. A session for each piece would push those of other clients out of the regions' memory.
+    loads: Session,
     metrics: Arc<Metrics>,
     /// The open store; none while it is opened (anew).
     store: Mutex<Option<Arc<Store>>>,
@@ -177,8 +179,8 @@ impl Node {
             let frontend = Frontend::new(router.clone(), nodes, seams.clock.clone(), options, seams.events.clone());
             let (stopping, _) = watch::channel(false);
             let sessions = Mutex::new(Sessions::of(incarnation));
-            let store = Mutex::new(None);
-            Shared { config, seams, incarnation, router, frontend, sessions, metrics, store, stopping }
+            let (store, loads) = (Mutex::new(None), frontend.session());
+            Shared { config, seams, incarnation, router, frontend, sessions, loads, metrics, store, stopping }
         });
         started(Node { shared: shared.clone() });
         shared.clone().live(identity, listener).await
@@ -531,6 +533,18 @@ impl Shared {
                     }
                 }
                 store.legs(region).await.map(Response::Legs)
+            }
+            Request::CatchUp { region, view, upto } => {
+                let store = self.store()?;
+                let replica = store.of_region(region)?;
+                if let State::Region(region) = &replica.state {
+                    fill::until_caught_up(&replica.group, region, view, upto, within / 2).await;
+                }
+                store.legs(region).await.map(Response::Legs)
+            }
+            Request::Load(request) => self.loads.load(request, until_answered(within)).await.map(Response::Load),
+            Request::Ingested { region, name, alias } => {
+                self.store()?.ingested(region, &name, &alias).await.map(Response::Ingested)
             }
             Request::Positions { region } => self.store()?.positions(region).await.map(Response::Positions),
             Request::Indexes { region } => self.store()?.indexes(region).await.map(Response::Indexes),

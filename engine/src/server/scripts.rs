@@ -6,6 +6,8 @@
 //! - `settle` lets views catch up; `restart` stops the node and starts it again.
 //! - `store NAME` replaces the node by one on the files of `testscripts/stores/NAME`.
 
+mod ingest;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -71,6 +73,20 @@ fn config() -> NodeConfig {
 }
 
 impl World {
+    /// A new cluster of one node.
+    async fn new() -> World {
+        let disk = MemoryDisk::default();
+        Node::init(&config(), &disk).await.unwrap();
+        let world = World::start(disk).await;
+        let form = Request::InitGroup { region: RegionId::META, members: Node::meta_members(&config()) };
+        // It refuses until its store is open.
+        while let Err(err) = world.node.handle(NodeId(1), form.clone(), Duration::from_secs(5)).await {
+            assert!(err.is_retryable(), "{err}");
+            sleep(Duration::from_millis(10)).await;
+        }
+        world
+    }
+
     async fn start(disk: MemoryDisk) -> World {
         let (net, clock, events) = (Arc::new(Alone), Arc::new(OsClock), Events::of(NodeId(1)));
         let seams = Seams { disk: Arc::new(disk.clone()), net, clock, events };
@@ -177,15 +193,7 @@ async fn answers() {
     scripts.sort();
     for script in scripts {
         let replay = Replay::<Command>::read(&script);
-        let disk = MemoryDisk::default();
-        Node::init(&config(), &disk).await.unwrap();
-        let mut world = World::start(disk).await;
-        let form = Request::InitGroup { region: RegionId::META, members: Node::meta_members(&config()) };
-        // It refuses until its store is open.
-        while let Err(err) = world.node.handle(NodeId(1), form.clone(), Duration::from_secs(5)).await {
-            assert!(err.is_retryable(), "{err}");
-            sleep(Duration::from_millis(10)).await;
-        }
+        let mut world = World::new().await;
         let mut outputs = Vec::new();
         for (command, prefix) in &replay.commands {
             outputs.push(world.run(command, prefix.as_deref()).await);

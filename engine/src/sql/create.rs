@@ -94,8 +94,11 @@ impl CreateTable {
             .enumerate()
             .map(|(at, column)| self.column(at, column, evaluator))
             .collect::<Result<Vec<_>>>()?;
-        let schema = Schema::new(1, columns, &self.primary_key, self.time_index.as_deref())
-            .map_err(|err| Error::invalid(code(&err), format!("table {table}: {err}")))?;
+        let schema = match self.primary_key.is_empty() && self.time_index.is_none() {
+            true => Schema::with_row_id(columns),
+            false => Schema::new(1, columns, &self.primary_key, self.time_index.as_deref()),
+        };
+        let schema = schema.map_err(|err| Error::invalid(code(&err), format!("table {table}: {err}")))?;
         let Given { regions, replicas, others } = self.options()?;
         let schema = schema.with_options(others)?;
         let partition = self.partition(&schema, regions, evaluator)?;
@@ -154,6 +157,14 @@ impl CreateTable {
                 written.expressions.len()
             );
             return Err(Error::invalid(Invalid::Option, message));
+        }
+        if schema.row_id().is_some() {
+            let message = format!(
+                "PARTITION ON COLUMNS needs key columns, and table {} has none; add a PRIMARY KEY, or use WITH (regions = {})",
+                self.name,
+                written.expressions.len()
+            );
+            return Err(Error::invalid(Invalid::PartitionRule, message));
         }
         partition::resolve(&written.columns, &written.expressions, schema, evaluator)
     }
@@ -241,6 +252,6 @@ fn code(err: &SchemaError) -> Invalid {
         SchemaError::UnknownKeyColumn(_) => Invalid::UnknownColumn,
         SchemaError::NoKey => Invalid::MissingKey,
         SchemaError::TimeIndexType(_) => Invalid::WrongType,
-        SchemaError::ReservedName(_) => Invalid::Schema,
+        SchemaError::ReservedName(_) | SchemaError::NoColumns => Invalid::Schema,
     }
 }

@@ -17,6 +17,7 @@ mod cast;
 mod compat;
 mod create;
 mod error;
+mod lookup;
 mod names;
 mod parser;
 pub mod partition;
@@ -39,6 +40,7 @@ pub use cast::{to_column, to_scalar, to_value};
 pub use compat::checked::{checked, checked_condition};
 pub use create::{ColumnDef, CreateTable, Partition};
 pub use error::invalid;
+pub(crate) use lookup::Lookup;
 pub use names::{nearest, suggest};
 pub use parser::parse;
 pub use planner::{Evaluator, Planner, TARGET, Tables};
@@ -134,6 +136,13 @@ pub enum Statement {
         /// How long; none: as long as a statement may take.
         timeout: Option<Duration>,
     },
+    /// `FLUSH [MATERIALIZED VIEW name] [TIMEOUT time]`
+    Flush {
+        /// The view to wait for. None: all that are ready.
+        view: Option<String>,
+        /// How long to wait. None: as long as a statement may take.
+        timeout: Option<Duration>,
+    },
     /// `ADMIN CHECK MATERIALIZED VIEW name`
     CheckView {
         /// The view.
@@ -175,7 +184,9 @@ impl Statement {
     /// The time that it may take where others have `usual`: one that waits says for how long. (A second more, for its answer.)
     pub fn patience(&self, usual: Duration) -> Duration {
         match self {
-            Statement::WaitFor { timeout: Some(timeout), .. } => usual.max(*timeout + Duration::from_secs(1)),
+            Statement::WaitFor { timeout: Some(timeout), .. } | Statement::Flush { timeout: Some(timeout), .. } => {
+                usual.max(*timeout + Duration::from_secs(1))
+            }
             _ => usual,
         }
     }

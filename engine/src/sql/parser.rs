@@ -180,6 +180,10 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
             parser.next_token();
             admin::admin(parser)
         }
+        Keyword::FLUSH => {
+            parser.next_token();
+            view::flush(parser)
+        }
         Keyword::SET => {
             parser.next_token();
             set(parser)
@@ -198,12 +202,12 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
             other => Err(unsupported(first_words(&other), "")),
         },
         keyword => {
-            const KNOWN: [&str; 18] = [
+            const KNOWN: [&str; 19] = [
                 "SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "CREATE", "ALTER", "DROP", "EXPLAIN", "SHOW",
-                "VALUES", "ADMIN", "SET", "REFILL", "PAUSE", "RESUME", "CANCEL", "WAIT",
+                "VALUES", "ADMIN", "SET", "FLUSH", "REFILL", "PAUSE", "RESUME", "CANCEL", "WAIT",
             ];
             let written = word.value.to_uppercase();
-            if word.quote_style.is_none() && KNOWN[13..].contains(&written.as_str()) {
+            if word.quote_style.is_none() && KNOWN[14..].contains(&written.as_str()) {
                 parser.next_token();
                 return of_jobs(&written, parser);
             }

@@ -226,7 +226,7 @@ impl Schema {
     }
 
     fn position(&self, name: &str) -> Result<usize, AlterError> {
-        self.column(name).map(|(at, _)| at).ok_or_else(|| AlterError::UnknownColumn(name.to_string()))
+        self.visible_column(name).map(|(at, _)| at).ok_or_else(|| AlterError::UnknownColumn(name.to_string()))
     }
 
     /// The position of a column that is no part of the row key.

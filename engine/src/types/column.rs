@@ -235,6 +235,8 @@ pub enum SchemaError {
     TimeIndexType(String),
     #[error("column name {0:?} is reserved: names that start with two underscores belong to the engine")]
     ReservedName(String),
+    #[error("a table needs at least one column")]
+    NoColumns,
 }
 
 /// What the schema of an index calls the column that it is ordered by at this place.
@@ -247,12 +249,19 @@ pub fn key_column(at: usize) -> String {
     format!("__k{at}")
 }
 
-fn check_names(columns: &[Column]) -> Result<(), SchemaError> {
+/// The hidden row key of a table that has neither a PRIMARY KEY nor a TIME INDEX. The frontend assigns its values.
+pub const ROW_ID: &str = "__row_id";
+
+/// The type of [`ROW_ID`].
+pub const ROW_ID_TYPE: ColumnType = ColumnType::Decimal { precision: 38, scale: 0 };
+
+/// `row_id` is the position of the one column that may have a reserved name.
+fn check_names(columns: &[Column], row_id: Option<usize>) -> Result<(), SchemaError> {
     for (at, column) in columns.iter().enumerate() {
         if columns[..at].iter().any(|other| other.name == column.name) {
             return Err(SchemaError::DuplicateColumn(column.name.clone()));
         }
-        if column.name.starts_with("__") {
+        if column.name.starts_with("__") && row_id != Some(at) {
             return Err(SchemaError::ReservedName(column.name.clone()));
         }
     }
@@ -267,7 +276,7 @@ impl Schema {
         primary_key: &[String],
         time_index: Option<&str>,
     ) -> Result<Schema, SchemaError> {
-        check_names(&columns)?;
+        check_names(&columns, None)?;
         let position = |name: &str| {
             columns
                 .iter()
@@ -296,6 +305,15 @@ impl Schema {
         let (absent, options) = (BTreeMap::new(), Box::default());
         let (indexes, next_index) = (Vec::new(), IndexId(1));
         Ok(Schema { version, columns, primary_key, time_index, next_column, absent, options, indexes, next_index })
+    }
+
+    /// A new table without a key of its own: `columns`, then the hidden key [`ROW_ID`].
+    pub fn with_row_id(mut columns: Vec<Column>) -> Result<Schema, SchemaError> {
+        check_names(&columns, None)?;
+        let last = columns.iter().map(|column| column.id.0).max().ok_or(SchemaError::NoColumns)?;
+        let (id, name) = (ColumnId(last.saturating_add(1)), ROW_ID.to_string());
+        columns.push(Column { id, name, column_type: ROW_ID_TYPE, nullable: false, default: None });
+        Ok(Schema::of_view(columns, &[ROW_ID.to_string()]))
     }
 
     /// The columns of a view: the engine's own ones may be among them, whose names begin with two underscores, and key columns
@@ -429,7 +447,10 @@ impl Schema {
 
     /// The same, if its names are those of a table.
     pub(super) fn checked(self) -> Result<Schema, AlterError> {
-        check_names(&self.columns)?;
+        check_names(&self.columns, self.row_id())?;
+        if self.visible_columns().next().is_none() {
+            return Err(SchemaError::NoColumns.into());
+        }
         Ok(self)
     }
 
@@ -440,6 +461,21 @@ impl Schema {
     /// All columns, in the order of the table.
     pub fn columns(&self) -> &[Column] {
         &self.columns
+    }
+
+    /// The columns that statements can name, in the order of the table.
+    pub fn visible_columns(&self) -> impl Iterator<Item = &Column> + Clone {
+        self.columns.iter().filter(|column| !column.name.starts_with("__"))
+    }
+
+    /// As [`Schema::column`], for a name in a statement: it does not find a hidden column.
+    pub fn visible_column(&self, name: &str) -> Option<(usize, &Column)> {
+        self.column(name).filter(|_| !name.starts_with("__"))
+    }
+
+    /// Position of [`ROW_ID`], if the table has no key of its own.
+    pub fn row_id(&self) -> Option<usize> {
+        self.primary_key.first().copied().filter(|at| self.columns[*at].name == ROW_ID)
     }
 
     /// Position and definition of the column called `name`.

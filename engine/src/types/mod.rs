@@ -16,7 +16,8 @@ mod value;
 pub use alter::{AlterError, Alteration, Place, widens};
 pub use batch::{ColumnarError, ROW_BYTES, decode_batch, encode_batch, row_bytes, try_encode_batch, with_one_nan};
 pub use column::{
-    Column, ColumnDefault, ColumnId, ColumnType, IndexDef, Schema, SchemaError, TimeUnit, index_column, key_column,
+    Column, ColumnDefault, ColumnId, ColumnType, IndexDef, ROW_ID, ROW_ID_TYPE, Schema, SchemaError, TimeUnit,
+    index_column, key_column,
 };
 pub use duration::{DurationError, parse_duration_ms};
 pub use fill::{FillPosition, LegId, Source};

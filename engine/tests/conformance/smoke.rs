@@ -188,6 +188,36 @@ fn a_file_is_ingested_once() {
 }
 
 #[test]
+fn a_folder_is_ingested_with_its_partitions() {
+    let cluster = Cluster::start(1);
+    cluster.sql(1, "CREATE TABLE t (n BIGINT, year INT)");
+    let data = cluster.folder.path().join("run=1/data");
+    for (year, name) in [(2023, "part-0.parquet"), (2024, "000000_0"), (2025, "_temporary/part-0.parquet")] {
+        let numbers: ArrayRef = Arc::new(Int64Array::from(vec![1, 1]));
+        let rows = RecordBatch::try_from_iter(["N", "__index_level_0__", "extra"].map(|name| (name, numbers.clone())))
+            .unwrap();
+        let path = data.join(format!("year={year}/{name}"));
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        let mut writer = ArrowWriter::try_new(std::fs::File::create(path).unwrap(), rows.schema(), None).unwrap();
+        writer.write(&rows).unwrap();
+        writer.close().unwrap();
+    }
+    std::fs::write(data.join("README.txt"), "not Parquet").unwrap();
+    let ingest = |args: &[&str]| seedbed(&["ingest", "--table", "t", "--config"], &cluster.config(1), args);
+    let data = data.to_str().unwrap();
+    let refused = String::from_utf8_lossy(&ingest(&[data]).stderr).into_owned();
+    assert!(
+        refused.contains("README.txt is skipped") && refused.contains("no column \"extra\" (--skip-unknown"),
+        "{refused}"
+    );
+    for spelling in [data.to_string(), format!("{data}/./"), format!("{data}/year=2024")] {
+        done(&ingest(&["--skip-unknown-columns", &spelling]));
+    }
+    let out = cluster.sql(1, "SELECT sum(n), sum(year) FROM t");
+    assert!(out.contains("| 4 ") && out.contains("| 8094 "), "{out}");
+}
+
+#[test]
 fn a_node_that_lost_its_disk_joins_again() {
     let mut cluster = Cluster::start(3);
     cluster.sql(1, "CREATE TABLE t (k STRING PRIMARY KEY, n BIGINT)");

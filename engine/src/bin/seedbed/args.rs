@@ -101,10 +101,10 @@ pub enum Command {
         #[arg(required = true)]
         statements: Vec<String>,
     },
-    /// Load Parquet files into a table.
+    /// Load Parquet files, or folders of them, into a table.
     ///
-    /// Each region applies its rows of a file atomically. A file that was already ingested under the same name is not
-    /// applied again.
+    /// No row of a file is written twice. After an interruption, run the same command again: it resumes where it stopped.
+    /// Column names match in any case, and a partition folder like year=2024 gives its column.
     #[command(after_help = help("ingest --config node1.toml --table flights january.parquet february.parquet"))]
     Ingest {
         /// The configuration file of the node to connect to (TOML).
@@ -113,10 +113,13 @@ pub enum Command {
         /// The table to write to.
         #[arg(long)]
         table: String,
-        /// Timeout of each file: 90s, 5min, or a number of seconds.
+        /// Timeout of each piece of a file (up to 4 MiB): 90s, 5min, or a number of seconds.
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = timeout)]
         timeout: Duration,
-        /// The Parquet files. The path, as it is written here, identifies a file for deduplication.
+        /// Skip the columns that the table lacks. By default a file that has one is refused.
+        #[arg(long, visible_alias = "skip-extra-columns")]
+        skip_unknown_columns: bool,
+        /// The Parquet files and folders. The path identifies a file, so a relative and an absolute path are different files.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },

@@ -1,6 +1,7 @@
 //! The server and its command line.
 
 mod args;
+mod ingest;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -117,9 +118,11 @@ fn run(args: Args) -> Result<()> {
                 let (config, _) = load(&config)?;
                 sql(&config, timeout, statements).await
             }
-            Command::Ingest { config, table, timeout, files } => {
+            Command::Ingest { config, table, timeout, skip_unknown_columns, files } => {
                 let (config, _) = load(&config)?;
-                ingest(&config, &table, timeout, files).await
+                let peers = peers(&config);
+                let send = |request| peers.call(config.node, request, timeout);
+                ingest::run(send, &table, &files, skip_unknown_columns).await
             }
         }
     });
@@ -246,28 +249,14 @@ async fn sql(config: &NodeConfig, within: Duration, statements: Vec<String>) -> 
     Ok(())
 }
 
-async fn ingest(config: &NodeConfig, table: &str, within: Duration, files: Vec<PathBuf>) -> Result<()> {
-    for path in files {
-        let file = path.display().to_string();
-        let content = bytes_of(&path)?.into();
-        let request = Request::Ingest { table: table.to_string(), file: file.clone(), content };
-        let answer = call(config, config.node, request, within).await;
-        let answer = answer.inspect_err(|_| {
-            let _ = writeln!(std::io::stderr(), "{file} was not ingested, nor any file named after it:");
-        });
-        let Response::Ingest(rows) = answer? else {
-            return Err(Error::Unknown { message: "the node's answer does not match the request".into() });
-        };
-        writeln!(std::io::stdout().lock(), "{file}: {rows} rows").map_err(|err| Error::io(&err, "print"))?;
-    }
-    Ok(())
+async fn call(config: &NodeConfig, node: NodeId, request: Request, within: Duration) -> Result<Response> {
+    peers(config).call(node, request, within).await
 }
 
-async fn call(config: &NodeConfig, node: NodeId, request: Request, within: Duration) -> Result<Response> {
+fn peers(config: &NodeConfig) -> Arc<Peers> {
     let options = Arc::new(config.options.clone());
     let (client, net, events) = (NodeId(0), Arc::new(OsNet), Events::of(NodeId(0)));
-    let peers = Peers::new(&config.cluster, client, net, config.nodes.clone(), options, events);
-    peers.call(node, request, within).await
+    Peers::new(&config.cluster, client, net, config.nodes.clone(), options, events)
 }
 
 fn load(path: &Path) -> Result<(NodeConfig, PathBuf)> {

@@ -10,6 +10,7 @@ use super::{Replica, State, Store};
 use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::event::Event;
+use crate::protocol::load::FileProgress;
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::protocol::region::{
     Absorb, Checksum, IndexCheck, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanAnswer,
@@ -108,6 +109,13 @@ impl Store {
         let (group, region) = self.region(id)?;
         group.read_index().await?;
         Ok(region.leg_status())
+    }
+
+    /// How much of a file a region that is led here has.
+    pub async fn ingested(&self, id: RegionId, name: &str, alias: &str) -> Result<Option<FileProgress>> {
+        let (group, region) = self.region(id)?;
+        group.read_index().await?;
+        Ok(region.ingested(name, alias))
     }
 
     /// The positions of a view's region that is led here.

@@ -5,7 +5,7 @@ use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::table::{Layout, layout, option_name, option_value};
-use super::{expected, fold, syntax, unsupported, word, words, written_table};
+use super::{expected, fold, is_word, syntax, unsupported, word, words, written_table};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::compat::refused::refuse;
 use crate::sql::names::suggest;
@@ -161,7 +161,26 @@ pub(super) fn wait_for(parser: &mut Parser) -> Result<Statement> {
     } else {
         return Err(expected("MATERIALIZED VIEW or INDEX", &parser.peek_token()));
     };
-    let timeout = match parser.peek_token().token {
+    Ok(Statement::WaitFor { what, timeout: timeout(parser)? })
+}
+
+/// After FLUSH: `[MATERIALIZED VIEW v] [TIMEOUT '30s']`.
+pub(super) fn flush(parser: &mut Parser) -> Result<Statement> {
+    if parser.peek_keyword(Keyword::TABLE) || parser.peek_keyword(Keyword::TABLES) {
+        let instead = "FLUSH waits for materialized views, and ADMIN FLUSH TABLE writes memtables to files";
+        return Err(unsupported("FLUSH TABLE", instead));
+    }
+    let view = parser.peek_keyword(Keyword::MATERIALIZED).then(|| view_name(parser)).transpose()?;
+    let next = parser.peek_token();
+    if view.is_none() && matches!(next.token, Token::Word(_)) && !is_word(&next, "TIMEOUT") {
+        return Err(expected("MATERIALIZED VIEW, TIMEOUT or the end of the statement", &next));
+    }
+    Ok(Statement::Flush { view, timeout: timeout(parser)? })
+}
+
+/// `[TIMEOUT '30s']`
+fn timeout(parser: &mut Parser) -> Result<Option<std::time::Duration>> {
+    Ok(match parser.peek_token().token {
         Token::Word(_) => {
             word(parser, "TIMEOUT")?;
             let found = parser.next_token();
@@ -171,8 +190,7 @@ pub(super) fn wait_for(parser: &mut Parser) -> Result<Statement> {
             }
         }
         _ => None,
-    };
-    Ok(Statement::WaitFor { what, timeout })
+    })
 }
 
 /// Behind ADMIN CHECK: `MATERIALIZED VIEW v` or `INDEX i ON t`.

@@ -1,0 +1,125 @@
+//! `FLUSH`: waits until views have every write that was acknowledged before it.
+//!
+//! The leader of each feeder region names its newest sequence, in a linearizable read. FLUSH then waits until the region's log says
+//! that all regions of the view have the changes up to that sequence. Later writes do not prolong the wait.
+//!
+//! A view on a view takes its turn after its feeder. Only then does the feeder's newest sequence cover the writes to the tables.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+
+use super::deadline::Deadline;
+use super::route::mismatch;
+use super::{Frontend, Output};
+use crate::catalog::{RegionDef, TableDef};
+use crate::error::{Error, Invalid, Result};
+use crate::protocol::meta::ViewStatus;
+use crate::protocol::region::LegStatus;
+use crate::protocol::{Request, Response};
+use crate::types::TableId;
+
+impl Frontend {
+    /// Waits for the view called `only`, or for all views that are ready.
+    pub(super) async fn flush(
+        &self,
+        only: Option<&str>,
+        timeout: Option<Duration>,
+        deadline: Deadline,
+    ) -> Result<Output> {
+        let deadline = timeout.map_or(deadline, |timeout| Deadline::after(timeout.min(deadline.left())));
+        if let Some(name) = only
+            && !self.is_view_ready(name, deadline).await?
+        {
+            let message = format!("materialized view {name} is still being filled; WAIT FOR it first");
+            return Err(Error::invalid(Invalid::ViewNotReady, message));
+        }
+        let views = self.routes().views(deadline).await?;
+        let is_wanted =
+            |status: &&ViewStatus| status.state == "ready" && only.is_none_or(|name| status.view.name == name);
+        let levels = levels(&views, views.iter().filter(is_wanted).map(|status| status.view.id).collect());
+        if levels.is_empty() {
+            return Ok(Output::Done);
+        }
+        let tables = self.routes().tables(deadline).await?;
+        for level in levels {
+            let mut waits = Vec::new();
+            for status in level {
+                let sources =
+                    tables.iter().filter(|table| status.view.reads(table.id)).flat_map(|table| &table.regions);
+                waits.extend(sources.map(|source| self.catch_up(status, source, deadline)));
+            }
+            try_join_all(waits).await?;
+        }
+        Ok(Output::Done)
+    }
+
+    /// Waits until the view has all that `source` has now.
+    async fn catch_up(&self, status: &ViewStatus, source: &RegionDef, deadline: Deadline) -> Result<()> {
+        let (view, name) = (status.view.id, &status.view.name);
+        let late = |err: Error| match err {
+            Error::Deadline { waiting_for } => {
+                Error::Deadline { waiting_for: format!("materialized view {name} to catch up: {waiting_for}") }
+            }
+            err => err,
+        };
+        let (mut legs, mut target) = (self.routes().legs(source, deadline).await.map_err(late)?, None);
+        loop {
+            legs.retain(|leg| leg.leg.view == view);
+            // The view was dropped or has failed meanwhile. After this error the statement starts again with the new catalog.
+            let Some(first) = legs.first() else { return Err(Error::RegionNotFound { region: source.id }) };
+            // A leg that was paused just now may have the changes, and log that when it is asked.
+            let has_waited = target.is_some();
+            let upto = *target.get_or_insert(first.sequence);
+            let Some(behind) = legs.iter().find(|leg| leg.done < Some(upto)) else { return Ok(()) };
+            if has_waited {
+                refuse_stopped(status, behind)?;
+            }
+            let request = Request::CatchUp { region: source.id, view, upto };
+            legs = match self.routes().region(source, &request, deadline).await.result.map_err(late)? {
+                Response::Legs(legs) => legs,
+                other => return Err(mismatch(&other)),
+            };
+        }
+    }
+}
+
+/// Fails if waiting cannot help the leg.
+fn refuse_stopped(status: &ViewStatus, leg: &LegStatus) -> Result<()> {
+    let (name, job) = (&status.view.name, status.job.0);
+    if let Some(reason) = &leg.failed {
+        let message = format!("materialized view {name} has failed: {reason}; REFILL or DROP it");
+        return Err(Error::invalid(Invalid::ViewFailed, message));
+    }
+    if leg.is_paused {
+        let message = format!(
+            "materialized view {name} is paused and lacks writes; RESUME JOB {job}, or name another view in FLUSH MATERIALIZED VIEW"
+        );
+        return Err(Error::invalid(Invalid::ViewNotReady, message));
+    }
+    Ok(())
+}
+
+/// The `wanted` views and the views that they read. A view is in a later level than its feeders.
+fn levels(views: &[ViewStatus], mut wanted: BTreeSet<TableId>) -> Vec<Vec<&ViewStatus>> {
+    let feeders = |view: &TableDef| -> Vec<TableId> {
+        view.view.iter().flat_map(|view| &view.legs).map(|leg| leg.feeder).collect()
+    };
+    // A view has a greater id than its feeders.
+    let mut views: Vec<&ViewStatus> = views.iter().filter(|status| status.state != "failed").collect();
+    views.sort_by_key(|status| status.view.id);
+    for status in views.iter().rev() {
+        if wanted.contains(&status.view.id) {
+            wanted.extend(feeders(&status.view));
+        }
+    }
+    let (mut levels, mut depths) = (Vec::<Vec<&ViewStatus>>::new(), BTreeMap::<TableId, usize>::new());
+    for status in views.into_iter().filter(|status| wanted.contains(&status.view.id)) {
+        let depth = feeders(&status.view).iter().filter_map(|feeder| depths.get(feeder)).max().map_or(0, |at| at + 1);
+        depths.insert(status.view.id, depth);
+        levels.resize(levels.len().max(depth + 1), Vec::new());
+        levels[depth].push(status);
+    }
+    levels
+}

@@ -1,0 +1,227 @@
+//! Reads a Parquet file as rows of a table, a few megabytes at a time.
+
+use std::fmt::Display;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
+use arrow::compute::{cast, take};
+use arrow::datatypes::{DataType, Field, FieldRef, Schema as ArrowSchema};
+use arrow::error::ArrowError;
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
+};
+use parquet::file::metadata::RowGroupMetaData;
+use parquet::file::reader::ChunkReader;
+
+use super::ParquetFile;
+use super::columns::Mapping;
+use crate::catalog::TableDef;
+use crate::error::{Error, Invalid, Result};
+use crate::frontend::parquet_file::footer;
+use crate::sql::to_column;
+use crate::types::{Column, ROW_BYTES, row_bytes};
+
+/// About how many bytes are decoded at a time.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The most rows that are decoded at a time.
+const BATCH_ROWS: usize = 8_192;
+
+/// An open file whose columns match a table.
+pub(super) struct Source<'a, R> {
+    file: &'a ParquetFile<R>,
+    table: &'a str,
+    footer: ArrowReaderMetadata,
+    pub mapping: Mapping,
+}
+
+/// Consecutive rows of a file. They are valid rows of the table.
+pub(super) struct Converted {
+    /// The columns that are read, with the file's types.
+    pub given: RecordBatch,
+    /// The [columns](Mapping::columns) of the table.
+    pub rows: RecordBatch,
+    /// The bytes of each of these rows.
+    pub sizes: Vec<usize>,
+}
+
+/// The rows of a file, in order.
+pub(super) struct Batches<'a, R> {
+    source: &'a Source<'a, R>,
+    reader: ParquetRecordBatchReader,
+    /// Rows that were decoded and not yet converted.
+    rest: Option<RecordBatch>,
+    /// The number of the next row, from 0.
+    row: u64,
+}
+
+impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
+    /// Reads the footer.
+    pub fn open(file: &'a ParquetFile<R>, table: &'a TableDef, skips_unknown: bool) -> Result<Source<'a, R>> {
+        let footer = with_views(guarded(&file.name, || footer(&file.content))?);
+        let names: Vec<&str> = footer.schema().fields().iter().map(|field| field.name().as_str()).collect();
+        let mapping = Mapping::new(&names, &file.folders, table, skips_unknown).map_err(|err| match err {
+            Error::Invalid { code, message } => Error::invalid(code, format!("file {:?}: {message}", file.name)),
+            err => err,
+        })?;
+        Ok(Source { file, table: &table.name, footer, mapping })
+    }
+
+    /// The file's names of the columns that are read.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.mapping.read.iter().map(|(at, _)| self.footer.schema().field(*at).name().as_str())
+    }
+
+    /// The number of rows, according to the footer.
+    pub fn rows(&self) -> u64 {
+        self.footer.metadata().row_groups().iter().map(rows_of).fold(0, u64::saturating_add)
+    }
+
+    /// The rows from number `first` on.
+    pub fn read(&self, first: u64) -> Result<Batches<'_, R>> {
+        let groups = self.footer.metadata().row_groups();
+        let (mut group, mut offset) = (0, first);
+        while groups.get(group).is_some_and(|group| rows_of(group) <= offset) {
+            (group, offset) = (group + 1, offset - rows_of(&groups[group]));
+        }
+        let width = groups.iter().map(|group| group.total_byte_size() / group.num_rows().max(1)).max().unwrap_or(0);
+        let columns = ProjectionMask::roots(self.footer.parquet_schema(), self.mapping.read.iter().map(|(at, _)| *at));
+        let mut builder =
+            ParquetRecordBatchReaderBuilder::new_with_metadata(self.file.content.clone(), self.footer.clone())
+                .with_projection(columns)
+                .with_row_groups((group..groups.len()).collect())
+                .with_batch_size((BATCH_BYTES / width.max(1) as usize).clamp(1, BATCH_ROWS));
+        if offset > 0 {
+            builder = builder.with_offset(offset as usize);
+        }
+        Ok(Batches { source: self, reader: guarded(&self.file.name, || builder.build())?, rest: None, row: first })
+    }
+
+    /// The error for a file that is damaged or is no Parquet file.
+    pub fn unreadable(&self, cause: &dyn Display) -> Error {
+        unreadable(&self.file.name, cause)
+    }
+
+    /// Converts decoded rows. The first has the number `first`.
+    fn convert(&self, decoded: &RecordBatch, first: u64) -> Result<Converted> {
+        let (count, broken) = (decoded.num_rows(), |err: ArrowError| self.unreadable(&err));
+        let given: Vec<ArrayRef> = decoded.columns().iter().map(plain).collect::<Result<_, _>>().map_err(broken)?;
+        let mut columns = Vec::new();
+        for (cells, (_, column)) in given.iter().zip(&self.mapping.read) {
+            let cast = to_column(cells, column, self.table);
+            columns.push(cast.map_err(|err| self.first_refusal(cells, column, first).unwrap_or(err))?);
+        }
+        for (_, cell) in &self.mapping.constant {
+            columns.push(take(cell, &UInt32Array::from(vec![0; count]), None).map_err(broken)?);
+        }
+        for (cells, column) in columns.iter().zip(self.mapping.columns()) {
+            if !column.nullable && cells.null_count() > 0 {
+                let row = (0..count).find(|row| cells.is_null(*row)).unwrap_or(0);
+                let what = format!("NULL in column {:?} of table {}, which is NOT NULL", column.name, self.table);
+                return Err(self.in_row(first + row as u64, Invalid::NotNull, &what));
+            }
+        }
+        let rows = batch(self.mapping.columns().map(|column| column.name.as_str()), columns).map_err(broken)?;
+        let sizes = row_bytes(&rows);
+        if let Some(row) = sizes.iter().position(|bytes| bytes + self.mapping.added_bytes > ROW_BYTES) {
+            let what =
+                format!("the row has {} bytes, and the limit is {ROW_BYTES}", sizes[row] + self.mapping.added_bytes);
+            return Err(self.in_row(first + row as u64, Invalid::OutOfRange, &what));
+        }
+        Ok(Converted { given: batch(self.names(), given).map_err(broken)?, rows, sizes })
+    }
+
+    /// The error for the first of `cells` that `column` cannot hold.
+    fn first_refusal(&self, cells: &ArrayRef, column: &Column, first: u64) -> Option<Error> {
+        (0..cells.len()).find_map(|row| match to_column(&cells.slice(row, 1), column, self.table) {
+            Err(Error::Invalid { code, message }) => Some(self.in_row(first + row as u64, code, &message)),
+            _ => None,
+        })
+    }
+
+    fn in_row(&self, row: u64, code: Invalid, what: &str) -> Error {
+        Error::invalid(code, format!("file {:?}, row {}: {what}", self.file.name, row + 1))
+    }
+}
+
+impl<R: ChunkReader + Clone + 'static> Iterator for Batches<'_, R> {
+    type Item = Result<Converted>;
+
+    fn next(&mut self) -> Option<Result<Converted>> {
+        let decoded = match self.rest.take() {
+            Some(rest) => rest,
+            None => match guarded(&self.source.file.name, || self.reader.next().transpose()) {
+                Ok(decoded) => decoded?,
+                Err(err) => return Some(Err(err)),
+            },
+        };
+        let (count, first) = (fitting(&decoded), self.row);
+        self.rest = (count < decoded.num_rows()).then(|| decoded.slice(count, decoded.num_rows() - count));
+        self.row += count as u64;
+        Some(self.source.convert(&decoded.slice(0, count), first))
+    }
+}
+
+fn rows_of(group: &RowGroupMetaData) -> u64 {
+    u64::try_from(group.num_rows()).unwrap_or(0)
+}
+
+fn unreadable(name: &str, cause: &dyn Display) -> Error {
+    Error::invalid(Invalid::Evaluation, format!("file {name:?} is not a readable Parquet file: {cause}"))
+}
+
+/// Calls the `parquet` crate, which panics on some damaged files.
+fn guarded<T, E: Display>(name: &str, read: impl FnOnce() -> Result<T, E>) -> Result<T> {
+    match catch_unwind(AssertUnwindSafe(read)) {
+        Ok(read) => read.map_err(|err| unreadable(name, &err)),
+        Err(_) => Err(unreadable(name, &"its content is inconsistent")),
+    }
+}
+
+/// `footer` with strings and binaries as views. A view does not copy a long value of a dictionary for each row that has it.
+fn with_views(footer: ArrowReaderMetadata) -> ArrowReaderMetadata {
+    let viewed = |field: &FieldRef| {
+        let values =
+            if let DataType::Dictionary(_, values) = field.data_type() { values.as_ref() } else { field.data_type() };
+        match values {
+            DataType::Utf8 | DataType::LargeUtf8 => field.as_ref().clone().with_data_type(DataType::Utf8View),
+            DataType::Binary | DataType::LargeBinary => field.as_ref().clone().with_data_type(DataType::BinaryView),
+            _ => field.as_ref().clone(),
+        }
+    };
+    let schema = ArrowSchema::new(footer.schema().fields().iter().map(viewed).collect::<Vec<Field>>());
+    let options = ArrowReaderOptions::new().with_schema(Arc::new(schema));
+    ArrowReaderMetadata::try_new(footer.metadata().clone(), options).unwrap_or(footer)
+}
+
+/// How many of the first rows of `batch` have at most [`BATCH_BYTES`] of strings and binaries. At least one, if it has any.
+fn fitting(batch: &RecordBatch) -> usize {
+    let views = |cells: &ArrayRef| {
+        let strings = cells.as_string_view_opt().map(|cells| cells.views().clone());
+        strings.or_else(|| cells.as_binary_view_opt().map(|cells| cells.views().clone()))
+    };
+    let views: Vec<_> = batch.columns().iter().filter_map(views).collect();
+    let mut bytes = 0;
+    let too_many = (0..batch.num_rows()).find(|row| {
+        // The low 32 bits of a view are its length.
+        bytes += views.iter().map(|views| views[*row] as u32 as usize).sum::<usize>();
+        bytes > BATCH_BYTES
+    });
+    too_many.map_or(batch.num_rows(), |row| row.max(1))
+}
+
+/// `cells` without views and dictionaries.
+fn plain(cells: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+    match cells.data_type() {
+        DataType::Utf8View => cast(cells, &DataType::Utf8),
+        DataType::BinaryView => cast(cells, &DataType::Binary),
+        DataType::Dictionary(_, values) => cast(cells, values),
+        _ => Ok(cells.clone()),
+    }
+}
+
+fn batch<'a>(names: impl Iterator<Item = &'a str>, columns: Vec<ArrayRef>) -> Result<RecordBatch, ArrowError> {
+    RecordBatch::try_from_iter_with_nullable(names.zip(columns).map(|(name, cells)| (name, cells, true)))
+}

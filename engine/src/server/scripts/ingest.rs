@@ -1,0 +1,139 @@
+//! A [`Loader`] against a whole node.
+
+use std::sync::Mutex;
+
+use arrow::array::{ArrayRef, DictionaryArray, Int64Array, RecordBatch, StringArray};
+use arrow::datatypes::Int32Type;
+use bytes::Bytes;
+use parquet::arrow::ArrowWriter;
+use parquet::file::properties::WriterProperties;
+
+use super::*;
+use crate::error::Error;
+use crate::frontend::ingest::{Destination, Loader, ParquetFile};
+use crate::protocol::Response;
+use crate::protocol::load::{LoadAnswer, LoadRequest};
+
+const WITHIN: Duration = Duration::from_secs(30);
+
+/// Notes the first row and the bytes of each piece. It loses the answer to the piece that starts at `loses`.
+struct Client {
+    node: Node,
+    pieces: Mutex<Vec<(u64, usize)>>,
+    loses: Option<u64>,
+}
+
+#[async_trait]
+impl Destination for Client {
+    async fn send(&self, request: LoadRequest) -> Result<LoadAnswer> {
+        let piece = if let LoadRequest::Write { piece, rows, .. } = &request {
+            Some((piece.rows.start, rows.len()))
+        } else {
+            None
+        };
+        self.pieces.lock().unwrap().extend(piece);
+        match self.node.handle(NodeId(0), Request::Load(request), WITHIN).await? {
+            _ if piece.is_some_and(|(start, _)| Some(start) == self.loses) => Err(Error::Stopped),
+            Response::Load(answer) => Ok(answer),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+impl World {
+    /// The outcome of ingesting `file` into `t`, and the pieces that were sent.
+    async fn ingest(
+        &self,
+        file: &ParquetFile<Bytes>,
+        piece_rows: u64,
+        loses: Option<u64>,
+    ) -> (Result<u64>, Vec<(u64, usize)>) {
+        let client = Client { node: self.node.clone(), pieces: Mutex::default(), loses };
+        let loader = Loader::new(&client, "t", false).await.unwrap().with_piece_rows(piece_rows);
+        let rows = loader.load(file, &mut |_| {}).await;
+        (rows, client.pieces.into_inner().unwrap())
+    }
+
+    async fn count(&self) -> String {
+        self.lines("SELECT count(*), sum(k) FROM t").await.pop().unwrap()
+    }
+}
+
+async fn with_table(columns: &str) -> World {
+    let world = World::new().await;
+    world.execute(&format!("CREATE TABLE t {columns}")).await.unwrap();
+    world
+}
+
+/// A file with row groups of 7 rows.
+fn file(columns: Vec<(&str, ArrayRef)>) -> ParquetFile<Bytes> {
+    let rows = RecordBatch::try_from_iter(columns).unwrap();
+    let properties = WriterProperties::builder().set_max_row_group_row_count(Some(7)).build();
+    let mut writer = ArrowWriter::try_new(Vec::new(), rows.schema(), Some(properties)).unwrap();
+    writer.write(&rows).unwrap();
+    ParquetFile::new("a.parquet", writer.into_inner().unwrap().into())
+}
+
+fn numbers(values: impl IntoIterator<Item = i64>) -> ArrayRef {
+    Arc::new(Int64Array::from_iter_values(values))
+}
+
+fn starts(pieces: &[(u64, usize)]) -> Vec<u64> {
+    pieces.iter().map(|(start, _)| *start).collect()
+}
+
+#[tokio::test]
+async fn an_interrupted_ingest_resumes_after_a_restart_and_applies_once() {
+    for columns in ["(k INT PRIMARY KEY) WITH (merge_mode = append, regions = 2)", "(k INT) WITH (regions = 2)"] {
+        let mut world = with_table(columns).await;
+        let rows = file(vec![("K", numbers(1..=50))]);
+        assert_eq!(starts(&world.ingest(&rows, 10, Some(20)).await.1), [0, 10, 20]);
+        world.restart(world.disk.clone()).await;
+        let (count, pieces) = world.ingest(&rows, 16, None).await;
+        assert_eq!((count, starts(&pieces)), (Ok(50), vec![30, 32, 48]));
+        assert_eq!(world.ingest(&rows, 5, None).await.0, Ok(50));
+        assert_eq!(world.count().await, "50 | 1275");
+        let (changed, pieces) = world.ingest(&file(vec![("K", numbers(1..=60))]), 10, None).await;
+        assert_eq!((changed.unwrap_err().code(), pieces.len()), ("duplicate_file", 0));
+    }
+}
+
+#[tokio::test]
+async fn a_bad_file_writes_nothing_and_its_error_names_the_row() {
+    let world = with_table("(k INT PRIMARY KEY)").await;
+    let with_null: ArrayRef = Arc::new((0..30).map(|k| (k != 24).then_some(k)).collect::<Int64Array>());
+    let cut = file(vec![("k", numbers(0..30))]).content.slice(..100);
+    for (bad, expected) in [
+        (
+            file(vec![("k", numbers((0..29).chain([1 << 40])))]),
+            "[out_of_range] file \"a.parquet\", row 30: 1099511627776",
+        ),
+        (file(vec![("k", with_null)]), "[not_null] file \"a.parquet\", row 25: NULL in column \"k\""),
+        (ParquetFile::new("cut", cut), "[evaluation] file \"cut\" is not a readable Parquet file"),
+    ] {
+        let (err, pieces) = world.ingest(&bad, 4, None).await;
+        let err = err.unwrap_err().to_string();
+        assert!(err.starts_with(expected) && pieces.is_empty(), "{err}");
+    }
+    assert_eq!(world.ingest(&file(vec![("k", numbers([]))]), 4, None).await.0, Ok(0));
+}
+
+#[tokio::test]
+async fn a_small_file_with_large_rows_is_sent_in_small_pieces() {
+    let world = with_table("(k INT PRIMARY KEY, s STRING)").await;
+    let long = Arc::new(StringArray::from(vec!["x".repeat(900_000)]));
+    let texts = DictionaryArray::<Int32Type>::new(vec![0; 7].into(), long);
+    let (rows, pieces) = world.ingest(&file(vec![("k", numbers(0..7)), ("s", Arc::new(texts))]), 100, None).await;
+    assert_eq!((rows, starts(&pieces)), (Ok(7), vec![0, 4]));
+    assert!(pieces.iter().all(|(_, bytes)| *bytes < 4 << 20), "{pieces:?}");
+}
+
+#[tokio::test]
+async fn a_file_that_was_ingested_whole_is_recognised() {
+    let world = with_table("(k INT PRIMARY KEY, s STRING) WITH (merge_mode = append, regions = 8)").await;
+    let texts: DictionaryArray<Int32Type> = ["x", "y", "x"].into_iter().collect();
+    let rows = file(vec![("k", numbers(1..=3)), ("s", Arc::new(texts))]);
+    world.node.frontend().session().ingest_parquet("t", "./a.parquet", rows.content.clone(), WITHIN).await.unwrap();
+    assert_eq!(world.ingest(&ParquetFile { alias: "./a.parquet".into(), ..rows }, 1, None).await.0, Ok(3));
+    assert_eq!(world.count().await, "3 | 6");
+}
