@@ -188,6 +188,22 @@ impl ClientOracle {
         compared
     }
 
+    /// As [`ClientOracle::end_of`], for a table without a key. A query does not show the row ids, so the other cells are compared.
+    pub fn end_of_keyless(&mut self, table: &TableDef, expected: &[(Key, Row)], rows: &[Row]) -> Result<(), Violation> {
+        let shown = |row: &Row| {
+            let cells =
+                table.schema.visible_columns().filter_map(|column| Some((column.id, row.get(&column.id)?.clone())));
+            Row::new(cells.collect())
+        };
+        // Each found row gets the id of an expected row with the same cells.
+        let mut unmatched: BTreeMap<Row, Vec<&(Key, Row)>> = BTreeMap::new();
+        expected.iter().for_each(|one| unmatched.entry(shown(&one.1)).or_default().push(one));
+        let mut keyed = |row: &Row| unmatched.get_mut(row).and_then(Vec::pop).cloned();
+        let found: Vec<(Key, Row)> =
+            rows.iter().map(|row| keyed(row).unwrap_or_else(|| (Key::default(), row.clone()))).collect();
+        self.end_of(table, expected, &found)
+    }
+
     fn compare(
         &mut self,
         schema: Option<&Schema>,

@@ -13,6 +13,7 @@
 //! A statement in a node's session has names that the harness cannot see. Its entries are recognized by their table. If several such
 //! statements on one table may still take effect, they are not checked.
 
+mod files;
 mod history;
 mod results;
 
@@ -80,6 +81,8 @@ pub struct Statements {
     truncating: BTreeMap<StatementId, (ProcedureId, String)>,
     truncated: BTreeSet<(RegionId, ProcedureId)>,
     staleness: BTreeMap<Reader, Duration>,
+    /// The files that came in pieces.
+    pub files: files::Files,
     history: History,
     tally: Tally,
 }
@@ -264,10 +267,20 @@ impl Statements {
         let Some(before) = self.history.advance(at, *region, *sequence) else { return Ok(()) };
         let Some(table) = model.table(region.table()).filter(|table| table.view.is_none()) else { return Ok(()) };
         let write = match Command::decode(command) {
-            Ok(Command::Write { write, .. }) => write,
+            Ok(Command::Write { write, files, .. }) => {
+                write
+                    .file
+                    .iter()
+                    .try_for_each(|file| self.files.written(table.id, file, sequence.0 - before.0, files))?;
+                write
+            }
             Ok(Command::Truncate { by }) if !self.truncated.insert((*region, by)) => {
                 let evidence = vec![format!("procedure {by} emptied region {region} of table {} again", table.name)];
                 return Err(violation("a DDL statement was applied twice", evidence));
+            }
+            Ok(Command::Truncate { .. }) => {
+                self.files.truncated(table.id);
+                return Ok(());
             }
             _ => return Ok(()),
         };

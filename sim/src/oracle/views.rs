@@ -8,6 +8,8 @@
 //! returns of it. No SELECT returns rows of a view before a region of it is READY. No view fails, unless the scenario claims that one
 //! does, and then only for one of the [`CAUSES`]. At calm a small view is also compared with the [plain plan](super::reference) of its query.
 //!
+//! A FLUSH that succeeds has waited for the views ([`flush`]).
+//!
 //! The query is run by DataFusion over the model's rows ([`query`]); nothing of the engine's own way of computing a view is used, except
 //! that floats are added by `ExactSum`, which has property tests of its own: a rounded sum is no reference where large terms cancel.
 //!
@@ -16,6 +18,7 @@
 
 mod absorbed;
 mod float_sum;
+mod flush;
 mod query;
 #[cfg(test)]
 mod tests;
@@ -69,6 +72,7 @@ pub struct ViewOracle {
     /// Views whose failing is a part of the scenario's claims.
     may_fail: bool,
     is_due: bool,
+    flushes: BTreeMap<super::statements::Ticket, flush::Flush>,
     evaluations: u64,
 }
 
@@ -91,6 +95,7 @@ impl super::Oracle for ViewOracle {
 
     fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
         let fills = context.earlier().expect("the oracle of fills is registered before that of views");
+        self.flushes.values_mut().for_each(|flush| flush.follow(context.model, fills));
         self.on_event(context.model, fills, event)
     }
 

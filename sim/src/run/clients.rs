@@ -1,5 +1,6 @@
 //! The clients of a run: sessions by name, statements and loads, and what the client oracle is told of their answers.
 
+mod pieces;
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +65,8 @@ struct Asked<'a> {
 impl Clients {
     /// Clients of `cluster`, whose data files are in `directory`.
     pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &Plan) -> Clients {
-        let written_scenario = crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
+        let written_scenario =
+            crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
         let shared = Shared { sessions: Sessions::new(plan.cluster.clients.clone()), ..Shared::default() };
         Clients { cluster, hub, directory, written_scenario, shared: Arc::new(Mutex::new(shared)) }
     }
@@ -300,7 +302,8 @@ impl Clients {
         let answer = inserted.as_ref().map_or_else(|err| err.code().to_string(), |rows| format!("{rows} rows"));
         self.answered_with(asked, &answer, &inserted);
         let told = inserted.as_ref().map(|_| ()).map_err(Clone::clone);
-        for (key, row) in keyed(table, &batch) {
+        // Only the engine knows the ids of rows without a key. The statement's count of rows is still checked.
+        for (key, row) in if table.schema.row_id().is_some() { Vec::new() } else { keyed(table, &batch) } {
             self.told(table, &key, Some(&row), &told);
         }
         followed.answered(inserted.clone().map(Output::Affected).as_ref());
@@ -362,7 +365,7 @@ impl Clients {
             state.model.tables().map(|table| (table.name.clone(), table.clone())).collect()
         };
         for table in tables.into_values().filter(|table| table.view.is_none()) {
-            let columns: Vec<String> = table.schema.columns().iter().map(|column| quoted(&column.name)).collect();
+            let columns: Vec<String> = table.schema.visible_columns().map(|column| quoted(&column.name)).collect();
             let sql = format!("SELECT {} FROM {}", columns.join(", "), quoted(&table.name));
             let mut before;
             let output = loop {
@@ -379,6 +382,10 @@ impl Clients {
                 }
             };
             let Some(output) = output else { continue };
+            if table.schema.row_id().is_some() {
+                self.compare_keyless(&table, &output);
+                continue;
+            }
             let mut found = Vec::new();
             for batch in &output {
                 let rows = as_rows(&table, batch).map_err(|err| Error::Unknown { message: err.to_string() })?;
@@ -394,6 +401,21 @@ impl Clients {
         }
         self.compare_views().await?;
         self.compare_replicas().await
+    }
+
+    /// Compares all rows of a table without a key with the model.
+    fn compare_keyless(&self, table: &TableDef, batches: &[RecordBatch]) {
+        let row = |batch: &RecordBatch, at: usize| {
+            let columns = table.schema.visible_columns().zip(batch.columns());
+            Row::new(columns.map(|(column, cells)| (column.id, Value::of_cell(cells, at))).collect())
+        };
+        let found: Vec<Row> =
+            batches.iter().flat_map(|batch| (0..batch.num_rows()).map(move |at| row(batch, at))).collect();
+        let judged = {
+            let state = &mut *self.hub.state();
+            state.clients.end_of_keyless(table, &state.model.rows(table), &found)
+        };
+        self.fail_on(judged);
     }
 
     /// Has the replicas of each table and view say what they have.

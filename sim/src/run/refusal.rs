@@ -80,7 +80,9 @@ fn tables_of(statement: &Statement) -> Vec<String> {
             Source::Values(_) => vec![insert.table.clone()],
         },
         Statement::Change(change) => vec![change.table.clone()],
-        Statement::WaitFor { what: WaitFor::View(name), .. } => vec![name.clone()],
+        Statement::WaitFor { what: WaitFor::View(name), .. } | Statement::Flush { view: Some(name), .. } => {
+            vec![name.clone()]
+        }
         _ => Vec::new(),
     };
     names.retain(|name| !name.starts_with("sys."));

@@ -339,11 +339,17 @@ async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(
     };
     // Data that is not what the table needs is no fault of the product's.
     let unfit = |what: String| Failed { outcome: Outcome::Harness, what };
-    let batches = clients.rows(&table, &load).map_err(unfit)?;
+    let mut batches = clients.rows(&table, &load).map_err(unfit)?;
     super::script::loaded(line, &batches);
     let client = load.client.as_deref().unwrap_or(STEPS);
     let deadline = now() + deadline_of(&clients, client, load.within, load.unknown);
     let mut rows = 0;
+    if let Some(name) = load.ingest.as_deref().filter(|_| load.pieces) {
+        let within = deadline.saturating_sub(now());
+        let ingested = clients.ingest_in_pieces(client, (&table, name), &batches, load.batch, within).await;
+        rows = ingested.map_err(|err| failed(&err, format!("load of {}: {err}", load.table)))?;
+        batches.clear();
+    }
     for (number, batch) in batches.into_iter().enumerate() {
         let file = load.ingest.as_ref().map(|name| format!("{name}/{number}"));
         rows += match clients.insert(client, &table, batch, file.as_deref(), deadline.saturating_sub(now())).await {

@@ -248,6 +248,9 @@ pub struct Load {
     pub batch: u64,
     /// The batches are ingested as files of this name and a number, so that none is written twice; none: they are inserted.
     pub ingest: Option<String>,
+    /// The batches are the pieces of one file, whose name is `ingest`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pieces: bool,
     /// Columns of the file that are cast before they become the table's, with the type.
     pub casts: BTreeMap<String, SqlType>,
     /// See [`Statement::client`].

@@ -138,6 +138,7 @@ pub(super) struct Load {
     pub rows: Number,
     pub batch: Number,
     pub ingest: Text,
+    pub pieces: Option<Spanned<bool>>,
     #[serde(default)]
     pub casts: BTreeMap<Spanned<String>, Spanned<String>>,
     pub content: Text,

@@ -247,6 +247,8 @@ fn load() -> Value {
             "rows": count(1, "Loads only the first rows. The file must have at least this many. Default: all."),
             "batch": count(1, "The rows of one INSERT. Default: 500."),
             "ingest": text("Ingests each batch as a file with this name and a number, so that no batch is written twice."),
+            "pieces": { "type": "boolean", "description":
+                "True ingests all rows as one file, with a piece for each batch, as `seedbed ingest` does. The client is interrupted halfway and resumes. Needs `ingest`." },
             "casts": names("COLUMN = \"TYPE\": reads a column of the file as this type, then casts it to the table's. This permits rounding."),
             "columns": names("COLUMN = \"NAME\": the name that a column of the table has in the file. \"\" says that the file lacks it."),
             "content": text("The text of the file, written into the scenario. `file` then only names it."),

@@ -67,6 +67,8 @@ pub(super) struct Relation {
     pub regions: u64,
     pub replicas: u64,
     pub merge: Merge,
+    /// The table was created without its PRIMARY KEY, so it may have several rows of one number.
+    pub is_keyless: bool,
     /// For a view: the names of the tables and views that it reads. Empty for a table.
     pub feeders: BTreeSet<String>,
     /// For a view: its query.

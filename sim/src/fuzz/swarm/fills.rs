@@ -54,6 +54,8 @@ impl Walk {
         let (regions, replicas) = (if query.has_one_row { 1 } else { self.regions() }, self.replicas());
         let mut options = vec![format!("replicas = {replicas}")];
         let number = query.columns.iter().find(|term| term.is_row_number && term.sql == "k");
+        let is_keyless = |name: &String| self.catalog.get(name).is_some_and(|feeder| feeder.is_keyless);
+        let number = number.filter(|_| !query.feeders.iter().any(is_keyless));
         let mut partition = String::new();
         match number.filter(|_| regions > 1 && query.feeders.iter().all(|feeder| feeder.starts_with('t'))) {
             Some(number) => partition = self.ranges(&number.sql, regions),
@@ -245,6 +247,21 @@ impl Walk {
         let statement = statement.or_if(self.is_fragile(job), VIEW_FAILED);
         self.catalog.put_job(Job { is_ready: true, is_paused: false, ..job.clone() });
         self.push(statement);
+    }
+
+    /// Writes rows and waits until the views, or one of them, have them.
+    pub(super) fn flush_views(&mut self) -> bool {
+        let Some(view) = self.relation(Relation::is_view) else { return false };
+        self.insert_some();
+        let statement = match self.dice.percent(25) {
+            true => self.reading(&view.name, Statement::new(format!("FLUSH MATERIALIZED VIEW {}", view.name))),
+            false => Statement::new("FLUSH".to_string()),
+        };
+        self.aim(&topics::FLUSH_VIEWS, view.feeders.first().unwrap_or(&view.name));
+        // A view may be paused, or may be created and fail, before the statement ends.
+        let may_pause = self.has_action("job") || self.has_action("check");
+        self.send(statement.or_if(may_pause, &["view_not_ready"]).or(&["view_failed"]));
+        true
     }
 
     /// Has the engine compare a view with its query, or an index with its rows.

@@ -102,7 +102,8 @@ impl Walk {
     fn create(&mut self, name: String, columns: Vec<Column>) {
         let merge = self.dice.weighted(&[(Merge::LastRow, 6), (Merge::LastNonNull, 3), (Merge::Append, 1)]);
         let (regions, replicas) = (self.regions(), self.replicas());
-        let table = Relation { name, columns, regions, replicas, merge, ..Relation::default() };
+        let mut table = Relation { name, columns, regions, replicas, merge, ..Relation::default() };
+        table.is_keyless = !table.has_time_index() && self.dice.percent(20);
         let mut parts: Vec<String> = table.columns.iter().map(Column::definition).collect();
         if self.dice.percent(20) {
             parts = self.dice.shuffled(parts);
@@ -110,11 +111,11 @@ impl Walk {
         for (role, keyword) in [(Role::Key, "PRIMARY KEY"), (Role::TimeIndex, "TIME INDEX")] {
             let names: Vec<&str> =
                 table.columns.iter().filter(|column| column.role == role).map(Column::name).collect();
-            parts.extend((!names.is_empty()).then(|| format!("{keyword} ({})", names.join(", "))));
+            parts.extend((!names.is_empty() && !table.is_keyless).then(|| format!("{keyword} ({})", names.join(", "))));
         }
         let mut options = vec![format!("replicas = {replicas}"), format!("merge_mode = {}", merge.name())];
         let mut partition = String::new();
-        if regions > 1 && self.dice.percent(50) {
+        if regions > 1 && !table.is_keyless && self.dice.percent(50) {
             partition = self.ranges(table.number(), regions);
             self.note("mode", "ranges");
         } else {
@@ -128,6 +129,9 @@ impl Walk {
             }
         }
         self.note("mode", merge.name());
+        if table.is_keyless {
+            self.note("mode", "no key");
+        }
         let guard = self.dice.pick(&["", "", "IF NOT EXISTS "]);
         let sql = format!("CREATE TABLE {guard}{} ({}){partition}{}", table.name, parts.join(", "), with(&options));
         self.aim(&topics::CREATE, &table.name);
@@ -257,7 +261,7 @@ impl Walk {
         let has_reader = self.catalog.readers(name).iter().any(|view| !view.is_fragile);
         let (sql, error) = match self.dice.range(0, 3) {
             0 if has_reader => (format!("DROP TABLE {name}"), "has_dependants"),
-            1 => (format!("ALTER TABLE {name} DROP COLUMN {number}"), "key_change"),
+            1 if !table.is_keyless => (format!("ALTER TABLE {name} DROP COLUMN {number}"), "key_change"),
             2 => (format!("DROP INDEX missing ON {name}"), "unknown_index"),
             _ => (format!("CREATE TABLE {name} (k INT PRIMARY KEY)"), "duplicate_table"),
         };

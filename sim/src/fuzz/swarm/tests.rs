@@ -38,7 +38,7 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(values::TYPES.iter().map(|of| format!("type:{}", of.sql)));
     let table_options = TableOptions::NAMES.iter().filter(|name| **name != "merge_mode");
     wanted.extend(table_options.map(|name| format!("table option:{name}")));
-    wanted.extend(["last_row", "last_non_null", "append"].map(|mode| format!("mode:{mode}")));
+    wanted.extend(["last_row", "last_non_null", "append", "no key"].map(|mode| format!("mode:{mode}")));
     wanted.extend(VERBS.iter().skip_while(|verb| **verb != "power_loss").map(|verb| format!("fault:{verb}")));
     wanted.extend(StormKind::WORDS.iter().map(|kind| format!("storm:{kind}")));
     wanted.extend(MessageEffect::WORDS.iter().map(|effect| format!("message:every kind {effect}")));
@@ -85,6 +85,7 @@ kinds! {
     Statement::Job { verb: JobVerb::Cancel, .. },
     Statement::Job { verb: JobVerb::RateLimit(_), .. },
     Statement::WaitFor { .. },
+    Statement::Flush { .. },
     Statement::CheckView { .. },
     Statement::CheckIndex { .. },
     Statement::Checksum { .. },

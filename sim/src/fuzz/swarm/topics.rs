@@ -68,6 +68,7 @@ pub(super) const LIVE_VIEW: Topic = Topic {
     messages: &["absorb"],
     ..LOGGED
 };
+pub(super) const FLUSH_VIEWS: Topic = Topic { messages: &["legs", "legs", "absorb"], ..LIVE_VIEW };
 pub(super) const INDEX_FILL: Topic =
     Topic { events: &["IndexBackfilled", "IndexComplete"], messages: &["alter", "indexes", "append"], ..VIEW_FILL };
 pub(super) const JOB: Topic =

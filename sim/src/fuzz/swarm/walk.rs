@@ -34,6 +34,7 @@ const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
     ("self check", Walk::self_check, 40, 2, true),
     ("inspect", Walk::inspect, 30, 2, true),
     ("flush", Walk::flush, 60, 4, true),
+    ("flush views", Walk::flush_views, 50, 3, true),
     ("compact", Walk::compact, 50, 3, true),
     ("pin", Walk::pin, 25, 3, true),
     ("transfer", Walk::transfer, 35, 2, true),

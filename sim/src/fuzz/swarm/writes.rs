@@ -262,7 +262,7 @@ impl Walk {
     pub(super) fn ingest(&mut self) -> bool {
         // A `load` step accepts no error.
         let Some(mut table) = self.writable().filter(|_| !self.settings.forget_writes()) else { return false };
-        let load = table.last_load.clone().filter(|_| self.dice.percent(50)).unwrap_or_else(|| {
+        let mut load = table.last_load.clone().filter(|_| self.dice.percent(50)).unwrap_or_else(|| {
             let (from, to) = self.run_of_rows();
             let line = |number: i64| {
                 table.columns.iter().map(|column| self.csv_cell(column, number)).collect::<Vec<_>>().join(",") + "\n"
@@ -276,6 +276,12 @@ impl Walk {
             )
         });
         table.last_load = Some(load.clone());
+        // A file in pieces is refused after a TRUNCATE has removed some of them, or if a region has forgotten some.
+        let is_kept = !self.has_action("truncate") && !table.is_frozen && self.settings.least("ingested_files") > 100;
+        if is_kept && self.dice.percent(60) {
+            load = format!("{}, pieces = true }}", load.trim_end_matches(" }"));
+            self.note("load", "pieces");
+        }
         self.aim(&topics::WRITE, &table.name);
         self.catalog.put(table);
         self.steps.push(Step::Keys(vec![load, "unknown = \"retry\"".to_string()]));

@@ -126,7 +126,7 @@ impl<'a> Comparison<'a> {
         let table = self.table(&insert.table)?;
         let schema = &table.schema;
         let given: Vec<&Column> = match &insert.columns {
-            None => schema.columns().iter().collect(),
+            None => schema.visible_columns().collect(),
             Some(names) => {
                 let columns = names.iter().map(|name| schema.column(name).map(|(_, column)| column));
                 columns.collect::<Option<_>>().ok_or(Skip::Redefined)?
@@ -136,6 +136,10 @@ impl<'a> Comparison<'a> {
         let Some(written) = versions.iter().map(|version| version.row).collect::<Option<Vec<&Row>>>() else {
             return Ok(Some(Difference::of("the INSERT deleted a row")));
         };
+        // A row of a file has the same id each time. A statement never reuses one.
+        if schema.row_id().is_some() && versions.iter().any(|version| version.replaced.is_some()) {
+            return Ok(Some(Difference::of("the INSERT replaced a row of a table without a key")));
+        }
         if let Some(difference) = wrong_default(schema, &given, &written) {
             return Ok(Some(difference));
         }
@@ -328,7 +332,9 @@ fn query_of<'a>(change: &Change, schema: &'a Schema) -> Option<(ast::Query, Vec<
         let expr = match assigned {
             Some((_, expr)) if sql::is_default(expr) => continue,
             Some((_, expr)) => sql::for_column(expr.clone(), column.column_type),
-            None if change.set.is_none() && !schema.is_key(at) => continue,
+            // A query cannot name the row id, so all other columns stand for it.
+            None if schema.row_id() == Some(at) => continue,
+            None if change.set.is_none() && !schema.is_key(at) && schema.row_id().is_none() => continue,
             None => ast::Expr::CompoundIdentifier(vec![name(&change.alias), name(&column.name)]),
         };
         columns.push(column);
@@ -352,7 +358,7 @@ fn found<'a>(
 
 /// A written row that lacks the constant default of a column that was not `given`.
 fn wrong_default(schema: &Schema, given: &[&Column], written: &[&Row]) -> Option<Difference> {
-    let mut others = schema.columns().iter().filter(|column| given.iter().all(|given| given.id != column.id));
+    let mut others = schema.visible_columns().filter(|column| given.iter().all(|given| given.id != column.id));
     others.find_map(|column| {
         let default = match &column.default {
             None => Value::Null,

@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use engine::Error;
 use engine::frontend::{Output, Session};
-use engine::types::NodeId;
+use engine::types::{NodeId, TableId};
 
 use super::{Hub, now};
 use crate::oracle::statements::{Scene, Ticket};
@@ -20,8 +20,11 @@ pub struct Followed {
 impl Hub {
     /// `client` begins `sql`, in a session of its own or in one of `node`.
     pub fn statement(&self, client: &str, node: Option<NodeId>, sql: &str) -> Followed {
-        let mut state = self.state();
+        let state = &mut *self.state();
         let ticket = state.knows_history.then(|| state.statements.begin(now(), client, node, sql));
+        if let Some(ticket) = ticket {
+            state.views.begin_statement(ticket, sql, &state.meta, &state.model, &state.fills);
+        }
         Followed { hub: self.clone(), ticket }
     }
 
@@ -30,6 +33,15 @@ impl Hub {
         let mut state = self.state();
         let ticket = state.knows_history.then(|| state.statements.begin_load(now(), client, table, rows, is_file));
         Followed { hub: self.clone(), ticket }
+    }
+
+    /// A client was told that `table` has all `rows` rows of the file `name`, which came in pieces.
+    pub fn ingested(&self, table: TableId, name: &str, rows: u64) {
+        let checked = {
+            let state = self.state();
+            if state.knows_history { state.statements.files.check_complete(table, name, rows) } else { Ok(()) }
+        };
+        self.fail_on(checked);
     }
 }
 
@@ -57,7 +69,8 @@ impl Followed {
             let state = &mut *self.hub.state();
             let scene =
                 Scene { now: now(), model: &state.model, meta: &state.meta, reference: state.views.reference() };
-            state.statements.answer(ticket, answer, &scene)
+            let answered = state.statements.answer(ticket, answer, &scene);
+            answered.and(state.views.end_statement(ticket, answer.is_ok(), &state.meta, &state.model, &state.fills))
         };
         self.hub.fail_on(checked);
     }

@@ -126,6 +126,9 @@ impl Client {
         if table.view.is_some() {
             return Err(unfit(format!("{name} is a materialized view: a workload writes to tables")));
         }
+        if table.schema.row_id().is_some() {
+            return Err(unfit(format!("table {name} has no PRIMARY KEY: a workload finds its rows by their keys")));
+        }
         Ok(table)
     }
 

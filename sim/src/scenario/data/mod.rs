@@ -82,11 +82,23 @@ pub fn read(directory: &Path, load: &Load, table: &TableDef) -> Result<Vec<Recor
         }
         None => open(directory, &load.file, load.dialect.format)?,
     };
+    let table = &without_row_id(table);
     let batches = match format {
         Format::Parquet => parquet::read(content, load, table),
         text => read_text(text, &content, load, table),
     };
     batches.map_err(|mistake| mistake.in_file(&load.file))
+}
+
+/// `table` with only the columns that a file can give. Its key means nothing.
+fn without_row_id(table: &TableDef) -> TableDef {
+    let columns: Vec<_> = table.schema.visible_columns().cloned().collect();
+    match (table.schema.row_id(), columns.first().map(|column| column.name.clone())) {
+        (Some(_), Some(first)) => {
+            TableDef { schema: engine::types::Schema::of_view(columns, &[first]), ..table.clone() }
+        }
+        _ => table.clone(),
+    }
 }
 
 /// Checks what can be checked without the table. Returns the columns and the row count of a Parquet file.

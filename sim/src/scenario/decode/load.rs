@@ -60,8 +60,25 @@ impl Decoder<'_> {
             casts.insert(name.into_inner(), to);
         }
         let batch = self.number(&load.batch, 1, MANY).unwrap_or(500);
+        let pieces = load.pieces.as_ref().is_some_and(|pieces| *pieces.get_ref());
+        if pieces && load.ingest.is_none() {
+            self.source.wrong(place(&load.pieces).unwrap_or_default(), "`pieces` needs `ingest`, the name of the file");
+        }
         let ingest = load.ingest.map(Spanned::into_inner);
-        Some(Load { table: table?, file: file?, rows, batch, ingest, casts, client, within, unknown, start, dialect })
+        Some(Load {
+            table: table?,
+            file: file?,
+            rows,
+            batch,
+            ingest,
+            pieces,
+            casts,
+            client,
+            within,
+            unknown,
+            start,
+            dialect,
+        })
     }
 
     fn dialect(&mut self, raw: &raw::Load) -> Dialect {

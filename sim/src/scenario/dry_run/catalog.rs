@@ -148,6 +148,7 @@ impl<'a> Catalog<'a> {
                 Statement::Change(change) => self.change(change)?,
                 Statement::Query(query) => self.query(query)?.map(Effect::Rows),
                 Statement::WaitFor { what: WaitFor::View(name), .. }
+                | Statement::Flush { view: Some(name), .. }
                 | Statement::RefillView { name }
                 | Statement::CheckView { name } => match self.table(name)? {
                     Some(table) if table.view.is_none() => {
@@ -270,7 +271,7 @@ impl<'a> Catalog<'a> {
             Some(names) => {
                 names.iter().map(|name| column(table, name).map(|(_, column)| column)).collect::<Result<_>>()?
             }
-            None => table.schema.columns().iter().collect(),
+            None => table.schema.visible_columns().collect(),
         };
         let width = match &insert.source {
             Source::Values(values) => Some(values.width()),
@@ -283,6 +284,7 @@ impl<'a> Catalog<'a> {
         for (at, column) in table.schema.columns().iter().enumerate() {
             let name = format!("{}.{}", table.name, column.name);
             match (given.iter().position(|given| given.id == column.id), &insert.source) {
+                (None, _) if table.schema.row_id() == Some(at) => {}
                 (None, _) if !column.nullable && column.default.is_none() => {
                     let code = if table.schema.is_key(at) { Invalid::MissingKey } else { Invalid::NotNull };
                     return refuse(code, format!("{name} is NOT NULL and has no default; give its value"));
@@ -345,8 +347,8 @@ fn defined_by(statement: &Statement) -> Option<&str> {
 }
 
 fn column<'a>(table: &'a TableDef, name: &str) -> Result<(usize, &'a Column)> {
-    table.schema.column(name).ok_or_else(|| {
-        let others = suggest(name, table.schema.columns().iter().map(|column| column.name.as_str()));
+    table.schema.visible_column(name).ok_or_else(|| {
+        let others = suggest(name, table.schema.visible_columns().map(|column| column.name.as_str()));
         Error::invalid(Invalid::UnknownColumn, format!("table {} has no column {name:?}{others}", table.name))
     })
 }
