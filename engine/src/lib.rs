@@ -128,6 +128,7 @@
 //! * [`types`], [`error`], [`event`], [`options`]: plain data that all layers share. [`metrics`] counts events.
 //! * [`mod@format`]: the store's format number, and how readers treat bytes of another format.
 //! * [`disk`], [`net`], [`clock`]: the three interfaces to the outside world. A simulation replaces these.
+//! * [`tls`]: certificates and encrypted streams, for the real server only.
 //! * [`log`]: the node's raft log, which all its groups share.
 //! * [`storage`]: the LSM tree of a replica.
 //! * [`catalog`]: the definitions of tables and views.
@@ -166,6 +167,7 @@ pub mod sql;
 pub mod storage;
 #[cfg(test)]
 mod testscripts;
+pub mod tls;
 pub mod types;
 pub mod view;
 

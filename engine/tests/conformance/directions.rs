@@ -33,6 +33,8 @@ const UNITS: &[Unit] = &[
     unit("clock", &[]),
     unit("disk", &[]),
     unit("net", &[]),
+    // Encrypts streams in the real server.
+    unit("tls", &["error", "net"]),
     // Runs the golden scripts of unit tests.
     unit("testscripts", &[]),
     // What keeps bytes.

@@ -1,8 +1,9 @@
 //! The server and its command line.
 
 mod args;
+mod config;
+mod text;
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -16,15 +17,15 @@ use engine::disk::OsDisk;
 use engine::error::{Error, Invalid, Result};
 use engine::event::Events;
 use engine::net::OsNet;
-use engine::options::Options;
 use engine::protocol::{Request, Response};
 use engine::rpc::Peers;
 use engine::server::{Node, NodeConfig, Seams};
 use engine::types::{NodeId, RegionId};
 use futures::future::join_all;
-use serde::Deserialize;
 
 use crate::args::{Args, Command};
+use crate::config::Config;
+use crate::text::bytes_of;
 use tracing_subscriber::EnvFilter;
 
 /// Columns come and go by the thousand: a tenth of the time went into the system's allocator.
@@ -36,25 +37,6 @@ const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("SEEDBED_ORI
 const BUILT_FOR_SIMULATION: &str = "this program was built for the simulation (--cfg madsim), so it has no real clock, \
     disk or network.\nIn a checkout, run `cargo real` with the same arguments. To install the server, run \
     `cargo install --locked --git URL engine` without RUSTFLAGS.";
-
-/// The file that `--config` names.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Config {
-    /// The name of the cluster, the same in the configurations of all its nodes and of no other cluster.
-    cluster: String,
-    /// Number of the node, from 1.
-    node: u64,
-    /// The folder of its store, relative to the configuration.
-    data: PathBuf,
-    /// `host:port` to listen at; default: its own entry of `nodes`.
-    listen: Option<String>,
-    /// `host:port` of every node, by number.
-    nodes: BTreeMap<String, String>,
-    /// Tunables that differ from the defaults.
-    #[serde(default)]
-    options: Options,
-}
 
 fn main() -> ExitCode {
     // Nearly all of openraft's warnings are about elections and restarts, which are routine. `RUST_LOG` shows them.
@@ -271,36 +253,7 @@ async fn call(config: &NodeConfig, node: NodeId, request: Request, within: Durat
 }
 
 fn load(path: &Path) -> Result<(NodeConfig, PathBuf)> {
-    let wrong = |message: String| Error::invalid(Invalid::Option, format!("{}: {message}", path.display()));
-    let text = read(path)?;
-    let config: Config = toml::from_str(&text).map_err(|err| wrong(err.to_string()))?;
-    config.options.validate().map_err(|err| wrong(err.to_string()))?;
-    let mut nodes = BTreeMap::new();
-    for (name, addr) in config.nodes {
-        let node = name.parse().ok().filter(|node| *node > 0);
-        let node =
-            NodeId(node.ok_or_else(|| wrong(format!("nodes.{name}: a node id must be a number, starting at 1")))?);
-        if nodes.insert(node, addr).is_some() {
-            return Err(wrong(format!("nodes.{name}: node {node} is listed twice")));
-        }
-    }
-    let node = NodeId(config.node);
-    let Some(addr) = nodes.get(&node) else {
-        return Err(wrong(format!("node {} is not listed in `nodes`", config.node)));
-    };
-    let listen = config.listen.unwrap_or_else(|| addr.clone());
-    let data = path.parent().unwrap_or(Path::new(".")).join(config.data);
-    Ok((NodeConfig { cluster: config.cluster, node, listen, nodes, options: config.options }, data))
-}
-
-fn read(path: &Path) -> Result<String> {
-    String::from_utf8(bytes_of(path)?)
-        .map_err(|_| Error::invalid(Invalid::Option, format!("{} is not UTF-8", path.display())))
-}
-
-#[expect(clippy::disallowed_methods, reason = "what a person names is not in a store")]
-fn bytes_of(path: &Path) -> Result<Vec<u8>> {
-    std::fs::read(path).map_err(|err| Error::io(&err, path.display()))
+    Config::load(path)?.member()
 }
 
 fn make_folder(path: &Path) -> Result<()> {
