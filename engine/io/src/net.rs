@@ -5,6 +5,8 @@
 
 use std::fmt;
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -28,6 +30,33 @@ pub trait Net: fmt::Debug + Send + Sync + 'static {
 
     /// A connection to `addr`. May wait as long as the peer is silent: the caller has the deadline.
     async fn connect(&self, addr: &str) -> io::Result<Box<dyn Stream>>;
+
+    /// What secures the connections within the cluster. By default nothing does, and every peer is trusted. `listen` and
+    /// `connect` always give plain streams, because other protocols use them too.
+    fn guard(&self) -> Option<Arc<dyn Guard>> {
+        None
+    }
+}
+
+/// Authenticates both ends of a new connection within the cluster, and encrypts it.
+///
+/// An error of the kind `PermissionDenied` is a refusal by either end: trying again does not help.
+#[async_trait]
+pub trait Guard: fmt::Debug + Send + Sync + 'static {
+    /// Secures a connection to the node at `addr`. Returns when that node has accepted this end, or fails after `within`.
+    async fn connect(&self, addr: &str, stream: Box<dyn Stream>, within: Duration) -> io::Result<Box<dyn Stream>>;
+
+    /// Secures an accepted connection, and returns who the peer is. Fails after `within`.
+    async fn accept(&self, stream: Box<dyn Stream>, within: Duration) -> io::Result<(Box<dyn Stream>, Principal)>;
+}
+
+/// Who a peer has proved to be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Principal {
+    /// A node of the cluster, or an operator who holds a node's key.
+    Node,
+    /// The user of this name.
+    User(String),
 }
 
 /// Accepts connections until dropped.

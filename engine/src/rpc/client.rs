@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Lane;
 use super::dial::dial;
-use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, decode, encode};
-use crate::error::{Error, Result};
+use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, REFUSAL, TLS_ALERT, decode, encode};
+use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events};
 use crate::net::{Net, Stream};
 use crate::options::Options;
@@ -211,7 +211,7 @@ impl Link {
                     let lost = self.converse(stream).await;
                     self.lose(&lost);
                 }
-                Err(reason) => self.fail(&reason),
+                Err(err) => self.fail(&err),
             }
         }
     }
@@ -227,10 +227,18 @@ impl Link {
         !queue.is_empty()
     }
 
-    async fn connect(&self) -> Result<Box<dyn Stream>, String> {
+    async fn connect(&self) -> Result<Box<dyn Stream>> {
         let within = Duration::from_millis(self.options.rpc_timeout_ms);
         let skip = self.state().unanswered_connections;
-        dial(self.net.as_ref(), &self.addr, skip, within).await
+        let stream = dial(self.net.as_ref(), &self.addr, skip, within).await.map_err(|why| self.unreachable(&why))?;
+        let Some(guard) = self.net.guard() else { return Ok(stream) };
+        guard.connect(&self.addr, stream, within).await.map_err(|err| {
+            self.state().unanswered_connections += 1;
+            match Broken::of_guard(err) {
+                Broken::Denied(why) => self.denied(&why),
+                why => self.unreachable(&why),
+            }
+        })
     }
 
     /// Writes requests and reads answers until the connection is lost. Returns the reason.
@@ -257,12 +265,25 @@ impl Link {
             let mut state = self.state();
             state.unheard_since = state.unheard_since.map(|_| Instant::now());
         };
+        let mut is_first = true;
         loop {
             let taken = match frames.next_heard(heard).await {
-                Ok(Some(Frame::Answer { kind, id, body })) => self.take_answer(kind, id, &body),
+                Ok(Some(Frame::Answer { id: REFUSAL, body, .. })) => match decode::<Result<Response>>(&body) {
+                    Ok(Err(refusal)) => return Broken::Refused(refusal),
+                    _ => Err(Malformed::Protocol("a refusal has no reason".into())),
+                },
+                Ok(Some(Frame::Answer { kind, id, body })) => {
+                    is_first = false;
+                    self.take_answer(kind, id, &body)
+                }
                 Ok(Some(Frame::Hello { cluster, node, .. })) => return Broken::Stranger { cluster, node },
                 Ok(Some(frame)) => Err(Malformed::unexpected(&frame, "an answer")),
                 Ok(None) => return Broken::Io(std::io::ErrorKind::UnexpectedEof.into()),
+                Err(Broken::Malformed(Malformed::Version(TLS_ALERT))) if is_first => {
+                    return Broken::Denied(
+                        "it requires a certificate, and this configuration has no section [tls]".into(),
+                    );
+                }
                 Err(broken) => return broken,
             };
             if let Err(malformed) = taken {
@@ -366,20 +387,19 @@ impl Link {
     }
 
     /// Fails the queued calls after a failed connection attempt. None of them was sent.
-    fn fail(&self, reason: &str) {
+    fn fail(&self, err: &Error) {
         let mut state = self.state();
         self.backoff(&mut state);
         let State { calls, queue, .. } = &mut *state;
         let failed: Vec<_> = queue.drain(..).filter_map(|id| calls.remove(&id)).collect();
         drop(state);
-        tracing::debug!(node = self.node.0, peer = self.peer.0, lane = ?self.lane, reason, "cannot connect");
+        tracing::debug!(node = self.node.0, peer = self.peer.0, lane = ?self.lane, %err, "cannot connect");
         for call in failed {
-            let what = format!("node {} at {} cannot be reached: {reason}", self.peer, self.addr);
-            let _ = call.answer.send(Err(Error::Busy { what }));
+            let _ = call.answer.send(Err(err.clone()));
         }
     }
 
-    /// Fails the sent calls after the connection was lost. Their outcome is unknown.
+    /// Fails the sent calls after the connection was lost. Their outcome is unknown, unless it was refused.
     fn lose(&self, why: &Broken) {
         let mut state = self.state();
         state.unanswered_connections += usize::from(!state.backoff.is_zero());
@@ -392,10 +412,16 @@ impl Link {
             Broken::Malformed(_) | Broken::Stranger { .. } => {
                 tracing::warn!(node, peer, ?lane, %why, "closed the connection");
             }
+            Broken::Denied(_) | Broken::Refused(_) => {}
         }
+        let err = match why {
+            Broken::Denied(why) => self.denied(why),
+            Broken::Refused(refusal) => refusal.clone(),
+            why => self.unknown(why),
+        };
         self.events.emit(|| Event::PeerLost { peer: self.peer, unanswered: lost.len() as u64 });
         for (_, call) in lost {
-            let _ = call.answer.send(Err(self.unknown(why)));
+            let _ = call.answer.send(Err(err.clone()));
         }
     }
 
@@ -405,6 +431,20 @@ impl Link {
         let most = Duration::from_millis(self.options.retry_max_ms);
         state.backoff = (state.backoff * 2).clamp(least, most.max(least));
         state.not_before = Some(Instant::now() + state.backoff);
+    }
+
+    fn unreachable(&self, why: &impl fmt::Display) -> Error {
+        Error::Busy { what: format!("node {} at {} cannot be reached: {why}", self.peer, self.addr) }
+    }
+
+    /// A client gives up. A node treats the peer as unreachable, so that it goes on with the other replicas.
+    fn denied(&self, why: &impl fmt::Display) -> Error {
+        if self.node == NodeId::default() {
+            let message = format!("cannot connect to node {} at {}: {why}", self.peer, self.addr);
+            return Error::invalid(Invalid::PermissionDenied, message);
+        }
+        tracing::warn!(node = self.node.0, peer = self.peer.0, %why, "cannot connect");
+        self.unreachable(why)
     }
 
     fn unknown(&self, why: &impl fmt::Display) -> Error {

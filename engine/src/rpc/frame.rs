@@ -14,7 +14,8 @@
 //! ```
 //!
 //! Numbers are little-endian. The first frame of a connection is a handshake (`Hello`) from the node that opened it. A node
-//! that is not the intended receiver replies with its own `Hello`. No input makes the decoder panic, allocate out of
+//! that is not the intended receiver replies with its own `Hello`. An answer with the id 0 refuses the whole connection.
+//! No input makes the decoder panic, allocate out of
 //! proportion to the received bytes, or recurse without bound.
 
 use std::fmt;
@@ -39,6 +40,13 @@ pub const HEADER_BYTES: usize = 28;
 const VERSION: u8 = 0xd2;
 const ANSWER: u8 = 1;
 const HELLO: u8 = 2;
+
+/// The id of the answer that refuses a connection before any of its requests is read. The ids of calls start at 1.
+pub(super) const REFUSAL: u64 = 0;
+
+/// The first byte of a TLS alert, and of a TLS handshake.
+pub(super) const TLS_ALERT: u8 = 0x15;
+const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Size of one read from the socket. The buffer grows at most this far ahead of the received bytes.
 const READ_BYTES: usize = 64 << 10;
@@ -139,8 +147,31 @@ pub(super) enum Broken {
     Malformed(#[from] Malformed),
     #[error("this address belongs to {node} of cluster {cluster:?}: see `cluster` and `nodes` in the configuration")]
     Stranger { cluster: String, node: NodeId },
+    /// One end did not accept the other. No request of the connection was handled.
+    #[error("{0}")]
+    Denied(String),
+    /// The server has no place for the connection. No request of it was handled.
+    #[error("{0}")]
+    Refused(Error),
     #[error("{0}")]
     Io(#[from] io::Error),
+}
+
+impl Broken {
+    /// A failure of a [`Guard`](crate::net::Guard).
+    pub(super) fn of_guard(err: io::Error) -> Broken {
+        if err.kind() == io::ErrorKind::PermissionDenied { Broken::Denied(err.to_string()) } else { Broken::Io(err) }
+    }
+
+    /// Names the cause if the peer started a TLS handshake where a frame was expected.
+    pub(super) fn or_unexpected_tls(self) -> Broken {
+        match self {
+            Broken::Malformed(Malformed::Version(TLS_HANDSHAKE)) => {
+                Broken::Denied("the peer uses TLS, and this node's configuration has no section [tls]".into())
+            }
+            other => other,
+        }
+    }
 }
 
 /// A parsed header. The checksums are right, flags, kind and lane fit together.
@@ -304,6 +335,30 @@ pub(super) struct FrameReader<R> {
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     pub(super) fn new(stream: R, limit: u64) -> FrameReader<R> {
         FrameReader { stream, received: BytesMut::new(), most: 0, limit }
+    }
+
+    /// Changes the size limit for the frames that follow.
+    pub(super) fn set_limit(&mut self, limit: u64) {
+        self.limit = limit;
+    }
+
+    /// The header of the next frame, if it has arrived.
+    pub(super) fn peek(&self) -> Option<Peek> {
+        peek(&self.received)
+    }
+
+    /// Discards the next `bytes` of the stream, in bounded memory. Not cancel-safe.
+    pub(super) async fn skip(&mut self, mut bytes: usize) -> io::Result<()> {
+        while bytes > self.received.len() {
+            bytes -= self.received.len();
+            self.received.clear();
+            self.received.reserve(READ_BYTES);
+            if self.stream.read_buf(&mut self.received).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        self.received.advance(bytes);
+        Ok(())
     }
 
     /// The next frame; none if the peer closed the stream after the last one. Cancel-safe.

@@ -7,15 +7,18 @@
 //!
 //! - An answer is the result of the peer's [`Handler`].
 //! - `Busy` or `Deadline`: the request was not sent, so it was not applied.
+//! - `permission_denied`: one end of a client's connection refused the other's certificate. The request was not applied.
 //! - `Unknown`: the request was sent and no answer arrived in time. It may have been applied. It may also be applied
 //!   later, because an abandoned connection can still deliver it.
 //!
 //! This module never sends a request twice. The caller decides whether to retry ([`Request::is_idempotent`]).
 //!
-//! Not here: finding the leader, retries, encryption, and keepalives. A peer that lost power is noticed at the first
+//! Not here: finding the leader, retries, encryption ([`Guard`](crate::net::Guard)), and keepalives.
+//! A peer that lost power is noticed at the first
 //! request that it does not answer. A server closes that peer's old connections when it next writes to them, or after
 //! an hour of silence.
 
+mod admit;
 mod client;
 mod dial;
 mod frame;
@@ -28,14 +31,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
-use crate::error::Result;
+use crate::error::{Error, Invalid, Result};
 use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
 pub use client::Peers;
 pub use frame::{HEADER_BYTES, Peek, peek};
 pub(crate) use pace::Pace;
-pub use server::serve;
+pub use server::{serve, serve_guarded};
 
 /// Handles the requests that a node receives.
 #[async_trait]
@@ -43,6 +46,12 @@ pub trait Handler: Send + Sync + 'static {
     /// Handles `request` from the node `from` (0 for a client). The peer stops waiting after `within`. The handler runs
     /// to completion even if the connection is lost, so that no request is left half done.
     async fn handle(&self, from: NodeId, request: Request, within: Duration) -> Result<Response>;
+
+    /// Handles `request` from a client that has proved to be `user`, with that user's rights. By default a user has none.
+    async fn handle_as(&self, user: &str, request: Request, _within: Duration) -> Result<Response> {
+        let message = format!("user {user:?} may not send the request {}", request.kind().name());
+        Err(Error::invalid(Invalid::PermissionDenied, message))
+    }
 }
 
 /// A class of traffic with its own connection. Lanes never wait for each other, so neither a snapshot nor a large write

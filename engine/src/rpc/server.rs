@@ -7,6 +7,7 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -18,13 +19,13 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Handler;
-use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, decode, encode};
-use crate::error::{Error, Result};
+use super::admit::{Admitted, CLIENTS, Caller, Door};
+use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, Peek, decode, encode};
+use crate::error::{Error, Invalid, Result};
 use crate::event::Events;
-use crate::net::{Listener, Stream};
+use crate::net::{Guard, Listener, Stream};
 use crate::options::Options;
 use crate::protocol::{Kind, Request, Response};
-use crate::types::NodeId;
 
 /// Answers that are ready are written together, up to this size.
 const WRITE_BYTES: usize = 64 << 10;
@@ -33,29 +34,42 @@ const WRITE_BYTES: usize = 64 << 10;
 /// every connection. Requests that are being handled then run to completion, and their answers are discarded.
 pub async fn serve(
     cluster: &str,
-    mut listener: Box<dyn Listener>,
+    listener: Box<dyn Listener>,
     handler: Arc<dyn Handler>,
     options: Arc<Options>,
     events: Events,
 ) -> Infallible {
-    let clients = Arc::new(Semaphore::new(CLIENTS));
+    serve_guarded(cluster, listener, None, handler, options, events).await
+}
+
+/// As [`serve`]. With a `guard`, each peer must prove who it is before its first frame.
+pub async fn serve_guarded(
+    cluster: &str,
+    mut listener: Box<dyn Listener>,
+    guard: Option<Arc<dyn Guard>>,
+    handler: Arc<dyn Handler>,
+    options: Arc<Options>,
+    events: Events,
+) -> Infallible {
+    let (cluster, clients) = (cluster.to_owned(), Arc::new(Semaphore::new(CLIENTS)));
+    let door = Arc::new(Door { cluster, node: events.node(), guard, options: options.clone(), clients });
     let mut connections: Vec<Connection> = Vec::new();
     let mut backoff = Duration::ZERO;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 backoff = Duration::ZERO;
-                connections.retain(|connection| !connection.0.is_finished());
-                let session = Session {
-                    cluster: cluster.to_owned(),
-                    node: events.node(),
-                    peer,
-                    handler: handler.clone(),
-                    clients: clients.clone(),
-                    window: Arc::new(Semaphore::new(window(&options))),
-                    options: options.clone(),
-                };
-                connections.push(Connection(tokio::spawn(session.run(stream))));
+                connections.retain(|connection| !connection.task.is_finished());
+                // The oldest makes room, so that silent connections cannot lock out a peer whose handshake is quick.
+                let is_new = |connection: &Connection| !connection.is_admitted.load(Ordering::Relaxed);
+                if connections.iter().filter(|connection| is_new(connection)).count() >= HANDSHAKES
+                    && let Some(oldest) = connections.iter().position(is_new)
+                {
+                    connections.remove(oldest);
+                }
+                let session = Session::new(door.clone(), handler.clone());
+                let is_admitted = session.is_admitted.clone();
+                connections.push(Connection { task: tokio::spawn(session.run(stream, peer)), is_admitted });
             }
             // The system lacks a resource such as file descriptors, or the peer disconnected before it was accepted.
             Err(err) => {
@@ -69,8 +83,8 @@ pub async fn serve(
     }
 }
 
-/// Maximum number of connections from clients. Each takes a file descriptor, and the log needs descriptors too.
-const CLIENTS: usize = 1_000;
+/// Maximum number of connections that have not finished their handshake.
+const HANDSHAKES: usize = 1_000;
 
 /// An idle connection without pending requests is closed after this time. Otherwise the connections of a peer that lost
 /// power would stay forever. A live peer reconnects.
@@ -85,22 +99,22 @@ fn window(options: &Options) -> usize {
 }
 
 /// The task of a connection. Dropping it aborts the task.
-struct Connection(JoinHandle<()>);
+struct Connection {
+    task: JoinHandle<()>,
+    is_admitted: Arc<AtomicBool>,
+}
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.0.abort();
+        self.task.abort();
     }
 }
 
 /// The state of one connection.
 struct Session {
-    cluster: String,
-    node: NodeId,
-    peer: String,
+    door: Arc<Door>,
+    is_admitted: Arc<AtomicBool>,
     handler: Arc<dyn Handler>,
-    /// Limits the connections from clients.
-    clients: Arc<Semaphore>,
     window: Arc<Semaphore>,
     options: Arc<Options>,
 }
@@ -109,61 +123,39 @@ struct Session {
 type Outgoing = (Frame, OwnedSemaphorePermit);
 
 impl Session {
-    async fn run(self, stream: Box<dyn Stream>) {
-        let (read, write) = tokio::io::split(stream);
-        let (answers, outgoing) = unbounded_channel();
-        let ended = tokio::select! {
-            biased;
-            ended = self.write_answers(write, outgoing) => ended,
-            ended = self.read_requests(read, answers) => ended,
-        };
-        let (node, peer) = (self.node.0, &self.peer);
-        match ended {
+    fn new(door: Arc<Door>, handler: Arc<dyn Handler>) -> Session {
+        let options = door.options.clone();
+        let window = Arc::new(Semaphore::new(window(&options)));
+        Session { door, is_admitted: Arc::default(), handler, window, options }
+    }
+
+    async fn run(self, stream: Box<dyn Stream>, peer: String) {
+        let node = self.door.node.0;
+        match self.converse(stream).await {
             Ok(()) => tracing::debug!(node, peer, "the peer closed the connection"),
             Err(Broken::Io(err)) => tracing::debug!(node, peer, %err, "lost the connection"),
             Err(broken) => tracing::warn!(node, peer, %broken, "closed the connection"),
         }
     }
 
+    async fn converse(&self, stream: Box<dyn Stream>) -> Result<(), Broken> {
+        let admitted = self.door.admit(stream).await.map_err(Broken::or_unexpected_tls)?;
+        let Some(Admitted { caller, frames, write, place: _place }) = admitted else { return Ok(()) };
+        self.is_admitted.store(true, Ordering::Relaxed);
+        let (answers, outgoing) = unbounded_channel();
+        tokio::select! {
+            biased;
+            ended = self.write_answers(write, outgoing) => ended,
+            ended = self.read_requests(caller, frames, answers) => ended,
+        }
+    }
+
     async fn read_requests(
         &self,
-        stream: impl AsyncRead + Unpin,
+        caller: Caller,
+        mut frames: FrameReader<impl AsyncRead + Unpin>,
         answers: UnboundedSender<Outgoing>,
     ) -> Result<(), Broken> {
-        let mut frames = FrameReader::new(stream, self.options.rpc_frame_bytes);
-        let rpc_timeout = Duration::from_millis(self.options.rpc_timeout_ms);
-        let from = match timeout(rpc_timeout, frames.next()).await {
-            Ok(Ok(Some(Frame::Hello { cluster, node, to, .. }))) if (&cluster, to) == (&self.cluster, self.node) => {
-                node
-            }
-            Ok(Ok(Some(Frame::Hello { cluster, node, to, lane }))) => {
-                // The window is never closed.
-                let Ok(place) = self.window.clone().acquire_owned().await else { return Ok(()) };
-                let hello = Frame::Hello { cluster: self.cluster.clone(), node: self.node, to: node, lane };
-                let _ = answers.send((hello, place));
-                // Discard the peer's requests. It disconnects when it has read the reply.
-                let _ = timeout(rpc_timeout, async { while let Ok(Some(_)) = frames.next().await {} }).await;
-                return Err(Malformed::Protocol(format!(
-                    "{node} of cluster {cluster:?} expected {to} of that cluster at this address"
-                ))
-                .into());
-            }
-            Ok(Ok(Some(frame))) => return Err(Malformed::unexpected(&frame, "a handshake").into()),
-            Ok(Ok(None)) => return Ok(()),
-            Ok(Err(broken)) => return Err(broken),
-            Err(_) => return Err(Broken::Io(std::io::ErrorKind::TimedOut.into())),
-        };
-        let _place = match from == NodeId::default() {
-            false => None,
-            true => match self.clients.clone().try_acquire_owned() {
-                Ok(place) => Some(place),
-                Err(_) => {
-                    return Err(
-                        Malformed::Protocol(format!("the limit of {CLIENTS} client connections is reached")).into()
-                    );
-                }
-            },
-        };
         // In a `FuturesUnordered` the timer is polled only when it is due. Each poll of a simulated timer registers
         // another timer, and they accumulate.
         let mut look = FuturesUnordered::from_iter([sleep(SILENCE)]);
@@ -174,7 +166,7 @@ impl Session {
                 loop {
                     tokio::select! {
                         biased;
-                        next = &mut next => break next?,
+                        next = &mut next => break next,
                         Some(()) = look.next() => {
                             if is_silent && self.window.available_permits() == window(&self.options) {
                                 return Ok(());
@@ -185,8 +177,17 @@ impl Session {
                     }
                 }
             };
-            let Some(frame) = next else { return Ok(()) };
             is_silent = false;
+            if let Err(Broken::Malformed(Malformed::TooLarge { .. })) = next
+                && let Some(Peek { kind: Some(kind), id, answer: false, len }) = frames.peek()
+            {
+                self.refuse_large(kind, id, len, &answers).await;
+                timeout(STUCK, frames.skip(len))
+                    .await
+                    .map_err(|_| Broken::Io(std::io::ErrorKind::TimedOut.into()))??;
+                continue;
+            }
+            let Some(frame) = next? else { return Ok(()) };
             let Frame::Request { kind, id, within, body } = frame else {
                 return Err(Malformed::unexpected(&frame, "a request").into());
             };
@@ -198,8 +199,18 @@ impl Session {
             let deadline = Instant::now() + within;
             // The window is never closed.
             let Ok(place) = self.window.clone().acquire_owned().await else { return Ok(()) };
-            let work = Work { handler: self.handler.clone(), from, kind, id, request, deadline };
+            let work = Work { handler: self.handler.clone(), caller: caller.clone(), kind, id, request, deadline };
             tokio::spawn(work.run(self.options.rpc_frame_bytes, answers.clone(), place));
+        }
+    }
+
+    /// Answers a request of which only the header has arrived. Its sender has a higher size limit than this node.
+    async fn refuse_large(&self, kind: Kind, id: u64, len: usize, answers: &UnboundedSender<Outgoing>) {
+        let (node, limit) = (self.door.node, self.options.rpc_frame_bytes);
+        let message = format!("the message needs a frame of {len} bytes; node {node} has rpc_frame_bytes = {limit}");
+        let body = encode(&Err::<Response, _>(Error::invalid(Invalid::Request, message)), limit);
+        if let (Ok(body), Ok(place)) = (body, self.window.clone().acquire_owned().await) {
+            let _ = answers.send((Frame::Answer { kind, id, body }, place));
         }
     }
 
@@ -239,7 +250,7 @@ impl Session {
 /// A request that has a slot in the window.
 struct Work {
     handler: Arc<dyn Handler>,
-    from: NodeId,
+    caller: Caller,
     kind: Kind,
     id: u64,
     request: Request,
@@ -253,7 +264,10 @@ impl Work {
             // The caller has timed out. Running the request now would only surprise it.
             Err(Error::Deadline { waiting_for: "the peer to start the request".into() })
         } else {
-            self.handler.handle(self.from, self.request, within).await
+            match &self.caller {
+                Caller::Node(from) => self.handler.handle(*from, self.request, within).await,
+                Caller::User(user) => self.handler.handle_as(user, self.request, within).await,
+            }
         };
         let body = encode(&answer, limit).or_else(|err| encode(&Err::<Response, _>(err), limit));
         // An error always fits, even with the smallest valid `rpc_frame_bytes`.
@@ -264,70 +278,4 @@ impl Work {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::task::{Context, Wake};
-
-    use super::*;
-    use crate::rpc::Lane;
-
-    struct Nobody;
-
-    #[async_trait::async_trait]
-    impl Handler for Nobody {
-        async fn handle(&self, _: NodeId, _: Request, _: Duration) -> Result<Response> {
-            Err(Error::Stopped)
-        }
-    }
-
-    fn session() -> Session {
-        let options = Arc::new(Options::default());
-        Session {
-            cluster: "of a long name".to_string(),
-            node: NodeId(1),
-            peer: "a peer".to_string(),
-            handler: Arc::new(Nobody),
-            clients: Arc::new(Semaphore::new(1)),
-            window: Arc::new(Semaphore::new(window(&options))),
-            options,
-        }
-    }
-
-    fn hello(to: &Session) -> Frame {
-        Frame::Hello { cluster: to.cluster.clone(), node: NodeId(2), to: to.node, lane: Lane::Raft }
-    }
-
-    #[tokio::test]
-    async fn a_peer_that_reads_no_answers_is_given_up() {
-        let session = session();
-        let place = session.window.clone().acquire_owned().await.unwrap();
-        let (answers, outgoing) = unbounded_channel();
-        assert!(answers.send((hello(&session), place)).is_ok());
-        let (ours, _theirs) = tokio::io::duplex(8);
-        let ended = timeout(STUCK * 2, session.write_answers(ours, outgoing)).await.expect("it does not wait for ever");
-        assert!(matches!(ended, Err(Broken::Io(err)) if err.kind() == std::io::ErrorKind::TimedOut));
-    }
-
-    #[tokio::test]
-    async fn a_silent_connection_is_closed_by_one_timer_however_often_it_is_polled() {
-        /// Each waker of the connection's task holds a reference to it.
-        struct Held;
-        impl Wake for Held {
-            fn wake(self: Arc<Self>) {}
-        }
-
-        let session = session();
-        let (ours, mut theirs) = tokio::io::duplex(1_024);
-        let mut bytes = BytesMut::new();
-        hello(&session).put(&mut bytes);
-        theirs.write_all(&bytes).await.unwrap();
-        let mut reading = pin!(session.read_requests(ours, unbounded_channel().0));
-
-        let (started, held) = (Instant::now(), Arc::new(Held));
-        for _ in 0..1_000 {
-            assert!(reading.as_mut().poll(&mut Context::from_waker(&held.clone().into())).is_pending());
-        }
-        assert!(Arc::strong_count(&held) < 10, "{} want to wake it", Arc::strong_count(&held));
-        assert!(matches!(timeout(SILENCE * 3, reading).await, Ok(Ok(()))));
-        assert!(started.elapsed() >= SILENCE);
-    }
-}
+mod tests;

@@ -23,6 +23,7 @@ use super::fills;
 use super::identity::{Identity, check_format, next_incarnation};
 use super::rejoin::{announce, rejoin};
 use super::store::{State, Store};
+use crate::access::Role;
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::error::{Error, Invalid, IoKind, Result};
@@ -38,7 +39,7 @@ use crate::protocol::{Request, Response, SqlAnswer};
 use crate::raft::Surroundings;
 use crate::region::command::Command;
 use crate::rpc::router::Router;
-use crate::rpc::{Handler, Peers, serve};
+use crate::rpc::{Handler, Peers, serve_guarded};
 use crate::types::{Incarnation, NodeId, ReplicaId};
 
 /// What a node is told at start.
@@ -216,7 +217,8 @@ impl Shared {
         let options = Arc::new(self.config.options.clone());
         let serving = tokio::spawn({
             let (shared, options) = (self.clone(), options.clone());
-            async move { serve(&shared.config.cluster, listener, handler, options, shared.seams.events.clone()).await }
+            let (guard, events) = (self.seams.net.guard(), self.seams.events.clone());
+            async move { serve_guarded(&shared.config.cluster, listener, guard, handler, options, events).await }
         });
         let incarnation = self.incarnation;
         self.seams.events.emit(|| Event::NodeStarted { incarnation });
@@ -319,10 +321,10 @@ impl Shared {
     }
 
     /// Runs a statement in the session of that number; in a new one for 0, or if it was forgotten.
-    async fn sql(&self, number: u64, sql: &str, within: Duration) -> Result<SqlAnswer> {
+    async fn sql(&self, user: Option<&str>, number: u64, sql: &str, within: Duration) -> Result<SqlAnswer> {
         let (number, session) = {
             let mut sessions = self.sessions.lock().expect("no panic holds the lock");
-            sessions.find(number, self.config.options.session_window, || self.frontend.session())
+            sessions.find(user, number, self.config.options.session_window, || self.session_of(user))
         };
         let (affected, rows) = match session.execute_within(sql, until_answered(within)).await? {
             Output::Rows { schema, batches } => {
@@ -342,6 +344,11 @@ impl Shared {
             Output::Done => (None, None),
         };
         Ok(SqlAnswer { session: number, affected, rows })
+    }
+
+    /// A new session with the rights of `user`, or with all rights.
+    fn session_of(&self, user: Option<&str>) -> Session {
+        user.map_or_else(|| self.frontend.session(), |user| self.frontend.session_as(user))
     }
 
     /// What was counted, and the states of the replicas.
@@ -389,7 +396,8 @@ impl Shared {
 
 /// The sessions that were used last.
 struct Sessions {
-    open: BTreeMap<u64, (u64, Session)>,
+    /// By user and number, so that no user can name the session of another.
+    open: BTreeMap<(Option<String>, u64), (u64, Session)>,
     last: u64,
     used: u64,
 }
@@ -400,19 +408,20 @@ impl Sessions {
         Sessions { open: BTreeMap::new(), last: incarnation.0 << 32, used: 0 }
     }
 
-    fn find(&mut self, number: u64, most: u64, open: impl FnOnce() -> Session) -> (u64, Session) {
+    fn find(&mut self, user: Option<&str>, number: u64, most: u64, open: impl FnOnce() -> Session) -> (u64, Session) {
         self.used += 1;
-        if let Some((used, session)) = self.open.get_mut(&number) {
+        let user = user.map(str::to_owned);
+        if let Some((used, session)) = self.open.get_mut(&(user.clone(), number)) {
             *used = self.used;
             return (number, session.clone());
         }
         if self.open.len() as u64 >= most {
-            let oldest = self.open.iter().min_by_key(|(_, (used, _))| *used).map(|(number, _)| *number);
+            let oldest = self.open.iter().min_by_key(|(_, (used, _))| *used).map(|(key, _)| key.clone());
             oldest.map(|oldest| self.open.remove(&oldest));
         }
         self.last += 1;
         let session = open();
-        self.open.insert(self.last, (self.used, session.clone()));
+        self.open.insert((user, self.last), (self.used, session.clone()));
         (self.last, session)
     }
 }
@@ -445,17 +454,32 @@ pub fn print_rows(rows: &Bytes) -> Result<String> {
 #[async_trait]
 impl Handler for Shared {
     async fn handle(&self, _from: NodeId, request: Request, within: Duration) -> Result<Response> {
-        let kind = request.kind();
-        // Nobody waits for the answer after that; what was proposed may still be applied.
-        match tokio::time::timeout(within, self.answer(request, within)).await {
-            Ok(answer) => answer,
-            Err(_) => Err(Error::Unknown { message: format!("{} did not finish within {within:?}", kind.name()) }),
+        self.answer_within(None, request, within).await
+    }
+
+    async fn handle_as(&self, user: &str, request: Request, within: Duration) -> Result<Response> {
+        // A statement is checked by its session. Every other request bypasses sessions.
+        let is_open =
+            matches!(request, Request::Sql { .. } | Request::Ingest { .. } | Request::Ping | Request::Metrics);
+        if !is_open && self.frontend.role_of(user, until_answered(within)).await? < Role::Admin {
+            let message = format!("user {user:?} is not an admin, which the request {} needs", request.kind().name());
+            return Err(Error::invalid(Invalid::PermissionDenied, message));
         }
+        self.answer_within(Some(user), request, within).await
     }
 }
 
 impl Shared {
-    async fn answer(&self, request: Request, within: Duration) -> Result<Response> {
+    async fn answer_within(&self, user: Option<&str>, request: Request, within: Duration) -> Result<Response> {
+        let kind = request.kind();
+        // Nobody waits for the answer after that; what was proposed may still be applied.
+        match tokio::time::timeout(within, self.answer(user, request, within)).await {
+            Ok(answer) => answer,
+            Err(_) => Err(Error::Unknown { message: format!("{} did not finish within {within:?}", kind.name()) }),
+        }
+    }
+
+    async fn answer(&self, user: Option<&str>, request: Request, within: Duration) -> Result<Response> {
         match request {
             Request::Raft { to, verb, message } => {
                 Ok(Response::Raft(self.store()?.replica(to)?.group.answer(verb, &message).await?))
@@ -488,7 +512,7 @@ impl Shared {
                 self.store()?.change(region, command).await.map(|()| Response::Done)
             }
             Request::Ingest { table, file, content } => {
-                let session = self.frontend.session();
+                let session = self.session_of(user);
                 session.ingest_parquet(&table, &file, content, until_answered(within)).await.map(Response::Ingest)
             }
             Request::Compact { region, is_strict } => {
@@ -547,7 +571,7 @@ impl Shared {
                 self.store()?.leased_piece(number, file, offset).await.map(Response::LentPiece)
             }
             Request::Meta(request) => self.store()?.meta(request, within).await.map(Response::Meta),
-            Request::Sql { session, sql } => self.sql(session, &sql, within).await.map(Response::Sql),
+            Request::Sql { session, sql } => self.sql(user, session, &sql, within).await.map(Response::Sql),
         }
     }
 }

@@ -4,14 +4,13 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{Identity, Roots};
+use super::{Identity, Roots, provider};
 use crate::error::{Error, Invalid, Result};
 use crate::net::Stream;
 
@@ -30,13 +29,14 @@ pub struct Acceptor(Arc<ServerConfig>);
 impl Acceptor {
     /// Presents `identity`. With `clients`, it refuses a client without a certificate from those authorities.
     pub fn new(identity: &Identity, clients: Option<&Roots>) -> Result<Acceptor> {
-        let provider = Arc::new(default_provider());
-        let builder = ServerConfig::builder_with_provider(provider.clone());
+        let builder = ServerConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(unsupported)?;
         let builder = match clients {
             None => builder.with_no_client_auth(),
             Some(roots) => builder.with_client_cert_verifier(
-                WebPkiClientVerifier::builder_with_provider(roots.0.clone(), provider).build().map_err(unsupported)?,
+                WebPkiClientVerifier::builder_with_provider(roots.0.clone(), provider())
+                    .build()
+                    .map_err(unsupported)?,
             ),
         };
         let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.0.clone())));
@@ -82,7 +82,7 @@ pub struct Connector(Arc<ClientConfig>);
 impl Connector {
     /// Trusts `roots`, and presents `identity` to a server that asks for a certificate.
     pub fn new(roots: &Roots, identity: Option<&Identity>) -> Result<Connector> {
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(unsupported)?;
         let builder = builder.with_root_certificates(roots.0.clone());
         Ok(Connector(Arc::new(match identity {

@@ -4,12 +4,13 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::sign::CertifiedKey;
-use tokio_rustls::rustls::{self, RootCertStore};
+use tokio_rustls::rustls::{self, CertificateError, RootCertStore};
 
+use super::provider;
 use crate::error::{Error, Invalid, Result};
 
 /// A certificate chain and its private key.
@@ -20,13 +21,24 @@ impl Identity {
     /// Reads the chain in `certificate`, leaf first, and the unencrypted key in `key`. They may be the same file.
     pub fn load(certificate: &Path, key: &Path) -> Result<Identity> {
         let chain = certificates(certificate)?;
-        match CertifiedKey::from_der(chain, private_key(key)?, &default_provider()) {
+        match CertifiedKey::from_der(chain, private_key(key)?, &provider()) {
             Ok(certified) => Ok(Identity(Arc::new(certified))),
             Err(rustls::Error::InconsistentKeys(_)) => {
                 Err(unusable(key, format!("the key does not belong to the certificate {}", certificate.display())))
             }
             Err(err @ rustls::Error::InvalidCertificate(_)) => Err(unusable(certificate, err)),
             Err(_) => Err(unusable(key, "the key is not a valid RSA, ECDSA (P-256, P-384) or Ed25519 key")),
+        }
+    }
+
+    /// Checks that a server which trusts `roots` would accept this identity now. The error is the reason why not.
+    pub fn verify(&self, roots: &Roots) -> Result<(), String> {
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.0.clone(), provider());
+        let verifier = verifier.build().map_err(|err| err.to_string())?;
+        match verifier.verify_client_cert(&self.0.cert[0], &self.0.cert[1..], UnixTime::now()) {
+            Ok(_) => Ok(()),
+            Err(rustls::Error::InvalidCertificate(flaw)) => Err(describe(&flaw)),
+            Err(err) => Err(err.to_string()),
         }
     }
 
@@ -67,6 +79,18 @@ impl Roots {
             return Err(Error::invalid(Invalid::Option, message));
         }
         Ok(Roots(Arc::new(store)))
+    }
+}
+
+/// What is wrong with a certificate, as the predicate of a sentence.
+pub(super) fn describe(flaw: &CertificateError) -> String {
+    match flaw {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "is not signed by the authority in `ca`".into()
+        }
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired".into(),
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => "is not valid yet".into(),
+        other => format!("is not valid: {other}"),
     }
 }
 

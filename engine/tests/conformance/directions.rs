@@ -131,7 +131,7 @@ const LIBRARIES: &[(&str, &[&str], &str)] = &[
     ("parquet", &["storage", "frontend"], "the file format is private to storage; the frontend reads clients' files"),
     (
         "tokio",
-        &["disk", "net", "log", "rpc", "raft", "region", "meta", "frontend", "fill", "server"],
+        &["disk", "net", "tls", "log", "rpc", "raft", "region", "meta", "frontend", "fill", "server"],
         "the other modules are pure, or wait only for the disk",
     ),
 ];
