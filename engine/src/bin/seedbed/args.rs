@@ -3,21 +3,18 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum, value_parser};
 use engine::types::{DurationError, parse_duration_ms};
 
+/// The folder of `seedbed start`, and where the clients look for a configuration by default.
+pub const DEFAULT_FOLDER: &str = "seedbed-data";
+
 const FIRST_RUN: &str = "\
-Example: a cluster of one node, with this node1.toml:
-  cluster = \"demo\"
-  node = 1
-  data = \"data1\"
-  nodes = { 1 = \"127.0.0.1:7001\" }
+Example:
+  seedbed start &
+  seedbed sql 'SELECT 1'
 
-  seedbed init --config node1.toml
-  seedbed serve --config node1.toml &
-  seedbed bootstrap --config node1.toml
-  seedbed sql --config node1.toml 'SELECT 1'
-
+A cluster on several machines needs a configuration file for each node, and `init`, `serve` and `bootstrap`.
 RUST_LOG sets the log level, for example RUST_LOG=engine=debug.";
 
 const EXIT_CODES: &str = "\
@@ -25,7 +22,7 @@ Exit codes:
   0         success
   1         the command failed; standard error has the reason
   2         the command line is invalid
-  130, 143  a second Ctrl-C or SIGTERM ended `serve`";
+  130, 143  a second Ctrl-C or SIGTERM ended `serve`, `start` or `backup`";
 
 /// The end of a command's help.
 fn help(example: &str) -> String {
@@ -42,6 +39,22 @@ pub struct Args {
 
 #[derive(Subcommand)]
 pub enum Command {
+    /// Create or reopen a cluster on this machine, and run it until Ctrl-C or SIGTERM.
+    ///
+    /// All ports are on loopback. The command prints how to connect when the cluster is ready.
+    #[command(after_help = help("start trial --nodes 3"))]
+    Start {
+        /// The folder for the stores, configurations and certificates. A new cluster needs an empty or missing one.
+        #[arg(value_name = "DIR", default_value = DEFAULT_FOLDER)]
+        folder: PathBuf,
+        /// The number of nodes of a new cluster. Several nodes run as one process each. [default: 1]
+        #[arg(long, value_parser = value_parser!(u64).range(1..=15))]
+        nodes: Option<u64>,
+        /// The PostgreSQL port of node 1. The other nodes take the next ones. 0 takes any free ports. [default: as before,
+        /// or the first free one from 5433]
+        #[arg(long)]
+        port: Option<u16>,
+    },
     /// Create the store of a node of a new cluster.
     ///
     /// Run it once for each node, before `serve`. The data folder must be empty or missing.
@@ -69,6 +82,9 @@ pub enum Command {
         /// The node's configuration file (TOML).
         #[arg(long)]
         config: PathBuf,
+        /// Stop when standard input ends. This ties a node to the `start` that runs it.
+        #[arg(long, hide = true)]
+        stop_at_eof: bool,
     },
     /// Form a new cluster.
     ///
@@ -79,27 +95,82 @@ pub enum Command {
         #[arg(long)]
         config: PathBuf,
     },
+    /// Make the certificates for TLS within a cluster.
+    ///
+    /// It makes an authority and a certificate for each node of the configuration. Existing files are kept, so run it
+    /// again for a new node or user.
+    #[command(after_help = help("certs --config node1.toml --user alice"))]
+    Certs {
+        #[command(flatten)]
+        cluster: Cluster,
+        #[command(flatten)]
+        wanted: Certificates,
+    },
     /// Print the metrics of a running node in the Prometheus text format.
     #[command(after_help = help("metrics --config node1.toml"))]
     Metrics {
-        /// The node's configuration file (TOML).
-        #[arg(long)]
-        config: PathBuf,
+        #[command(flatten)]
+        cluster: Cluster,
     },
     /// Run SQL statements in one session and print their results.
     ///
-    /// The first statement that fails ends the command.
-    #[command(after_help = help("sql --config node1.toml 'CREATE TABLE t (a INT PRIMARY KEY)' 'SELECT * FROM t'"))]
+    /// The statements come from the arguments, a file, or standard input. The first one that fails ends the command,
+    /// except at a terminal's prompt. If the configuration's node is down, the command uses another one.
+    #[command(after_help = help("sql 'CREATE TABLE t (a INT PRIMARY KEY)' 'SELECT * FROM t'\n  seedbed sql --format csv < report.sql"))]
     Sql {
-        /// The configuration file of the node to connect to (TOML).
-        #[arg(long)]
-        config: PathBuf,
+        #[command(flatten)]
+        cluster: Cluster,
+        /// Use only this node.
+        #[arg(long, value_name = "NUMBER")]
+        node: Option<u64>,
         /// Timeout of each statement: 90s, 5min, or a number of seconds. WAIT FOR .. TIMEOUT sets its own.
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = timeout)]
         timeout: Duration,
-        /// The statements, one in each argument.
-        #[arg(required = true)]
+        /// A file of statements, separated by semicolons. `-` is standard input. May be repeated.
+        #[arg(long = "file", short, value_name = "FILE", conflicts_with = "statements")]
+        files: Vec<PathBuf>,
+        /// How rows are printed.
+        #[arg(long, value_enum, ignore_case = true, default_value_t = Format::Table)]
+        format: Format,
+        /// The text for NULL. [default: NULL in a table, nothing in CSV]
+        #[arg(long, value_name = "TEXT", env = "SEEDBED_NULL")]
+        null: Option<String>,
+        /// The statements. Without any, and without --file, they are read from standard input.
         statements: Vec<String>,
+    },
+    /// Copy the tables, definitions and users of a running cluster to a folder.
+    ///
+    /// Writes continue meanwhile. Views and indexes are saved as definitions, and `restore` fills them again.
+    #[command(after_help = help("backup --config node1.toml backups/monday"))]
+    Backup {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// Timeout of each request to the cluster: 90s, 5min, or a number of seconds.
+        #[arg(long, value_name = "TIME", default_value = "30s", value_parser = timeout)]
+        timeout: Duration,
+        /// The folder to write. It must be empty or missing.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+    },
+    /// Load a backup into a running cluster, and fill its views and indexes.
+    ///
+    /// The cluster may have any number of nodes. It must have no table or view with a name from the backup.
+    #[command(after_help = help("restore --config node1.toml backups/monday"))]
+    Restore {
+        #[command(flatten)]
+        cluster: Cluster,
+        /// Timeout of each request to the cluster: 90s, 5min, or a number of seconds.
+        #[arg(long, value_name = "TIME", default_value = "30s", value_parser = timeout)]
+        timeout: Duration,
+        /// Do not wait until the views and indexes are filled.
+        #[arg(long)]
+        no_wait: bool,
+        /// Do not create the backup's users.
+        #[arg(long)]
+        no_users: bool,
+        /// The folder that `backup` wrote.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
     },
     /// Load Parquet files into a table.
     ///
@@ -120,6 +191,49 @@ pub enum Command {
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
+}
+
+/// Which cluster a client uses.
+#[derive(clap::Args)]
+pub struct Cluster {
+    /// The configuration file of a node or a user (TOML), or a folder of `seedbed start`.
+    #[arg(long, env = "SEEDBED_CONFIG", default_value = DEFAULT_FOLDER)]
+    pub config: PathBuf,
+}
+
+/// What `certs` makes.
+#[derive(clap::Args)]
+pub struct Certificates {
+    /// The folder to write. [default: that of the configured authority, or `certs` beside the configuration]
+    #[arg(long, value_name = "DIR")]
+    pub out: Option<PathBuf>,
+    /// Also make a certificate and a client configuration for this SQL user. May be repeated.
+    #[arg(long = "user", value_name = "NAME")]
+    pub users: Vec<String>,
+    /// A further name or IP address under which clients reach the nodes. May be repeated.
+    #[arg(long = "host", value_name = "HOST")]
+    pub hosts: Vec<String>,
+    /// How long a new certificate is valid.
+    #[arg(long, default_value_t = CERTIFICATE_DAYS, value_parser = value_parser!(u64).range(1..=7_300))]
+    pub days: u64,
+    /// Replace the existing certificates of the nodes, or with --user those of the users. The authority stays.
+    #[arg(long)]
+    pub renew: bool,
+}
+
+pub const CERTIFICATE_DAYS: u64 = 3_650;
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// Aligned columns.
+    Table,
+    /// CSV with a header line. The empty string is quoted, and NULL is not.
+    Csv,
+    /// One array of objects for each query.
+    Json,
+    /// One object on each line.
+    #[value(alias = "ndjson")]
+    Jsonl,
 }
 
 /// A duration, or a bare number of seconds.

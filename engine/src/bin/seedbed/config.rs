@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use engine::error::{Error, Invalid, Result};
+use engine::net::{Net, OsNet};
 use engine::options::Options;
 use engine::server::NodeConfig;
+use engine::tls::{ClusterNet, Identity, Roots};
 use engine::types::NodeId;
 use serde::Deserialize;
 
-use crate::text;
+use crate::{http, postgres, text};
 
 /// The file as it is written.
 #[derive(Deserialize)]
@@ -30,6 +33,8 @@ struct File {
     #[serde(default)]
     options: Options,
     tls: Option<TlsFiles>,
+    postgres: Option<postgres::Section>,
+    http: Option<http::Section>,
 }
 
 /// The section `[tls]`.
@@ -44,6 +49,12 @@ pub struct TlsFiles {
     pub key: PathBuf,
 }
 
+impl TlsFiles {
+    pub fn load(&self) -> Result<(Identity, Roots)> {
+        Ok((Identity::load(&self.cert, &self.key)?, Roots::load(&self.ca)?))
+    }
+}
+
 /// A checked configuration. Its paths are relative to the working directory.
 pub struct Config {
     pub path: PathBuf,
@@ -53,13 +64,24 @@ pub struct Config {
     pub nodes: BTreeMap<NodeId, String>,
     pub options: Options,
     pub tls: Option<TlsFiles>,
+    /// Its paths are relative to the file.
+    pub postgres: Option<postgres::Section>,
+    pub http: Option<http::Section>,
     data: Option<PathBuf>,
     listen: Option<String>,
 }
 
 impl Config {
+    /// Reads a file. A folder of `seedbed start` stands for the file of its node 1.
     pub fn load(path: &Path) -> Result<Config> {
-        let file: File = toml::from_str(&text::read(path)?).map_err(|err| wrong(path, err))?;
+        let path = &if path.is_dir() { file_of(path, NodeId(1)) } else { path.to_owned() };
+        let text = text::read(path)?;
+        // The parser's own report quotes the line, which may hold a password.
+        let file: File =
+            toml::from_str(&text).map_err(|err| match err.span().and_then(|span| text.get(..span.start)) {
+                Some(before) => wrong(path, format!("line {}: {}", before.matches('\n').count() + 1, err.message())),
+                None => wrong(path, err.message()),
+            })?;
         file.options.validate().map_err(|err| wrong(path, err))?;
         let mut nodes = BTreeMap::new();
         for (name, addr) in file.nodes {
@@ -88,6 +110,8 @@ impl Config {
                 cert: beside(path, &cert),
                 key: beside(path, &key),
             }),
+            postgres: file.postgres,
+            http: file.http,
             data: file.data.map(|data| beside(path, &data)),
             listen: file.listen,
         })
@@ -103,10 +127,39 @@ impl Config {
         Ok((NodeConfig { cluster, node, listen, nodes, options }, data))
     }
 
+    /// The network, with mutual TLS within the cluster if the file has a section `[tls]`.
+    pub fn net(&self) -> Result<Arc<dyn Net>> {
+        let Some(tls) = &self.tls else { return Ok(Arc::new(OsNet)) };
+        let (identity, roots) = tls.load()?;
+        Ok(Arc::new(ClusterNet::new(Arc::new(OsNet), &identity, &roots)?))
+    }
+
     /// An error that names the file.
     pub fn wrong(&self, message: impl Display) -> Error {
         wrong(&self.path, message)
     }
+}
+
+/// The configuration of `node` in a folder of `seedbed start`.
+pub fn file_of(folder: &Path, node: NodeId) -> PathBuf {
+    folder.join(format!("node{}.toml", node.0))
+}
+
+/// `text` as a TOML string.
+pub fn quoted(text: &str) -> String {
+    toml::Value::from(text).to_string()
+}
+
+/// The section `[nodes]`.
+pub fn nodes_section(nodes: &BTreeMap<NodeId, String>) -> String {
+    nodes.iter().fold("[nodes]\n".to_string(), |text, (node, addr)| format!("{text}{} = {}\n", node.0, quoted(addr)))
+}
+
+/// The section `[tls]` for the files `NAME.crt` and `NAME.key` of `seedbed certs` in `folder`.
+pub fn tls_section(folder: &Path, name: &str) -> String {
+    let path = |file: &str| quoted(&folder.join(file).to_string_lossy());
+    let (ca, cert, key) = (path("ca.crt"), path(&format!("{name}.crt")), path(&format!("{name}.key")));
+    format!("[tls]\nca = {ca}\ncert = {cert}\nkey = {key}\n")
 }
 
 /// A path that the file `config` names: it is relative to that file.

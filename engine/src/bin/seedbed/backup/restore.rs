@@ -1,0 +1,165 @@
+//! `seedbed restore`
+//!
+//! It changes nothing until it has verified every file and found every name free. Then it creates and loads the tables, and
+//! creates the users, the indexes and the views. It never drops or replaces anything.
+
+use std::path::Path;
+use std::time::Duration;
+
+use engine::error::{Error, Invalid, Result};
+use engine::frontend::Frontend;
+use engine::sql::{self, quote_name};
+
+use super::manifest::{Definition, Manifest, Table};
+use super::{catalog, rows};
+use crate::client::Client;
+use crate::console::{self, count};
+use crate::sql::Session;
+
+/// The settings of a restore.
+pub struct Restore {
+    /// The timeout of each request.
+    pub within: Duration,
+    /// Whether it waits for the fills.
+    pub waits: bool,
+    pub has_users: bool,
+}
+
+impl Restore {
+    pub async fn run(&self, client: &Client, folder: &Path) -> Result<()> {
+        let mut manifest = Manifest::read(folder)?;
+        manifest.files().try_for_each(|file| rows::verify(folder, file))?;
+        check_statements(&manifest)?;
+        client.check_reachable().await?;
+        let frontend = client.frontend();
+        let existing = catalog(&frontend, self.within).await?;
+        if let Some(taken) = manifest.relations().find(|own| existing.iter().any(|table| table.name == own.name)) {
+            let message =
+                format!("{} already exists, so nothing was restored; drop it or use a new cluster", taken.name);
+            return Err(Error::invalid(Invalid::DuplicateTable, message));
+        }
+        let run = Run { settings: self, client, frontend, folder };
+        for table in &manifest.tables {
+            run.load(table).await.inspect_err(|_| {
+                let name = &table.definition.name;
+                console::note(format!("table {name} is incomplete. Drop the backup's tables before you restore again"));
+            })?;
+        }
+        manifest.users = if self.has_users { run.create_users(manifest.users).await? } else { Vec::new() };
+        run.fill(&manifest).await?;
+        let rest = if self.waits { "" } else { "; SHOW JOBS lists the fills that still run" };
+        console::print(format!("restored {}{rest}\n", manifest.summary()))
+    }
+}
+
+/// A manifest is text that users may edit. Each of its statements must be of the kind that its place says.
+fn check_statements(manifest: &Manifest) -> Result<()> {
+    let check = |kind: &str, name: &str, statement: &str| {
+        let why = match sql::parse(statement) {
+            Ok(parsed) if parsed.class().name == kind => return Ok(()),
+            Ok(parsed) => format!("it is {}", parsed.class().name),
+            Err(err) => err.to_string(),
+        };
+        Err(Error::invalid(Invalid::Syntax, format!("the backup's statement for {name} is not a valid {kind}: {why}")))
+    };
+    let tables = manifest.tables.iter().map(|table| ("CREATE TABLE", &table.definition));
+    let views = manifest.views.iter().map(|view| ("CREATE MATERIALIZED VIEW", view));
+    for (kind, definition) in tables.chain(views).chain(manifest.users.iter().map(|user| ("CREATE USER", user))) {
+        check(kind, &definition.name, &definition.statement)?;
+        definition.placed.iter().try_for_each(|placed| check(kind, &definition.name, &placed.statement))?;
+    }
+    manifest.indexes.iter().try_for_each(|index| check("CREATE INDEX", &index.name, &index.statement))
+}
+
+struct Run<'a> {
+    settings: &'a Restore,
+    client: &'a Client,
+    frontend: Frontend,
+    folder: &'a Path,
+}
+
+impl Run<'_> {
+    async fn execute(&self, statement: &str) -> Result<()> {
+        self.frontend.session().execute_within(statement, self.settings.within).await.map(drop)
+    }
+
+    /// With its number of replicas, if the cluster has that many nodes.
+    async fn create(&self, definition: &Definition) -> Result<()> {
+        match &definition.placed {
+            Some(placed) if placed.replicas <= self.client.node_count() => {
+                return self.execute(&placed.statement).await;
+            }
+            Some(placed) => console::warn(format!(
+                "{} had {} replicas; this cluster has fewer nodes, so it gets the default",
+                definition.name, placed.replicas
+            )),
+            None => {}
+        }
+        self.execute(&definition.statement).await
+    }
+
+    async fn load(&self, table: &Table) -> Result<()> {
+        self.create(&table.definition).await?;
+        let (name, session, mut loaded) = (&table.definition.name, self.frontend.session(), 0);
+        for file in &table.files {
+            let insert = async |batch| {
+                loaded += session.insert_within(name, batch, self.settings.within).await?;
+                Ok(())
+            };
+            rows::read(self.folder, file, insert).await?;
+        }
+        console::print(format!("{name}: {}\n", count(loaded, "row")))
+    }
+
+    /// Returns the users that it created. An existing user keeps its password and role.
+    async fn create_users(&self, users: Vec<Definition>) -> Result<Vec<Definition>> {
+        let mut created = Vec::new();
+        for user in users {
+            match self.execute(&user.statement).await {
+                Ok(()) => created.push(user),
+                Err(Error::Invalid { code: Invalid::DuplicateUser, .. }) => {
+                    console::note(format!("user {} already exists and is not changed", user.name));
+                }
+                Err(err) => return Err(err),
+            }
+        }
+        Ok(created)
+    }
+
+    /// Creates the indexes and views. One that fails does not stop the others.
+    async fn fill(&self, manifest: &Manifest) -> Result<()> {
+        let mut created = Vec::new();
+        for index in &manifest.indexes {
+            let what = format!("INDEX {} ON {}", quote_name(&index.name), quote_name(&index.table));
+            created.push((what, self.execute(&index.statement).await));
+        }
+        for view in &manifest.views {
+            created.push((format!("MATERIALIZED VIEW {}", quote_name(&view.name)), self.create(view).await));
+        }
+        let mut failures = Vec::new();
+        for (what, mut result) in created {
+            if result.is_ok() && self.settings.waits {
+                result = self.wait_for(&what).await;
+            }
+            if let Err(err) = result {
+                console::note(format!("{what} was not restored: {err}"));
+                failures.push(err);
+            }
+        }
+        failures.into_iter().next().map_or(Ok(()), |first| {
+            console::note("all tables were restored; the first failure was:");
+            Err(first)
+        })
+    }
+
+    /// A fill may take any time. The wait ends early only if the cluster stops answering.
+    async fn wait_for(&self, what: &str) -> Result<()> {
+        let mut session = Session::new(self.client, self.settings.within);
+        loop {
+            match session.execute(&format!("WAIT FOR {what}")).await {
+                Err(Error::Deadline { .. }) => drop(catalog(&self.frontend, self.settings.within).await?),
+                ended => return ended.map(drop),
+            }
+        }
+    }
+}

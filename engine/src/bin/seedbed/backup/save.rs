@@ -1,0 +1,204 @@
+//! `seedbed backup`
+//!
+//! 1. It reads the catalog, and pins every region of every table.
+//! 2. It reads each region at its pin, page by page, into a file.
+//! 3. It releases the pins, also after an error or a signal.
+//! 4. It writes the manifest.
+//!
+//! So a backup has every write that was acknowledged before it began. If a table is altered or dropped before it is read, the
+//! backup starts again.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::datatypes::Schema as ArrowSchema;
+use engine::catalog::{RegionDef, TableDef, columns};
+use engine::error::{Error, Invalid, Result};
+use engine::frontend::Frontend;
+use engine::protocol::region::ScanRequest;
+use engine::protocol::{Request, Response};
+use engine::sql::quote_name;
+use engine::types::{RegionId, Sequence, decode_batch};
+use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::manifest::{FORMAT, Manifest, RowsFile, Table};
+use super::rows::Writer;
+use super::{catalog, definitions};
+use crate::client::{Client, unexpected_answer};
+use crate::console::{self, count};
+use crate::signals::Stop;
+use crate::{certs, files};
+
+const ATTEMPTS: usize = 3;
+
+/// Regions that are pinned at the same time.
+const PINNING: usize = 64;
+
+/// The start of the name of a backup's pin.
+const PIN: &str = "backup_";
+
+pub async fn save(client: &Client, folder: &Path, within: Duration) -> Result<()> {
+    client.check_reachable().await?;
+    let (frontend, stop) = (client.frontend(), Stop::at_signal()?);
+    let users = definitions::users(&*frontend.users(within).await?);
+    files::make_private_folder(folder)?;
+    if let Some(name) = files::names(folder)?.first() {
+        let message = format!("{} holds {name:?}; a backup needs an empty folder", folder.display());
+        return Err(Error::invalid(Invalid::Option, message));
+    }
+    let mut attempt = 1;
+    let mut manifest = loop {
+        let (started, catalog) = (certs::now(), catalog(&frontend, within).await?);
+        let pin = format!("{PIN}{}_{}", started.as_millis(), std::process::id());
+        let copy = Backup { client, frontend: &frontend, catalog, folder, pin, within };
+        let copied = tokio::select! {
+            biased;
+            () = stop.requested() => Err(Error::invalid(Invalid::Request, "the backup was interrupted")),
+            copied = copy.run(started) => copied,
+        };
+        copy.unpin().await;
+        if copied.is_err() {
+            copy.remove_files();
+        }
+        match copied {
+            Err(Error::SchemaChanged { .. } | Error::RegionNotFound { .. }) if attempt < ATTEMPTS => {
+                console::note("a table was altered or dropped; the backup starts again");
+                attempt += 1;
+            }
+            Err(Error::SchemaChanged { .. } | Error::RegionNotFound { .. }) => {
+                return Err(Error::Busy { what: format!("tables were altered or dropped during {ATTEMPTS} attempts") });
+            }
+            copied => break copied?,
+        }
+    };
+    manifest.users = users;
+    // The names of the other files must be durable before the manifest's is.
+    files::open(folder)?.sync_all().map_err(files::at(folder))?;
+    manifest.write(folder)?;
+    console::print(format!("saved {} in {}\n", manifest.summary(), folder.display()))
+}
+
+/// One attempt.
+struct Backup<'a> {
+    client: &'a Client,
+    frontend: &'a Frontend,
+    catalog: Vec<TableDef>,
+    folder: &'a Path,
+    pin: String,
+    within: Duration,
+}
+
+impl Backup<'_> {
+    async fn run(&self, started: Duration) -> Result<Manifest> {
+        let regions = self.tables().flat_map(|table| table.regions.iter().map(move |region| self.pin(table, region)));
+        let pins: BTreeMap<RegionId, Sequence> = stream::iter(regions).buffer_unordered(PINNING).try_collect().await?;
+        let (mut tables, nodes) = (Vec::new(), self.client.node_count());
+        for table in self.tables() {
+            let mut files = Vec::new();
+            for region in &table.regions {
+                files.push(self.copy(table, region, pins[&region.id]).await?);
+            }
+            let rows: u64 = files.iter().map(|file| file.rows).sum();
+            console::print(format!("{}: {}\n", table.name, count(rows, "row")))?;
+            tables.push(Table { definition: definitions::relation(table, nodes), files });
+        }
+        let started_at = chrono::DateTime::from_timestamp(started.as_secs().try_into().unwrap_or(0), 0);
+        Ok(Manifest {
+            format: FORMAT,
+            cluster: self.client.cluster().to_owned(),
+            started_at: format!("{:?}", started_at.unwrap_or_default()),
+            tables,
+            views: definitions::views(&self.catalog, nodes),
+            indexes: self.tables().flat_map(definitions::indexes).collect(),
+            users: Vec::new(),
+        })
+    }
+
+    fn tables(&self) -> impl Iterator<Item = &TableDef> {
+        self.catalog.iter().filter(|table| table.view.is_none())
+    }
+
+    async fn ask(&self, region: &RegionDef, request: Request) -> Result<Response> {
+        self.frontend.ask_leader(region, &request, self.within).await
+    }
+
+    async fn pin(&self, table: &TableDef, region: &RegionDef) -> Result<(RegionId, Sequence)> {
+        self.ask(region, Request::Pin { region: region.id, name: self.pin.clone() }).await?;
+        let Response::Pins(pins) = self.ask(region, Request::Pins { region: region.id }).await? else {
+            return Err(unexpected_answer());
+        };
+        let is_first = table.regions.first() == Some(region);
+        for other in pins.iter().filter(|pin| is_first && pin.name.starts_with(PIN) && pin.name != self.pin) {
+            console::warn(format!(
+                "another backup runs, or was killed. If it was killed, run {}",
+                unpin(table, &other.name)
+            ));
+        }
+        let own = pins.iter().find(|pin| pin.name == self.pin).ok_or_else(unexpected_answer)?;
+        Ok((region.id, own.sequence))
+    }
+
+    async fn copy(&self, table: &TableDef, region: &RegionDef, upto: Sequence) -> Result<RowsFile> {
+        let all = table.schema.to_arrow();
+        let fields: Vec<_> = all.fields().iter().filter(|field| !columns::is_hidden(field.name())).cloned().collect();
+        let schema = Arc::new(ArrowSchema::new(fields));
+        let mut file = Writer::create(self.folder, file_name(table, region), schema.clone())?;
+        let mut scan = ScanRequest {
+            schema_version: table.schema.version,
+            columns: definitions::visible(&table.schema).map(String::from).collect(),
+            upto: Some(upto),
+            ..ScanRequest::default()
+        };
+        loop {
+            let Response::Scan(page) =
+                self.ask(region, Request::Scan { region: region.id, scan: scan.clone() }).await?
+            else {
+                return Err(unexpected_answer());
+            };
+            for bytes in &page.batches {
+                let batch = decode_batch(bytes, &schema);
+                file.write(
+                    &batch.map_err(|err| Error::invalid(Invalid::Mismatch, format!("table {}: {err}", table.name)))?,
+                )?;
+            }
+            if page.next.is_none() {
+                return file.finish();
+            }
+            (scan.after, scan.order) = (page.next, page.order);
+        }
+    }
+
+    async fn unpin(&self) {
+        let of_table = async |table: &TableDef| {
+            let request = |region: &RegionDef| Request::Unpin { region: region.id, name: self.pin.clone() };
+            let answers = join_all(table.regions.iter().map(|region| self.ask(region, request(region)))).await;
+            let mut errors = answers.into_iter().filter_map(Result::err);
+            if let Some(err) = errors.find(|err| !matches!(err, Error::RegionNotFound { .. })) {
+                console::warn(format!("a pin may be left ({err}); run {}", unpin(table, &self.pin)));
+            }
+        };
+        join_all(self.tables().map(of_table)).await;
+    }
+
+    /// Leaves the folder empty for the next attempt.
+    fn remove_files(&self) {
+        for table in self.tables() {
+            for region in &table.regions {
+                let _ = files::remove(&self.folder.join(file_name(table, region)));
+            }
+        }
+    }
+}
+
+/// The table's id makes the name unique, and its name makes it readable.
+fn file_name(table: &TableDef, region: &RegionDef) -> String {
+    let plain: String = table.name.chars().take(40).map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
+    format!("{plain}-{}-{}.parquet", table.id.0, region.id.number())
+}
+
+fn unpin(table: &TableDef, pin: &str) -> String {
+    format!("ADMIN UNPIN TABLE {} AS {}", quote_name(&table.name), quote_name(pin))
+}

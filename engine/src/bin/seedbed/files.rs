@@ -1,0 +1,75 @@
+//! The files that commands write outside a store: configurations, keys and backups. Only their owner can read them.
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "these files are not in a store")]
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+use engine::error::{Error, Result};
+
+/// Creates the folder and its missing parents, durably.
+pub fn make_folder(path: &Path) -> Result<()> {
+    engine::disk::create_folder_durably(path).map_err(at(path))
+}
+
+/// As `make_folder`. A folder that it creates is closed to other users.
+pub fn make_private_folder(path: &Path) -> Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    make_folder(path)?;
+    fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(at(path))
+}
+
+/// The names in a folder, sorted. The `lost+found` of a new file system does not count.
+pub fn names(folder: &Path) -> Result<Vec<String>> {
+    let entries: io::Result<Vec<_>> = fs::read_dir(folder).map_err(at(folder))?.collect();
+    let mut names: Vec<String> =
+        entries.map_err(at(folder))?.iter().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.retain(|name| name != "lost+found");
+    names.sort();
+    Ok(names)
+}
+
+pub fn open(path: &Path) -> Result<File> {
+    File::open(path).map_err(at(path))
+}
+
+/// Creates the file, or replaces it.
+pub fn create(path: &Path) -> Result<File> {
+    remove(path)?;
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(at(path))
+}
+
+/// Writes a whole file durably. A crash leaves the old content or the new.
+pub fn write(path: &Path, text: &str) -> Result<()> {
+    let temporary = path.with_added_extension("tmp");
+    let mut file = create(&temporary)?;
+    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(at(&temporary))?;
+    fs::rename(&temporary, path).map_err(at(path))?;
+    sync_parent(path)
+}
+
+/// A missing file is not an error.
+pub fn remove(path: &Path) -> Result<()> {
+    match fs::remove_file(path) {
+        Err(err) if err.kind() != io::ErrorKind::NotFound => Err(at(path)(err)),
+        _ => Ok(()),
+    }
+}
+
+/// Makes the creation or removal of `path` durable.
+pub fn sync_parent(path: &Path) -> Result<()> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    open(parent)?.sync_all().map_err(at(parent))
+}
+
+pub fn is_readable_by_all(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o004 != 0)
+}
+
+/// Names `path` in an error of the operating system.
+pub fn at(path: &Path) -> impl Fn(io::Error) -> Error {
+    move |err| Error::io(&err, path.display())
+}

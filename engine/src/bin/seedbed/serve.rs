@@ -1,0 +1,114 @@
+//! `seedbed serve`: one node and its ports.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use engine::error::Result;
+use engine::net::{Net, OsNet, Principal};
+use engine::server::{Node, NodeConfig};
+use engine::tls::Subject;
+
+use crate::config::{Config, TlsFiles};
+use crate::signals::Stop;
+use crate::{certs, console, files, http, postgres, store};
+
+/// A certificate that expires sooner gets a warning at each start.
+const EXPIRES_SOON: Duration = Duration::from_secs(30 * 24 * 3_600);
+
+/// Runs the node until `stop`.
+pub async fn run(config: &Config, stop: &Stop) -> Result<()> {
+    let (node, data) = config.member()?;
+    let _lock = store::lock(&data)?;
+    match &config.tls {
+        Some(tls) => check_certificate(config, tls)?,
+        None => warn_of_open_port(config, &node).await,
+    }
+    let seams = store::seams(config, &node, data)?;
+    let (postgres, http) = (postgres::bind(config).await?, http::Port::bind(config).await?);
+    raise_open_files();
+    #[cfg(target_os = "linux")]
+    refuse_huge_pages();
+    let (id, (started, handle)) = (node.node, tokio::sync::oneshot::channel());
+    let running = Node::run(node, seams, |node| {
+        let _ = started.send(node);
+    });
+    let ports = async {
+        if let Ok(node) = handle.await {
+            let postgres = postgres.map(|port| tokio::spawn(port.serve(node.frontend())));
+            let http = http.map(|port| tokio::spawn(port.serve(id, node.clone())));
+            stop.requested().await;
+            postgres.inspect(|task| task.abort());
+            http.inspect(|task| task.abort());
+            node.stop();
+        }
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        ended = running => ended.map_err(|stop| stop.0),
+        () = ports => unreachable!("it only asks the node to stop"),
+    }
+}
+
+/// Whether only this machine can reach a port that listens at `addr`.
+pub async fn is_loopback(addr: &str) -> bool {
+    let is_local = |addr: &String| addr.parse().is_ok_and(|addr: SocketAddr| addr.ip().to_canonical().is_loopback());
+    OsNet.resolve(addr).await.is_ok_and(|addrs| addrs.iter().all(is_local))
+}
+
+async fn warn_of_open_port(config: &Config, node: &NodeConfig) {
+    let who = if !is_loopback(&node.listen).await {
+        "anyone who reaches it"
+    } else if config.postgres.is_some() {
+        "any process on this machine"
+    } else {
+        return;
+    };
+    console::warn(format!(
+        "the native port {} has no authentication: {who} can read, change and drop all data. \
+         Run `seedbed certs` and add the section [tls] to {}",
+        node.listen,
+        config.path.display()
+    ));
+}
+
+/// Fails if the peers would refuse this node's certificate.
+fn check_certificate(config: &Config, tls: &TlsFiles) -> Result<()> {
+    let (identity, roots) = tls.load()?;
+    let wrong = |why: String| config.wrong(format!("{}: {why}", tls.cert.display()));
+    identity.verify(&roots).map_err(|flaw| wrong(format!("the certificate {flaw}")))?;
+    let subject = Subject::of(identity.certificate()).map_err(wrong)?;
+    if subject.principal().map_err(wrong)? != Principal::Node {
+        return Err(wrong("a node cannot serve with a user's certificate".into()));
+    }
+    if subject.expires < certs::now() + EXPIRES_SOON {
+        console::warn(format!("{} expires within 30 days; run `seedbed certs --renew`", tls.cert.display()));
+    }
+    warn_of_shared_key(&tls.key);
+    Ok(())
+}
+
+fn warn_of_shared_key(key: &Path) {
+    if files::is_readable_by_all(key) {
+        console::warn(format!("every user of this machine can read the key {}; run `chmod 600` on it", key.display()));
+    }
+}
+
+/// A node has a few files open for each replica, and the usual limit is 1,024: takes all that the process may have.
+fn raise_open_files() {
+    use nix::sys::resource::{Resource, getrlimit, setrlimit};
+    let raised =
+        getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
+    if let Err(err) = raised {
+        tracing::warn!("cannot raise the limit of open files ({err}): a node with many replicas may run out of them");
+    }
+}
+
+/// Raft allocates queues for thousands of entries for each replica, which hold a few. In huge pages all of that would be memory in use.
+#[cfg(target_os = "linux")]
+fn refuse_huge_pages() {
+    if let Err(err) = nix::sys::prctl::set_thp_disable(true) {
+        tracing::warn!("cannot disable transparent huge pages ({err}): each replica may use more memory");
+    }
+}

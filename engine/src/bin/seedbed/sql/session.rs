@@ -1,0 +1,75 @@
+//! A SQL session that outlives its node.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use engine::error::Result;
+use engine::protocol::{Request, Response, SqlAnswer};
+use engine::sql::Statement;
+use engine::types::NodeId;
+
+use super::progress;
+use crate::client::{Client, unexpected_answer};
+
+pub struct Session<'a> {
+    client: &'a Client,
+    timeout: Duration,
+    /// The node that has the session, and its number there.
+    home: Option<(NodeId, u64)>,
+    /// The SET statements so far. A session on another node starts with them.
+    settings: Vec<String>,
+}
+
+impl<'a> Session<'a> {
+    pub fn new(client: &'a Client, timeout: Duration) -> Session<'a> {
+        Session { client, timeout, home: None, settings: Vec::new() }
+    }
+
+    /// Runs one statement. If its node dies before it answers, only a statement that changes nothing is sent again.
+    pub async fn execute(&mut self, sql: &str) -> Result<SqlAnswer> {
+        // The node reports a statement that does not parse.
+        let statement = engine::sql::parse(sql).ok();
+        let within = statement.as_ref().map_or(self.timeout, |statement| statement.patience(self.timeout));
+        let is_repeatable = statement.as_ref().is_none_or(|statement| !statement.class().changes_data());
+        let client = self.client;
+        let attempt = async |node| match &statement {
+            Some(Statement::WaitFor { what, .. }) if std::io::stderr().is_terminal() => tokio::select! {
+                biased;
+                answer = self.execute_on(node, sql, within) => answer,
+                never = progress::show(client, node, what) => match never {},
+            },
+            _ => self.execute_on(node, sql, within).await,
+        };
+        let answer = client.with_failover(is_repeatable, attempt).await?;
+        if let Some(Statement::Set(_)) = statement {
+            self.settings.push(sql.to_owned());
+        }
+        Ok(answer)
+    }
+
+    async fn execute_on(&mut self, node: NodeId, sql: &str, within: Duration) -> Result<SqlAnswer> {
+        let mut number = self.home.filter(|(home, _)| *home == node).map_or(0, |(_, number)| number);
+        if number == 0 {
+            for setting in &self.settings {
+                number = send(self.client, node, number, setting, self.timeout).await?.session;
+            }
+        }
+        let answer = send(self.client, node, number, sql, within).await?;
+        self.home = Some((node, answer.session));
+        Ok(answer)
+    }
+}
+
+/// Runs `sql` in that session of `node`; in a new one for 0.
+pub(super) async fn send(
+    client: &Client,
+    node: NodeId,
+    session: u64,
+    sql: &str,
+    within: Duration,
+) -> Result<SqlAnswer> {
+    match client.call_node(node, Request::Sql { session, sql: sql.to_owned() }, within).await? {
+        Response::Sql(answer) => Ok(answer),
+        _ => Err(unexpected_answer()),
+    }
+}

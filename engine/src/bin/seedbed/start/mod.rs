@@ -1,0 +1,136 @@
+//! `seedbed start`: a cluster on this machine, in one folder.
+//!
+//! [`folder`] creates or reopens the folder, and [`ports`] finds free ports. A single node runs in this process. Several run
+//! as [`children`].
+
+mod children;
+mod folder;
+mod ports;
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::path::Path;
+use std::time::Duration;
+
+use engine::error::{Error, Result};
+use engine::protocol::Request;
+use engine::protocol::meta::MetaRequest;
+use engine::types::NodeId;
+use tokio::time::sleep;
+
+use self::children::Children;
+use self::folder::Folder;
+use crate::args::DEFAULT_FOLDER;
+use crate::client::Client;
+use crate::config::Config;
+use crate::console::{self, count, shell_word};
+use crate::signals::Stop;
+use crate::{serve, store};
+
+/// The pause between two looks at the nodes.
+const POLL: Duration = Duration::from_millis(50);
+
+pub async fn run(path: &Path, nodes: Option<u64>, port: Option<u16>) -> Result<()> {
+    let stop = Stop::at_signal()?;
+    let folder = Folder::open(path, nodes, port).await?;
+    let ended = match &folder.configs[..] {
+        [only] => run_here(&folder, only, &stop).await,
+        _ => run_children(&folder, &stop).await,
+    };
+    folder.forget_processes();
+    ended
+}
+
+async fn run_here(folder: &Folder, config: &Config, stop: &Stop) -> Result<()> {
+    let processes = BTreeMap::from([(config.member()?.0.node, std::process::id())]);
+    let mut failure = None;
+    let announcing = async {
+        if let Err(err) = announce(folder, &|| processes.clone()).await {
+            failure = Some(err);
+            stop.request();
+        }
+        std::future::pending::<Result<()>>().await
+    };
+    tokio::select! {
+        biased;
+        ended = serve::run(config, stop) => ended?,
+        never = announcing => never?,
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+async fn run_children(folder: &Folder, stop: &Stop) -> Result<()> {
+    let children = Children::spawn(&folder.configs)?;
+    let running = || children.running();
+    let announced = tokio::select! {
+        biased;
+        () = stop.requested() => Ok(()),
+        () = children.until_fewer_than(folder.configs.len() / 2 + 1, stop) => Ok(()),
+        announced = announce(folder, &running) => {
+            if announced.is_ok() {
+                children.until_fewer_than(1, stop).await;
+            }
+            announced
+        }
+    };
+    let stopped = children.stop(stop.is_requested()).await;
+    announced.and(stopped)
+}
+
+/// Forms a new cluster, waits until it takes statements, and prints how to connect. `running` gives the nodes' processes.
+async fn announce(folder: &Folder, running: &dyn Fn() -> BTreeMap<NodeId, u32>) -> Result<()> {
+    let client = Client::new(&folder.configs[0])?;
+    let (frontend, within) = (client.frontend(), Duration::from_secs(5));
+    let check = async || -> Result<()> {
+        for node in running().into_keys() {
+            client.call_node(node, Request::Ping, within).await?;
+        }
+        if folder.is_new {
+            store::bootstrap(&folder.configs[0]).await?;
+        }
+        frontend.ask_meta(MetaRequest::Table { name: String::new() }, within).await.map(drop)
+    };
+    loop {
+        match check().await {
+            Ok(()) => break,
+            Err(err @ Error::Invalid { .. }) => return Err(err),
+            Err(err) => tracing::debug!(%err, "the cluster is not ready yet"),
+        }
+        sleep(POLL).await;
+    }
+    let processes = running();
+    folder.mark_running(&processes)?;
+    console::print(banner(folder, &processes))
+}
+
+fn banner(folder: &Folder, processes: &BTreeMap<NodeId, u32>) -> String {
+    let (nodes, how) = (count(folder.configs.len(), "node"), if folder.is_new { "created" } else { "reopened" });
+    let mut text = format!("Seedbed is ready: {nodes} in {} ({how}). Ctrl-C stops it.\n\n", folder.path.display());
+    let mut first_url = None;
+    for config in &folder.configs {
+        let Some((node, process)) = config.node.and_then(|node| processes.get_key_value(&node)) else { continue };
+        let _ = write!(text, "  node {}: process {process}, native {}", node.0, config.nodes[node]);
+        if let Some(postgres) = &config.postgres {
+            first_url.get_or_insert(format!("postgresql://seedbed@{}/seedbed", postgres.listen));
+            let _ = write!(text, ", PostgreSQL {}", postgres.listen);
+        }
+        if let Some(http) = &config.http {
+            let _ = write!(text, ", http://{}/metrics", http.listen);
+        }
+        text.push('\n');
+    }
+    text.push_str("\nConnect with:\n");
+    if let Some(url) = first_url {
+        let _ = writeln!(text, "  psql {url}");
+    }
+    let is_default = folder.path == Path::new(DEFAULT_FOLDER);
+    let option = if is_default { String::new() } else { format!(" --config {}", shell_word(&folder.configs[0].path)) };
+    let _ = writeln!(text, "  seedbed sql{option}");
+    if folder.is_new {
+        text.push_str(
+            "\nThe PostgreSQL port asks for no password until you create the first user:\n  \
+             CREATE USER seedbed PASSWORD '...' ROLE admin;\n",
+        );
+    }
+    text
+}
