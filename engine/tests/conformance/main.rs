@@ -5,6 +5,8 @@
 //! not run. (What is not about the operating system runs in both builds: that modules keep to their directions.)
 #![cfg_attr(madsim, allow(dead_code, reason = "compiled, not run"))]
 
+#[cfg(not(madsim))]
+mod commands;
 mod directions;
 mod disk;
 mod imports;

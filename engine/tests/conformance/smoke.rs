@@ -10,10 +10,11 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use parquet::arrow::ArrowWriter;
+
+use crate::commands::until;
 
 struct Cluster {
     folder: tempfile::TempDir,
@@ -101,7 +102,7 @@ impl Cluster {
 
     fn sql(&self, node: usize, sql: &str) -> String {
         until(sql, || {
-            let output = seedbed(&["sql", "--config"], &self.config(node), &[sql]);
+            let output = seedbed(&["sql", "--node", &node.to_string(), "--config"], &self.config(node), &[sql]);
             output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
         })
     }
@@ -113,18 +114,6 @@ fn seedbed(command: &[&str], config: &Path, rest: &[&str]) -> Output {
 
 fn done(output: &Output) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-}
-
-/// Elections and reconnections take real time; a minute is far beyond any of them.
-fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(value) = attempt() {
-            return value;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(60), "not within a minute: {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
 }
 
 fn insert(from: usize, to: usize) -> String {

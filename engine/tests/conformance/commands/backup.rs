@@ -1,0 +1,143 @@
+use std::fs;
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use super::{Local, postgres, until};
+
+/// Every type, merge mode and kind of definition. The folder `backup-v1` is a backup of it.
+const DEFINE: &str = r#"
+    CREATE TABLE types (k INT PRIMARY KEY, b BOOLEAN, i TINYINT, u BIGINT UNSIGNED, f FLOAT, d DOUBLE, n DECIMAL(38, 10),
+        s STRING DEFAULT 'it''s', y BINARY, day DATE, t0 TIMESTAMP(0), t9 TIMESTAMP(9)) PARTITION ON COLUMNS (k) (k < 2, k >= 2);
+    INSERT INTO types VALUES (1, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL), (2, true, -128,
+        18446744073709551615, '-inf', 'NaN', '-1234567890123456789012345678.0123456789', '', X'00ff', '0001-01-01',
+        '9999-12-31 23:59:59', '1969-12-31 23:59:59.999999999');
+    CREATE TABLE "Log/ü" ("from" STRING PRIMARY KEY, n INT) WITH (merge_mode = 'append', replicas = 1);
+    INSERT INTO "Log/ü" VALUES ('a', 1), ('a', 1), ('a', 2);
+    CREATE TABLE empty (at TIMESTAMP(3), TIME INDEX (at)) WITH (ttl = '30d');
+    CREATE TABLE orders (id INT PRIMARY KEY, amount INT);
+    INSERT INTO orders SELECT value, value % 7 FROM generate_series(1, 100);
+    DELETE FROM orders WHERE id > 90;
+    CREATE INDEX by_amount ON orders (amount);
+    CREATE MATERIALIZED VIEW large AS SELECT * FROM orders WHERE amount > 4;
+    WAIT FOR MATERIALIZED VIEW large;
+    CREATE MATERIALIZED VIEW counted AS SELECT amount, count(*) AS n FROM large GROUP BY amount;
+    WAIT FOR MATERIALIZED VIEW counted;
+    WAIT FOR INDEX by_amount ON orders;
+    ALTER TABLE orders ADD COLUMN note STRING DEFAULT 'old';
+    CREATE USER root PASSWORD 'sesame' ROLE admin;
+    CREATE USER ann PASSWORD 'lily' ROLE read_only"#;
+
+const READ: &str = r#"
+    SELECT * FROM types ORDER BY k; SELECT * FROM "Log/ü" ORDER BY n;
+    SELECT count(*) AS n, sum(amount) AS total, min(note) AS note FROM orders;
+    SELECT * FROM large ORDER BY id LIMIT 2; SELECT * FROM counted ORDER BY amount;
+    SELECT object, state FROM sys.fills ORDER BY 1;
+    SELECT table_name, options, regions FROM sys.tables ORDER BY 1"#;
+
+const EXPECTED: &str = r#"k,b,i,u,f,d,n,s,y,day,t0,t9
+1,,,,,,,,,,,
+2,true,-128,18446744073709551615,-inf,NaN,-1234567890123456789012345678.0123456789,"",\x00ff,0001-01-01,9999-12-31T23:59:59,1969-12-31T23:59:59.999999999
+from,n
+a,1
+a,1
+a,2
+n,total,note
+90,273,old
+id,amount
+5,5
+6,6
+amount,n
+5,13
+6,13
+object,state
+by_amount on orders,ready
+counted,ready
+large,ready
+table_name,options,regions
+Log/ü,merge_mode = append,1
+counted,"",1
+empty,ttl = 30d,1
+large,"",1
+orders,"",1
+types,"",2
+"#;
+
+#[track_caller]
+fn check_restored(local: &Local) {
+    assert_eq!(local.csv(READ), EXPECTED);
+    let connect = || TcpStream::connect(local.addr("postgres", 1)).unwrap();
+    assert_eq!(postgres::run(connect(), "ann", "lily", "DROP TABLE empty"), "42501");
+    assert_eq!(local.csv("INSERT INTO types (k) VALUES (3); SELECT s FROM types WHERE k = 3"), "s\nit's\n");
+}
+
+#[test]
+fn a_backup_of_three_nodes_restores_on_one() {
+    let source = Local::started(3);
+    source.csv(DEFINE);
+    let lone = source.csv("SELECT node FROM sys.regions WHERE table_name = 'Log/ü'");
+    source.kill_node(if lone == "node\n1\n" { 2 } else { 1 });
+    let saved = source.run(&["backup", "copy"]).ok();
+    assert!(saved.ends_with("saved 4 tables with 95 rows, 2 views, 1 index and 2 users in copy\n"), "{saved}");
+    assert_eq!(source.csv("SELECT pin FROM sys.pins WHERE pin LIKE 'backup%'"), "pin\n");
+    assert!(
+        source.read("copy/manifest.json").contains("replicas = 1")
+            && !source.read("copy/manifest.json").contains("lily")
+    );
+    source.run(&["backup", "copy"]).fails(&["needs an empty folder"]);
+
+    let (target, copy) = (Local::started(1), source.path("copy"));
+    let restore = || target.run(&["restore", copy.to_str().unwrap()]);
+    let last = fs::read_dir(&copy).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
+    let flip = || {
+        let mut bytes = fs::read(&last).unwrap();
+        bytes[20] ^= 1;
+        fs::write(&last, bytes).unwrap();
+    };
+    flip();
+    restore().fails(&["[damaged]", ".parquet"]);
+    flip();
+    target.csv("CREATE TABLE counted (k INT PRIMARY KEY)");
+    restore().fails(&["[duplicate_table] counted already exists"]);
+    target.run(&["restore", "."]).fails(&["did not finish"]);
+    assert_eq!(target.csv("DROP TABLE counted; SHOW TABLES"), "table_name\n");
+    restore().ok();
+    check_restored(&target);
+}
+
+#[test]
+fn a_backup_of_format_1_restores_and_a_newer_one_is_refused() {
+    let local = Local::started(1);
+    local.write("manifest.json", r#"{"format": 2}"#);
+    local.run(&["restore", "."]).fails(&["[mismatch] the backup has format 2"]);
+    local.run(&["restore", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/conformance/commands/backup-v1")]).ok();
+    check_restored(&local);
+}
+
+#[test]
+fn a_backup_during_writes_has_each_region_at_one_moment() {
+    let mut local = Local::started(1);
+    local.stop();
+    // Many pages, and no old version is kept for a reader without a pin.
+    let options = "[options]\nscan_batch_rows = 2\nversion_keep_ms = 0\nmemtable_rows = 500\n[tls]";
+    local.edit("seedbed-data/node1.toml", "seedbed-data/node1.toml", "[tls]", options);
+    local.start(&[]);
+    local.csv("CREATE TABLE t (k INT PRIMARY KEY, round BIGINT)");
+    let (acknowledged, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
+    let before = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for round in (1..).take_while(|_| !is_done.load(Ordering::SeqCst)) {
+                local.csv(&format!("INSERT INTO t SELECT value, {round} FROM generate_series(1, 1000)"));
+                acknowledged.store(round, Ordering::SeqCst);
+            }
+        });
+        let _ends_the_writer = scopeguard::guard((), |()| is_done.store(true, Ordering::SeqCst));
+        let before =
+            until("rows were written", || Some(acknowledged.load(Ordering::SeqCst)).filter(|round| *round > 1));
+        local.run(&["backup", "copy"]).ok();
+        before
+    });
+    local.csv("DROP TABLE t");
+    local.run(&["restore", "copy"]).ok();
+    let query = format!("SELECT count(*) AS n, count(DISTINCT round) AS rounds FROM t WHERE round >= {before}");
+    assert_eq!(local.csv(&query), "n,rounds\n1000,1\n");
+}
