@@ -33,6 +33,8 @@ const UNITS: &[Unit] = &[
     unit("clock", &[]),
     unit("disk", &[]),
     unit("net", &[]),
+    // Encrypts streams in the real server.
+    unit("tls", &["error", "net"]),
     // Runs the golden scripts of unit tests.
     unit("testscripts", &[]),
     // What keeps bytes.
@@ -129,7 +131,7 @@ const LIBRARIES: &[(&str, &[&str], &str)] = &[
     ("parquet", &["storage", "frontend"], "the file format is private to storage; the frontend reads clients' files"),
     (
         "tokio",
-        &["disk", "net", "log", "rpc", "raft", "region", "meta", "frontend", "fill", "server"],
+        &["disk", "net", "tls", "log", "rpc", "raft", "region", "meta", "frontend", "fill", "server"],
         "the other modules are pure, or wait only for the disk",
     ),
 ];
