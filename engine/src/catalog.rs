@@ -72,6 +72,13 @@ impl TableDef {
         Err(Error::invalid(Invalid::Unsupported, message))
     }
 
+    /// Returns an error for a source, because only its topic writes its rows.
+    pub fn check_not_source(&self) -> Result<()> {
+        let Some(source) = self.schema.source() else { return Ok(()) };
+        let message = format!("{} is a source: produce to topic {:?} to change its rows", self.name, source.topic);
+        Err(Error::invalid(Invalid::Unsupported, message))
+    }
+
     /// Whether this is a view that reads `table` directly.
     pub fn reads(&self, table: TableId) -> bool {
         self.view.iter().flat_map(|view| &view.legs).any(|leg| leg.feeder == table)

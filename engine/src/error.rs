@@ -132,6 +132,7 @@ pub enum Invalid {
     QueryTooLarge,
     Mismatch,
     Request,
+    SourceStopped,
 }
 
 /// Kinds of [`Error::Io`], as far as a caller could tell them apart.
@@ -160,7 +161,8 @@ impl From<AlterError> for Error {
             AlterError::UnknownIndex(_) => Invalid::UnknownIndex,
             AlterError::IndexColumns(_) => Invalid::DuplicateColumn,
             AlterError::Indexed { .. } => Invalid::HasDependants,
-            AlterError::IndexedAppend => Invalid::Unsupported,
+            AlterError::IndexedAppend | AlterError::SourceDefault(_) => Invalid::Unsupported,
+            AlterError::NoSource => Invalid::UnknownTable,
         };
         Error::invalid(code, err.to_string())
     }
@@ -195,6 +197,7 @@ impl Error {
     /// | `has_dependants` | a view reads the table or the column, or an index uses the column; drop that first, or use DROP .. CASCADE |
     /// | `view_not_ready` | the view is still being filled; WAIT FOR it |
     /// | `view_failed` | the view cannot be kept up to date; the message says why. REFILL or DROP it |
+    /// | `source_stopped` | an error has stopped the source; the message names the partition, the offset and the cause |
     /// | `duplicate_column` | a column is defined or given twice |
     /// | `duplicate_file` | a file of that name was already ingested with different rows |
     /// | `wrong_type` | a value has the wrong type and needs a CAST, or an ALTER names a type that cannot hold every value |
@@ -244,6 +247,7 @@ impl Error {
         "has_dependants",
         "view_not_ready",
         "view_failed",
+        "source_stopped",
         "duplicate_column",
         "duplicate_file",
         "wrong_type",
@@ -368,6 +372,7 @@ impl Invalid {
             Invalid::HasDependants => "has_dependants",
             Invalid::ViewNotReady => "view_not_ready",
             Invalid::ViewFailed => "view_failed",
+            Invalid::SourceStopped => "source_stopped",
             Invalid::DuplicateTable => "duplicate_table",
             Invalid::UnknownIndex => "unknown_index",
             Invalid::DuplicateIndex => "duplicate_index",

@@ -115,6 +115,11 @@ impl Event {
             IndexBackfilled,
             IndexComplete,
             IndexUsed,
+            SourceResumed,
+            SourceRetried,
+            SourceStopped,
+            DeliveryStored,
+            DeliveryRefused,
             RouteRefreshed
         )
     }
@@ -754,6 +759,51 @@ events! {
         index: IndexId,
         /// Number of keys that the index found.
         keys: u64,
+    }
+    /// The reader of a source began to fetch a partition.
+    SourceResumed {
+        /// Region 0 of the source.
+        region: RegionId,
+        /// The partition.
+        partition: u64,
+        /// The least offset that the regions have stored.
+        offset: u64,
+    }
+    /// The reader of a source met an error, and will try again.
+    SourceRetried {
+        /// Region 0 of the source.
+        region: RegionId,
+        /// The error.
+        reason: String,
+    }
+    /// An error stopped a source.
+    SourceStopped {
+        /// Region 0 of the source.
+        region: RegionId,
+        /// The partition.
+        partition: u64,
+        /// The offset that could not be read.
+        offset: u64,
+        /// The error.
+        reason: String,
+    }
+    /// A replica of a source stored rows of a topic with their offsets.
+    DeliveryStored {
+        /// The region.
+        region: RegionId,
+        /// The replica.
+        replica: ReplicaId,
+        /// Number of rows.
+        rows: u64,
+        /// Number of messages that could not be decoded.
+        skipped: u64,
+    }
+    /// A replica of a source refused rows that did not start at its stored offsets.
+    DeliveryRefused {
+        /// The region.
+        region: RegionId,
+        /// The replica.
+        replica: ReplicaId,
     }
     /// A procedure of meta completed a step and logged it.
     ProcedureStep {

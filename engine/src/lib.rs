@@ -141,6 +141,8 @@
 //! * [`meta`]: the state machine of group 0: the catalog, and the procedures that change it.
 //! * [`frontend`]: runs clients' statements against the regions.
 //! * [`fill`]: fills views and indexes, and keeps views up to date.
+//! * [`kafka`]: a Kafka consumer.
+//! * [`source`]: reads a topic into the regions of a table, each message once.
 //! * [`server`]: the node, which assembles all of these.
 #![warn(missing_docs)]
 
@@ -152,6 +154,7 @@ pub mod event;
 pub mod fill;
 pub mod format;
 pub mod frontend;
+pub mod kafka;
 pub mod log;
 mod log_filter;
 pub mod meta;
@@ -163,6 +166,7 @@ pub mod raft;
 pub mod region;
 pub mod rpc;
 pub mod server;
+pub mod source;
 pub mod sql;
 pub mod storage;
 #[cfg(test)]

@@ -115,6 +115,11 @@ impl Listen for Metrics {
                 let written = [("seedbed_write_rows_total", *rows), ("seedbed_write_bytes_total", *bytes)];
                 add(&[("seedbed_writes_total", 1), written[0], written[1]]);
             }
+            Event::DeliveryStored { rows, skipped, .. } => {
+                add(&[("seedbed_source_rows_total", *rows), ("seedbed_source_skipped_total", *skipped)]);
+            }
+            Event::SourceRetried { .. } => count("seedbed_source_retries_total"),
+            Event::SourceStopped { .. } => count("seedbed_source_stops_total"),
             Event::WriteConflict { .. } => count("seedbed_write_conflicts_total"),
             Event::WriteRepeated { .. } => count("seedbed_write_repeats_total"),
             Event::PageRead { rows, took_us, .. } => {

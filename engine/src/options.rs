@@ -101,6 +101,12 @@ pub struct Options {
     /// Maximum number of keys that a query looks up through an index in one region. If more keys match, the query scans
     /// the region.
     pub index_keys: u64,
+    /// Size that a source asks a Kafka broker for in one fetch. A larger record batch still arrives whole.
+    pub source_fetch_bytes: u64,
+    /// Maximum size of a Kafka record batch, compressed or not. A source does not get past a larger one.
+    pub source_batch_bytes: u64,
+    /// Time for which a broker holds a fetch that finds no message. A source looks for new partitions at ten times this interval.
+    pub source_poll_ms: u64,
     /// Number of manifest edits between checkpoints.
     pub manifest_checkpoint_edits: u64,
     /// Number of rows in a row group of an SST. The row group is the unit of pruning.
@@ -220,6 +226,9 @@ impl Default for Options {
             fill_stale_bytes: 0,
             fill_stale_ms: 7 * 24 * 3_600_000,
             index_keys: 65_536,
+            source_fetch_bytes: 1 << 20,
+            source_batch_bytes: 64 << 20,
+            source_poll_ms: 500,
             manifest_checkpoint_edits: 10,
             sst_row_group_rows: 100_000,
             scan_batch_rows: 8_192,
@@ -316,6 +325,9 @@ impl Options {
         least("compaction_max_inputs", self.compaction_max_inputs, 2)?;
         least("compaction_output_bytes", self.compaction_output_bytes, 1)?;
         least("compaction_jobs", self.compaction_jobs, 1)?;
+        least("source_fetch_bytes", self.source_fetch_bytes, 1)?;
+        least("source_batch_bytes", self.source_batch_bytes, 1 << 16)?;
+        least("source_poll_ms", self.source_poll_ms, 1)?;
         least("open_jobs", self.open_jobs, 1)?;
         least("manifest_checkpoint_edits", self.manifest_checkpoint_edits, 1)?;
         least("sst_row_group_rows", self.sst_row_group_rows, 1)?;

@@ -37,6 +37,7 @@ mod scan;
 mod scripts;
 mod session;
 mod snapshot;
+mod source;
 mod system;
 #[cfg(test)]
 mod testing;
@@ -96,6 +97,8 @@ struct Shared {
     options: Arc<Options>,
     /// What all queries may take together.
     memory: Arc<GreedyMemoryPool>,
+    /// The names of the brokers in the node's configuration. None: the frontend is a client's, and does not know them.
+    brokers: Option<Vec<String>>,
 }
 
 impl Frontend {
@@ -110,7 +113,13 @@ impl Frontend {
         let routes = Routes::new(router, meta, options.clone(), events);
         let memory = usize::try_from(options.queries_memory_bytes).unwrap_or(usize::MAX);
         let memory = Arc::new(GreedyMemoryPool::new(memory));
-        Frontend { shared: Arc::new(Shared { routes, planner: Planner::new(), clock, options, memory }) }
+        Frontend { shared: Arc::new(Shared { routes, planner: Planner::new(), clock, options, memory, brokers: None }) }
+    }
+
+    /// Makes CREATE SOURCE refuse all other brokers. The frontend must not have been cloned.
+    pub(crate) fn with_brokers(mut self, names: Vec<String>) -> Frontend {
+        Arc::get_mut(&mut self.shared).expect("the frontend is new").brokers = Some(names);
+        self
     }
 
     /// A new session. It costs nothing until it writes.

@@ -20,6 +20,7 @@ use crate::protocol::meta::{MetaAnswer, MetaRequest, ProcedureStatus, ViewStatus
 use crate::protocol::region::{
     Checksum, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanRequest, SstStatus,
 };
+use crate::protocol::source::Feed;
 use crate::protocol::{Request, Response};
 use crate::rpc::router::Router;
 use crate::sql::suggest;
@@ -533,6 +534,7 @@ fn travels(request: &Request) -> Duration {
     let bytes = match request {
         Request::Write { write, .. } => write.rows.len(),
         Request::Absorb { batch, .. } => batch.rows.len(),
+        Request::Feed { feed: Feed::Rows(delivery), .. } => delivery.write.rows.len(),
         _ => 0,
     };
     2 * Options::travel_time(bytes)

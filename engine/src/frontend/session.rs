@@ -120,12 +120,20 @@ impl Session {
             Statement::CreateTable(table) => {
                 let now = self.frontend.shared.clock.now();
                 let table = table.resolve(&self.frontend.planner().evaluator(now).within(deadline.budget()))?;
+                if table.schema.source().is_some() {
+                    return self.create_source(table, deadline).await;
+                }
                 let request = |request| MetaRequest::CreateTable { table: table.clone(), request };
                 self.change_table(request, deadline).await
             }
             Statement::DropTable { name, if_exists, cascade } => {
                 self.drop(name, *if_exists, false, *cascade, deadline).await
             }
+            Statement::DropSource { name, if_exists, cascade } => {
+                self.check_source(name, deadline).await?;
+                self.drop(name, *if_exists, false, *cascade, deadline).await
+            }
+            Statement::ControlSource { name, control } => self.control_source(name, *control, deadline).await,
             Statement::DropView { name, if_exists, cascade } => {
                 self.drop(name, *if_exists, true, *cascade, deadline).await
             }

@@ -314,10 +314,10 @@ impl Frontend {
     }
 }
 
-/// A view has only the rows that its query gives.
+/// A view has only the rows that its query gives, and a source only those of its topic.
 pub(super) fn refuse_view(table: &TableDef, verb: &str) -> Result<()> {
     if table.view.is_none() {
-        return Ok(());
+        return table.check_not_source();
     }
     let message = format!("{verb} {}, which is a materialized view: write to the tables that it reads", table.name);
     Err(Error::invalid(Invalid::Unsupported, message))

@@ -7,6 +7,7 @@
 
 pub mod meta;
 pub mod region;
+pub mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +19,7 @@ use self::region::{
     Absorb, Checksum, IndexCheck, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanAnswer,
     ScanRequest, SnapshotLease, SstStatus, Taken, ViewChange, WriteAnswer, WriteRequest,
 };
+use self::source::{Feed, SourceStatus};
 use crate::catalog::TableDef;
 use crate::error::Result;
 use crate::metrics::Sample;
@@ -293,6 +295,20 @@ pub enum Request {
         /// The point at which the checksum is computed.
         at: Moment,
     },
+    /// Changes the rows or the offsets of a region of a source. Sent to the leader. Idempotent.
+    Feed {
+        /// The region.
+        region: RegionId,
+        /// The change.
+        feed: Feed,
+    },
+    /// Returns the offsets of a region of a source. Sent to the leader. Linearizable.
+    Offsets {
+        /// The region.
+        region: RegionId,
+        /// Whether region 0 also asks the brokers for the end of each partition, for at most half of the timeout.
+        with_ends: bool,
+    },
 }
 
 /// The replacement of one replica of a region by another.
@@ -365,6 +381,7 @@ pub enum Response {
     IndexChecked(IndexCheck),
     Moment(Moment),
     Checksum(Checksum),
+    Offsets(SourceStatus),
 }
 
 /// The result of a client's statement.
@@ -426,6 +443,8 @@ pub enum Kind {
     Checksum = 41,
     Close = 42,
     Open = 43,
+    Feed = 50,
+    Offsets = 51,
 }
 
 impl Kind {
@@ -473,6 +492,8 @@ impl Kind {
         (Kind::Checksum, "checksum"),
         (Kind::Close, "close"),
         (Kind::Open, "open"),
+        (Kind::Feed, "feed"),
+        (Kind::Offsets, "offsets"),
     ];
 
     /// The kind that is written as `byte`.
@@ -532,6 +553,8 @@ impl Request {
             Request::Checksum { .. } => Kind::Checksum,
             Request::Close { .. } => Kind::Close,
             Request::Open { .. } => Kind::Open,
+            Request::Feed { .. } => Kind::Feed,
+            Request::Offsets { .. } => Kind::Offsets,
         }
     }
 

@@ -52,7 +52,7 @@ impl Machine for Region {
 }
 
 /// What a write comes to.
-enum Verdict {
+pub(super) enum Verdict {
     /// Its rows are to be written.
     Write { rows: RecordBatch, keys: Vec<Key>, ops: Vec<Op>, entries: Vec<Entries> },
     /// Nothing is.
@@ -75,6 +75,7 @@ impl Region {
             Command::Advance { legs, at } => return Ok(self.apply_advance(id, command, legs, at)),
             Command::Greet { source, epoch } => return Ok(self.apply_fence(id, command, source, epoch)),
             Command::Absorb(batch) => return self.apply_absorb(id, command, batch).await,
+            Command::Feed(feed) => return self.apply_feed(id, command, feed).await,
             Command::Backfill(chunk) => return self.apply_backfill(id, command, chunk).await,
         };
         let verdict = self.judge(&write).await?;
@@ -115,7 +116,7 @@ impl Region {
 
     /// Whether the rows are to be written: unless the request was applied before or its conditions do not hold. The
     /// verdict depends on nothing but the log: not on what is in memory here and in files there.
-    async fn judge(&self, write: &WriteRequest) -> Result<Verdict> {
+    pub(super) async fn judge(&self, write: &WriteRequest) -> Result<Verdict> {
         let replica = self.spec.replica;
         if let Some(request) = write.request {
             let seen = self.state.lock().expect("no panic holds the lock").side.sessions.look(request);
@@ -222,7 +223,13 @@ impl Region {
 }
 
 impl State {
-    fn write(&mut self, rows: RecordBatch, keys: Vec<Key>, ops: &[Op], entries: Vec<Entries>) -> WriteAnswer {
+    pub(super) fn write(
+        &mut self,
+        rows: RecordBatch,
+        keys: Vec<Key>,
+        ops: &[Op],
+        entries: Vec<Entries>,
+    ) -> WriteAnswer {
         let count = rows.num_rows();
         let first = Sequence(self.side.sequence.0 + 1);
         self.index(entries, first);

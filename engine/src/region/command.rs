@@ -11,6 +11,7 @@ use super::index::Chunk;
 use crate::error::Error;
 use crate::format;
 use crate::protocol::region::{Absorb, ViewChange, WriteAnswer, WriteRequest};
+use crate::protocol::source::Feed;
 use crate::types::{LegId, ProcedureId, Schema, Sequence, Source, Timestamp};
 
 /// An entry of a region's log. Everything that its effect depends on stands in it or in the replicated state, never in
@@ -92,6 +93,8 @@ pub enum Command {
     Absorb(Absorb),
     /// Entries of an index, for rows that were there before it.
     Backfill(Chunk),
+    /// In a region of a source: rows with their offsets, or another change of the offsets.
+    Feed(Feed),
 }
 
 impl ViewChange {

@@ -22,6 +22,7 @@ mod buffer;
 mod checksum;
 mod compact;
 pub mod expire;
+mod feed;
 mod files;
 mod flush;
 pub mod index;

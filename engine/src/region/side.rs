@@ -12,6 +12,7 @@ use super::fill::progress::{FillState, Filled};
 use super::index::Backfill;
 use crate::error::Error;
 use crate::format;
+use crate::protocol::source::Offsets;
 use crate::raft::Membership;
 use crate::storage::range::RangeTombstones;
 use crate::storage::rules::Rules;
@@ -52,6 +53,15 @@ pub struct Side {
     pub filled: Option<Filled>,
     /// The progress of each index backfill.
     pub indexes: BTreeMap<IndexId, Backfill>,
+    /// In a region of a source: how far it is with the topic. It is stored as a `Section`.
+    #[serde(skip)]
+    pub source: Offsets,
+}
+
+/// A part of the state that was added after format 2. Those that are not empty follow the other fields.
+#[derive(Serialize, Deserialize)]
+enum Section {
+    Source(Offsets),
 }
 
 /// A sequence that stays readable on every replica, as do all later ones.
@@ -88,7 +98,12 @@ impl Side {
 
     /// Encodes the state for a manifest.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("the side state has an encoding").into()
+        let mut bytes = postcard::to_allocvec(self).expect("the side state has an encoding");
+        if self.source != Offsets::default() {
+            bytes =
+                postcard::to_extend(&Section::Source(self.source.clone()), bytes).expect("offsets have an encoding");
+        }
+        bytes.into()
     }
 
     /// Decodes the output of [`Side::encode`]. Empty input gives the state of a region without entries.
@@ -96,7 +111,13 @@ impl Side {
         if bytes.is_empty() {
             return Ok(Side::default());
         }
-        format::decode(bytes, "the replicated metadata in a manifest")
+        const WHAT: &str = "the replicated metadata in a manifest";
+        let Ok((mut side, rest @ [_, ..])) = postcard::take_from_bytes::<Side>(bytes) else {
+            return format::decode(bytes, WHAT);
+        };
+        let Section::Source(offsets) = format::decode(rest, WHAT)?;
+        side.source = offsets;
+        Ok(side)
     }
 
     /// Mixes an entry and its outcome into the digest.
@@ -124,7 +145,7 @@ mod tests {
     /// `Side` contains the table definition, which a manifest also holds on its own.
     #[test]
     fn golden_bytes() {
-        Golden::default().of::<Command>().of::<Side>().check("region");
+        Golden::default().of::<Command>().of::<Side>().of::<Section>().check("region");
     }
 
     #[test]

@@ -16,6 +16,7 @@ impl Region {
     pub fn validate(&self, write: WriteRequest) -> Result<(Bytes, u64)> {
         {
             let state = self.state.lock().expect("no panic holds the lock");
+            state.table.check_not_source()?;
             if state.table.view.is_some() {
                 let name = &state.table.name;
                 let message = format!("{name} is a materialized view: write to the tables that it reads");
@@ -81,7 +82,7 @@ impl Region {
 }
 
 /// The rows are whole rows of the table, and NULL only where it may be. Answers how many.
-fn check_rows(schema: &Schema, write: &WriteRequest) -> Result<u64> {
+pub(super) fn check_rows(schema: &Schema, write: &WriteRequest) -> Result<u64> {
     let wrong = |message: String| Error::invalid(Invalid::Request, message);
     let rows = decode_batch(&write.rows, &schema.to_arrow()).map_err(|err| wrong(err.to_string()))?;
     let count = rows.num_rows();

@@ -77,6 +77,7 @@ impl Lane {
             | Kind::Sql
             | Kind::Ingest
             | Kind::Absorb
+            | Kind::Feed
             | Kind::Compact
             | Kind::Files
             | Kind::Lend
@@ -105,6 +106,7 @@ impl Lane {
             | Kind::Greet
             | Kind::Legs
             | Kind::Positions
+            | Kind::Offsets
             | Kind::Indexes
             | Kind::CheckIndex
             | Kind::Moment

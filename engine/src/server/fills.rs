@@ -1,6 +1,7 @@
-//! Runs one fill task for each replica that a view or an index reads. The task works while its replica leads.
+//! Runs one task for each replica that a view or an index reads, and one for each replica that reads a topic. A task works while
+//! its replica leads.
 //!
-//! Not here: what the task does ([`crate::fill`]).
+//! Not here: what the tasks do ([`crate::fill`], [`crate::source`]).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -14,7 +15,15 @@ use super::store::{Replica, State};
 use crate::fill;
 use crate::types::ReplicaId;
 
-/// The fill task of a replica. Dropping it aborts the task.
+/// What a leader reads.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Input {
+    /// Its own rows, for views and indexes.
+    Rows,
+    Topic,
+}
+
+/// A task of a replica. Dropping it aborts the task.
 struct Reading {
     replica: Arc<Replica>,
     task: JoinHandle<()>,
@@ -28,19 +37,23 @@ impl Drop for Reading {
 
 /// Starts and stops the fill tasks, for as long as the node exists.
 pub(super) async fn work(node: Weak<Shared>) {
-    let mut readers: BTreeMap<ReplicaId, Reading> = BTreeMap::new();
+    let mut readers: BTreeMap<(ReplicaId, Input), Reading> = BTreeMap::new();
     loop {
         let Some(strong) = node.upgrade() else { return };
         let look_again = sleep(Duration::from_millis(strong.options().retry_max_ms));
         let store = strong.store().ok();
         let feeding = store.as_ref().map(|store| store.feeding()).unwrap_or_default();
-        let is_there = |replica: &Arc<Replica>| feeding.iter().any(|other| Arc::ptr_eq(other, replica));
-        readers.retain(|_, reading| is_there(&reading.replica) && !reading.task.is_finished());
-        for replica in &feeding {
-            readers.entry(replica.group.replica()).or_insert_with(|| {
-                let task = tokio::spawn(read_whenever_leading(node.clone(), replica.clone()));
-                Reading { replica: replica.clone(), task }
-            });
+        let reading = store.as_ref().map(|store| store.reading()).unwrap_or_default();
+        for (input, replicas) in [(Input::Rows, feeding), (Input::Topic, reading)] {
+            let is_there = |replica: &Arc<Replica>| replicas.iter().any(|other| Arc::ptr_eq(other, replica));
+            readers
+                .retain(|(_, of), reading| *of != input || is_there(&reading.replica) && !reading.task.is_finished());
+            for replica in &replicas {
+                readers.entry((replica.group.replica(), input)).or_insert_with(|| {
+                    let task = tokio::spawn(read_whenever_leading(node.clone(), replica.clone(), input));
+                    Reading { replica: replica.clone(), task }
+                });
+            }
         }
         drop(strong);
         match store {
@@ -54,7 +67,7 @@ pub(super) async fn work(node: Weak<Shared>) {
     }
 }
 
-async fn read_whenever_leading(node: Weak<Shared>, replica: Arc<Replica>) {
+async fn read_whenever_leading(node: Weak<Shared>, replica: Arc<Replica>, input: Input) {
     let State::Region(region) = &replica.state else { return };
     loop {
         let raft = replica.group.standing();
@@ -67,7 +80,10 @@ async fn read_whenever_leading(node: Weak<Shared>, replica: Arc<Replica>) {
             let _ = timeout(soon, replica.group.changed(&raft)).await;
             continue;
         }
-        fill::run_as_leader(node.fill_context(), &replica.group, region, raft.term).await;
+        match input {
+            Input::Rows => fill::run_as_leader(node.fill_context(), &replica.group, region, raft.term).await,
+            Input::Topic => node.sources().run_as_leader(&replica.group, region).await,
+        }
         drop(node);
         sleep(pause).await;
     }

@@ -30,6 +30,7 @@ use crate::event::{Event, Events};
 use crate::fill;
 use crate::format::STORE_FORMAT;
 use crate::frontend::{Frontend, Output, Session};
+use crate::kafka::Brokers;
 use crate::metrics::{Metrics, Sample};
 use crate::net::{Listener, Net};
 use crate::options::Options;
@@ -39,6 +40,7 @@ use crate::raft::Surroundings;
 use crate::region::command::Command;
 use crate::rpc::router::Router;
 use crate::rpc::{Handler, Peers, serve};
+use crate::source::Sources;
 use crate::types::{Incarnation, NodeId, ReplicaId};
 
 /// What a node is told at start.
@@ -93,6 +95,7 @@ pub(super) struct Shared {
     incarnation: Incarnation,
     router: Arc<Router>,
     frontend: Frontend,
+    sources: Sources,
     /// Sessions of clients that speak SQL over the network, by number, and how often the map was used.
     sessions: Mutex<Sessions>,
     metrics: Arc<Metrics>,
@@ -138,8 +141,18 @@ impl Node {
     /// Starts the node and runs it until [`Node::stop`], or until its store cannot be trusted. `started` gets the
     /// handle as soon as it accepts connections.
     pub async fn run(config: NodeConfig, seams: Seams, started: impl FnOnce(Node) + Send) -> Result<(), Stop> {
+        Node::run_with_brokers(config, seams, Brokers::new(), started).await
+    }
+
+    /// As [`Node::run`], for a node whose sources can read from `brokers`.
+    pub async fn run_with_brokers(
+        config: NodeConfig,
+        seams: Seams,
+        brokers: Brokers,
+        started: impl FnOnce(Node) + Send,
+    ) -> Result<(), Stop> {
         let events = seams.events.clone();
-        let ended = Node::run_boxed(config, seams, Box::new(started)).await;
+        let ended = Node::run_boxed(config, seams, brokers, Box::new(started)).await;
         let reason = ended.as_ref().err().map_or_else(|| "shutdown requested".to_string(), Error::to_string);
         events.emit(|| Event::NodeStopped { reason });
         ended.map_err(Stop)
@@ -149,12 +162,18 @@ impl Node {
     fn run_boxed(
         config: NodeConfig,
         seams: Seams,
+        brokers: Brokers,
         started: Box<dyn FnOnce(Node) + Send + '_>,
     ) -> BoxFuture<'_, Result<()>> {
-        Box::pin(Node::run_inner(config, seams, started))
+        Box::pin(Node::run_inner(config, seams, brokers, started))
     }
 
-    async fn run_inner(config: NodeConfig, mut seams: Seams, started: impl FnOnce(Node) + Send) -> Result<()> {
+    async fn run_inner(
+        config: NodeConfig,
+        mut seams: Seams,
+        brokers: Brokers,
+        started: impl FnOnce(Node) + Send,
+    ) -> Result<()> {
         config.options.validate()?;
         let metrics = Arc::new(Metrics::default());
         seams.events = seams.events.counted_by(metrics.clone());
@@ -174,11 +193,14 @@ impl Node {
             let local: Weak<dyn Handler> = shared.clone();
             let router = Arc::new(Router::new(config.node, local, peers));
             let nodes = config.nodes.keys().copied().collect();
-            let frontend = Frontend::new(router.clone(), nodes, seams.clock.clone(), options, seams.events.clone());
+            let frontend =
+                Frontend::new(router.clone(), nodes, seams.clock.clone(), options.clone(), seams.events.clone())
+                    .with_brokers(brokers.keys().cloned().collect());
+            let sources = Sources::new(brokers, options, frontend.clone(), seams.events.clone());
             let (stopping, _) = watch::channel(false);
             let sessions = Mutex::new(Sessions::of(incarnation));
             let store = Mutex::new(None);
-            Shared { config, seams, incarnation, router, frontend, sessions, metrics, store, stopping }
+            Shared { config, seams, incarnation, router, frontend, sources, sessions, metrics, store, stopping }
         });
         started(Node { shared: shared.clone() });
         shared.clone().live(identity, listener).await
@@ -376,6 +398,10 @@ impl Shared {
         &self.router
     }
 
+    pub(super) fn sources(&self) -> &Sources {
+        &self.sources
+    }
+
     pub(super) fn fill_context(&self) -> fill::Context<'_> {
         let Seams { events, clock, .. } = &self.seams;
         fill::Context { options: self.options(), frontend: &self.frontend, events, clock: clock.as_ref() }
@@ -531,6 +557,11 @@ impl Shared {
                     }
                 }
                 store.legs(region).await.map(Response::Legs)
+            }
+            Request::Feed { region, feed } => self.store()?.feed(region, feed, within).await.map(|()| Response::Done),
+            Request::Offsets { region, with_ends } => {
+                let region = self.store()?.caught_up(region).await?;
+                Ok(Response::Offsets(self.sources.status(&region, with_ends.then_some(within / 2)).await))
             }
             Request::Positions { region } => self.store()?.positions(region).await.map(Response::Positions),
             Request::Indexes { region } => self.store()?.indexes(region).await.map(Response::Indexes),

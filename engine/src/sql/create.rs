@@ -7,10 +7,11 @@ use super::names::suggest;
 use super::parser::text_of_expression;
 use super::partition;
 use super::planner::Evaluator;
+use super::source;
 use super::values::for_column;
 use crate::catalog::{self, PartitionRule, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::types::{Column, ColumnDefault, ColumnId, ColumnType, Schema, SchemaError, TableOptions, Value};
+use crate::types::{Column, ColumnDefault, ColumnId, ColumnType, Schema, SchemaError, Selector, TableOptions, Value};
 
 /// The length of a default at most: a batch that is read of rows without the column has it as often as there are rows.
 const DEFAULT_BYTES: usize = 4 << 10;
@@ -32,6 +33,8 @@ pub struct CreateTable {
     pub partition: Option<Partition>,
     /// `WITH (name = value)`
     pub options: Vec<(String, String)>,
+    /// For `CREATE SOURCE`: the FROM clauses, by column name. None for `CREATE TABLE`.
+    pub source: Option<Vec<(String, Selector)>>,
 }
 
 /// A column as written.
@@ -81,6 +84,7 @@ impl CreateTable {
             time_index: None,
             partition: None,
             options: Vec::new(),
+            source: None,
         }
     }
 
@@ -98,6 +102,10 @@ impl CreateTable {
             .map_err(|err| Error::invalid(code(&err), format!("table {table}: {err}")))?;
         let Given { regions, replicas, others } = self.options()?;
         let schema = schema.with_options(others)?;
+        let schema = match &self.source {
+            Some(selectors) => source::resolve(schema, selectors, &self.options)?,
+            None => schema,
+        };
         let partition = self.partition(&schema, regions, evaluator)?;
         let (name, if_not_exists) = (table.clone(), self.if_not_exists);
         Ok(catalog::CreateTable { name, schema, partition, replicas, if_not_exists, view: None })
@@ -123,13 +131,14 @@ impl CreateTable {
 
     fn options(&self) -> Result<Given> {
         let mut given = Given::default();
-        for (name, value) in &self.options {
+        let of_source = if self.source.is_some() { &source::OPTIONS[..] } else { &[] };
+        for (name, value) in self.options.iter().filter(|(name, _)| !of_source.contains(&name.as_str())) {
             let of_creation = match name.as_str() {
                 "regions" => &mut given.regions,
                 "replicas" => &mut given.replicas,
                 _ => {
                     let known = || OPTIONS.iter().map(|(name, _)| *name).chain(TableOptions::NAMES);
-                    set_option(&mut given.others, name, Some(value), known())?;
+                    set_option(&mut given.others, name, Some(value), known().chain(of_source.iter().copied()))?;
                     continue;
                 }
             };

@@ -22,6 +22,7 @@ mod parser;
 pub mod partition;
 mod planner;
 mod setting;
+mod source;
 mod types;
 mod values;
 mod view;
@@ -30,7 +31,7 @@ use std::time::Duration;
 
 use datafusion::sql::sqlparser::ast;
 
-use crate::types::NodeId;
+use crate::types::{NodeId, SourceControl};
 
 pub use alter::{AlterTable, Written};
 pub use budget::Budget;
@@ -52,7 +53,7 @@ pub use view::{
 /// One statement, as written: names are folded (an unquoted one to lower case), nothing is looked up.
 #[derive(Clone, Debug)]
 pub enum Statement {
-    /// `CREATE TABLE ..`
+    /// `CREATE TABLE ..` or `CREATE SOURCE ..`
     CreateTable(Box<CreateTable>),
     /// `DROP TABLE [IF EXISTS] name [CASCADE]`
     DropTable {
@@ -62,6 +63,22 @@ pub enum Statement {
         if_exists: bool,
         /// Whether the views that read it go with it.
         cascade: bool,
+    },
+    /// `DROP SOURCE [IF EXISTS] name [CASCADE]`
+    DropSource {
+        /// The source.
+        name: String,
+        /// Whether a missing source counts as success.
+        if_exists: bool,
+        /// Whether the views that read it are dropped too.
+        cascade: bool,
+    },
+    /// `PAUSE SOURCE name`, `RESUME SOURCE name` or `ALTER SOURCE name ..`
+    ControlSource {
+        /// The source.
+        name: String,
+        /// The change.
+        control: SourceControl,
     },
     /// `CREATE MATERIALIZED VIEW ..`
     CreateView(Box<CreateView>),
@@ -251,6 +268,8 @@ pub enum WaitFor {
         /// The table.
         table: String,
     },
+    /// `WAIT FOR SOURCE name`
+    Source(String),
 }
 
 /// `INSERT INTO table [(columns)] source`

@@ -7,6 +7,7 @@
 mod admin;
 mod depth;
 mod kept;
+mod source;
 mod table;
 mod view;
 
@@ -26,6 +27,7 @@ use super::compat::refused::{self, refuse};
 use super::names::{nearest, suggest};
 use super::{Change, Insert, JobVerb, Setting, Source, Statement, Values};
 use crate::error::{Error, Invalid, Result};
+use crate::types::SourceControl;
 use depth::NESTING;
 pub(super) use kept::{expression, text_of_expression, text_of_query};
 
@@ -126,6 +128,9 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
         }
         Keyword::ALTER => {
             parser.next_token();
+            if source::follows(parser) {
+                return source::alter_source(parser);
+            }
             if is_word(&parser.peek_token(), "JOB") {
                 return view::alter_job(parser);
             }
@@ -220,6 +225,10 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
 
 /// What no keyword of sqlparser begins: `REFILL MATERIALIZED VIEW v`, `WAIT FOR ..`, `PAUSE | RESUME | CANCEL JOB n`.
 fn of_jobs(verb: &str, parser: &mut Parser) -> Result<Statement> {
+    if matches!(verb, "PAUSE" | "RESUME") && source::follows(parser) {
+        let control = if verb == "PAUSE" { SourceControl::Pause } else { SourceControl::Resume };
+        return Ok(Statement::ControlSource { name: source::name(parser)?, control });
+    }
     let verb = match verb {
         "REFILL" => return Ok(Statement::RefillView { name: view::view_name(parser)? }),
         "WAIT" => return view::wait_for(parser),
@@ -233,7 +242,10 @@ fn of_jobs(verb: &str, parser: &mut Parser) -> Result<Statement> {
 /// Behind CREATE.
 fn create(parser: &mut Parser) -> Result<Statement> {
     if parser.parse_keyword(Keyword::TABLE) {
-        return table::create_table(parser);
+        return table::create_table(parser, false);
+    }
+    if source::follows(parser) {
+        return table::create_table(parser, true);
     }
     if parser.parse_keywords(&[Keyword::MATERIALIZED, Keyword::VIEW]) {
         return view::create_view(parser);
@@ -256,6 +268,9 @@ fn create(parser: &mut Parser) -> Result<Statement> {
 
 /// Behind DROP.
 fn drop_object(parser: &mut Parser) -> Result<Statement> {
+    if source::follows(parser) {
+        return source::drop_source(parser);
+    }
     if parser.parse_keywords(&[Keyword::MATERIALIZED, Keyword::VIEW]) {
         return view::drop_view(parser);
     }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::column::{Column, ColumnDefault, ColumnType, Schema, SchemaError};
 use super::options::{MergeMode, OptionError};
+use super::source::{Selector, SourceControl};
 use super::value::Value;
 
 /// One change.
@@ -84,6 +85,8 @@ pub enum Alteration {
         /// Rows a second; none: as fast as it goes.
         rate_limit: Option<u64>,
     },
+    /// Pauses or resumes a source, or changes what it does with bad messages.
+    ControlSource(SourceControl),
 }
 
 /// Where a new column stands.
@@ -126,6 +129,10 @@ pub enum AlterError {
     Schema(#[from] SchemaError),
     #[error(transparent)]
     Option(#[from] OptionError),
+    #[error("column {0:?} cannot have this DEFAULT: a source takes only constants, and none for a key column")]
+    SourceDefault(String),
+    #[error("the table is not a source")]
+    NoSource,
 }
 
 impl Schema {
@@ -167,6 +174,11 @@ impl Schema {
             }
             Alteration::Rename { column, to } => {
                 let at = self.position(column)?;
+                let id = self.columns()[at].id;
+                // The messages keep the field's name.
+                if let Some(source) = self.source_mut() {
+                    source.selectors.entry(id).or_insert_with(|| Selector::Named(column.clone()));
+                }
                 self.change(at, |column| column.name.clone_from(to));
             }
             Alteration::SetType { column, to } => {
@@ -199,6 +211,7 @@ impl Schema {
                 let at = self.index_position(name)?;
                 self.indexes_mut().remove(at);
             }
+            Alteration::ControlSource(control) => self.source_mut().ok_or(AlterError::NoSource)?.control(*control),
             Alteration::ControlIndex { name, is_paused, rate_limit } => {
                 let at = self.index_position(name)?;
                 let index = &mut self.indexes_mut()[at];

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::alter::AlterError;
 use super::options::{OptionError, TableOptions};
+use super::source::{Settings, SourceDef};
 use super::{IndexId, Value};
 
 /// Names a column for its whole life: a column dropped and added again under the same name has another id.
@@ -212,7 +213,7 @@ pub struct Schema {
     next_column: ColumnId,
     /// Of columns that were added later: what rows that are older than the column read in it, unless that is NULL.
     absent: BTreeMap<ColumnId, Value>,
-    options: Box<TableOptions>,
+    options: Box<Settings>,
     /// Ascending by id.
     indexes: Vec<IndexDef>,
     /// The least id that no index ever had.
@@ -364,20 +365,35 @@ impl Schema {
         if options.ttl_ms.is_some() && self.time_index.is_none() {
             return Err(OptionError::NoTime);
         }
-        self.options = Box::new(options);
+        self.options.options = options;
         Ok(self)
     }
 
     /// The table's options.
     pub fn options(&self) -> &TableOptions {
-        &self.options
+        &self.options.options
+    }
+
+    /// The same as a source.
+    pub fn with_source(mut self, source: SourceDef) -> Result<Schema, AlterError> {
+        self.options.source = Some(source);
+        self.checked()
+    }
+
+    /// The topic that feeds the table. None: statements write its rows.
+    pub fn source(&self) -> Option<&SourceDef> {
+        self.options.source.as_ref()
+    }
+
+    pub(super) fn source_mut(&mut self) -> Option<&mut SourceDef> {
+        self.options.source.as_mut()
     }
 
     /// Changes an option, as far as rows that are there already allow it.
     pub(super) fn set_option(&mut self, name: &str, value: Option<&str>) -> Result<(), OptionError> {
-        let mut options = TableOptions::clone(&self.options);
+        let mut options = self.options().clone();
         options.set(name, value)?;
-        self.options.may_become(&options)?;
+        self.options().may_become(&options)?;
         *self = self.clone().with_options(options)?;
         Ok(())
     }
@@ -430,6 +446,15 @@ impl Schema {
     /// The same, if its names are those of a table.
     pub(super) fn checked(self) -> Result<Schema, AlterError> {
         check_names(&self.columns)?;
+        // Every reader must make the same row of a message, and send it to the same region.
+        let varies = |(at, column): &(usize, &Column)| match column.default {
+            Some(ColumnDefault::Constant(_)) => self.is_key(*at),
+            Some(ColumnDefault::Impure(_)) => true,
+            None => false,
+        };
+        if let Some((_, column)) = self.columns.iter().enumerate().find(varies).filter(|_| self.source().is_some()) {
+            return Err(AlterError::SourceDefault(column.name.clone()));
+        }
         Ok(self)
     }
 

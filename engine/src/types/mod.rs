@@ -11,6 +11,7 @@ mod id;
 mod key;
 mod options;
 mod predicate;
+mod source;
 mod value;
 
 pub use alter::{AlterError, Alteration, Place, widens};
@@ -27,4 +28,5 @@ pub use id::{
 pub use key::{Key, KeyError, Position, ReadOrder, decode_key, encode_key, encode_keys};
 pub use options::{MergeMode, OptionError, TableOptions};
 pub use predicate::{Condition, Predicate};
+pub use source::{JsonPath, OnError, PathStep, Selector, SourceControl, SourceDef, StartAt};
 pub use value::Value;

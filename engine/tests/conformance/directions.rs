@@ -95,6 +95,13 @@ const UNITS: &[Unit] = &[
         "fill",
         &["types", "error", "event", "options", "clock", "catalog", "protocol", "raft", "view", "region", "frontend"],
     ),
+    // A Kafka consumer. It knows nothing of tables.
+    unit("kafka", &["error", "options", "net", "tls"]),
+    // Reads a topic while a region is led here, and sends the rows to the table's regions.
+    unit(
+        "source",
+        &["types", "error", "event", "options", "catalog", "protocol", "raft", "sql", "region", "frontend", "kafka"],
+    ),
     // The node assembles all of the above.
     unit(
         "server",
@@ -117,6 +124,8 @@ const UNITS: &[Unit] = &[
             "meta",
             "frontend",
             "fill",
+            "kafka",
+            "source",
             "testscripts",
         ],
     ),
@@ -126,12 +135,13 @@ const UNITS: &[Unit] = &[
 const LIBRARIES: &[(&str, &[&str], &str)] = &[
     ("openraft", &["raft"], "its API is alpha, so only one module depends on it"),
     ("openraft_rt", &["raft"], "its API is alpha, so only one module depends on it"),
+    ("kafka_protocol", &["kafka"], "a source sees messages, not the protocol"),
     ("rand", &["raft"], "only elections need randomness"),
     ("datafusion", &["sql", "view", "frontend"], "regions answer scans and do not plan queries"),
     ("parquet", &["storage", "frontend"], "the file format is private to storage; the frontend reads clients' files"),
     (
         "tokio",
-        &["disk", "net", "log", "rpc", "raft", "region", "meta", "frontend", "fill", "server"],
+        &["disk", "net", "log", "rpc", "raft", "region", "meta", "frontend", "fill", "kafka", "source", "server"],
         "the other modules are pure, or wait only for the disk",
     ),
 ];

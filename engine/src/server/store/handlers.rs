@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Replica, State, Store};
+use super::{Replica, State, Store, to_its_end};
 use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::event::Event;
@@ -15,6 +15,7 @@ use crate::protocol::region::{
     Absorb, Checksum, IndexCheck, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanAnswer,
     ScanRequest, SstStatus, Taken, WriteAnswer, WriteRequest,
 };
+use crate::protocol::source::{Delivery, Feed};
 use crate::raft::{Group, Surroundings};
 use crate::region::Region;
 use crate::region::command::{Command, decode_answer, decode_outcome};
@@ -101,6 +102,45 @@ impl Store {
         let _admitted = region.admit(bytes, within / 2, deposed).await?;
         region.slow_down(within).await;
         self.take(id, Command::Absorb(batch)).await
+    }
+
+    /// Proposes a change in a region of a source that is led here. Rows wait for memory, and for slow fills, as a write does.
+    pub async fn feed(&self, id: RegionId, feed: Feed, within: Duration) -> Result<()> {
+        let (group, region) = self.region(id)?;
+        self.led(id)?;
+        let mut admitted = None;
+        if let Feed::Rows(Delivery { write, .. }) = &feed
+            && !write.rows.is_empty()
+        {
+            let deposed = async {
+                group.deposed().await;
+                Error::NotLeader { region: id, hint: group.standing().leader }
+            };
+            admitted = Some(region.admit(write.rows.len() + write.ops.len(), within / 2, deposed).await?);
+            region.slow_down(within).await;
+            region.rehearse(write).await?;
+        }
+        let command = region.validate_feed(feed)?;
+        let proposed = to_its_end(async move {
+            let outcome = group.propose(command).await;
+            drop(admitted);
+            outcome
+        });
+        decode_outcome(&proposed.await?).map(drop)
+    }
+
+    /// A region that is led here, once it has applied every acknowledged entry.
+    pub async fn caught_up(&self, id: RegionId) -> Result<Arc<Region>> {
+        let (group, region) = self.region(id)?;
+        group.read_index().await?;
+        Ok(region)
+    }
+
+    /// The replicas that read a topic while they lead.
+    pub fn reading(&self) -> Vec<Arc<Replica>> {
+        let reads =
+            |replica: &Arc<Replica>| matches!(&replica.state, State::Region(region) if region.source_table().is_some());
+        self.all().into_iter().filter(reads).collect()
     }
 
     /// The progress of the legs that read a region that is led here.

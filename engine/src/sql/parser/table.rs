@@ -5,7 +5,7 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::{expected, fold, syntax, unsupported, written_table};
+use super::{expected, fold, source, syntax, unsupported, written_table};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::Statement;
 use crate::sql::alter::{AlterTable, Written};
@@ -14,14 +14,14 @@ use crate::sql::names::nearest;
 use crate::sql::types::column_type;
 use crate::types::Place;
 
-/// `[IF NOT EXISTS] name (element, ..) ..`, behind CREATE TABLE.
-pub(super) fn create_table(parser: &mut Parser) -> Result<Statement> {
+/// `[IF NOT EXISTS] name (element, ..) ..`, after CREATE TABLE or CREATE SOURCE.
+pub(super) fn create_table(parser: &mut Parser, is_source: bool) -> Result<Statement> {
     let if_not_exists = parser.parse_keywords(&[Keyword::IF, Keyword::NOT, Keyword::EXISTS]);
     let name = written_table(&parser.parse_object_name(false).map_err(syntax)?)?;
     if parser.parse_keyword(Keyword::AS) {
         return Err(unsupported("CREATE TABLE .. AS", "write CREATE TABLE, then INSERT INTO .. SELECT"));
     }
-    let mut table = CreateTable { if_not_exists, ..CreateTable::named(&name) };
+    let mut table = CreateTable { if_not_exists, source: is_source.then(Vec::new), ..CreateTable::named(&name) };
     parser.expect_token(&Token::LParen).map_err(syntax)?;
     loop {
         element(parser, &mut table)?;
@@ -113,6 +113,16 @@ fn element(parser: &mut Parser, table: &mut CreateTable) -> Result<()> {
             parser.next_token();
             parser.next_token();
             time_index(table, column.name.clone())?;
+            continue;
+        }
+        if parser.parse_keyword(Keyword::FROM) {
+            let elsewhere = || {
+                unsupported(
+                    "FROM of a column outside of CREATE SOURCE",
+                    "an added column comes from the field of its name",
+                )
+            };
+            table.source.as_mut().ok_or_else(elsewhere)?.push((column.name.clone(), source::selector(parser)?));
             continue;
         }
         match parser.parse_optional_column_option().map_err(syntax)? {
@@ -321,6 +331,9 @@ pub(super) fn option_value(parser: &mut Parser, name: &str) -> Result<String> {
     parser.expect_token(&Token::Eq).map_err(syntax)?;
     let token = parser.next_token();
     Ok(match &token.token {
+        // These name things outside of SQL, where case matters.
+        Token::SingleQuotedString(text) if matches!(name, "broker" | "topic") => text.clone(),
+        Token::Word(word) if matches!(name, "broker" | "topic") => word.value.clone(),
         Token::Number(number, _) => number.clone(),
         Token::Minus => {
             let number = parser.next_token();

@@ -5,7 +5,7 @@ use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::table::{Layout, layout, option_name, option_value};
-use super::{expected, fold, syntax, unsupported, word, words, written_table};
+use super::{expected, fold, source, syntax, unsupported, word, words, written_table};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::compat::refused::refuse;
 use crate::sql::names::suggest;
@@ -158,8 +158,10 @@ pub(super) fn wait_for(parser: &mut Parser) -> Result<Statement> {
         WaitFor::Index { name, table }
     } else if parser.peek_keyword(Keyword::MATERIALIZED) {
         WaitFor::View(view_name(parser)?)
+    } else if source::follows(parser) {
+        WaitFor::Source(source::name(parser)?)
     } else {
-        return Err(expected("MATERIALIZED VIEW or INDEX", &parser.peek_token()));
+        return Err(expected("MATERIALIZED VIEW, INDEX or SOURCE", &parser.peek_token()));
     };
     let timeout = match parser.peek_token().token {
         Token::Word(_) => {

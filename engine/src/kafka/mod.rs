@@ -1,0 +1,33 @@
+//! A Kafka consumer without groups, over the [`Net`](crate::net::Net) seam. It reads committed messages at offsets that its caller keeps.
+//!
+//! | module | job |
+//! |---|---|
+//! | `config` | the brokers that a node's configuration names |
+//! | `connection` | TLS, version check and the frames of one connection |
+//! | `sasl` | PLAIN and SCRAM; pure |
+//! | `requests` | Metadata, ListOffsets and Fetch |
+//! | `shape` | checks the counts in an answer before the codec allocates by them; pure |
+//! | `records` | record batches, compression and aborted transactions; pure |
+//!
+//! It needs Kafka 2.1 or later. It retries nothing: after an error the caller drops the connection.
+//!
+//! Not here: what a message means, and where offsets are stored ([`source`](crate::source)).
+
+mod config;
+mod connection;
+mod records;
+mod requests;
+mod sasl;
+mod shape;
+
+pub use config::{Broker, BrokerConfig, Brokers, Credentials, Mechanism};
+pub use connection::Connection;
+pub use records::{Message, Messages};
+pub use requests::{Edge, Fetched, Topic};
+
+use crate::error::{Error, IoKind};
+
+/// A failure of a broker, or of the connection to it.
+fn failed(message: String) -> Error {
+    Error::Io { kind: IoKind::Other, message }
+}

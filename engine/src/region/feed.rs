@@ -1,0 +1,103 @@
+//! The receiving side of a source: a region stores each partition's offset in the same entry as its rows.
+//!
+//! A delivery applies only if it starts at the stored offsets. That one check makes resent deliveries, and those of a deposed reader,
+//! harmless. So a source needs neither sessions nor epochs.
+//!
+//! Not here: how messages are fetched and decoded (`source`).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::apply::Verdict;
+use super::command::{Command, encode_outcome};
+use super::validate::check_rows;
+use super::{Region, State};
+use crate::catalog::TableDef;
+use crate::error::{Error, Invalid, Result};
+use crate::event::Event;
+use crate::protocol::region::WriteAnswer;
+use crate::protocol::source::{Delivery, Feed, Offsets};
+use crate::types::LogId;
+
+impl Region {
+    /// The table as of the last applied entry, if this region's leader reads a topic. That is region 0 of a source.
+    pub fn source_table(&self) -> Option<Arc<TableDef>> {
+        let state = self.state.lock().expect("no panic holds the lock");
+        (self.id.number() == 0 && state.table.schema.source().is_some()).then(|| state.table.clone())
+    }
+
+    /// How far the region is with its topic.
+    pub fn offsets(&self) -> Offsets {
+        self.state.lock().expect("no panic holds the lock").side.source.clone()
+    }
+
+    /// The command to propose for `feed`.
+    pub fn validate_feed(&self, feed: Feed) -> Result<Bytes> {
+        let schema = self.version().schema().clone();
+        if schema.source().is_none() {
+            return Err(Error::invalid(Invalid::Request, format!("region {} does not belong to a source", self.id)));
+        }
+        match &feed {
+            Feed::Rows(Delivery { write, .. }) if write.schema_version != schema.version => {
+                return Err(Error::SchemaChanged { region: self.id, version: schema.version });
+            }
+            Feed::Rows(Delivery { write, .. }) if !write.rows.is_empty() => _ = check_rows(&schema, write)?,
+            _ => {}
+        }
+        Ok(Command::Feed(feed).encode())
+    }
+
+    /// Applies the entry `id`.
+    pub(super) async fn apply_feed(&self, id: LogId, command: Bytes, feed: Feed) -> Result<Bytes> {
+        Ok(match feed {
+            Feed::Rows(delivery) => return self.apply_delivery(id, command, delivery).await,
+            Feed::Begin { topic_id, first, starts } => self.finish(id, command, |state| {
+                state.side.source.begin(topic_id, first, &starts);
+                encode_outcome(&Ok(state.no_rows()))
+            }),
+            Feed::Stop(stopped) => self.finish(id, command, |state| {
+                state.side.source.stopped = Some(stopped);
+                encode_outcome(&Ok(state.no_rows()))
+            }),
+        })
+    }
+
+    async fn apply_delivery(&self, id: LogId, command: Bytes, Delivery { spans, write }: Delivery) -> Result<Bytes> {
+        let (region, replica) = (self.id, self.spec.replica);
+        let version = self.version().schema().version;
+        let conflicts = self.state.lock().expect("no panic holds the lock").side.source.conflicts(&spans);
+        let verdict = if write.schema_version != version {
+            Some(Verdict::Decided(Err(Error::SchemaChanged { region, version })))
+        } else if !conflicts.is_empty() {
+            self.spec.events.emit(|| Event::DeliveryRefused { region, replica });
+            Some(Verdict::Decided(Err(Error::Conflict { region, rows: conflicts })))
+        } else if write.rows.is_empty() {
+            None
+        } else {
+            Some(self.judge(&write).await?)
+        };
+        let mut stored = None;
+        let outcome = self.finish(id, command, |state| {
+            let answer = match verdict {
+                Some(Verdict::Decided(outcome)) => return encode_outcome(&outcome),
+                Some(Verdict::Write { rows, keys, ops, entries }) => state.write(rows, keys, &ops, entries),
+                None => state.no_rows(),
+            };
+            state.side.source.advance(&spans);
+            stored = Some(answer.rows);
+            encode_outcome(&Ok(answer))
+        });
+        if let Some(rows) = stored {
+            let skipped = spans.iter().map(|span| span.skipped).sum();
+            self.spec.events.emit(|| Event::DeliveryStored { region, replica, rows, skipped });
+        }
+        Ok(outcome)
+    }
+}
+
+impl State {
+    fn no_rows(&self) -> WriteAnswer {
+        WriteAnswer { rows: 0, sequence: self.side.sequence }
+    }
+}

@@ -1,0 +1,137 @@
+//! Decoded messages on their way to the regions. Pure.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use arrow::array::{RecordBatch, UInt32Array};
+use arrow::compute::take_record_batch;
+use arrow::error::ArrowError;
+use bytes::Bytes;
+
+use super::decode::Decoded;
+use crate::catalog::TableDef;
+use crate::error::{Error, Invalid, Result};
+use crate::frontend::split;
+use crate::options::Options;
+use crate::protocol::region::WriteRequest;
+use crate::protocol::source::{Delivery, Offsets, Span};
+use crate::types::{Op, RegionId, Schema, Value, encode_batch};
+
+/// The rows of consecutive messages of some partitions, one partition after the other.
+pub(super) struct Chunk {
+    columns: Vec<Vec<Value>>,
+    bytes: u64,
+    covered: Covered,
+}
+
+/// Which messages a chunk holds.
+#[derive(Default)]
+struct Covered {
+    /// The offsets of each partition, in the order of the rows.
+    ranges: Vec<(u32, Range<u64>)>,
+    /// The partition, the offset and the operation of each row.
+    rows: Vec<(u32, u64, Op)>,
+    /// The cause for each message that could not be decoded.
+    skipped: BTreeMap<(u32, u64), String>,
+}
+
+/// A complete chunk, split by region.
+pub(super) struct Rows {
+    schema_version: u64,
+    batch: RecordBatch,
+    /// The positions of each region's rows, by region number.
+    shares: BTreeMap<usize, Vec<u32>>,
+    covered: Covered,
+}
+
+impl Chunk {
+    pub fn new(schema: &Schema) -> Chunk {
+        Chunk { columns: vec![Vec::new(); schema.columns().len()], bytes: 0, covered: Covered::default() }
+    }
+
+    /// Adds the row of a message.
+    pub fn push(&mut self, partition: u32, offset: u64, row: Decoded) {
+        self.bytes += row.bytes();
+        self.covered.rows.push((partition, offset, row.op));
+        self.columns.iter_mut().zip(row.cells).for_each(|(column, cell)| column.push(cell));
+    }
+
+    /// Notes a message that could not be decoded.
+    pub fn skip(&mut self, partition: u32, offset: u64, cause: &str) {
+        self.bytes += cause.len() as u64;
+        self.covered.skipped.insert((partition, offset), format!("skipped offset {offset}: {cause}"));
+    }
+
+    /// Declares that the chunk holds every message of `offsets`. They continue the partition's earlier ones.
+    pub fn cover(&mut self, partition: u32, offsets: Range<u64>) {
+        match self.covered.ranges.last_mut() {
+            Some((last, range)) if *last == partition => range.end = offsets.end,
+            _ if offsets.is_empty() => {}
+            _ => self.covered.ranges.push((partition, offsets)),
+        }
+    }
+
+    /// Whether it has the size of a write. With one more row of the largest size it would still fit into half a frame.
+    pub fn is_full(&self, options: &Options) -> bool {
+        let messages = self.covered.rows.len() + self.covered.skipped.len();
+        let bytes_max = (options.rpc_frame_bytes / 4).min(options.source_batch_bytes);
+        messages as u64 >= options.write_batch_rows || self.bytes >= bytes_max
+    }
+
+    /// Empties the chunk and returns its rows. None: it covers no offset.
+    pub fn take(&mut self, table: &TableDef) -> Result<Option<Rows>> {
+        if self.covered.ranges.is_empty() {
+            return Ok(None);
+        }
+        let schema = &table.schema;
+        let Chunk { columns, covered, .. } = std::mem::replace(self, Chunk::new(schema));
+        let arrays = columns.iter().zip(schema.columns()).map(|(cells, of)| Value::to_array(cells, of.column_type));
+        let batch = RecordBatch::try_new(schema.to_arrow(), arrays.collect()).map_err(unfit)?;
+        let shares = split(&batch, table)?.into_iter().map(|share| {
+            let all = || (0..batch.num_rows() as u32).collect();
+            (share.region, share.positions.map_or_else(all, |positions| positions.values().to_vec()))
+        });
+        let shares = shares.collect();
+        Ok(Some(Rows { schema_version: schema.version, batch, shares, covered }))
+    }
+}
+
+impl Rows {
+    /// What `region` lacks of the chunk, if it is at `stored`. None: it has everything.
+    pub fn share(&self, region: RegionId, stored: &Offsets) -> Result<Option<Delivery>> {
+        let Covered { ranges, rows, skipped } = &self.covered;
+        let mut spans = Vec::new();
+        for &(partition, Range { start, end: to }) in ranges {
+            let Some(from) = stored.next(partition).filter(|from| *from >= start) else {
+                let message = format!("region {region} is before offset {start} of partition {partition}");
+                return Err(Error::invalid(Invalid::Mismatch, message));
+            };
+            if from < to {
+                let mut causes = skipped.range((partition, from)..(partition, to)).map(|(_, cause)| cause);
+                let skipped = causes.clone().count() as u64;
+                spans.push(Span { partition, from, to, skipped, last_skipped: causes.next_back().cloned() });
+            }
+        }
+        if spans.is_empty() {
+            return Ok(None);
+        }
+        let mut positions = self.shares.get(&(region.number() as usize)).cloned().unwrap_or_default();
+        positions.retain(|at| {
+            let (partition, offset, _) = rows[*at as usize];
+            stored.next(partition) <= Some(offset)
+        });
+        let ops: Bytes = positions.iter().map(|at| rows[*at as usize].2 as u8).collect();
+        let rows = match positions.len() {
+            0 => Bytes::new(),
+            all if all == rows.len() => encode_batch(&self.batch),
+            _ => encode_batch(&take_record_batch(&self.batch, &UInt32Array::from(positions)).map_err(unfit)?),
+        };
+        let (schema_version, expected) = (self.schema_version, Vec::new());
+        let write = WriteRequest { schema_version, rows, ops, expected, request: None, acknowledged: 0, file: None };
+        Ok(Some(Delivery { spans, write }))
+    }
+}
+
+fn unfit(err: ArrowError) -> Error {
+    Error::invalid(Invalid::Evaluation, format!("decoded messages do not fit the table: {err}"))
+}

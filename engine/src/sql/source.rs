@@ -1,0 +1,70 @@
+//! `CREATE SOURCE`: the options and the FROM clauses that a source has beyond a table.
+
+use std::collections::BTreeMap;
+
+use crate::error::{Error, Invalid, Result};
+use crate::types::{ColumnType, OnError, Schema, Selector, SourceDef, StartAt};
+
+/// The options of a source. All others are those of its table.
+pub(super) const OPTIONS: [&str; 5] = ["broker", "topic", "start", "on_error", "format"];
+
+/// Kafka's limit.
+const TOPIC_CHARS_MAX: usize = 249;
+
+/// `schema` as a source with these FROM clauses, by column name, and these options.
+pub(super) fn resolve(schema: Schema, written: &[(String, Selector)], options: &[(String, String)]) -> Result<Schema> {
+    let option = |name: &str| options.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_str());
+    let required = |name: &str| {
+        let missing = || Error::invalid(Invalid::Option, format!("a source needs the option {name} = '..'"));
+        option(name).filter(|value| !value.is_empty()).map(str::to_string).ok_or_else(missing)
+    };
+    let (broker, topic) = (required("broker")?, required("topic")?);
+    if topic.len() > TOPIC_CHARS_MAX || !topic.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
+        return Err(wrong("topic", &topic, "up to 249 ASCII letters, digits, dots, underscores and hyphens"));
+    }
+    if let Some(format) = option("format").filter(|format| *format != "json") {
+        return Err(wrong("format", format, "json"));
+    }
+    let start = match option("start") {
+        None | Some("earliest") => StartAt::Earliest,
+        Some("latest") => StartAt::Latest,
+        Some(other) => return Err(wrong("start", other, "earliest or latest")),
+    };
+    let on_error = option("on_error").map(on_error).transpose()?.unwrap_or_default();
+    let mut selectors = BTreeMap::new();
+    for (name, selector) in written {
+        let unknown = || Error::invalid(Invalid::UnknownColumn, format!("there is no column {name:?}"));
+        let (_, column) = schema.column(name).ok_or_else(unknown)?;
+        if let Some(legal) = unfit(selector, column.column_type) {
+            let message = format!("column {name:?} comes FROM {selector}, so it must be {legal}");
+            return Err(Error::invalid(Invalid::WrongType, message));
+        }
+        if selectors.insert(column.id, selector.clone()).is_some() {
+            return Err(Error::invalid(Invalid::Schema, format!("FROM of column {name:?} is given twice")));
+        }
+    }
+    Ok(schema.with_source(SourceDef { broker, topic, start, on_error, selectors, is_paused: false, resumes: 0 })?)
+}
+
+pub(super) fn on_error(value: &str) -> Result<OnError> {
+    match value {
+        "stop" => Ok(OnError::Stop),
+        "skip" => Ok(OnError::Skip),
+        other => Err(wrong("on_error", other, "stop or skip")),
+    }
+}
+
+/// The types that `selector` can fill, unless `of` is one of them.
+fn unfit(selector: &Selector, of: ColumnType) -> Option<&'static str> {
+    match selector {
+        Selector::Timestamp if !matches!(of, ColumnType::Timestamp(_) | ColumnType::Date | ColumnType::Int64) => {
+            Some("a TIMESTAMP, a DATE or a BIGINT")
+        }
+        Selector::Partition | Selector::Offset if !of.to_arrow().is_integer() => Some("an integer"),
+        _ => None,
+    }
+}
+
+fn wrong(name: &str, value: &str, legal: &str) -> Error {
+    Error::invalid(Invalid::Option, format!("source option {name} = {value:?}: must be {legal}"))
+}
