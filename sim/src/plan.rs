@@ -258,6 +258,7 @@ impl Plan {
         if self.cluster.nodes == 0 || self.cluster.nodes > 99 {
             return Err(format!("nodes = {}: expected 1 to 99", self.cluster.nodes));
         }
+        self.cluster.kafka.iter().try_for_each(|kafka| kafka.check())?;
         if self.seed >= 1 << 53 {
             return Err(format!("seed = {}: expected a number below 2^53", self.seed));
         }

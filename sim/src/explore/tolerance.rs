@@ -11,6 +11,7 @@ use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::scenario::fault::Fault;
 use crate::scenario::happened::Happened;
+use crate::scenario::kafka::BrokerEffect;
 use crate::scenario::period::Period;
 use crate::scenario::{Action, Statement, Step, Unknown, Until};
 
@@ -28,6 +29,7 @@ const TIMELESS: &[&str] = &["alter", "create", "delete", "drop", "insert", "sele
 
 /// The faults that destroy no durable data.
 const HARMLESS: &[&str] = &[
+    "broker",
     "clock",
     "clog",
     "crash",
@@ -187,6 +189,7 @@ fn needs_its_moment(fault: &Fault) -> bool {
         Fault::Pause(stay) | Fault::Starve(stay) => stay.lasts.is_none(),
         Fault::Isolate(cutoff) => cutoff.lasts.is_none(),
         Fault::Partition { lasts, .. } | Fault::Clog { lasts, .. } => lasts.is_none(),
+        Fault::Broker(fault) => fault.effect == BrokerEffect::Down && fault.lasts.is_none(),
         Fault::Disk(disk) => disk.lasts.is_none() && disk.times.is_none(),
         _ => false,
     }

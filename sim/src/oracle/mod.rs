@@ -18,6 +18,7 @@ mod raft;
 pub(crate) mod reference;
 mod replicas;
 mod scans;
+mod sources;
 pub(crate) mod statements;
 mod views;
 
@@ -39,6 +40,7 @@ use model::Model;
 pub use raft::RaftOracle;
 pub use replicas::{ReplicaOracle, SILENT, judge_checksums};
 pub use scans::{ScanOracle, Scanned};
+pub use sources::SourceOracle;
 pub use views::ViewOracle;
 pub(crate) use views::{is_shown, rows_routed_to};
 
@@ -53,11 +55,13 @@ pub const NAMES: &[&str] = &[
     raft::NAME,
     replicas::NAME,
     scans::NAME,
+    sources::NAME,
     views::NAME,
 ];
 
 /// The oracles that need every entry since the cluster was made. A run that starts from stored data has not heard the earlier ones.
-pub const NEED_HISTORY: &[&str] = &[clients::NAME, fills::NAME, indexes::NAME, raft::NAME, scans::NAME, views::NAME];
+pub const NEED_HISTORY: &[&str] =
+    &[clients::NAME, fills::NAME, indexes::NAME, raft::NAME, scans::NAME, sources::NAME, views::NAME];
 
 /// The oracle that the run itself is: it ends within its budget, and its replicas come together when the faults are over.
 pub const LIVENESS: &str = "liveness";

@@ -182,7 +182,9 @@ fn follows(
         (false, Ok(_)) if matches!(Command::decode(command), Ok(Command::Truncate { .. } | Command::Expire { .. })) => {
             1
         }
-        (false, Ok(answer)) if matches!(Command::decode(command), Ok(Command::Write { .. })) => answer.rows,
+        (false, Ok(answer)) if matches!(Command::decode(command), Ok(Command::Write { .. } | Command::Feed(_))) => {
+            answer.rows
+        }
         _ => 0,
     };
     if sequence == before || sequence.0 == before.0 + rows {

@@ -487,6 +487,8 @@ fn subject(statement: Statement) -> Option<Subject> {
         Statement::CreateView(view) => Subject::Definition(view.name),
         Statement::AlterTable(alter) => Subject::Definition(alter.name),
         Statement::DropTable { name, .. }
+        | Statement::DropSource { name, .. }
+        | Statement::ControlSource { name, .. }
         | Statement::DropView { name, .. }
         | Statement::RefillView { name }
         | Statement::TruncateTable { name }

@@ -86,6 +86,11 @@ impl Clients {
         &self.hub
     }
 
+    /// The Kafka cluster that producers write to.
+    pub(super) fn kafka(&self) -> Result<&super::kafka::Kafka, String> {
+        self.cluster.kafka().ok_or_else(|| "the scenario has no `kafka` in [cluster]".to_string())
+    }
+
     /// The options that the nodes began with.
     pub fn options(&self) -> Options {
         self.cluster.options().clone()

@@ -31,6 +31,7 @@ use crate::draw::Draws;
 use crate::net::tap::Tap;
 use crate::net::{NetConfig, SimNet};
 use crate::run::hub::{Hub, now};
+use crate::run::kafka::{self, Kafka};
 use crate::scenario;
 use crate::trace::Trace;
 
@@ -48,6 +49,9 @@ fn beside(node: NodeId) -> NodeId {
 }
 
 fn host_name(host: NodeId) -> String {
+    if host > kafka::HOSTS {
+        return format!("broker{}", host.0 - kafka::HOSTS.0);
+    }
     match host.0.checked_sub(CLIENTS.0) {
         None => host.to_string(),
         Some(0) => "clients".to_string(),
@@ -76,6 +80,7 @@ struct Shared {
     clients: Frontend,
     peers: Arc<Peers>,
     tap: Tap,
+    kafka: Option<Kafka>,
     /// The network of each host of clients, without the tap.
     client_nets: BTreeMap<NodeId, Arc<dyn Net>>,
     client_options: Arc<Options>,
@@ -159,7 +164,7 @@ impl Cluster {
         trace: &Trace,
         hub: &Hub,
     ) -> Result<Cluster> {
-        let scenario::Cluster { nodes, options, disks, store, clients: own } = wanted;
+        let scenario::Cluster { nodes, options, disks, store, clients: own, kafka } = wanted;
         let sector_bytes = disks.sector_bytes;
         let usual = DiskOptions::default();
         let disks = DiskOptions {
@@ -201,6 +206,7 @@ impl Cluster {
             connect(&client_name, client_net, &client_addresses, client_options, events)
         });
         let (peers, clients) = made.await.map_err(|_| Error::Stopped)?;
+        let kafka = kafka.as_ref().map(|wanted| Kafka::start(wanted, net.clone(), hub.clone()));
         let cluster = Cluster(Arc::new(Shared {
             name,
             net,
@@ -212,6 +218,7 @@ impl Cluster {
             clients,
             peers,
             tap,
+            kafka,
             client_nets,
             client_options: shared_options,
             _client_host: host,
@@ -291,6 +298,11 @@ impl Cluster {
         hosts.iter().copied().chain(hosts.iter().map(|host| beside(*host)).filter(is_missing)).collect()
     }
 
+    /// The Kafka cluster, if the scenario has one.
+    pub fn kafka(&self) -> Option<&Kafka> {
+        self.0.kafka.as_ref()
+    }
+
     /// The tap on all connections of nodes and clients.
     pub fn tap(&self) -> &Tap {
         &self.0.tap
@@ -347,9 +359,11 @@ impl Cluster {
             // A killed machine takes no tasks; this one has none of the old ones.
             runtime.restart(machine.id);
         }
+        let net = self.0.net.boot(node);
+        let brokers = self.kafka().map(|kafka| kafka.brokers(net.clone())).unwrap_or_default();
         let seams = Seams {
             disk: machine.disk.mount(),
-            net: self.0.hub.watch(node, &machine.disk, self.0.tap.on(self.0.net.boot(node))),
+            net: self.0.hub.watch(node, &machine.disk, self.0.tap.on(net)),
             clock: Arc::new(machine.clock.clone()),
             events: Events::heard_by(node, self.0.listener.clone()),
         };
@@ -358,7 +372,7 @@ impl Cluster {
         host.spawn(async move {
             cluster.join(node, &config, &seams, start).await;
             let started = cluster.clone();
-            let ended = Node::run(config, seams, move |handle| {
+            let ended = Node::run_with_brokers(config, seams, brokers, move |handle| {
                 let mut state = started.machine(node).state();
                 if state.start == start {
                     state.node = Some(handle);

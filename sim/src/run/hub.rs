@@ -11,6 +11,7 @@ mod places;
 mod replies;
 mod roles;
 mod rules;
+mod sources;
 mod stall;
 mod statements;
 
@@ -39,7 +40,7 @@ use crate::oracle::model::Model;
 use crate::oracle::statements::{Ddl, Statements};
 use crate::oracle::{
     ClientOracle, DiskImageOracle, FillOracle, IndexOracle, LivenessOracle, RaftOracle, ReplicaOracle, ScanOracle,
-    ViewOracle, Violation, damage, meaning,
+    SourceOracle, ViewOracle, Violation, damage, meaning,
 };
 use crate::outcome::report::{Exempted, Failure};
 use crate::plan::Plan;
@@ -83,6 +84,8 @@ pub struct State {
     pub indexes: IndexOracle,
     /// Judges what stands in views.
     pub views: ViewOracle,
+    /// Compares sources with their topics.
+    pub sources: SourceOracle,
     /// What the claims of the scenario need.
     pub tally: Tally,
     /// What reviewers read.
@@ -145,6 +148,7 @@ impl Hub {
             fills: FillOracle::new(plan.cluster.options.fill_window),
             indexes: IndexOracle::default(),
             views: ViewOracle::new(may_fail),
+            sources: SourceOracle::new(plan.cluster.options.clone()),
             tally: Tally::new(&plan.expect.happened),
             story: Story::default(),
             journal: Journal::of(plan),

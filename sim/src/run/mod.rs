@@ -11,6 +11,7 @@ mod curves;
 mod fills;
 pub mod hub;
 mod inject;
+pub mod kafka;
 pub mod leak;
 pub mod live;
 pub mod log;

@@ -305,6 +305,20 @@ pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
     }
 }
 
+/// At calm: each region of a source reports the offsets that its entries stored.
+pub async fn look_at_sources(cluster: &Cluster, hub: &Hub) {
+    let regions = hub.state().source_regions();
+    for region in regions {
+        let Some(leader) = hub.state().leader(region) else { continue };
+        let request = Request::Offsets { region, with_ends: false };
+        let Ok(Response::Offsets(status)) = cluster.ask(leader, request, LOOK).await else { continue };
+        let checked = hub.state().sources.check_offsets(region, &status.offsets);
+        if let Err(violation) = checked {
+            return hub.fail(violation);
+        }
+    }
+}
+
 /// At calm: no region keeps versions for a pin that is gone.
 pub async fn look_at_pins(cluster: &Cluster, hub: &Hub, region: RegionId) {
     let newest = || hub.state().model.region(region).and_then(|model| model.last());

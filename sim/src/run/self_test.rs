@@ -170,6 +170,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
             disks: Disks::default(),
             store: None,
             clients: Default::default(),
+            kafka: None,
         },
         expect,
         steps: actions.into_iter().enumerate().map(|(at, action)| Step { line: at as u32 + 1, action }).collect(),

@@ -321,6 +321,7 @@ impl Run {
             }
             probes::look_at_pins(cluster, &self.hub, *region).await;
         }
+        probes::look_at_sources(cluster, &self.hub).await;
         probes::look_at_views(cluster, &self.hub, &everything()).await;
         for node in cluster.ids() {
             probes::look_at_disk(cluster, &self.hub, node).await;

@@ -107,6 +107,13 @@ impl Steps {
         match &step.action {
             Action::Sql(statement) => self.sql(step.line, statement).await.map_err(at_line)?,
             Action::Load(load) => self.load(step.line, load).await.map_err(at_line)?,
+            Action::Produce(produce) => {
+                let produced = self.clients.kafka().and_then(|kafka| kafka.produce(produce));
+                produced.map_err(|what| at_line(Failed { outcome: Outcome::Harness, what }))?;
+                let told =
+                    format!("produce to {}: {}", produce.topic, counted(produce.messages.len() as u64, "message"));
+                self.hub.state().story.step(step.line, told);
+            }
             Action::Join(name) => {
                 let Some(started) = self.started.remove(name) else {
                     return Err(at_line(wrong(format!("no statement was started as {name:?}"))));
@@ -345,6 +352,11 @@ async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(
     let deadline = now() + deadline_of(&clients, client, load.within, load.unknown);
     let mut rows = 0;
     for (number, batch) in batches.into_iter().enumerate() {
+        if table.schema.source().is_some() {
+            clients.kafka().map_err(unfit)?.produce_batch(&table, &batch).await.map_err(unfit)?;
+            rows += batch.num_rows() as u64;
+            continue;
+        }
         let file = load.ingest.as_ref().map(|name| format!("{name}/{number}"));
         rows += match clients.insert(client, &table, batch, file.as_deref(), deadline.saturating_sub(now())).await {
             Ok(rows) => rows,

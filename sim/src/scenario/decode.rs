@@ -5,6 +5,7 @@ mod answers;
 mod clients;
 mod expect;
 mod faults;
+mod kafka;
 mod load;
 mod messages;
 mod names;
@@ -61,6 +62,7 @@ pub(super) fn scenario(
         names: names::Names::default(),
         has_wrong_sql: false,
         has_store: false,
+        kafka: None,
         in_rule: false,
         tasks: Vec::new(),
     };
@@ -94,6 +96,7 @@ struct Decoder<'a> {
     has_wrong_sql: bool,
     /// The cluster starts from stores, which have tables that no step makes.
     has_store: bool,
+    kafka: Option<super::kafka::Kafka>,
     /// Whether the words `it` and `leader of it` mean something.
     in_rule: bool,
     /// What a dry run replays, with the places.
@@ -172,12 +175,14 @@ impl Decoder<'_> {
                 disks: Disks::default(),
                 store: None,
                 clients: BTreeMap::new(),
+                kafka: None,
             });
         };
         let raw = raw.into_inner();
         if let Some(nodes) = self.number(&raw.nodes, 1, 99) {
             self.nodes = nodes as u32;
         }
+        self.kafka = raw.kafka.map(|kafka| self.kafka(kafka));
         self.options = self.options(&raw.options)?;
         let disks = raw.disks.map(Spanned::into_inner).map(|raw| Disks {
             capacity: self.number(&raw.capacity, 1 << 20, 1 << 40),
@@ -187,7 +192,7 @@ impl Decoder<'_> {
         });
         let store = raw.store.and_then(|store| self.store(store));
         let (options, disks) = (self.options.clone(), disks.unwrap_or_default());
-        Some(Cluster { nodes: self.nodes, options, disks, store, clients: BTreeMap::new() })
+        Some(Cluster { nodes: self.nodes, options, disks, store, clients: BTreeMap::new(), kafka: self.kafka.clone() })
     }
 
     fn sector_bytes(&mut self, raw: &Number) -> Option<u64> {
@@ -247,7 +252,12 @@ impl Decoder<'_> {
             1
         });
         let err = match engine::sql::parse(&numbered) {
-            Ok(statement) => return self.makes(&statement),
+            Ok(statement) => {
+                if accepted.is_empty() {
+                    self.check_source(sql.span(), &statement);
+                }
+                return self.makes(&statement);
+            }
             Err(err) => err,
         };
         if sql.get_ref().trim().is_empty() || accepted.contains(&err.code()) {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use super::kafka::BrokerFault;
 use super::period::{Offset, Period, as_text};
 use super::position::one_of;
 use super::target::{Region, Regions, Target};
@@ -146,6 +147,8 @@ pub enum Fault {
     Option(BTreeMap<String, toml::Value>),
     /// What a rule has a client say, until it is answered: a flush, say, or a truncation. It must succeed.
     Sql(String),
+    /// A fault of the Kafka cluster.
+    Broker(BrokerFault),
 }
 
 /// Nodes that die.
@@ -561,6 +564,7 @@ impl Fault {
             Fault::Messages(_) => "messages",
             Fault::Disk(_) => "disk",
             Fault::Clock { .. } => "clock",
+            Fault::Broker(_) => "broker",
             Fault::Option(_) => "option",
             Fault::Sql(_) => "sql",
         }
@@ -584,7 +588,7 @@ impl Fault {
             Fault::Cut { from, to, .. } => from.iter().chain(to).collect(),
             Fault::Disk(fault) => vec![&fault.node],
             Fault::Clock { node, .. } => vec![node],
-            Fault::Heal | Fault::Messages(_) | Fault::Option(_) | Fault::Sql(_) => Vec::new(),
+            Fault::Heal | Fault::Messages(_) | Fault::Broker(_) | Fault::Option(_) | Fault::Sql(_) => Vec::new(),
         }
     }
 
@@ -696,6 +700,7 @@ impl fmt::Display for Fault {
                 freeze.map_or(Ok(()), |freeze| write!(f, ", frozen for {freeze}"))?;
                 lasts(f, period)
             }
+            Fault::Broker(fault) => fault.fmt(f),
             Fault::Sql(sql) => f.write_str(sql),
             Fault::Option(options) => {
                 f.write_str("options")?;

@@ -14,6 +14,7 @@ pub mod fault;
 mod file;
 pub mod happened;
 pub mod job;
+pub mod kafka;
 mod matrix;
 pub mod period;
 pub mod position;
@@ -110,6 +111,9 @@ pub struct Cluster {
     /// The clients that do not use the shared frontend.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clients: clients::Clients,
+    /// The Kafka cluster that sources read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka: Option<kafka::Kafka>,
 }
 
 /// The stores of a stopped cluster, in an [archive](crate::archive).
@@ -179,6 +183,8 @@ pub enum Action {
     },
     /// A fault, on purpose.
     Fault(Fault),
+    /// Messages for a topic.
+    Produce(kafka::Produce),
 }
 
 /// One SQL statement and what must come of it.
@@ -426,6 +432,13 @@ pub enum WorkloadKind {
     Ddl {
         /// What their names begin with.
         table: String,
+    },
+    /// Messages that put and delete rows of a source.
+    Produce {
+        /// The source.
+        table: String,
+        /// The proportions of new rows, replaced rows and deletions.
+        mix: Mix,
     },
 }
 

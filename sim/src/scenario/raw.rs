@@ -45,6 +45,38 @@ pub(super) struct Cluster {
     pub store: Option<Spanned<Store>>,
     #[serde(default)]
     pub clients: BTreeMap<Spanned<String>, Client>,
+    pub kafka: Option<Spanned<Kafka>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Kafka {
+    pub brokers: Number,
+    #[serde(default)]
+    pub topics: BTreeMap<String, Spanned<i64>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Produce {
+    pub topic: Text,
+    pub partition: Number,
+    #[serde(default)]
+    pub messages: Vec<super::kafka::Message>,
+    #[serde(default)]
+    pub gzip: bool,
+    pub transaction: Text,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Broker {
+    pub effect: Text,
+    pub topic: Text,
+    pub number: Number,
+    pub times: Number,
+    #[serde(rename = "for")]
+    pub lasts: Text,
 }
 
 #[derive(Deserialize)]
@@ -77,6 +109,7 @@ pub(super) struct Disks {
 pub(super) struct Step {
     pub sql: Text,
     pub load: Option<Spanned<Load>>,
+    pub produce: Option<Spanned<Produce>>,
     pub join: Text,
     pub wait: Option<Spanned<Wait>>,
     pub check: Text,
@@ -106,6 +139,7 @@ pub(super) struct Step {
     pub messages: Option<Spanned<Messages>>,
     pub disk: Option<Spanned<Disk>>,
     pub clock: Option<Spanned<Clock>>,
+    pub broker: Option<Spanned<Broker>>,
     pub option: Option<Spanned<Table>>,
 
     /// A code, or a list of codes.

@@ -10,6 +10,7 @@ use super::decode::{EXPECTED_OUTCOMES, MODIFIERS, VERBS, WORKLOADS};
 use super::durable::{FileKind, StepKind, When};
 use super::fault::{Direction, DiskEffect, DiskOp, FileClass, MessageEffect, Side, StormKind};
 use super::happened::Happened;
+use super::kafka::{BrokerEffect, Transaction};
 use crate::oracle::NAMES;
 
 /// The schema.
@@ -76,6 +77,11 @@ fn cluster(options: serde_json::Map<String, Value>) -> Value {
             "clients": { "type": "object", "additionalProperties": client(), "description":
                 "The clients that have their own frontend, connections and route cache. Each key is the `client` of a step or the \
                  `name` of a workload. All other clients share one frontend." },
+            "kafka": object("A simulated Kafka cluster. A source names it with `broker = 'kafka'`.", json!({
+                "brokers": count(1, "The number of brokers, at most 9. Default: 2."),
+                "topics": { "type": "object", "additionalProperties": { "type": "integer", "minimum": 1 },
+                    "description": "TOPIC = PARTITIONS: the topics, each with its number of partitions, at most 1000." },
+            })),
             "store": object("Starts the nodes from stored data folders instead of empty disks.", json!({
                 "file": text("A .tar.gz with the data folders, relative to the scenario."),
                 "folder": text("The folder in the archive that holds n1, n2, .. or data1, data2, .. Default: its top."),
@@ -115,6 +121,19 @@ fn action(verb: &str) -> Value {
     match verb {
         "sql" => text("Runs one SQL statement. It must succeed, unless `error` or `one_of` says otherwise."),
         "load" => load(),
+        "produce" => produce(),
+        "broker" => object(
+            "Injects a fault into the Kafka cluster.",
+            json!({
+                "effect": words("What happens. `expire` deletes the messages that every source has stored, and `expire_all` deletes \
+                    all. `change_id` makes the topic look deleted and created again.", BrokerEffect::WORDS),
+                "topic": text("For the effects on a topic: the topic. Default: all."),
+                "number": count(1, "For `down`: the broker. Default: all."),
+                "times": count(1, "For `lose_answers` and `cut_answers`: the number of answers. Default: 1."),
+                "for": time("For `down`: the length of the outage; default: until the end. For `move_leaders`: the time without a \
+                    leader; default: none."),
+            }),
+        ),
         "join" => text("Waits for the step that was given this name with `start`, and checks its answer."),
         "wait" => object(
             "Waits until one condition holds. A timeout fails the run with `liveness`.",
@@ -236,13 +255,33 @@ fn action(verb: &str) -> Value {
     }
 }
 
+fn produce() -> Value {
+    object(
+        "Appends messages to a topic, as one record batch in each partition. It takes no virtual time.",
+        json!({
+            "topic": text("The topic."),
+            "partition": count(0, "The partition. Default: each key chooses among the partitions that the topic started with."),
+            "messages": { "type": "array", "minItems": 1, "description": "The messages, in order.",
+                "items": object("One message.", json!({
+                    "key": text("The key. Default: null."),
+                    "value": text("The value, usually JSON. Default: null, which deletes the key's row."),
+                    "timestamp": count(0, "Milliseconds since 1970. Default: 2013-01-01."),
+                    "headers": { "type": "object", "additionalProperties": { "type": "string" },
+                        "description": "NAME = \"VALUE\": the headers." },
+                })) },
+            "gzip": { "type": "boolean", "description": "Compresses the batches. Default: false." },
+            "transaction": words("Puts the messages into a transaction that ends this way. Default: none.", Transaction::WORDS),
+        }),
+    )
+}
+
 fn load() -> Value {
     let names =
         |what: &str| json!({ "type": "object", "additionalProperties": { "type": "string" }, "description": what });
     object(
         "Inserts the rows of a data file. Columns are matched by name, ignoring letter case, spaces and punctuation.",
         json!({
-            "table": text("The table that gets the rows."),
+            "table": text("The table that gets the rows. For a source, each batch is produced to its topic, 50ms after the last."),
             "file": text("A CSV, TSV, JSON Lines or Parquet file, relative to the scenario."),
             "rows": count(1, "Loads only the first rows. The file must have at least this many. Default: all."),
             "batch": count(1, "The rows of one INSERT. Default: 500."),
@@ -364,7 +403,7 @@ fn workload() -> Value {
         json!({
             "name": text("The workload's name, for reports."),
             "kind": words("What the clients do.", WORKLOADS),
-            "table": text("The table. For `ddl`, the prefix of the tables that it creates. `nexmark` and `check` have none."),
+            "table": text("The table. For `produce`, a source. For `ddl`, the prefix of the tables that it creates. `nexmark` and `check` have none."),
             "column": text("For `increment`: the column that is incremented."),
             "query": text("For `check`: a query that must never return a row."),
             "rows": count(1, "For `increment`: the workload begins when the table has this many rows. Default: 1."),
@@ -374,7 +413,7 @@ fn workload() -> Value {
             "load_percent": percent(100, "The first quarter of `ops` measures the cluster's throughput, and the rest runs at this \
                 share of it. Default: full speed."),
             "sleep": time("How long a client waits before each statement. Default: none."),
-            "mix": object("For `mutate` and `transfer`: the weight of each kind of statement.", json!({
+            "mix": object("For `mutate`, `transfer` and `produce`: the weight of each kind of statement.", json!({
                 "insert": count(0, "The weight of inserts."), "update": count(0, "The weight of updates."),
                 "delete": count(0, "The weight of deletes."), "read": count(0, "The weight of reads."),
             })),
@@ -494,6 +533,9 @@ mod tests {
         assert_eq!(keys(&schema, "/properties/cluster/properties"), taken::<raw::Cluster>());
         assert_eq!(keys(&schema, "/$defs/step/properties"), taken::<raw::Step>());
         assert_eq!(keys(&schema, "/$defs/step/properties/load/properties"), taken::<raw::Load>());
+        assert_eq!(keys(&schema, "/$defs/step/properties/produce/properties"), taken::<raw::Produce>());
+        assert_eq!(keys(&schema, "/$defs/step/properties/broker/properties"), taken::<raw::Broker>());
+        assert_eq!(keys(&schema, "/properties/cluster/properties/kafka/properties"), taken::<raw::Kafka>());
         assert_eq!(keys(&schema, "/$defs/step/properties/wait/properties"), taken::<raw::Wait>());
         assert_eq!(keys(&schema, "/$defs/step/properties/link/properties"), taken::<raw::Link>());
         assert_eq!(keys(&schema, "/$defs/step/properties/cut/properties"), taken::<raw::Cut>());

@@ -41,7 +41,8 @@ const LIST_WIDTH: usize = 100;
 const FLAT: &[&str] = &["until", "dialect"];
 
 /// Keys that come first in a table, in this order. The others follow by the alphabet.
-const FIRST: &[&str] = &["name", "oracle", "kind", "table", "node", "file", "files", "op", "effect", "side", "step"];
+const FIRST: &[&str] =
+    &["name", "oracle", "kind", "topic", "table", "node", "file", "files", "op", "effect", "side", "step"];
 
 /// Keys with their values as text, in the order in which they are written.
 type Entries = Vec<(String, String)>;

@@ -97,6 +97,17 @@ const ALL: &[Focus] = &[
         topics: &[&topics::WRITE],
     },
     Focus {
+        name: "sources",
+        weight: 9,
+        nodes: &[(1, 30), (2, 15), (3, 55)],
+        single_percent: 40,
+        fill_percents: (70, 20),
+        actions: &["source", "flush"],
+        groups: &[Group::Requests, Group::Fill],
+        classes: &[Class::Death, Class::Messages, Class::Messages, Class::Leadership, Class::Network],
+        topics: &[&topics::DELIVERY],
+    },
+    Focus {
         name: "everything",
         weight: 7,
         nodes: &[(1, 14), (2, 4), (3, 58), (4, 20), (5, 4)],

@@ -11,7 +11,7 @@
 //! | `walk` | draws the actions of a run and takes them |
 //! | `catalog`, `script` | the state of the walk, and its steps |
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
-//! | `tables`, `writes`, `fills`, `admin` | the actions |
+//! | `tables`, `writes`, `fills`, `sources`, `admin` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
 //! | `faults`, `rules`, `topics` | which faults are injected, and when |
 
@@ -27,6 +27,7 @@ mod options;
 mod queries;
 mod rules;
 mod script;
+mod sources;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -95,6 +96,7 @@ fn cluster(walk: &Walk) -> String {
     if !options.is_empty() {
         text += &format!("options = {}\n", toml::Value::Table(options));
     }
+    text.extend(walk.source.as_ref().map(|source| source.cluster()));
     let mut disks = Vec::new();
     if walk.dice.percent(40) {
         disks.push(format!("sector_bytes = {}", walk.dice.pick(&[8, 64, 4_096])));

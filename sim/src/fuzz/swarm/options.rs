@@ -88,6 +88,9 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
     ("fill_slow_min_ms", Group::Fill, 0, 20, 100),
     ("fill_slow_max_ms", Group::Fill, 0, 100, 1_000),
     ("index_keys", Group::Requests, 0, 16, 65_536),
+    ("source_fetch_bytes", Group::Requests, 1, 1_024, 1 << 20),
+    ("source_batch_bytes", Group::Requests, 1 << 16, 1 << 17, 1 << 26),
+    ("source_poll_ms", Group::Timing, 100, 1_000, 3_000),
     ("write_batch_rows", Group::Requests, 1, 8, 8_192),
     ("write_window", Group::Requests, 1, 3, 256),
     // The heartbeats of a node's raft groups take some places.

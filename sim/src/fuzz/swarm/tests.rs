@@ -10,6 +10,7 @@ use super::walk::Walk;
 use super::*;
 use crate::plan::Plan;
 use crate::scenario::fault::{DiskEffect, MessageEffect, StormKind};
+use crate::scenario::kafka::BrokerEffect;
 use crate::scenario::{VERBS, dry_run, job};
 
 /// Enough seeds for the rarest feature. They are only generated, not run.
@@ -42,6 +43,7 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(VERBS.iter().skip_while(|verb| **verb != "power_loss").map(|verb| format!("fault:{verb}")));
     wanted.extend(StormKind::WORDS.iter().map(|kind| format!("storm:{kind}")));
     wanted.extend(MessageEffect::WORDS.iter().map(|effect| format!("message:every kind {effect}")));
+    wanted.extend(BrokerEffect::WORDS.iter().map(|effect| format!("broker:{effect}")));
     wanted.retain(|feature| !found.contains(feature));
     let kinds = Kind::ALL.iter().map(|(_, kind)| format!("message:{kind} "));
     wanted.extend(kinds.filter(|kind| !found.iter().any(|feature| feature.starts_with(kind))));
@@ -66,6 +68,8 @@ macro_rules! kinds {
 kinds! {
     Statement::CreateTable(_),
     Statement::DropTable { .. },
+    Statement::DropSource { .. },
+    Statement::ControlSource { .. },
     Statement::CreateView(_),
     Statement::DropView { .. },
     Statement::RefillView { .. },

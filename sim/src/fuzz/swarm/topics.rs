@@ -26,6 +26,11 @@ pub(super) const WRITE: Topic = Topic {
     fans_out: false,
     ..LOGGED
 };
+pub(super) const DELIVERY: Topic = Topic {
+    events: &["DeliveryStored", "DeliveryStored", "SourceResumed", "Appended", "Committed"],
+    messages: &["feed", "feed", "feed", "offsets", "append"],
+    ..LOGGED
+};
 pub(super) const READ: Topic = Topic {
     events: &["PageRead"],
     messages: &["scan", "scan", "moment", "append"],

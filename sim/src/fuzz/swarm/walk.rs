@@ -12,6 +12,7 @@ use super::faults::Faults;
 use super::focus::Focus;
 use super::options::Settings;
 use super::script::{RACED, Statement, Step};
+use super::sources::{SOURCE, Source};
 
 /// Appends its steps and returns true, or returns false if the catalog has nothing that it applies to.
 type Action = fn(&mut Walk) -> bool;
@@ -53,6 +54,7 @@ const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
     ("race", Walk::race_definitions, 12, 1, false),
     ("refused", Walk::refused, 10, 1, false),
     ("other options", Walk::restart_with_other_options, 100, 2, false),
+    (SOURCE, Walk::use_source, 5, 6, false),
     ("sleep", Walk::idle, 70, 3, true),
 ];
 
@@ -86,6 +88,7 @@ pub(super) struct Walk {
     pub catalog: Catalog,
     pub clients: Clients,
     pub faults: Faults,
+    pub source: Option<Source>,
     pub steps: Vec<Step>,
     /// Rules, storms and workloads.
     pub sections: Vec<String>,
@@ -145,6 +148,7 @@ impl Walk {
             settings,
             data,
             catalog: Catalog::default(),
+            source: None,
             steps: Vec::new(),
             sections: Vec::new(),
             features: BTreeSet::new(),
@@ -159,6 +163,7 @@ impl Walk {
         self.create_table();
         self.first_rows();
         self.add_workload();
+        self.add_source();
         self.lasting_faults();
         self.scattered_disk_errors();
     }
@@ -189,6 +194,7 @@ impl Walk {
         self.join_all();
         self.keep_a_view();
         self.last_faults();
+        self.finish_source();
         for job in self.catalog.jobs.clone().into_iter().filter(|job| !job.is_ready || job.is_paused) {
             self.wait_for(&job);
         }

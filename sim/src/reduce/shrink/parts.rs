@@ -51,7 +51,7 @@ impl Size {
         let mut size = Size::default();
         for step in steps {
             match &step.action {
-                Action::Sql(_) | Action::Check(_) => size.statements += 1,
+                Action::Sql(_) | Action::Check(_) | Action::Produce(_) => size.statements += 1,
                 Action::Load(load) => size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1))),
                 Action::Fault(fault) => size.add(fault, 1),
                 Action::Repeat { times, steps } => {

@@ -70,7 +70,7 @@ impl Order {
                 // Twice, because its end comes before its start.
                 Action::Repeat { steps, .. } => (0..2).for_each(|_| self.follow(steps)),
                 Action::Fault(fault) => self.races |= disturbs(fault),
-                Action::Check(_) | Action::Sleep(_) => {}
+                Action::Check(_) | Action::Sleep(_) | Action::Produce(_) => {}
             }
             self.races |= !self.filling.is_empty() && !self.writing.is_empty();
         }
@@ -83,6 +83,8 @@ impl Order {
             Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } if start.is_none() => {
                 self.filling.remove(&name);
             }
+            // Its messages arrive at a time that no step fixes.
+            Statement::CreateTable(table) if table.source.is_some() => self.races = true,
             Statement::CreateTable(table) => self.races |= table.options.iter().any(|(name, _)| name == "ttl"),
             other if writes(&other) => self.write(start),
             _ => {}

@@ -32,7 +32,7 @@ macro_rules! register {
 }
 
 // Fields of `State`, in the order in which they receive an event. An oracle may read those before it.
-register!(images, raft, states, indexes, fills, views, clients, scans, liveness);
+register!(images, raft, states, sources, indexes, fills, views, clients, scans, liveness);
 
 impl State {
     /// Gives an event to every oracle. The model has received it.
@@ -109,6 +109,10 @@ impl State {
     /// Why a view that is neither paused nor failed is not up to its feeders; none: all are. Rows may expire all the time: then it is
     /// enough to have what was there some time ago.
     pub fn behind(&mut self) -> Option<String> {
+        // What is due of a view is known only when its sources have all their messages.
+        if let Some(lag) = self.source_lag() {
+            return Some(lag);
+        }
         let (since, mut due) = self.due.take().unwrap_or_else(|| (now(), BTreeMap::new()));
         let is_patient = now() < since + UP_TO_DATE;
         let mut views = self.views();

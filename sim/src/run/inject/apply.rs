@@ -1,6 +1,7 @@
 //! What each kind of fault does to the cluster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::links::Cut;
 use super::wipes::Part;
@@ -166,6 +167,12 @@ impl Injector {
                 let late = late.map(|late| late.duration());
                 let cut = Cut { label, kind: kind.0, answer, late, from, to, nth: *nth, times: *times, met: 0 };
                 self.shared().cuts.push(cut);
+                true
+            }
+            Fault::Broker(fault) => {
+                let Some(kafka) = self.cluster.kafka() else { return false };
+                let (injector, label) = (self.clone(), label.to_string());
+                kafka.inject(fault, Arc::new(move || injector.credit(&label, 1)));
                 true
             }
             Fault::Disk(fault) => self.fail_disk(reach, name, label, fault, it),

@@ -258,6 +258,7 @@ impl Injector {
         placed.into_iter().for_each(|number| self.lift(number));
         self.cluster.net().calm();
         self.cluster.tap().clear();
+        self.cluster.kafka().into_iter().for_each(|kafka| kafka.calm());
         self.hub.strike_at_once_by(None);
         for node in self.cluster.ids() {
             self.cluster.disk(node).calm();

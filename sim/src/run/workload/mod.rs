@@ -12,6 +12,7 @@ mod metrics;
 mod mutate;
 mod nexmark;
 mod pace;
+mod produce;
 mod rows;
 mod transfer;
 
@@ -96,6 +97,7 @@ impl Client {
             WorkloadKind::Mutate { table, mix, staleness } => mutate::run(self, &table, mix, staleness, ops).await,
             WorkloadKind::Increment { table, column, rows } => increment::run(self, &table, &column, rows, ops).await,
             WorkloadKind::Transfer { table, mix, staleness } => transfer::run(self, &table, mix, staleness, ops).await,
+            WorkloadKind::Produce { table, mix } => produce::run(self, &table, mix, ops).await,
             WorkloadKind::Nexmark => nexmark::run(self, ops).await,
             WorkloadKind::Metrics { table } => metrics::run(self, &table, ops).await,
             WorkloadKind::Ddl { table } => ddl::run(self, &table, ops).await,

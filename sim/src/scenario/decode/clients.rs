@@ -13,13 +13,15 @@ use super::super::{Mix, Step, Workload, WorkloadKind};
 use super::{Decoder, MANY, place, text_place, text_span};
 
 /// What clients beside the steps can do.
-pub(crate) const WORKLOADS: &[&str] = &["mutate", "increment", "transfer", "nexmark", "metrics", "ddl", "check"];
+pub(crate) const WORKLOADS: &[&str] =
+    &["mutate", "increment", "transfer", "nexmark", "metrics", "ddl", "check", "produce"];
 
 /// The words that a kind of workload needs, and those that it also takes.
 fn words_of(kind: &str) -> Option<(&'static [&'static str], &'static [&'static str])> {
     match kind {
         "mutate" | "transfer" => Some((&["table", "mix"], &["staleness"])),
         "increment" => Some((&["table", "column"], &["rows"])),
+        "produce" => Some((&["table", "mix"], &[])),
         "nexmark" => Some((&[], &[])),
         "check" => Some((&["query"], &["staleness"])),
         "metrics" | "ddl" => Some((&["table"], &[])),
@@ -81,6 +83,12 @@ impl Decoder<'_> {
         let kind = match kind.as_str() {
             "mutate" => WorkloadKind::Mutate { table: table?, mix: self.mix(raw.mix?)?, staleness },
             "transfer" => WorkloadKind::Transfer { table: table?, mix: self.mix(raw.mix?)?, staleness },
+            "produce" => {
+                if let Some(at) = raw.mix.as_ref().and_then(|mix| place(&mix.get_ref().read)) {
+                    self.source.wrong(at, "`read` cannot be used with kind = \"produce\"");
+                }
+                WorkloadKind::Produce { table: table?, mix: self.mix(raw.mix?)? }
+            }
             "nexmark" => WorkloadKind::Nexmark,
             "metrics" => WorkloadKind::Metrics { table: table? },
             "ddl" => {
@@ -119,8 +127,9 @@ impl Decoder<'_> {
                 self.source.wrong(text_span(&raw.beside), message);
             }
             let needs_every_answer = workloads.iter().any(|workload| {
-                use WorkloadKind::{Ddl, Metrics, Nexmark};
-                workload.name == *name.get_ref() && matches!(workload.kind, Ddl { .. } | Metrics { .. } | Nexmark)
+                use WorkloadKind::{Ddl, Metrics, Nexmark, Produce};
+                workload.name == *name.get_ref()
+                    && matches!(workload.kind, Ddl { .. } | Metrics { .. } | Nexmark | Produce { .. })
             });
             if let Some(at) = text_place(&raw.within).filter(|_| needs_every_answer) {
                 let message = "the clients of this workload cannot give up a statement; `within` applies to mutate, \

@@ -87,6 +87,7 @@ impl Decoder<'_> {
             }
             "cut" => return self.cut(raw.cut?),
             "messages" => return self.messages(raw.messages?),
+            "broker" => Fault::Broker(self.broker(raw.broker?)?),
             "disk" => return self.disk(raw.disk?),
             "clock" => {
                 let clock = raw.clock?;

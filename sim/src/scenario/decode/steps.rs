@@ -22,6 +22,7 @@ const REPLAYED_TWICE_MAX: usize = 10_000;
 pub(crate) const VERBS: &[&str] = &[
     "sql",
     "load",
+    "produce",
     "join",
     "wait",
     "check",
@@ -51,6 +52,7 @@ pub(crate) const VERBS: &[&str] = &[
     "messages",
     "disk",
     "clock",
+    "broker",
     "option",
 ];
 
@@ -103,6 +105,7 @@ impl Decoder<'_> {
                 self.tasks.push((at, Task::Load(load.clone())));
                 Some(Action::Load(load))
             }
+            "produce" => self.produce(raw.produce?).map(Action::Produce),
             "join" => {
                 let name = raw.join?.into_inner();
                 self.tasks.push((at.clone(), Task::Join(name.clone())));
@@ -279,6 +282,7 @@ fn set_verbs(raw: &raw::Step) -> [Option<Range<usize>>; VERBS.len()] {
     [
         place(&raw.sql),
         place(&raw.load),
+        place(&raw.produce),
         place(&raw.join),
         place(&raw.wait),
         place(&raw.check),
@@ -308,6 +312,7 @@ fn set_verbs(raw: &raw::Step) -> [Option<Range<usize>>; VERBS.len()] {
         place(&raw.messages),
         place(&raw.disk),
         place(&raw.clock),
+        place(&raw.broker),
         place(&raw.option),
     ]
 }

@@ -82,9 +82,9 @@ impl<'a> Catalog<'a> {
         self.unknown.extend(defined_by(statement).map(str::to_string));
         match statement {
             Statement::CreateIndex { .. } | Statement::DropIndex { .. } => self.indexes_are_unknown = true,
-            Statement::DropTable { cascade, .. } | Statement::DropView { cascade, .. } => {
-                self.views_may_be_gone |= cascade
-            }
+            Statement::DropTable { cascade, .. }
+            | Statement::DropSource { cascade, .. }
+            | Statement::DropView { cascade, .. } => self.views_may_be_gone |= cascade,
             // Cancelling a fill drops its view or index.
             Statement::Job { verb: JobVerb::Cancel, .. } => {
                 (self.views_may_be_gone, self.indexes_are_unknown) = (true, true)
@@ -129,6 +129,14 @@ impl<'a> Catalog<'a> {
                 }
                 Statement::DropTable { name, if_exists, cascade }
                 | Statement::DropView { name, if_exists, cascade } => self.drop_table(name, *if_exists, *cascade)?,
+                Statement::DropSource { name, if_exists, cascade } => {
+                    self.refuse_unless_source(name)?;
+                    self.drop_table(name, *if_exists, *cascade)?
+                }
+                Statement::ControlSource { name, .. } | Statement::WaitFor { what: WaitFor::Source(name), .. } => {
+                    self.table(name)?;
+                    self.refuse_unless_source(name).map(|()| None)?
+                }
                 Statement::AlterTable(alter) => {
                     self.alter(&alter.name, |schema| alter.resolve(schema, &self.evaluator()))?
                 }
@@ -191,6 +199,15 @@ impl<'a> Catalog<'a> {
                 let others = suggest(name, self.tables.keys().map(String::as_str));
                 refuse(Invalid::UnknownTable, format!("there is no table or view {name:?} at this point{others}"))
             }
+        }
+    }
+
+    fn refuse_unless_source(&self, name: &str) -> Result<()> {
+        match self.table(name) {
+            Ok(Some(table)) if table.schema.source().is_none() => {
+                refuse(Invalid::UnknownTable, format!("{name} is not a source"))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -266,6 +283,7 @@ impl<'a> Catalog<'a> {
 
     fn insert(&self, insert: &Insert) -> Result<Option<Effect>> {
         let Some(table) = self.writable(&insert.table)? else { return Ok(None) };
+        table.check_not_source()?;
         let given: Vec<&Column> = match &insert.columns {
             Some(names) => {
                 names.iter().map(|name| column(table, name).map(|(_, column)| column)).collect::<Result<_>>()?
@@ -302,6 +320,7 @@ impl<'a> Catalog<'a> {
     /// Plans the query by which an UPDATE or a DELETE reads its rows.
     fn change(&self, change: &Change) -> Result<Option<Effect>> {
         let Some(table) = self.writable(&change.table)? else { return Ok(None) };
+        table.check_not_source()?;
         if table.schema.options().merge_mode == MergeMode::Append {
             return refuse(
                 Invalid::Unsupported,
@@ -338,7 +357,9 @@ fn defined_by(statement: &Statement) -> Option<&str> {
     match statement {
         Statement::CreateTable(table) => Some(&table.name),
         Statement::CreateView(view) => Some(&view.name),
-        Statement::DropTable { name, .. } | Statement::DropView { name, .. } => Some(name),
+        Statement::DropTable { name, .. } | Statement::DropSource { name, .. } | Statement::DropView { name, .. } => {
+            Some(name)
+        }
         Statement::AlterTable(alter) => Some(&alter.name),
         _ => None,
     }

@@ -1,0 +1,218 @@
+//! A source, the producers of its topic, and the faults of the brokers. Views and indexes are created on it as on any table.
+
+use super::catalog::{Column, Merge, Relation, Role};
+use super::script::Statement;
+use super::topics;
+use super::values::{Term, Type};
+use super::walk::Walk;
+use crate::fuzz::with;
+
+/// The name of the action, and of the topic.
+pub(super) const SOURCE: &str = "source";
+
+/// What the walk knows of the run's source.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Source {
+    name: String,
+    brokers: u64,
+    /// The partitions that the topic starts with, and those that it has now.
+    partitions: (u64, u64),
+    is_paused: bool,
+    skips: bool,
+    /// The topic has a message that cannot be decoded.
+    has_bad_message: bool,
+    /// The brokers may have lost what the source needs.
+    may_have_gap: bool,
+}
+
+impl Source {
+    /// The key of `[cluster]`.
+    pub(super) fn cluster(&self) -> String {
+        format!("kafka = {{ brokers = {}, topics = {{ {SOURCE} = {} }} }}\n", self.brokers, self.partitions.0)
+    }
+}
+
+impl Walk {
+    /// Gives the run a topic and a source, if it has the action.
+    pub(super) fn add_source(&mut self) {
+        if !self.has_action(SOURCE) {
+            return;
+        }
+        let (name, partitions) = (self.name("k"), self.dice.range(1, 3));
+        let mut source =
+            Source { name, brokers: self.dice.range(1, 3), partitions: (partitions, partitions), ..Source::default() };
+        self.produce(&mut source, false);
+        self.create_source(&mut source);
+        self.produce(&mut source, false);
+        self.source = Some(source);
+    }
+
+    pub(super) fn use_source(&mut self) -> bool {
+        let Some(mut source) = self.source.clone() else { return false };
+        let kinds =
+            [("produce", 14), ("bad message", 1), ("broker", 5), ("pause", 2), ("wait", 2), ("status", 1), ("drop", 1)];
+        let kind = self.dice.weighted(&kinds);
+        match kind {
+            _ if source.is_paused && self.dice.percent(50) => self.resume_source(&mut source),
+            "produce" | "bad message" => self.produce(&mut source, kind == "bad message"),
+            "broker" => self.broker_fault(&mut source),
+            "pause" => {
+                source.is_paused = true;
+                self.control_source(&source, format!("PAUSE SOURCE {}", source.name));
+            }
+            "wait" => self.wait_for_source(&mut source),
+            "status" => self.push(Statement::new("SELECT * FROM sys.sources".to_string())),
+            _ => {
+                self.aim(&topics::DROP, &source.name);
+                self.catalog.remove(&source.name);
+                self.define(Statement::new(format!("DROP SOURCE {} CASCADE", source.name)));
+                self.create_source(&mut source);
+            }
+        }
+        self.note(SOURCE, kind);
+        self.source = Some(source);
+        true
+    }
+
+    /// A run ends with a source that has read its topic, or has stopped at a gap.
+    pub(super) fn finish_source(&mut self) {
+        if let Some(mut source) = self.source.clone() {
+            self.wait_for_source(&mut source);
+        }
+    }
+
+    fn create_source(&mut self, source: &mut Source) {
+        let column = |id: u64, name: &str, of: &str| {
+            let (of, is_key) = (Type::named(of), id == 0);
+            let term = Term { sql: name.to_string(), of, has_extremes: false, is_small: true, is_row_number: is_key };
+            Column { id, term, role: if is_key { Role::Key } else { Role::Field }, is_nullable: !is_key, default: None }
+        };
+        let columns =
+            vec![column(0, "k", "INT"), column(1, "n", "INT"), column(2, "w", "STRING"), column(3, "o", "BIGINT")];
+        let key = self.dice.pick(&["", " FROM KEY"]);
+        let word = self.dice.pick(&["FROM '$.a[0].w'", "FROM HEADER 'w'"]);
+        let origin = self.dice.pick(&["OFFSET", "PARTITION"]);
+        let merge = self.dice.weighted(&[(Merge::LastRow, 3), (Merge::LastNonNull, 1)]);
+        let (name, regions, replicas) = (source.name.clone(), self.regions(), self.replicas());
+        let start = self.dice.weighted(&[("earliest", 4), ("latest", 1)]);
+        (source.is_paused, source.skips) = (false, self.dice.percent(50));
+        let options = [
+            format!("broker = 'kafka', topic = '{SOURCE}', start = '{start}'"),
+            format!("on_error = '{}'", if source.skips { "skip" } else { "stop" }),
+            format!("regions = {regions}, replicas = {replicas}, merge_mode = {}", merge.name()),
+        ];
+        let sql = format!(
+            "CREATE SOURCE {name} (k INT{key} PRIMARY KEY, n INT, w STRING {word}, o BIGINT FROM {origin}){}",
+            with(&options)
+        );
+        let table = Relation {
+            name,
+            columns,
+            regions,
+            replicas,
+            merge,
+            is_frozen: true,
+            has_workload: true,
+            ..Relation::default()
+        };
+        self.aim(&topics::CREATE, &table.name);
+        self.faults.created(&table);
+        self.catalog.put(table);
+        self.define(Statement::new(sql));
+    }
+
+    fn produce(&mut self, source: &mut Source, has_bad_message: bool) {
+        let mut messages: Vec<String> = (0..self.dice.spread(1, 2 * self.data.rows)).map(|_| self.message()).collect();
+        if has_bad_message {
+            let value = self.dice.pick(&["{", "[1]", "{\"k\": 1, \"n\": 1.5}"]);
+            messages.insert(
+                self.dice.range(0, messages.len() as u64) as usize,
+                format!("{{ key = '1', value = '{value}' }}"),
+            );
+            source.has_bad_message = true;
+        }
+        let mut keys = self
+            .dice
+            .weighted(&[("", 8), (", gzip = true", 2), (", transaction = 'commit'", 2), (", transaction = 'abort'", 2)])
+            .to_string();
+        if self.dice.percent(25) {
+            keys += &format!(", partition = {}", self.dice.range(0, source.partitions.1 - 1));
+        }
+
+        let is_read = self.catalog.get(&source.name).is_some();
+        if is_read {
+            self.aim(&topics::DELIVERY, &source.name);
+        }
+        self.step(format!("produce = {{ topic = '{SOURCE}'{keys}, messages = [{}] }}", messages.join(", ")));
+        self.short_sleep();
+        // The fault meets the delivery, and not the next statement.
+        if let Some(relation) = self.faults.interrupts.take() {
+            self.disturb(&relation);
+        }
+    }
+
+    fn message(&self) -> String {
+        let key = self.data.first + self.dice.range(0, self.data.rows - 1) as i64;
+        if self.dice.percent(20) {
+            return format!("{{ key = '{key}' }}");
+        }
+        let number = if self.dice.percent(self.data.null_percent) {
+            "null".to_string()
+        } else {
+            self.dice.range(0, 3).to_string()
+        };
+        let word = self.dice.pick(&["a", "b", ""]);
+        let value = format!("{{\"k\": {key}, \"n\": {number}, \"a\": [{{\"w\": \"{word}\"}}]}}");
+        format!("{{ key = '{key}', value = '{value}', headers = {{ w = '{word}' }} }}")
+    }
+
+    fn broker_fault(&mut self, source: &mut Source) {
+        let effects = [
+            ("move_leaders", 6),
+            ("lose_answers", 3),
+            ("cut_answers", 5),
+            ("down", 5),
+            ("expire", 4),
+            ("add_partition", 2),
+            ("expire_all", 1),
+            ("change_id", 1),
+        ];
+        let effect = self.dice.weighted(&effects);
+        let lasts = format!(", for = '{}ms'", self.dice.spread(20, 3_000));
+        let keys = match effect {
+            "move_leaders" if self.dice.percent(40) => lasts,
+            "down" if self.dice.percent(60) => format!(", number = {}{lasts}", self.dice.range(1, source.brokers)),
+            "down" => lasts,
+            "lose_answers" | "cut_answers" => format!(", times = {}", self.dice.range(1, 3)),
+            _ => String::new(),
+        };
+        source.partitions.1 += u64::from(effect == "add_partition");
+        source.may_have_gap |= matches!(effect, "expire_all" | "change_id");
+        self.note("fault", "broker");
+        self.note("broker", effect);
+        self.step(format!("broker = {{ effect = '{effect}'{keys} }}"));
+    }
+
+    fn wait_for_source(&mut self, source: &mut Source) {
+        let must_skip = source.has_bad_message && !source.skips;
+        if must_skip {
+            source.skips = true;
+            self.control_source(source, format!("ALTER SOURCE {} SET (on_error = 'skip')", source.name));
+        }
+        if must_skip || source.is_paused {
+            self.resume_source(source);
+        }
+        let statement = Statement::new(format!("WAIT FOR SOURCE {} TIMEOUT '8m'", source.name));
+        self.push(statement.or_if(source.may_have_gap, &["source_stopped"]));
+    }
+
+    fn resume_source(&mut self, source: &mut Source) {
+        source.is_paused = false;
+        self.control_source(source, format!("RESUME SOURCE {}", source.name));
+    }
+
+    fn control_source(&mut self, source: &Source, sql: String) {
+        self.aim(&topics::ALTER, &source.name);
+        self.define(Statement::new(sql));
+    }
+}

@@ -1,0 +1,162 @@
+//! The simulated Kafka cluster. The nodes reach it over the simulated network, with the shipped client and Kafka's own bytes.
+//!
+//! Producers append to its logs directly, and the oracle `sources` is told of each change. The brokers share one copy of each log, so
+//! they never lose or reorder a message.
+//!
+//! | module | job |
+//! |---|---|
+//! | `log` | the record batches of a partition; pure |
+//! | `serve` | the protocol |
+//! | `faults` | the `broker` fault |
+//! | `rows` | the message that a row of a source comes from; pure |
+
+mod faults;
+mod log;
+mod rows;
+mod serve;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use engine::catalog::TableDef;
+use engine::kafka::{Broker, Brokers};
+use engine::net::Net;
+use engine::types::{NodeId, Op, Value};
+use tokio::sync::watch;
+
+use self::faults::Spoiler;
+use self::log::Log;
+use super::hub::Hub;
+use crate::net::SimNet;
+use crate::scenario::kafka::{self, BROKER, Message, Produce, Transaction};
+
+/// The host of broker 1 has the next number.
+pub(super) const HOSTS: NodeId = NodeId(2_000);
+
+const PORT: u16 = 9092;
+
+/// The time between two batches of a producer.
+const PRODUCER_PAUSE: Duration = Duration::from_millis(50);
+
+/// See the module. Clones are the same cluster.
+#[derive(Clone)]
+pub struct Kafka(Arc<Shared>);
+
+struct Shared {
+    brokers: u32,
+    net: SimNet,
+    hub: Hub,
+    state: Mutex<State>,
+    /// Wakes the fetches that wait.
+    changed: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct State {
+    topics: BTreeMap<String, Topic>,
+    /// The brokers that run.
+    up: BTreeSet<u32>,
+    /// What happens to the next answers.
+    spoilers: VecDeque<Spoiler>,
+}
+
+struct Topic {
+    id: u128,
+    /// Keys are spread over the partitions that the topic started with, so that a key keeps its partition.
+    keyed_partitions: u32,
+    partitions: Vec<Partition>,
+}
+
+struct Partition {
+    log: Log,
+    leader: u32,
+    /// Until this time it has no leader.
+    elected_at: Duration,
+}
+
+impl Kafka {
+    /// Creates the topics and starts the brokers.
+    pub(super) fn start(wanted: &kafka::Kafka, net: SimNet, hub: Hub) -> Kafka {
+        let (state, changed) = (Mutex::default(), watch::Sender::new(()));
+        let kafka = Kafka(Arc::new(Shared { brokers: wanted.brokers, net, hub, state, changed }));
+        for (id, (name, partitions)) in (1..).zip(&wanted.topics) {
+            let topic = Topic { id, keyed_partitions: *partitions, partitions: Vec::new() };
+            kafka.state().topics.insert(name.clone(), topic);
+            (0..*partitions).for_each(|_| kafka.add_partition(name));
+        }
+        (1..=wanted.brokers).for_each(|broker| kafka.boot(broker));
+        kafka
+    }
+
+    /// The configuration of a node that reaches the brokers over `net`.
+    pub(super) fn brokers(&self, net: Arc<dyn Net>) -> Brokers {
+        let addresses = (1..=self.0.brokers).map(address).collect();
+        [(BROKER.to_string(), Broker { net, addresses, tls: None, sasl: None })].into()
+    }
+
+    /// Appends the messages. The error names a topic or a partition that does not exist.
+    pub(super) fn produce(&self, produce: &Produce) -> Result<(), String> {
+        let Produce { topic: name, gzip, transaction, .. } = produce;
+        let mut state = self.state();
+        let topic = state.topics.get_mut(name).ok_or_else(|| format!("there is no topic {name}"))?;
+        let mut batches: BTreeMap<u32, Vec<&Message>> = BTreeMap::new();
+        for (at, message) in (0..).zip(&produce.messages) {
+            let hash = message.key.as_ref().map_or(at, |key| crc32fast::hash(key.as_bytes()));
+            batches.entry(produce.partition.unwrap_or(hash % topic.keyed_partitions)).or_default().push(message);
+        }
+        for (number, messages) in batches {
+            let partition = topic.partitions.get_mut(number as usize);
+            let log = &mut partition.ok_or_else(|| format!("topic {name} has no partition {number}"))?.log;
+            let mut appended = log.append(&messages, *gzip, *transaction);
+            appended.retain(|_| *transaction != Some(Transaction::Abort));
+            self.0.hub.state().sources.produced(name, number, appended, log.end());
+        }
+        self.0.changed.send_replace(());
+        Ok(())
+    }
+
+    /// Produces the messages that put or delete `rows` in the source `table`, and then pauses as a producer does.
+    pub(super) async fn produce_rows(&self, table: &TableDef, rows: &[(Op, Vec<Value>)]) -> Result<(), String> {
+        let source = table.schema.source().ok_or_else(|| format!("{} is not a source", table.name))?;
+        let messages = rows.iter().map(|(op, cells)| rows::message(&table.schema, source, *op, cells)).collect();
+        self.produce(&Produce { topic: source.topic.clone(), messages, ..Produce::default() })?;
+        madsim::time::sleep(PRODUCER_PAUSE).await;
+        Ok(())
+    }
+
+    /// As [`Kafka::produce_rows`], for a batch of a load.
+    pub(super) async fn produce_batch(&self, table: &TableDef, batch: &RecordBatch) -> Result<(), String> {
+        let cells = |row| batch.columns().iter().map(|column| Value::of_cell(column, row)).collect();
+        let rows: Vec<(Op, Vec<Value>)> = (0..batch.num_rows()).map(|row| (Op::Put, cells(row))).collect();
+        self.produce_rows(table, &rows).await
+    }
+
+    fn add_partition(&self, name: &str) {
+        let mut state = self.state();
+        let partitions = &mut state.topics.get_mut(name).expect("the caller has the name from the state").partitions;
+        let leader = partitions.len() as u32 % self.0.brokers + 1;
+        partitions.push(Partition { log: Log::default(), leader, elected_at: Duration::ZERO });
+        self.0.hub.state().sources.partition_added(name);
+    }
+
+    /// Starts a broker, unless it runs.
+    fn boot(&self, broker: u32) {
+        if self.state().up.insert(broker) {
+            madsim::task::spawn(self.clone().listen(broker, self.0.net.boot(host(broker))));
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn host(broker: u32) -> NodeId {
+    NodeId(HOSTS.0 + u64::from(broker))
+}
+
+fn address(broker: u32) -> String {
+    format!("{}:{PORT}", host(broker))
+}

@@ -1,0 +1,198 @@
+//! A broker's side of ApiVersions, Metadata, ListOffsets and Fetch. A request that it cannot decode is a bug of the client, and panics.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use engine::net::{Net, Stream};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::fetch_response::{AbortedTransaction, FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsResponse, BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    MetadataRequest, MetadataResponse, ProducerId, RequestHeader, ResponseHeader,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, decode_request_header_from_buffer};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::log::{Log, PRODUCER};
+use super::{Kafka, PORT, Partition, State, address, host};
+use crate::run::hub::now;
+use crate::scenario::kafka::BrokerEffect;
+
+/// The timestamp that asks ListOffsets for the start of a log.
+const EARLIEST: i64 = -2;
+
+impl Kafka {
+    /// Accepts connections until the broker goes down.
+    pub(super) async fn listen(self, broker: u32, net: Arc<dyn Net>) {
+        let Ok(mut listener) = net.listen(&address(broker)).await else { return };
+        while let Ok((stream, _)) = listener.accept().await {
+            madsim::task::spawn(self.clone().serve(broker, stream));
+        }
+    }
+
+    async fn serve(self, broker: u32, mut stream: Box<dyn Stream>) -> io::Result<()> {
+        loop {
+            let mut request = vec![0; stream.read_u32().await? as usize];
+            stream.read_exact(&mut request).await?;
+            let answer = self.answer(broker, request.into()).await;
+            match self.next_spoiler() {
+                None => stream.write_all(&answer).await?,
+                Some(BrokerEffect::CutAnswers) => return stream.write_all(&answer[..answer.len() / 2]).await,
+                Some(_) => {}
+            }
+        }
+    }
+
+    async fn answer(&self, broker: u32, mut request: Bytes) -> Bytes {
+        let header = decode_request_header_from_buffer(&mut request).expect("the client sends a valid header");
+        match ApiKey::try_from(header.request_api_key) {
+            Ok(ApiKey::ApiVersions) => framed(&header, &versions(broker)),
+            Ok(ApiKey::Metadata) => framed(&header, &self.state().metadata(&decoded(&header, request))),
+            Ok(ApiKey::ListOffsets) => framed(&header, &self.state().offsets(broker, &decoded(&header, request))),
+            Ok(ApiKey::Fetch) => framed(&header, &self.fetch(broker, &decoded(&header, request)).await),
+            other => panic!("the client sends {other:?}, which the broker has not offered"),
+        }
+    }
+
+    /// Waits until there is a message or an error, or until the request's time is over.
+    async fn fetch(&self, broker: u32, request: &FetchRequest) -> FetchResponse {
+        let deadline = now() + Duration::from_millis(request.max_wait_ms as u64);
+        let mut changed = self.0.changed.subscribe();
+        loop {
+            let answer = self.state().fetch(broker, request);
+            let is_news = |data: &PartitionData| {
+                data.error_code != 0 || data.records.as_ref().is_some_and(|bytes| !bytes.is_empty())
+            };
+            if now() >= deadline || answer.responses.iter().flat_map(|topic| &topic.partitions).any(is_news) {
+                return answer;
+            }
+            let _ = madsim::time::timeout(deadline - now(), changed.changed()).await;
+        }
+    }
+}
+
+impl State {
+    fn metadata(&self, request: &MetadataRequest) -> MetadataResponse {
+        let broker = |number: &u32| {
+            let described = MetadataResponseBroker::default().with_node_id(BrokerId(*number as i32));
+            described.with_host(host(*number).to_string().into()).with_port(PORT.into())
+        };
+        let partition = |(number, partition): (i32, &Partition)| {
+            let described = MetadataResponsePartition::default().with_partition_index(number);
+            match partition.leader().filter(|leader| self.up.contains(leader)) {
+                Some(leader) => described.with_leader_id(BrokerId(leader as i32)),
+                None => {
+                    described.with_leader_id(BrokerId(-1)).with_error_code(ResponseError::LeaderNotAvailable.code())
+                }
+            }
+        };
+        let topics = request.topics.iter().flatten().map(|asked| {
+            let mut described = MetadataResponseTopic::default().with_name(asked.name.clone());
+            let Some(topic) = asked.name.as_ref().and_then(|name| self.topics.get(name.as_str())) else {
+                return described.with_error_code(ResponseError::UnknownTopicOrPartition.code());
+            };
+            described.topic_id = format!("{:032x}", topic.id).parse().expect("32 hex digits are a UUID");
+            described.with_partitions((0..).zip(&topic.partitions).map(partition).collect())
+        });
+        MetadataResponse::default().with_brokers(self.up.iter().map(broker).collect()).with_topics(topics.collect())
+    }
+
+    fn offsets(&self, broker: u32, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+        let topics = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|asked| {
+                let found = ListOffsetsPartitionResponse::default().with_partition_index(asked.partition_index);
+                match self.led(broker, topic.name.as_str(), asked.partition_index) {
+                    Ok(log) => {
+                        found.with_offset(if asked.timestamp == EARLIEST { log.start } else { log.end() } as i64)
+                    }
+                    Err(err) => found.with_error_code(err.code()),
+                }
+            });
+            ListOffsetsTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
+        });
+        ListOffsetsResponse::default().with_topics(topics.collect())
+    }
+
+    fn fetch(&self, broker: u32, request: &FetchRequest) -> FetchResponse {
+        let mut sent = 0;
+        let mut topics = Vec::new();
+        for topic in &request.topics {
+            let partitions = topic.partitions.iter().map(|asked| {
+                let (data, offset) =
+                    (PartitionData::default().with_partition_index(asked.partition), asked.fetch_offset as u64);
+                let log = match self.led(broker, topic.topic.as_str(), asked.partition) {
+                    Ok(log) if (log.start..=log.end()).contains(&offset) => log,
+                    Ok(_) => return data.with_error_code(ResponseError::OffsetOutOfRange.code()),
+                    Err(err) => return data.with_error_code(err.code()),
+                };
+                let room = (request.max_bytes as usize).saturating_sub(sent).min(asked.partition_max_bytes as usize);
+                let records = log.read(offset, room, sent == 0);
+                sent += records.len();
+                let aborted = log.aborted(offset).filter(|_| request.isolation_level == 1).map(|first| {
+                    AbortedTransaction::default().with_producer_id(ProducerId(PRODUCER)).with_first_offset(first as i64)
+                });
+                data.with_high_watermark(log.end() as i64)
+                    .with_last_stable_offset(log.end() as i64)
+                    .with_log_start_offset(log.start as i64)
+                    .with_aborted_transactions(Some(aborted.collect()))
+                    .with_records(Some(records))
+            });
+            topics.push(
+                FetchableTopicResponse::default().with_topic(topic.topic.clone()).with_partitions(partitions.collect()),
+            );
+        }
+        FetchResponse::default().with_responses(topics)
+    }
+
+    /// The log of a partition that `broker` leads.
+    fn led(&self, broker: u32, topic: &str, partition: i32) -> Result<&Log, ResponseError> {
+        match self.topics.get(topic).and_then(|topic| topic.partitions.get(partition as usize)) {
+            Some(partition) if partition.leader() == Some(broker) => Ok(&partition.log),
+            Some(_) => Err(ResponseError::NotLeaderOrFollower),
+            None => Err(ResponseError::UnknownTopicOrPartition),
+        }
+    }
+}
+
+impl Partition {
+    fn leader(&self) -> Option<u32> {
+        (now() >= self.elected_at).then_some(self.leader)
+    }
+}
+
+/// Every second broker is of a release without topic ids, as during an upgrade.
+fn versions(broker: u32) -> ApiVersionsResponse {
+    let metadata = if broker.is_multiple_of(2) { 7 } else { 12 };
+    let apis = [
+        (ApiKey::ApiVersions, 0, 2),
+        (ApiKey::Metadata, 0, metadata),
+        (ApiKey::ListOffsets, 1, 4),
+        (ApiKey::Fetch, 4, 10),
+    ];
+    let api = |(key, least, most): (ApiKey, i16, i16)| {
+        ApiVersion::default().with_api_key(key as i16).with_min_version(least).with_max_version(most)
+    };
+    ApiVersionsResponse::default().with_api_keys(apis.map(api).into())
+}
+
+fn decoded<R: Decodable>(header: &RequestHeader, mut body: Bytes) -> R {
+    R::decode(&mut body, header.request_api_version).expect("the client sends a valid request")
+}
+
+fn framed<R: Encodable + HeaderVersion>(request: &RequestHeader, answer: &R) -> Bytes {
+    let (version, mut body) = (request.request_api_version, BytesMut::new());
+    let header = ResponseHeader::default().with_correlation_id(request.correlation_id);
+    let encoded = header.encode(&mut body, R::header_version(version)).and_then(|()| answer.encode(&mut body, version));
+    encoded.expect("the answer has only fields of its version");
+    let mut frame = BytesMut::new();
+    frame.put_u32(body.len() as u32);
+    frame.put(body);
+    frame.freeze()
+}
