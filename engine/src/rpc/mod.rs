@@ -86,6 +86,7 @@ impl Lane {
             | Kind::Sql
             | Kind::Ingest
             | Kind::Absorb
+            | Kind::Feed
             | Kind::Compact
             | Kind::Files
             | Kind::Lend
@@ -114,6 +115,7 @@ impl Lane {
             | Kind::Greet
             | Kind::Legs
             | Kind::Positions
+            | Kind::Offsets
             | Kind::Indexes
             | Kind::CheckIndex
             | Kind::Moment

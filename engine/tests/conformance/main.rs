@@ -5,7 +5,7 @@
 //! not run. (What is not about the operating system runs in both builds: that modules keep to their directions.)
 #![cfg_attr(madsim, allow(dead_code, reason = "compiled, not run"))]
 
-#[cfg(not(madsim))]
+#[cfg(any(not(madsim), clippy))]
 mod commands;
 mod directions;
 mod disk;
