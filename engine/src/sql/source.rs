@@ -13,6 +13,11 @@ const TOPIC_CHARS_MAX: usize = 249;
 
 /// `schema` as a source with these FROM clauses, by column name, and these options.
 pub(super) fn resolve(schema: Schema, written: &[(String, Selector)], options: &[(String, String)]) -> Result<Schema> {
+    if schema.row_id().is_some() {
+        let message =
+            "a source needs a PRIMARY KEY; columns FROM PARTITION and FROM OFFSET make one that keeps every message";
+        return Err(Error::invalid(Invalid::MissingKey, message));
+    }
     let option = |name: &str| options.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_str());
     let required = |name: &str| {
         let missing = || Error::invalid(Invalid::Option, format!("a source needs the option {name} = '..'"));

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::error::{Error, Invalid, Result};
+use engine::kafka::{BrokerConfig, Brokers};
 use engine::net::{Net, OsNet};
 use engine::options::Options;
 use engine::server::NodeConfig;
@@ -35,6 +36,9 @@ struct File {
     tls: Option<TlsFiles>,
     postgres: Option<postgres::Section>,
     http: Option<http::Section>,
+    /// The Kafka clusters that sources can read, by name.
+    #[serde(default)]
+    brokers: BTreeMap<String, BrokerConfig>,
 }
 
 /// The section `[tls]`.
@@ -67,6 +71,7 @@ pub struct Config {
     /// Its paths are relative to the file.
     pub postgres: Option<postgres::Section>,
     pub http: Option<http::Section>,
+    brokers: BTreeMap<String, BrokerConfig>,
     data: Option<PathBuf>,
     listen: Option<String>,
 }
@@ -112,6 +117,7 @@ impl Config {
             }),
             postgres: file.postgres,
             http: file.http,
+            brokers: file.brokers,
             data: file.data.map(|data| beside(path, &data)),
             listen: file.listen,
         })
@@ -132,6 +138,16 @@ impl Config {
         let Some(tls) = &self.tls else { return Ok(Arc::new(OsNet)) };
         let (identity, roots) = tls.load()?;
         Ok(Arc::new(ClusterNet::new(Arc::new(OsNet), &identity, &roots)?))
+    }
+
+    /// The sections `[brokers.NAME]`, with the files that they name.
+    pub fn brokers(&self) -> Result<Brokers> {
+        let folder = beside(&self.path, Path::new(""));
+        let load = |(name, broker): (&String, &BrokerConfig)| match broker.load(Arc::new(OsNet), &folder, text::read) {
+            Ok(broker) => Ok((name.clone(), broker)),
+            Err(err) => Err(self.wrong(format!("brokers.{name}: {err}"))),
+        };
+        self.brokers.iter().map(load).collect()
     }
 
     /// An error that names the file.

@@ -19,6 +19,7 @@ const EXPIRES_SOON: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// Runs the node until `stop`.
 pub async fn run(config: &Config, stop: &Stop) -> Result<()> {
     let (node, data) = config.member()?;
+    let brokers = config.brokers()?;
     let _lock = store::lock(&data)?;
     match &config.tls {
         Some(tls) => check_certificate(config, tls)?,
@@ -30,7 +31,7 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<()> {
     #[cfg(target_os = "linux")]
     refuse_huge_pages();
     let (id, (started, handle)) = (node.node, tokio::sync::oneshot::channel());
-    let running = Node::run(node, seams, |node| {
+    let running = Node::run_with_brokers(node, seams, brokers, |node| {
         let _ = started.send(node);
     });
     let ports = async {

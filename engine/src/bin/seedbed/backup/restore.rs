@@ -56,7 +56,7 @@ impl Restore {
 fn check_statements(manifest: &Manifest) -> Result<()> {
     let check = |kind: &str, name: &str, statement: &str| {
         let why = match sql::parse(statement) {
-            Ok(parsed) if parsed.class().name == kind => return Ok(()),
+            Ok(parsed) if parsed.class().name.replace("SOURCE", "TABLE") == kind => return Ok(()),
             Ok(parsed) => format!("it is {}", parsed.class().name),
             Err(err) => err.to_string(),
         };

@@ -98,6 +98,14 @@ impl Backup<'_> {
         let (mut tables, nodes) = (Vec::new(), self.client.node_count());
         for table in self.tables() {
             let mut files = Vec::new();
+            if let Some(source) = table.schema.source() {
+                console::warn(format!(
+                    "the rows of source {} are not copied; a restore reads topic {} again",
+                    table.name, source.topic
+                ));
+                tables.push(Table { definition: definitions::relation(table, nodes), files });
+                continue;
+            }
             for region in &table.regions {
                 files.push(self.copy(table, region, pins[&region.id]).await?);
             }
