@@ -132,6 +132,9 @@ pub enum Invalid {
     QueryTooLarge,
     Mismatch,
     Request,
+    PermissionDenied,
+    UnknownUser,
+    DuplicateUser,
 }
 
 /// Kinds of [`Error::Io`], as far as a caller could tell them apart.
@@ -212,6 +215,9 @@ impl Error {
     /// | `query_too_large` | the query exceeds a memory or size limit; select less, or use several statements |
     /// | `mismatch` | two parts of the cluster disagree, for example on a store's format or identity; the cause may be a bug or another cluster's node |
     /// | `request` | the request is invalid; a correct client does not send it |
+    /// | `permission_denied` | the login failed, the user's role does not allow the statement, or the change would leave the users without an admin |
+    /// | `unknown_user` | there is no such user, or the session's user was dropped |
+    /// | `duplicate_user` | a user of that name exists; `IF NOT EXISTS` accepts that |
     ///
     /// With these codes the statement may be right, and the caller must act:
     ///
@@ -261,6 +267,9 @@ impl Error {
         "query_too_large",
         "mismatch",
         "request",
+        "permission_denied",
+        "unknown_user",
+        "duplicate_user",
         "not_leader",
         "region_not_found",
         "schema_changed",
@@ -388,6 +397,9 @@ impl Invalid {
             Invalid::QueryTooLarge => "query_too_large",
             Invalid::Mismatch => "mismatch",
             Invalid::Request => "request",
+            Invalid::PermissionDenied => "permission_denied",
+            Invalid::UnknownUser => "unknown_user",
+            Invalid::DuplicateUser => "duplicate_user",
         }
     }
 }

@@ -130,7 +130,7 @@
 //! * [`disk`], [`net`], [`clock`]: the three interfaces to the outside world. A simulation replaces these.
 //! * [`log`]: the node's raft log, which all its groups share.
 //! * [`storage`]: the LSM tree of a replica.
-//! * [`catalog`]: the definitions of tables and views.
+//! * [`access`], [`catalog`]: users and their roles; the definitions of tables and views.
 //! * [`protocol`]: the messages between nodes.
 //! * [`rpc`]: connections, frames and calls.
 //! * [`raft`]: raft groups. It is the only module that names openraft.
@@ -139,10 +139,12 @@
 //! * [`region`]: a replica of a region: applying entries, flushes, scans, snapshots and repair.
 //! * [`meta`]: the state machine of group 0: the catalog, and the procedures that change it.
 //! * [`frontend`]: runs clients' statements against the regions.
+//! * [`pg`]: the PostgreSQL port.
 //! * [`fill`]: fills views and indexes, and keeps views up to date.
 //! * [`server`]: the node, which assembles all of these.
 #![warn(missing_docs)]
 
+pub mod access;
 pub mod catalog;
 pub mod clock;
 pub mod disk;
@@ -157,6 +159,7 @@ pub mod meta;
 pub mod metrics;
 pub mod net;
 pub mod options;
+pub mod pg;
 pub mod protocol;
 pub mod raft;
 pub mod region;

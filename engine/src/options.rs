@@ -119,6 +119,16 @@ pub struct Options {
     pub rpc_frame_bytes: u64,
     /// Timeout of a statement that has no deadline of its own.
     pub statement_timeout_ms: u64,
+    /// Maximum number of logged-in connections on a node's PostgreSQL port. As many again may be logging in.
+    pub pg_connections: u64,
+    /// Maximum size of a message from a PostgreSQL client, and of a row in COPY.
+    pub pg_message_bytes: u64,
+    /// Time that a PostgreSQL client has to connect and log in.
+    pub pg_login_timeout_ms: u64,
+    /// A PostgreSQL connection is closed when its client neither sends nor reads for this long.
+    pub pg_idle_timeout_ms: u64,
+    /// How long a node caches the users' roles. A session keeps a right for at most this long after it was revoked.
+    pub user_cache_ms: u64,
     /// Memory limit for the operators (sorts, joins, aggregates) and the result of one query. It also applies to what
     /// UPDATE, DELETE and INSERT .. SELECT read.
     pub query_memory_bytes: u64,
@@ -228,6 +238,11 @@ impl Default for Options {
             rpc_window: 256,
             rpc_frame_bytes: 64 << 20,
             statement_timeout_ms: 30_000,
+            pg_connections: 200,
+            pg_message_bytes: 16 << 20,
+            pg_login_timeout_ms: 10_000,
+            pg_idle_timeout_ms: 8 * 3_600_000,
+            user_cache_ms: 1_000,
             query_memory_bytes: 256 << 20,
             queries_memory_bytes: 1 << 30,
             write_batch_rows: 8_192,
@@ -325,6 +340,10 @@ impl Options {
         least("rpc_window", self.rpc_window, 1)?;
         least("rpc_frame_bytes", self.rpc_frame_bytes, 1 << 16)?;
         least("statement_timeout_ms", self.statement_timeout_ms, 1)?;
+        least("pg_connections", self.pg_connections, 1)?;
+        least("pg_message_bytes", self.pg_message_bytes, 1 << 16)?;
+        least("pg_login_timeout_ms", self.pg_login_timeout_ms, 1)?;
+        least("pg_idle_timeout_ms", self.pg_idle_timeout_ms, 1)?;
         least("query_memory_bytes", self.query_memory_bytes, 1 << 16)?;
         least("queries_memory_bytes", self.queries_memory_bytes, self.query_memory_bytes)?;
         least("write_batch_rows", self.write_batch_rows, 1)?;

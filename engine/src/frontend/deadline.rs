@@ -9,18 +9,32 @@ use crate::sql::Budget;
 
 /// The moment at which nobody waits for a statement any more. Goes by timers, not by the wall clock.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Deadline(Instant);
+pub(super) struct Deadline {
+    at: Instant,
+    /// The time that [`Deadline::renewed`] grants.
+    renewal: Option<Duration>,
+}
 
 impl Deadline {
     /// `within` from now; what is beyond the range of timers is far away.
     pub fn after(within: Duration) -> Deadline {
         const FAR: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
-        Deadline(Instant::now() + within.min(FAR))
+        Deadline { at: Instant::now() + within.min(FAR), renewal: None }
+    }
+
+    /// The same deadline, for a result that a client may read slowly.
+    pub fn renewable(self) -> Deadline {
+        Deadline { renewal: Some(self.left()), ..self }
+    }
+
+    /// The deadline of a page that is requested now.
+    pub fn renewed(self) -> Deadline {
+        self.renewal.map_or(self, Deadline::after)
     }
 
     /// The time that is left.
     pub fn left(self) -> Duration {
-        self.0.saturating_duration_since(Instant::now())
+        self.at.saturating_duration_since(Instant::now())
     }
 
     /// Whether no time is left.

@@ -15,6 +15,7 @@ use super::parquet_file::parquet_reader;
 use super::session::Session;
 use super::view::refuse_view;
 use super::write::{Images, Written};
+use crate::access::Role;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::{Evaluator, Insert, Source, invalid, suggest, to_column};
@@ -86,6 +87,7 @@ impl Session {
         file: Option<&IngestedFile>,
         deadline: Deadline,
     ) -> Result<u64> {
+        self.require(Role::ReadWrite, "loading rows", deadline).await?;
         let table = self.frontend().routes().table(table, deadline).await?;
         refuse_view(&table, "INSERT INTO")?;
         let names: Vec<String> = batch.schema().fields().iter().map(|field| field.name().clone()).collect();

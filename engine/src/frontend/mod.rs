@@ -23,6 +23,7 @@ mod change;
 mod check;
 mod checksum;
 mod deadline;
+mod describe;
 mod file_checksum;
 mod index;
 mod insert;
@@ -37,9 +38,11 @@ mod scan;
 mod scripts;
 mod session;
 mod snapshot;
+mod stream;
 mod system;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
+mod users;
 mod view;
 mod write;
 
@@ -56,6 +59,8 @@ pub use self::parquet_file::parquet_reader;
 pub use self::partition::split;
 use self::route::Routes;
 pub use self::session::Session;
+pub use self::stream::{RowStream, Streamed};
+use self::users::UserCache;
 use crate::catalog::RegionDef;
 use crate::clock::Clock;
 use crate::error::Result;
@@ -96,6 +101,7 @@ struct Shared {
     options: Arc<Options>,
     /// What all queries may take together.
     memory: Arc<GreedyMemoryPool>,
+    users: UserCache,
 }
 
 impl Frontend {
@@ -110,10 +116,11 @@ impl Frontend {
         let routes = Routes::new(router, meta, options.clone(), events);
         let memory = usize::try_from(options.queries_memory_bytes).unwrap_or(usize::MAX);
         let memory = Arc::new(GreedyMemoryPool::new(memory));
-        Frontend { shared: Arc::new(Shared { routes, planner: Planner::new(), clock, options, memory }) }
+        let users = UserCache::default();
+        Frontend { shared: Arc::new(Shared { routes, planner: Planner::new(), clock, options, memory, users }) }
     }
 
-    /// A new session. It costs nothing until it writes.
+    /// A new session that may do everything. It costs nothing until it writes.
     pub fn session(&self) -> Session {
         Session::new(self.clone())
     }
@@ -136,7 +143,7 @@ impl Frontend {
         &self.shared.planner
     }
 
-    fn options(&self) -> &Options {
+    pub(crate) fn options(&self) -> &Options {
         &self.shared.options
     }
 }

@@ -13,7 +13,8 @@ use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::physical_plan::displayable;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::sql::sqlparser::ast;
-use futures::{FutureExt, StreamExt};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
 
 use super::deadline::Deadline;
@@ -69,7 +70,6 @@ impl Frontend {
         let mut pauses = self.options().pauses();
         loop {
             let left = deadline.left().max(Duration::from_millis(1));
-            let late = || Error::Deadline { waiting_for: "the rows of a query".to_string() };
             let once = timeout(left, self.query_once(query, tables.clone(), sums, snapshot, staleness, deadline));
             match once.await.unwrap_or_else(|_| Err(late())) {
                 Err(Error::TooOld { .. }) if snapshot.try_begin_anew() && deadline.pause(&mut pauses).await => {}
@@ -83,7 +83,7 @@ impl Frontend {
 
     /// That a view which `query` reads has failed. The catalog knows that first: until its regions are told, they say that it is
     /// being filled.
-    async fn failed_view(&self, query: &ast::Query, deadline: Deadline) -> Option<Error> {
+    pub(super) async fn failed_view(&self, query: &ast::Query, deadline: Deadline) -> Option<Error> {
         for name in Planner::tables(query).ok()? {
             if let Err(err @ Error::Invalid { code: Invalid::ViewFailed, .. }) =
                 self.is_view_ready(&name, deadline).await
@@ -103,6 +103,30 @@ impl Frontend {
         staleness: Duration,
         deadline: Deadline,
     ) -> Result<(SchemaRef, Vec<RecordBatch>)> {
+        let plan = self.plan_over(query, tables, sums, snapshot, staleness, deadline).await?;
+        Ok((plan.schema(), self.batches(plan, true).try_collect().await?))
+    }
+
+    /// The plan of `query`, ready to run.
+    pub(super) async fn plan_query(
+        &self,
+        query: &ast::Query,
+        snapshot: &Arc<Snapshot>,
+        staleness: Duration,
+        deadline: Deadline,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        self.plan_over(query, Tables::new(), Sums::Rounded, snapshot, staleness, deadline).await
+    }
+
+    async fn plan_over(
+        &self,
+        query: &ast::Query,
+        tables: Tables,
+        sums: Sums,
+        snapshot: &Arc<Snapshot>,
+        staleness: Duration,
+        deadline: Deadline,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
         let tables = self.tables(query, tables, snapshot, staleness, deadline).await?;
         let (mut state, budget) = (self.planner().at(snapshot.now()), deadline.budget());
         if sums == Sums::Exact {
@@ -113,19 +137,20 @@ impl Frontend {
         if staleness.is_zero() {
             snapshot.settle(self.routes(), deadline).await?;
         }
-        // Functions that make long texts panic where one array cannot have those of all rows: `repeat`, `lpad`.
-        let batches = AssertUnwindSafe(self.collect(physical.clone())).catch_unwind().await;
-        let too_long =
-            |_| Err(Error::invalid(Invalid::QueryTooLarge, "a result of the query is too large for one batch of rows"));
-        Ok((physical.schema(), batches.unwrap_or_else(too_long)?))
+        Ok(physical)
     }
 
-    /// The rows of `plan`, as long as they fit into what a query may take.
-    async fn collect(&self, plan: Arc<dyn ExecutionPlan>) -> Result<Vec<RecordBatch>> {
+    /// The rows of `plan`, as long as they fit into what a query may take. `is_kept`: the caller keeps all of them, so they count too.
+    pub(super) fn batches(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        is_kept: bool,
+    ) -> BoxStream<'static, Result<RecordBatch>> {
         let (limit, together) = (self.options().query_memory_bytes, self.options().queries_memory_bytes);
         let memory = usize::try_from(limit).unwrap_or(usize::MAX);
         let memory = Arc::new(QueryMemory::new(memory, self.shared.memory.clone()));
-        let with_limit = |err: DataFusionError| match invalid(err) {
+        let task = self.planner().task(memory.clone());
+        let with_limit = move |err: DataFusionError| match invalid(err) {
             Error::Invalid { code: Invalid::QueryTooLarge, .. } if memory.is_crowded() => {
                 let what = format!(
                     "the queries on this node have reached their memory limit: queries_memory_bytes = {together}"
@@ -137,20 +162,23 @@ impl Frontend {
             }
             err => err,
         };
-        let task = self.planner().task(memory.clone());
         let taken = MemoryConsumer::new("result").register(task.memory_pool());
-        let mut rows = execute_stream(plan, task).map_err(with_limit)?;
-        let mut batches = Vec::new();
-        while let Some(batch) = rows.next().await {
-            let batch = batch.map_err(with_limit)?;
-            taken.try_grow(bytes(&batch)).map_err(with_limit)?;
-            batches.push(batch);
-        }
-        Ok(batches)
+        let rows = futures::stream::once(async move { execute_stream(plan, task) }).try_flatten();
+        // Functions that make long texts panic where one array cannot have those of all rows: `repeat`, `lpad`.
+        let too_long =
+            |_| Error::invalid(Invalid::QueryTooLarge, "a result of the query is too large for one batch of rows");
+        let counted = AssertUnwindSafe(rows).catch_unwind().map(move |batch| {
+            let batch = batch.map_err(too_long)?.map_err(&with_limit)?;
+            if is_kept {
+                taken.try_grow(bytes(&batch)).map_err(&with_limit)?;
+            }
+            Ok(batch)
+        });
+        counted.boxed()
     }
 
     /// The tables that `query` names, added to `tables`.
-    async fn tables(
+    pub(super) async fn tables(
         &self,
         query: &ast::Query,
         mut tables: Tables,
@@ -234,6 +262,11 @@ impl Frontend {
     }
 }
 
+/// The error of a query that has used up its time.
+pub(super) fn late() -> Error {
+    Error::Deadline { waiting_for: "the rows of a query".to_string() }
+}
+
 fn explained(lines: &[(String, String)]) -> Result<Output> {
     let schema = Arc::new(ArrowSchema::new(vec![
         Field::new("plan_type", DataType::Utf8, false),
@@ -247,7 +280,7 @@ fn explained(lines: &[(String, String)]) -> Result<Output> {
 }
 
 /// Memory of the cells. (Not of the arrays that they are slices of: several batches may share one.)
-fn bytes(batch: &RecordBatch) -> usize {
+pub(super) fn bytes(batch: &RecordBatch) -> usize {
     let bytes = |cells: &ArrayRef| cells.to_data().get_slice_memory_size().unwrap_or(cells.get_array_memory_size());
     batch.columns().iter().map(bytes).sum()
 }

@@ -553,6 +553,7 @@ fn writes(request: &Request) -> bool {
                     | MetaRequest::RefillView { .. }
                     | MetaRequest::RedefineView { .. }
                     | MetaRequest::ControlJob { .. }
+                    | MetaRequest::ChangeUser { .. }
                     | MetaRequest::Join { .. }
             )
     )
@@ -565,6 +566,7 @@ fn late(group: RegionId, request: &Request, last: Option<Error>, uncertain: bool
         Request::Meta(MetaRequest::AlterTable { .. }) => ("ALTER TABLE", "meta".to_string()),
         Request::Meta(MetaRequest::TruncateTable { .. }) => ("TRUNCATE", "meta".to_string()),
         Request::Meta(MetaRequest::MoveReplica { .. }) => ("ADMIN MOVE REPLICA", "meta".to_string()),
+        Request::Meta(MetaRequest::ChangeUser { .. }) => ("the change of a user", "meta".to_string()),
         Request::Meta(_) => ("a question", "meta".to_string()),
         request => (request.kind().name(), format!("region {group}")),
     };

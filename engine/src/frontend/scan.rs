@@ -384,13 +384,13 @@ impl RegionScan {
             index: self.index.as_ref().map(|(index, _)| *index),
             stale_ms: None,
         };
-        let routes = self.source.frontend.routes();
+        let (routes, deadline) = (self.source.frontend.routes(), self.source.deadline.renewed());
         let answer = match self.source.staleness {
             Duration::ZERO => {
                 let request = Request::Scan { region: region.id, scan };
-                routes.region(region, &request, self.source.deadline).await.result
+                routes.region(region, &request, deadline).await.result
             }
-            staleness => routes.scan_anywhere(region, scan, staleness, self.source.deadline).await,
+            staleness => routes.scan_anywhere(region, scan, staleness, deadline).await,
         };
         match answer? {
             Response::Scan(page) => {

@@ -199,6 +199,7 @@ scripts! {
     checksum
     conflicts
     create
+    definitions
     errors
     exact
     explain
@@ -217,6 +218,7 @@ scripts! {
     truncate
     types
     update_delete
+    users
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::deadline::Deadline;
 use super::route::mismatch;
+use super::users::Login;
 use super::{Frontend, Output};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
@@ -28,6 +29,8 @@ pub struct Session {
 
 #[derive(Default)]
 struct Shared {
+    /// None: the session may do everything.
+    login: Option<Login>,
     numbers: Mutex<Numbers>,
     /// How old the rows of a query may be.
     staleness: Mutex<Duration>,
@@ -47,6 +50,19 @@ struct Numbers {
 impl Session {
     pub(super) fn new(frontend: Frontend) -> Session {
         Session { frontend, shared: Arc::default() }
+    }
+
+    pub(super) fn of_user(frontend: Frontend, login: Login) -> Session {
+        Session { frontend, shared: Arc::new(Shared { login: Some(login), ..Shared::default() }) }
+    }
+
+    pub(super) fn login(&self) -> Option<&Login> {
+        self.shared.login.as_ref()
+    }
+
+    /// How old the rows of the session's queries may be.
+    pub fn staleness(&self) -> Duration {
+        *self.shared.staleness.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The session's id and the number of its latest statement that writes, as the logs of regions and of meta name that statement.
@@ -70,7 +86,11 @@ impl Session {
     }
 
     /// Boxed, so that a caller's crate neither compiles nor type-checks the futures of all statements.
-    fn run_until<'a>(&'a self, statement: &'a Statement, deadline: Deadline) -> BoxFuture<'a, Result<Output>> {
+    pub(super) fn run_until<'a>(
+        &'a self,
+        statement: &'a Statement,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<Output>> {
         Box::pin(self.again_if_changed(deadline, move || self.run(statement, deadline)))
     }
 
@@ -109,6 +129,7 @@ impl Session {
     }
 
     async fn run(&self, statement: &Statement, deadline: Deadline) -> Result<Output> {
+        self.authorize(statement, deadline).await?;
         match statement {
             Statement::CreateTable(table) => {
                 let now = self.frontend.shared.clock.now();
@@ -149,7 +170,7 @@ impl Session {
             Statement::Insert(insert) => self.insert_statement(insert, deadline).await.map(Output::Affected),
             Statement::Change(change) => self.change(change, deadline).await.map(Output::Affected),
             Statement::Query(query) => {
-                let staleness = *self.shared.staleness.lock().unwrap_or_else(PoisonError::into_inner);
+                let staleness = self.staleness();
                 let (schema, batches) =
                     self.frontend.query(query, &self.frontend.snapshot(), staleness, deadline).await?;
                 Ok(Output::Rows { schema, batches })
@@ -160,6 +181,13 @@ impl Session {
             }
             Statement::Explain(statement) => self.frontend.explain(statement, deadline).await,
             Statement::ShowTables => self.frontend.show_tables(deadline).await,
+            Statement::Describe { name } => self.frontend.describe(name, deadline).await,
+            Statement::ShowCreate { name, is_view } => self.frontend.show_create(name, *is_view, deadline).await,
+            Statement::User { name, change } => self.change_user(name, change, deadline).await,
+            Statement::ShowUsers => {
+                let (schema, rows) = self.frontend.user_rows(deadline).await?;
+                Ok(Output::Rows { schema, batches: vec![rows] })
+            }
             Statement::Admin { verb, table } => self.frontend.admin(verb.clone(), table, deadline).await,
             Statement::MoveReplica { table, region, from, to } => {
                 let (region, from, to) = (*region, *from, *to);
@@ -226,7 +254,7 @@ impl Session {
         }
     }
 
-    pub(super) fn frontend(&self) -> &Frontend {
+    pub(crate) fn frontend(&self) -> &Frontend {
         &self.frontend
     }
 

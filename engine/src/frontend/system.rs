@@ -22,7 +22,7 @@ use crate::sql::partition::show_rule;
 use crate::sql::{invalid, suggest};
 use crate::types::{IndexId, NodeId, RegionId, ReplicaId};
 
-const TABLES: [&str; 11] = [
+const TABLES: [&str; 12] = [
     "tables",
     "views",
     "indexes",
@@ -34,6 +34,7 @@ const TABLES: [&str; 11] = [
     "fill_regions",
     "fill_positions",
     "metrics",
+    "users",
 ];
 
 impl Frontend {
@@ -52,6 +53,7 @@ impl Frontend {
             "ssts" => self.ssts(deadline).await?,
             "pins" => self.pins(deadline).await?,
             "metrics" => self.metrics(deadline).await?,
+            "users" => self.user_rows(deadline).await?,
             "views" => self.views(deadline).await?,
             "indexes" => self.indexes(deadline).await?,
             "fills" => self.jobs(deadline).await?,

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use tokio::time::sleep;
 
 use super::{Frontend, Session};
+use crate::access::Users;
 use crate::catalog::{CreateTable, IndexState, PartitionRule, RegionDef, TableDef};
 use crate::clock::Clock;
 use crate::error::{Error, Invalid, Result};
@@ -36,13 +37,14 @@ use crate::types::{
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
 #[derive(Clone)]
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
 struct State {
     tables: BTreeMap<String, TableDef>,
+    users: Users,
     last_table: u32,
     last_session: u64,
     expired: BTreeSet<SessionId>,
@@ -71,7 +73,7 @@ struct Region {
 
 /// What goes wrong with the requests that it is aimed at.
 #[derive(Clone, Debug)]
-pub(super) struct Fault {
+pub(crate) struct Fault {
     /// `write`, `scan`, `meta`, ..
     pub kind: String,
     /// Of this region only.
@@ -84,7 +86,7 @@ pub(super) struct Fault {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     /// The request gets lost on its way.
     LostRequest,
     /// The request is carried out, the answer gets lost.
@@ -480,6 +482,11 @@ impl State {
             }
             MetaRequest::Join { .. } | MetaRequest::LoseReplica { .. } => {
                 Err(Error::invalid(Invalid::Unsupported, "stores, in a cluster without them"))
+            }
+            MetaRequest::Users => Ok(MetaAnswer::Users(self.users.clone())),
+            MetaRequest::ChangeUser { name, change, request } => {
+                let apply = || self.users.apply(&name, change).map(|()| MetaAnswer::Controlled);
+                self.catalog_requests.entry(request).or_insert_with(apply).clone()
             }
             MetaRequest::Views => Ok(MetaAnswer::Views(Vec::new())),
             MetaRequest::CreateTable { table, request } => {

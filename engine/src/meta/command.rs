@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::access::UserChange;
 use crate::catalog::CreateTable;
 use crate::error::{Error, Result};
 use crate::event::Event;
@@ -158,6 +159,15 @@ pub enum Command {
         /// Names the statement.
         request: StatementId,
     },
+    /// Create, alter or drop a user.
+    ChangeUser {
+        /// The user's name.
+        name: String,
+        /// The change.
+        change: UserChange,
+        /// Names the statement.
+        request: StatementId,
+    },
 }
 
 /// Bounds of what one cluster keeps.
@@ -265,7 +275,7 @@ pub enum Decision {
     Altered(TableId),
     /// A replica of the table is elsewhere now.
     Moved(TableId),
-    /// The fill is as it was wanted.
+    /// The fill, or the user, is as it was wanted.
     Controlled,
     /// The node is in the cluster; the first id that a replica on its store may have.
     Joined(ReplicaId),
@@ -412,6 +422,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T>
 #[cfg(test)]
 mod tests {
     use super::super::MetaState;
+    use super::super::state::Section;
     use super::*;
     use crate::format::golden::Golden;
 
@@ -428,6 +439,11 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let with_version = Command::OpenSession.at(Timestamp(7)).encode();
-        Golden::default().of::<Entry>().of::<MetaState>().bytes("Entry with its version", &with_version).check("meta");
+        Golden::default()
+            .of::<Entry>()
+            .of::<MetaState>()
+            .of::<Section>()
+            .bytes("Entry with its version", &with_version)
+            .check("meta");
     }
 }

@@ -134,6 +134,13 @@ impl Service {
                 self.caught_up(within).await?;
                 Ok(MetaAnswer::Tables(self.machine.read(|state| state.tables().cloned().collect())))
             }
+            MetaRequest::ChangeUser { name, change, request } => {
+                self.statement(Command::ChangeUser { name, change, request }, request, within).await
+            }
+            MetaRequest::Users => {
+                self.caught_up(within).await?;
+                Ok(MetaAnswer::Users(self.machine.read(|state| state.users().clone())))
+            }
             MetaRequest::Procedures => {
                 self.caught_up(within).await?;
                 let status = |procedure: &Procedure| ProcedureStatus {

@@ -17,6 +17,7 @@
 #[cfg(test)]
 mod check;
 mod members;
+mod sections;
 mod tables;
 mod views;
 
@@ -24,9 +25,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{Command, Decision, Entry, Limits, Outcome, Progress, StatementId, Step, decode, encode};
+#[cfg(test)]
+pub(super) use self::sections::Section;
+use super::command::{Command, Decision, Entry, Limits, Outcome, Progress, StatementId, Step};
 use super::procedure::{Next, Procedure, ProcedureState};
 use super::view::{Doing, Then, View, ViewState, ViewWork};
+use crate::access::Users;
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, Schema, SessionId, TableId, Timestamp};
@@ -58,6 +62,9 @@ pub struct MetaState {
     statements: BTreeMap<StatementId, Statement>,
     /// Of the statements up to here only those in `statements` are known.
     forgotten: StatementId,
+    /// Stored as a section.
+    #[serde(skip)]
+    users: Users,
 }
 
 /// Who is in the cluster.
@@ -116,6 +123,7 @@ enum Verb {
     Refill,
     Control,
     Join,
+    User,
 }
 
 /// How far a statement is.
@@ -154,6 +162,7 @@ impl MetaState {
             locks: BTreeMap::new(),
             statements: BTreeMap::new(),
             forgotten: (SessionId(0), u64::MAX),
+            users: Users::default(),
         }
     }
 
@@ -230,6 +239,11 @@ impl MetaState {
             Command::Join { node, request } => {
                 self.statement(Verb::Join, node.to_string(), request, |state| state.join(node))
             }
+            Command::ChangeUser { name, change, request } => {
+                self.statement(Verb::User, name.clone(), request, |state| {
+                    Started::Decided(state.users.apply(&name, change).map(|()| Decision::Controlled))
+                })
+            }
             Command::Lose { replica } => self.lose(replica),
             Command::Advance { procedure, from, term, progress } => self.advance(procedure, from, term, progress),
         }
@@ -253,6 +267,11 @@ impl MetaState {
     /// The views, and how far they are.
     pub fn views(&self) -> impl Iterator<Item = (&TableDef, &View)> {
         self.views.iter().filter_map(|(id, view)| Some((self.tables.get(id)?, view)))
+    }
+
+    /// The users.
+    pub fn users(&self) -> &Users {
+        &self.users
     }
 
     /// The nodes of the cluster. None before it is bootstrapped.
@@ -283,12 +302,12 @@ impl MetaState {
 
     /// The whole state as bytes, equal for equal states.
     pub fn encode(&self) -> bytes::Bytes {
-        encode(self)
+        sections::encode(self)
     }
 
     /// Reads what [`MetaState::encode`] wrote.
     pub fn decode(bytes: &[u8]) -> Result<MetaState> {
-        decode(bytes, "a snapshot of the meta group")
+        sections::decode(bytes)
     }
 
     fn bootstrap(&mut self, cluster: Cluster) -> Outcome {

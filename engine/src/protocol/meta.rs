@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::{UserChange, Users};
 use crate::catalog::{CreateTable, TableDef};
 use crate::types::{Alteration, NodeId, ProcedureId, ReplicaId, SessionId, TableId, Timestamp};
 
@@ -122,6 +123,17 @@ pub enum MetaRequest {
         /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
+    /// Creates, alters or drops a user.
+    ChangeUser {
+        /// The user's name.
+        name: String,
+        /// The change.
+        change: UserChange,
+        /// Identifies the statement, for deduplication.
+        request: (SessionId, u64),
+    },
+    /// Lists the users with their verifiers. Linearizable.
+    Users,
 }
 
 /// A user's command to a fill.
@@ -186,7 +198,7 @@ pub enum MetaAnswer {
     Dropped(bool),
     /// To `TruncateTable`.
     Truncated,
-    /// To `ControlJob` of a view, and `FailView`.
+    /// To `ControlJob` of a view, `FailView` and `ChangeUser`.
     Controlled,
     /// To `Join`: the first id that a replica on the store may have.
     Joined(ReplicaId),
@@ -203,4 +215,6 @@ pub enum MetaAnswer {
     Tables(Vec<TableDef>),
     /// To `OpenSession`.
     Session(SessionId),
+    /// To `Users`.
+    Users(Users),
 }

@@ -14,10 +14,13 @@
 mod alter;
 mod budget;
 mod cast;
+mod class;
 mod compat;
 mod create;
+mod definition;
 mod error;
 mod names;
+mod parameters;
 mod parser;
 pub mod partition;
 mod planner;
@@ -30,17 +33,23 @@ use std::time::Duration;
 
 use datafusion::sql::sqlparser::ast;
 
+use crate::access::{Password, UserChange};
 use crate::types::NodeId;
 
 pub use alter::{AlterTable, Written};
 pub use budget::Budget;
 pub(crate) use cast::{show, show_value};
 pub use cast::{to_column, to_scalar, to_value};
+pub use class::{Class, Effect};
 pub use compat::checked::{checked, checked_condition};
 pub use create::{ColumnDef, CreateTable, Partition};
+pub use definition::{create_index_statements, create_statement, quote_name};
+pub(crate) use definition::{default_text, indexed_columns, shown_columns};
 pub use error::invalid;
 pub use names::{nearest, suggest};
-pub use parser::parse;
+pub use parameters::ParameterTypes;
+pub use parser::{parse, redact};
+pub(crate) use parser::{parse_prepared, parse_tokens, tokenize};
 pub use planner::{Evaluator, Planner, TARGET, Tables};
 pub use setting::Setting;
 pub use values::{Values, for_column, is_default};
@@ -169,6 +178,27 @@ pub enum Statement {
         /// The node that gets one.
         to: NodeId,
     },
+    /// `DESCRIBE name`
+    Describe {
+        /// The table or view.
+        name: String,
+    },
+    /// `SHOW CREATE TABLE name` or `SHOW CREATE MATERIALIZED VIEW name`
+    ShowCreate {
+        /// The table or view.
+        name: String,
+        /// Whether it must be a view.
+        is_view: bool,
+    },
+    /// `CREATE USER ..`, `ALTER USER ..` or `DROP USER ..`
+    User {
+        /// The user's name.
+        name: String,
+        /// The change.
+        change: UserChange<Password>,
+    },
+    /// `SHOW USERS`
+    ShowUsers,
 }
 
 impl Statement {

@@ -8,6 +8,7 @@ mod admin;
 mod depth;
 mod kept;
 mod table;
+mod user;
 mod view;
 
 use std::collections::BTreeSet;
@@ -28,12 +29,18 @@ use super::{Change, Insert, JobVerb, Setting, Source, Statement, Values};
 use crate::error::{Error, Invalid, Result};
 use depth::NESTING;
 pub(super) use kept::{expression, text_of_expression, text_of_query};
+pub use user::redact;
 
 /// How long a statement may be. What it is parsed to takes a hundred times the memory.
 const TEXT_BYTES: usize = 4 << 20;
 
 /// The one statement in `sql`.
 pub fn parse(sql: &str) -> Result<Statement> {
+    parse_tokens(tokenize(sql)?)
+}
+
+/// The tokens of `sql`, including whitespace.
+pub(crate) fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>> {
     if sql.len() > TEXT_BYTES {
         let message = format!(
             "the statement has {} bytes, and the limit is {TEXT_BYTES}: INSERT rows in several statements, or ingest a file",
@@ -41,12 +48,31 @@ pub fn parse(sql: &str) -> Result<Statement> {
         );
         return Err(Error::invalid(Invalid::Syntax, message));
     }
-    let dialect = GenericDialect {};
-    let tokens = Tokenizer::new(&dialect, sql)
+    Tokenizer::new(&GenericDialect {}, sql)
         .tokenize_with_location()
-        .map_err(|err| Error::invalid(Invalid::Syntax, err.to_string()))?;
+        .map_err(|err| Error::invalid(Invalid::Syntax, err.to_string()))
+}
+
+/// The one statement in `tokens`.
+pub(crate) fn parse_tokens(tokens: Vec<TokenWithSpan>) -> Result<Statement> {
+    let parameter = tokens.iter().find(|token| matches!(token.token, Token::Placeholder(_))).map(ToString::to_string);
+    match parameter {
+        Some(name) if user::statement(&tokens).is_none() => {
+            Err(unsupported(format!("the parameter {name}"), "write the value"))
+        }
+        _ => parse_prepared(tokens),
+    }
+}
+
+/// As [`parse_tokens`], for a statement that may have parameters. Such a statement can be described, but not run.
+pub(crate) fn parse_prepared(tokens: Vec<TokenWithSpan>) -> Result<Statement> {
+    // First, because the other checks quote the tokens that they refuse.
+    if let Some(statement) = user::statement(&tokens) {
+        return statement;
+    }
     refuse_torn(&tokens)?;
     depth::limit(&tokens)?;
+    let dialect = GenericDialect {};
     let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING).with_tokens_with_locations(tokens);
     let statement = statement(&mut parser)?;
     let _ = parser.consume_token(&Token::SemiColon);
@@ -172,9 +198,21 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
             if is_word(&what, "JOBS") {
                 return Ok(Statement::ShowJobs);
             }
+            if is_word(&what, "USERS") {
+                return Ok(Statement::ShowUsers);
+            }
+            if is_word(&what, "CREATE") {
+                return show_create(parser);
+            }
             let what = what.token.to_string().to_uppercase();
-            let instead = "use SHOW TABLES, SHOW JOBS, or SELECT from sys.tables";
+            let instead = "use SHOW TABLES, SHOW JOBS, SHOW USERS, SHOW CREATE TABLE or DESCRIBE";
             Err(unsupported(format!("SHOW {what}"), instead))
+        }
+        Keyword::DESCRIBE | Keyword::DESC => {
+            parser.next_token();
+            let _ =
+                parser.parse_keyword(Keyword::TABLE) || parser.parse_keywords(&[Keyword::MATERIALIZED, Keyword::VIEW]);
+            Ok(Statement::Describe { name: described_table(parser)? })
         }
         Keyword::ADMIN => {
             parser.next_token();
@@ -228,6 +266,25 @@ fn of_jobs(verb: &str, parser: &mut Parser) -> Result<Statement> {
         _ => JobVerb::Cancel,
     };
     Ok(Statement::Job { id: view::job(parser)?, verb })
+}
+
+/// After SHOW CREATE.
+fn show_create(parser: &mut Parser) -> Result<Statement> {
+    let is_view = parser.parse_keywords(&[Keyword::MATERIALIZED, Keyword::VIEW]) || parser.parse_keyword(Keyword::VIEW);
+    if !is_view && !parser.parse_keyword(Keyword::TABLE) {
+        return Err(expected("TABLE or MATERIALIZED VIEW", &parser.peek_token()));
+    }
+    Ok(Statement::ShowCreate { name: described_table(parser)?, is_view })
+}
+
+fn described_table(parser: &mut Parser) -> Result<String> {
+    let name = parser.parse_object_name(false).map_err(syntax)?;
+    written_table(&name).map_err(|err| match err {
+        Error::Invalid { code: Invalid::Unsupported, .. } => {
+            unsupported(format!("describing {name}"), &format!("SELECT * FROM {name} LIMIT 0 lists its columns"))
+        }
+        err => err,
+    })
 }
 
 /// Behind CREATE.

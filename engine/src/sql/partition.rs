@@ -82,6 +82,17 @@ pub fn compare(op: CompareOp, ordering: std::cmp::Ordering) -> bool {
 
 /// `expr` as SQL writes it.
 pub fn show(expr: &PartitionExpr, schema: &Schema) -> String {
+    show_with(expr, schema, &str::to_string, &show_value)
+}
+
+/// As [`show`], with the given spellings of names and constants.
+pub(super) fn show_with(
+    expr: &PartitionExpr,
+    schema: &Schema,
+    name: &dyn Fn(&str) -> String,
+    constant: &dyn Fn(&Value, ColumnType) -> String,
+) -> String {
+    let show = |expr: &PartitionExpr| show_with(expr, schema, name, constant);
     match expr {
         PartitionExpr::Compare { column, op, value } => {
             let op = match op {
@@ -93,19 +104,19 @@ pub fn show(expr: &PartitionExpr, schema: &Schema) -> String {
                 CompareOp::GtEq => ">=",
             };
             let value = match schema.column(column) {
-                Some((_, definition)) => show_value(value, definition.column_type),
+                Some((_, definition)) => constant(value, definition.column_type),
                 None => value.to_string(),
             };
-            format!("{column} {op} {value}")
+            format!("{} {op} {value}", name(column))
         }
         PartitionExpr::And(a, b) => {
             let side = |expr: &PartitionExpr| match expr {
-                PartitionExpr::Or(..) => format!("({})", show(expr, schema)),
-                _ => show(expr, schema),
+                PartitionExpr::Or(..) => format!("({})", show(expr)),
+                _ => show(expr),
             };
             format!("{} AND {}", side(a), side(b))
         }
-        PartitionExpr::Or(a, b) => format!("{} OR {}", show(a, schema), show(b, schema)),
+        PartitionExpr::Or(a, b) => format!("{} OR {}", show(a), show(b)),
     }
 }
 

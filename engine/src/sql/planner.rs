@@ -143,6 +143,18 @@ impl Planner {
         tables: &Tables,
         budget: &Budget,
     ) -> Result<LogicalPlan> {
+        let plan = self.plan_as_written(state, query, tables, budget)?;
+        exact(plan, simplify_context(state.execution_props()), self.version, budget).map_err(invalid)
+    }
+
+    /// DataFusion's plan of `query`, before its constants get their types. It may have parameters.
+    pub(crate) fn plan_as_written(
+        &self,
+        state: &SessionState,
+        query: &ast::Query,
+        tables: &Tables,
+        budget: &Budget,
+    ) -> Result<LogicalPlan> {
         budget.check_query(query).map_err(invalid)?;
         let names = Names { state, tables };
         let options = ParserOptions::from(&state.config_options().sql_parser);
@@ -156,7 +168,7 @@ impl Planner {
             .with_allow_statements(false)
             .verify_plan(&plan)
             .map_err(|err| Error::invalid(Invalid::Unsupported, err.strip_backtrace()))?;
-        exact(plan, simplify_context(state.execution_props()), self.version, budget).map_err(invalid)
+        Ok(plan)
     }
 
     /// How `plan` is run: optimised, in one partition.

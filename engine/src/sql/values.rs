@@ -46,6 +46,11 @@ impl Values {
         self.width
     }
 
+    /// The expressions of each row.
+    pub(crate) fn cells(&self) -> impl Iterator<Item = &Vec<Expr>> {
+        self.rows.iter()
+    }
+
     /// The values at position `at` of each row, as `column` of `table` stores them.
     pub fn column(&self, at: usize, column: &Column, table: &str, evaluator: &Evaluator) -> Result<ArrayRef> {
         let cells: Vec<Cell> = self.rows.iter().map(|row| Cell::of(&row[at], column.column_type)).collect();

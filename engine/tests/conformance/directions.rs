@@ -39,14 +39,15 @@ const UNITS: &[Unit] = &[
     unit("log", &["types", "error", "format", "event", "options", "disk"]),
     unit("storage", &["types", "error", "format", "event", "options", "disk", "testscripts"]),
     // Table definitions and the messages between nodes: plain data.
+    unit("access", &["error"]),
     unit("catalog", &["types", "error"]),
-    unit("protocol", &["types", "error", "metrics", "catalog"]),
+    unit("protocol", &["types", "error", "metrics", "access", "catalog"]),
     // Carries messages between nodes.
     unit("rpc", &["types", "error", "event", "options", "net", "protocol"]),
     // A group drives a state machine, and knows nothing of regions.
     unit("raft", &["types", "error", "format", "event", "options", "disk", "log", "protocol", "rpc"]),
     // The meaning of a statement. Pure.
-    unit("sql", &["types", "error", "catalog", "testscripts"]),
+    unit("sql", &["types", "error", "access", "catalog", "testscripts"]),
     // How a view turns changes into rows. Pure.
     unit("view", &["types", "error", "format", "catalog", "sql", "testscripts"]),
     // The state machine of a region.
@@ -68,7 +69,10 @@ const UNITS: &[Unit] = &[
         ],
     ),
     // The state machine of the catalog, and its procedures. It reaches its group and the nodes through its own traits.
-    unit("meta", &["types", "error", "format", "event", "options", "clock", "catalog", "protocol", "testscripts"]),
+    unit(
+        "meta",
+        &["types", "error", "format", "event", "options", "clock", "access", "catalog", "protocol", "testscripts"],
+    ),
     // Runs statements by sending messages. It does not know what handles them.
     unit(
         "frontend",
@@ -80,6 +84,7 @@ const UNITS: &[Unit] = &[
             "options",
             "clock",
             "metrics",
+            "access",
             "catalog",
             "protocol",
             "rpc",
@@ -88,6 +93,8 @@ const UNITS: &[Unit] = &[
             "testscripts",
         ],
     ),
+    // Speaks to PostgreSQL clients, and runs their statements in sessions.
+    unit("pg", &["types", "error", "options", "net", "access", "catalog", "sql", "frontend"]),
     // Reads a region that is led here and sends its changes to views. It knows nothing of the node or its store.
     unit(
         "fill",
@@ -124,12 +131,12 @@ const UNITS: &[Unit] = &[
 const LIBRARIES: &[(&str, &[&str], &str)] = &[
     ("openraft", &["raft"], "its API is alpha, so only one module depends on it"),
     ("openraft_rt", &["raft"], "its API is alpha, so only one module depends on it"),
-    ("rand", &["raft"], "only elections need randomness"),
-    ("datafusion", &["sql", "view", "frontend"], "regions answer scans and do not plan queries"),
+    ("rand", &["raft", "pg"], "only elections and the secrets of connections need randomness"),
+    ("datafusion", &["sql", "view", "frontend", "pg"], "regions answer scans and do not plan queries"),
     ("parquet", &["storage", "frontend"], "the file format is private to storage; the frontend reads clients' files"),
     (
         "tokio",
-        &["disk", "net", "log", "rpc", "raft", "region", "meta", "frontend", "fill", "server"],
+        &["disk", "net", "log", "rpc", "raft", "region", "meta", "frontend", "pg", "fill", "server"],
         "the other modules are pure, or wait only for the disk",
     ),
 ];

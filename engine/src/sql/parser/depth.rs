@@ -3,7 +3,6 @@
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Word};
 
-use super::unsupported;
 use crate::error::{Error, Invalid, Result};
 
 /// How deep a statement may be. Operators make a tree as deep as their chain is long, and everything that walks the tree
@@ -103,12 +102,12 @@ struct Reader {
     together: usize,
 }
 
-/// Refuses what is too deep, and parameters.
+/// Refuses what is too deep.
 pub(super) fn limit(tokens: &[TokenWithSpan]) -> Result<()> {
     let mut read = Reader::default();
     let mut previous: Option<&Token> = None;
     for token in tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_))) {
-        read.token(&token.token, previous)?;
+        read.token(&token.token, previous);
         read.check(token)?;
         previous = Some(&token.token);
     }
@@ -121,11 +120,10 @@ pub(super) fn limit(tokens: &[TokenWithSpan]) -> Result<()> {
 }
 
 impl Reader {
-    fn token(&mut self, token: &Token, previous: Option<&Token>) -> Result<()> {
+    fn token(&mut self, token: &Token, previous: Option<&Token>) {
         let level = &mut self.level;
         level.is_query.get_or_insert_with(|| begins_query(token));
         match token {
-            Token::Placeholder(name) => return Err(unsupported(format!("the parameter {name}"), "write the value")),
             Token::LParen => self.outer.push(std::mem::take(level)),
             Token::RParen => self.close(),
             Token::VerticalBarRightAngleBracket => {
@@ -142,7 +140,6 @@ impl Reader {
             }
             _ => level.words += 1,
         }
-        Ok(())
     }
 
     /// Behind the parenthesis that ends the level.

@@ -1,0 +1,136 @@
+//! Results that a client reads batch by batch, in bounded memory.
+//!
+//! The first [`BUFFERED_BYTES`] of a result are read before any row is returned. A result within that size therefore behaves as in
+//! [`Session::execute`]: it restarts if a table changes meanwhile. A larger result can fail after its first rows.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use datafusion::sql::sqlparser::ast;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use tokio::time::{Instant, timeout};
+
+use super::deadline::Deadline;
+use super::query::{bytes, late};
+use super::{Output, Session};
+use crate::access::Role;
+use crate::error::{Error, Invalid, Result};
+use crate::sql::Statement;
+
+const BUFFERED_BYTES: usize = 1 << 20;
+
+/// An [`Output`] whose rows may still have to be read.
+#[derive(Debug)]
+pub enum Streamed {
+    /// The rows of a query.
+    Rows(RowStream),
+    /// How many rows were written.
+    Affected(u64),
+    /// The statement has no other result.
+    Done,
+}
+
+impl From<Output> for Streamed {
+    fn from(output: Output) -> Streamed {
+        match output {
+            Output::Rows { schema, batches } => Streamed::Rows(RowStream::of(schema, batches)),
+            Output::Affected(rows) => Streamed::Affected(rows),
+            Output::Done => Streamed::Done,
+        }
+    }
+}
+
+/// The rows of a query. Dropping it ends the query.
+pub struct RowStream {
+    schema: SchemaRef,
+    buffered: VecDeque<RecordBatch>,
+    rest: Option<BoxStream<'static, Result<RecordBatch>>>,
+    /// What remains of the statement's timeout. The time between calls of `next` does not count.
+    left: Duration,
+}
+
+impl RowStream {
+    /// Rows that are all in memory.
+    pub fn of(schema: SchemaRef, batches: Vec<RecordBatch>) -> RowStream {
+        RowStream { schema, buffered: batches.into(), rest: None, left: Duration::ZERO }
+    }
+
+    /// The columns.
+    pub fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    /// The next rows, or none at the end.
+    pub async fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
+        match self.buffered.pop_front() {
+            Some(batch) => Ok(Some(batch)),
+            None => self.read().await,
+        }
+    }
+
+    async fn read(&mut self) -> Result<Option<RecordBatch>> {
+        let Some(rest) = &mut self.rest else { return Ok(None) };
+        // A timeout does not fire while batches are ready at once.
+        if self.left.is_zero() {
+            return Err(late());
+        }
+        let began = Instant::now();
+        let batch = timeout(self.left, rest.next()).await.map_err(|_| late())?.transpose()?;
+        self.left = self.left.saturating_sub(began.elapsed());
+        if batch.is_none() {
+            self.rest = None;
+        }
+        Ok(batch)
+    }
+}
+
+impl fmt::Debug for RowStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RowStream").field("schema", &self.schema).finish_non_exhaustive()
+    }
+}
+
+impl Session {
+    /// Runs one statement within `within`. The result of a query need not fit in memory.
+    pub fn stream<'a>(&'a self, statement: &'a Statement, within: Duration) -> BoxFuture<'a, Result<Streamed>> {
+        let deadline = Deadline::after(within);
+        Box::pin(async move {
+            let Statement::Query(query) = statement else {
+                return self.run_until(statement, deadline).await.map(Streamed::from);
+            };
+            self.again_if_changed(deadline, || self.open_query(query, deadline)).await
+        })
+    }
+
+    async fn open_query(&self, query: &ast::Query, deadline: Deadline) -> Result<Streamed> {
+        self.require(Role::ReadOnly, "SELECT", deadline).await?;
+        match self.buffer_query(query, deadline).await {
+            Err(err @ Error::Invalid { code: Invalid::ViewNotReady, .. }) => {
+                Err(self.frontend().failed_view(query, deadline).await.unwrap_or(err))
+            }
+            result => result.map(Streamed::Rows),
+        }
+    }
+
+    async fn buffer_query(&self, query: &ast::Query, deadline: Deadline) -> Result<RowStream> {
+        let (frontend, snapshot) = (self.frontend(), self.frontend().snapshot());
+        let plan = frontend.plan_query(query, &snapshot, self.staleness(), deadline.renewable()).await?;
+        let (schema, rest) = (plan.schema(), Some(frontend.batches(plan, false)));
+        let left = deadline.left().max(Duration::from_millis(1));
+        let mut rows = RowStream { schema, buffered: VecDeque::new(), rest, left };
+        let mut buffered_bytes = 0;
+        while buffered_bytes < BUFFERED_BYTES {
+            let Some(batch) = rows.read().await? else { break };
+            if batch.num_rows() > 0 {
+                buffered_bytes += bytes(&batch).max(batch.num_rows());
+                rows.buffered.push_back(batch);
+            }
+        }
+        Ok(rows)
+    }
+}

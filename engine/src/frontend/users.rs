@@ -1,0 +1,161 @@
+//! Sessions of users: each statement is checked against the user's current role.
+//!
+//! A frontend caches the users for `user_cache_ms`. It refuses a statement only after it has asked meta, so a new right applies at
+//! once, and a lost right ends within that time. Without an answer from meta the statement fails.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::datatypes::SchemaRef;
+use tokio::time::Instant;
+
+use super::deadline::Deadline;
+use super::route::mismatch;
+use super::system::{batch, texts};
+use super::{Frontend, Output, Session};
+use crate::access::{Password, Role, User, UserChange, Users, unknown_user};
+use crate::error::{Error, Invalid, Result};
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::sql::Statement;
+
+/// The users as meta last reported them.
+#[derive(Default)]
+pub(super) struct UserCache(Mutex<Option<Known>>);
+
+struct Known {
+    asked_at: Instant,
+    /// None: this frontend has changed a user, so older answers are out of date.
+    users: Option<Arc<Users>>,
+}
+
+impl UserCache {
+    fn younger_than(&self, age: Duration) -> Option<Arc<Users>> {
+        self.known().as_ref().filter(|known| known.asked_at.elapsed() < age)?.users.clone()
+    }
+
+    fn put(&self, asked_at: Instant, users: Option<Arc<Users>>) {
+        let mut known = self.known();
+        if known.as_ref().is_none_or(|known| known.asked_at <= asked_at) {
+            *known = Some(Known { asked_at, users });
+        }
+    }
+
+    fn known(&self) -> MutexGuard<'_, Option<Known>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The user of a session.
+pub(super) struct Login {
+    name: String,
+    /// The id that the name had when the session first looked it up.
+    id: Mutex<Option<u64>>,
+}
+
+impl Login {
+    fn role(&self, users: &Users) -> Option<Role> {
+        let user = users.get(&self.name)?;
+        let id = *self.id.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(user.id);
+        (id == user.id).then_some(user.role)
+    }
+}
+
+impl Frontend {
+    /// A new session that may do what the user called `name` may do. The caller has authenticated that user.
+    pub fn session_as(&self, name: &str) -> Session {
+        Session::of_user(self.clone(), Login { name: name.to_string(), id: Mutex::new(None) })
+    }
+
+    /// As [`Frontend::session_as`], for a user that the caller has looked up.
+    pub fn session_of(&self, user: &User) -> Session {
+        Session::of_user(self.clone(), Login { name: user.name.clone(), id: Mutex::new(Some(user.id)) })
+    }
+
+    /// The current users, from meta.
+    pub async fn users(&self, within: Duration) -> Result<Arc<Users>> {
+        self.users_now(Deadline::after(within)).await
+    }
+
+    /// The current role of the user called `name`.
+    pub async fn role_of(&self, name: &str, within: Duration) -> Result<Role> {
+        self.users(within).await?.get(name).map(|user| user.role).ok_or_else(|| unknown_user(name))
+    }
+
+    async fn users_now(&self, deadline: Deadline) -> Result<Arc<Users>> {
+        let asked_at = Instant::now();
+        match self.routes().meta(MetaRequest::Users, deadline).await.result? {
+            MetaAnswer::Users(users) => {
+                let users = Arc::new(users);
+                self.shared.users.put(asked_at, Some(users.clone()));
+                Ok(users)
+            }
+            other => Err(mismatch(&other)),
+        }
+    }
+
+    /// The rows of `sys.users` and SHOW USERS.
+    pub(super) async fn user_rows(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
+        let users = self.users_now(deadline).await?;
+        let has_password: BooleanArray = users.iter().map(|user| Some(user.verifier.is_some())).collect();
+        batch(vec![
+            ("user_name", false, texts(users.iter().map(|user| Some(user.name.clone())))),
+            ("role", false, texts(users.iter().map(|user| Some(user.role.to_string())))),
+            ("has_password", false, Arc::new(has_password)),
+        ])
+    }
+}
+
+impl Session {
+    /// Refuses `action` unless the session's user has at least `role`.
+    pub async fn check_role(&self, role: Role, action: &str, within: Duration) -> Result<()> {
+        self.require(role, action, Deadline::after(within)).await
+    }
+
+    /// Refuses `statement` unless the session's user may run it.
+    pub(super) async fn authorize(&self, statement: &Statement, deadline: Deadline) -> Result<()> {
+        let class = statement.class();
+        let is_own_password = matches!(
+            (statement, self.login()),
+            (Statement::User { name, change: UserChange::Alter { role: None, .. } }, Some(login)) if *name == login.name
+        );
+        self.require(if is_own_password { Role::ReadOnly } else { class.role }, class.name, deadline).await
+    }
+
+    pub(super) async fn require(&self, needed: Role, action: &str, deadline: Deadline) -> Result<()> {
+        let Some(login) = self.login() else { return Ok(()) };
+        let frontend = self.frontend();
+        let cached = frontend.shared.users.younger_than(Duration::from_millis(frontend.options().user_cache_ms));
+        if cached.and_then(|users| login.role(&users)) >= Some(needed) {
+            return Ok(());
+        }
+        let (users, name) = (frontend.users_now(deadline).await?, &login.name);
+        match login.role(&users) {
+            Some(role) if role >= needed => Ok(()),
+            Some(role) => {
+                let message = format!("{action} needs the role {needed}, and user {name:?} has the role {role}");
+                Err(Error::invalid(Invalid::PermissionDenied, message))
+            }
+            None if users.get(name).is_some() => {
+                Err(Error::invalid(Invalid::UnknownUser, format!("user {name:?} was dropped; log in again")))
+            }
+            None => Err(unknown_user(name)),
+        }
+    }
+
+    pub(super) async fn change_user(
+        &self,
+        name: &str,
+        change: &UserChange<Password>,
+        deadline: Deadline,
+    ) -> Result<Output> {
+        let change = change.hashed()?;
+        let request = |request| MetaRequest::ChangeUser { name: name.to_string(), change: change.clone(), request };
+        let answer = self.meta(request, deadline).await;
+        self.frontend().shared.users.put(Instant::now(), None);
+        match answer? {
+            MetaAnswer::Controlled => Ok(Output::Done),
+            other => Err(mismatch(&other)),
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The parts of the state that later releases added.
+//!
+//! They follow the encoded [`MetaState`] as a list. An empty part is left out, and so is an empty list, so a state that uses none of
+//! them has the bytes that it always had.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::MetaState;
+use crate::access::Users;
+use crate::error::Result;
+use crate::meta::command;
+
+/// A field of [`MetaState`] that serde skips. Append only.
+#[derive(Serialize, Deserialize)]
+pub(in crate::meta) enum Section {
+    Users(Users),
+}
+
+pub(super) fn encode(state: &MetaState) -> Bytes {
+    let mut sections = Vec::new();
+    if state.users != Users::default() {
+        sections.push(Section::Users(state.users.clone()));
+    }
+    if sections.is_empty() { command::encode(state) } else { command::encode(&(state, sections)) }
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Result<MetaState> {
+    const WHAT: &str = "a snapshot of the meta group";
+    command::decode(bytes, WHAT).or_else(|err| {
+        let (mut state, sections): (MetaState, Vec<Section>) = command::decode(bytes, WHAT).map_err(|_| err.clone())?;
+        if sections.is_empty() {
+            return Err(err);
+        }
+        for section in sections {
+            match section {
+                Section::Users(users) => state.users = users,
+            }
+        }
+        Ok(state)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::{Role, UserChange};
+
+    #[test]
+    fn users_survive_a_snapshot_and_a_state_without_users_has_its_old_bytes() {
+        let mut state = MetaState::new();
+        let old = command::encode(&state);
+        assert_eq!(state.encode(), old);
+        let change = UserChange::Create { role: Role::Admin, password: None, if_not_exists: false };
+        state.users.apply("root", change).unwrap();
+        assert_eq!(MetaState::decode(&state.encode()).unwrap(), state);
+        let unknown_section = [&old[..], &[1, 99]].concat();
+        assert_eq!(MetaState::decode(&unknown_section).unwrap_err().code(), "mismatch");
+    }
+}

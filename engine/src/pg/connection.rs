@@ -1,0 +1,193 @@
+//! The life of one connection: its login, and the loop that dispatches its messages.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pgwire::messages::PgWireFrontendMessage as Frontend;
+use pgwire::messages::response::{EmptyQueryResponse, ReadyForQuery, TransactionStatus};
+use pgwire::messages::startup::{Authentication, BackendKeyData, ParameterStatus, SecretKey};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+
+use super::Shared;
+use super::block::Block;
+use super::cancel::Cancel;
+use super::command::{Command, Parameters, split};
+use super::cursor::row_description;
+use super::extended::Prepared;
+use super::failure::{Failure, Outcome};
+use super::login::log_in;
+use super::settings::Settings;
+use super::wire::{Incoming, LOST, Wire};
+use crate::error::{Error, Invalid};
+use crate::frontend::Session;
+use crate::net::Stream;
+
+/// A connection that has logged in. A stream is not `Sync`, so every `async` method takes `&mut self`.
+pub(super) struct Connection<'a> {
+    pub wire: &'a mut Wire,
+    pub session: Session,
+    pub settings: Settings,
+    pub block: Block,
+    pub cancel: Cancel,
+    pub prepared: Prepared,
+    /// `pg_message_bytes`
+    pub message_bytes: usize,
+    /// `write_batch_rows`
+    pub batch_rows: usize,
+}
+
+/// Serves a client until it leaves or a fatal error occurs.
+pub(super) async fn serve(shared: Arc<Shared>, stream: Box<dyn Stream>, peer: String) {
+    let options = shared.frontend.options();
+    let mut wire = Wire::new(stream, Duration::from_millis(options.pg_idle_timeout_ms));
+    let Ok(login_permit) = shared.logins.clone().try_acquire_owned() else {
+        // Without lingering, so that a flood of connections holds no descriptors.
+        if wire.send(&crowded(&shared, "are logging in").response()).is_ok() {
+            let _ = timeout(Duration::from_millis(options.pg_login_timeout_ms), wire.flush()).await;
+        }
+        return;
+    };
+    let (session, settings, permit) = match admit(&shared, &mut wire).await {
+        Ok(Some(admitted)) => admitted,
+        Ok(None) => return,
+        // psql hangs up to ask for the password.
+        Err(failure) if failure.state == LOST => return,
+        Err(failure) => {
+            tracing::warn!(%peer, state = failure.state, "refused a PostgreSQL client: {}", failure.message);
+            return wire.close_with(&failure.fatal()).await;
+        }
+    };
+    drop(login_permit);
+    let limit = |option: u64| usize::try_from(option).unwrap_or(usize::MAX);
+    let mut connection = Connection {
+        wire: &mut wire,
+        session,
+        settings,
+        block: Block::default(),
+        cancel: shared.cancels.register(),
+        prepared: Prepared::default(),
+        message_bytes: limit(options.pg_message_bytes),
+        batch_rows: limit(options.write_batch_rows),
+    };
+    let ended = connection.run().await;
+    drop((connection, permit));
+    if let Err(failure) = ended {
+        tracing::debug!(%peer, state = failure.state, "closing a PostgreSQL connection: {}", failure.message);
+        wire.close_with(&failure).await;
+    }
+}
+
+async fn admit(shared: &Shared, wire: &mut Wire) -> Outcome<Option<(Session, Settings, OwnedSemaphorePermit)>> {
+    let within = Duration::from_millis(shared.frontend.options().pg_login_timeout_ms);
+    let late =
+        |_| Error::Deadline { waiting_for: format!("the login, which may take {within:?} (pg_login_timeout_ms)") };
+    let Some((session, settings)) = timeout(within, log_in(shared, wire, within)).await.map_err(late)?? else {
+        return Ok(None);
+    };
+    let permit = shared.sessions.clone().try_acquire_owned().map_err(|_| crowded(shared, "are connected"))?;
+    Ok(Some((session, settings, permit)))
+}
+
+fn crowded(shared: &Shared, state: &str) -> Failure {
+    let most = shared.frontend.options().pg_connections;
+    let what = format!("too many connections: {most} clients {state} (pg_connections)");
+    Failure::from(Error::Busy { what }).with_state("53300").fatal()
+}
+
+impl Connection<'_> {
+    /// Returns when the client says goodbye, or with a fatal error.
+    async fn run(&mut self) -> Outcome<()> {
+        self.wire.send(&Authentication::Ok)?;
+        self.report_settings()?;
+        let (id, secret) = self.cancel.key;
+        self.wire.send(&BackendKeyData::new(id, SecretKey::I32(secret)))?;
+        loop {
+            self.ready().await?;
+            let first = self.wire.receive(self.message_bytes).await?;
+            self.cancel.reset();
+            if !self.exchange(first).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Handles messages from `incoming` up to a Query or a Sync. False: the client said goodbye.
+    async fn exchange(&mut self, mut incoming: Incoming) -> Outcome<bool> {
+        // After an error, the extended protocol skips all messages before the Sync.
+        let mut is_skipping = false;
+        loop {
+            let is_last = !is_skipping
+                && matches!(incoming, Incoming::Message(Frontend::Query(_)) | Incoming::NotUtf8 { is_extended: false });
+            let handled = match incoming {
+                Incoming::Message(Frontend::Terminate(_)) => return Ok(false),
+                Incoming::Message(Frontend::Sync(_)) => return Ok(true),
+                _ if is_skipping => Ok(()),
+                Incoming::Message(message) => self.handle(message).await,
+                Incoming::NotUtf8 { .. } => Err(Failure::new("22021", Invalid::Syntax, "the statement is not UTF-8")),
+            };
+            match handled {
+                Ok(()) => self.wire.flush_if_full().await?,
+                Err(failure) if failure.is_fatal => return Err(failure),
+                Err(failure) => {
+                    self.wire.send(&failure.response())?;
+                    if !is_last {
+                        self.wire.flush().await?;
+                    }
+                    is_skipping = true;
+                }
+            }
+            if is_last {
+                return Ok(true);
+            }
+            incoming = self.wire.receive(self.message_bytes).await?;
+        }
+    }
+
+    async fn handle(&mut self, message: Frontend) -> Outcome<()> {
+        match message {
+            Frontend::Query(query) => self.simple_query(&query.query).await,
+            Frontend::Parse(parse) => self.parse(parse).await,
+            Frontend::Bind(bind) => self.bind(bind),
+            Frontend::Describe(describe) => self.describe(describe).await,
+            Frontend::Execute(execute) => self.execute(execute).await,
+            Frontend::Close(close) => self.close(close),
+            Frontend::Flush(_) => self.wire.flush().await,
+            // The rest of a COPY that has failed.
+            Frontend::CopyData(_) | Frontend::CopyDone(_) | Frontend::CopyFail(_) => Ok(()),
+            _ => Err(Failure::protocol("a login message arrived after the login").fatal()),
+        }
+    }
+
+    /// Runs the statements of `text` in order, up to the first that fails. With a syntax error none of them runs.
+    async fn simple_query(&mut self, text: &str) -> Outcome<()> {
+        let parsed = split(text)?.into_iter().map(|tokens| Command::parse(tokens, Parameters::Bound));
+        let commands = parsed.collect::<Outcome<Vec<Command>>>()?;
+        if commands.is_empty() {
+            return self.wire.send(&EmptyQueryResponse::new());
+        }
+        for command in commands {
+            if let Some(mut cursor) = self.start(command).await? {
+                self.wire.send(&row_description(&cursor.columns))?;
+                self.send_rows(&mut cursor, None).await?;
+            }
+            self.wire.flush_if_full().await?;
+        }
+        Ok(())
+    }
+
+    async fn ready(&mut self) -> Outcome<()> {
+        let status = if self.block.is_open { TransactionStatus::Transaction } else { TransactionStatus::Idle };
+        if !self.block.is_open {
+            self.prepared.close_portals();
+        }
+        self.report_settings()?;
+        self.wire.send(&ReadyForQuery::new(status))?;
+        self.wire.flush().await
+    }
+
+    fn report_settings(&mut self) -> Outcome<()> {
+        let mut changes = self.settings.take_changes().into_iter();
+        changes.try_for_each(|(name, value)| self.wire.send(&ParameterStatus::new(name.to_string(), value)))
+    }
+}

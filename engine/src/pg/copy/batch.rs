@@ -1,0 +1,158 @@
+//! The records of a COPY FROM that are not written yet. The engine casts their texts, as it does those of an INSERT.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, BinaryArray, RecordBatch, StringArray};
+
+use super::format::{Format, Header};
+use super::reader::{Field, Record, malformed};
+use crate::catalog::TableDef;
+use crate::error::{Error, Invalid};
+use crate::pg::failure::{Failure, Outcome};
+use crate::pg::value::parse_bytea;
+use crate::sql::{shown_columns, suggest};
+use crate::types::ColumnType;
+
+pub(super) struct Batch {
+    table: String,
+    names: Vec<String>,
+    types: Vec<ColumnType>,
+    force_null: Vec<bool>,
+    force_not_null: Vec<bool>,
+    null: String,
+    delimiter: char,
+    /// What the next record is.
+    header: Header,
+    records: Vec<Record>,
+    bytes: usize,
+}
+
+impl Batch {
+    /// For the columns `names` of `table`, or for all of them.
+    pub fn new(table: &TableDef, names: Option<Vec<String>>, format: &Format) -> Outcome<Batch> {
+        let all: Vec<String> = shown_columns(&table.schema).map(|column| column.name.clone()).collect();
+        let names = names.unwrap_or_else(|| all.clone());
+        let type_of = |name: &String| {
+            let column = table.schema.column(name).filter(|_| all.contains(name));
+            column.map(|(_, column)| column.column_type).ok_or_else(|| {
+                let known = suggest(name, all.iter().map(String::as_str));
+                Failure::invalid(Invalid::UnknownColumn, format!("table {} has no column {name:?}{known}", table.name))
+            })
+        };
+        Ok(Batch {
+            table: table.name.clone(),
+            types: names.iter().map(type_of).collect::<Outcome<_>>()?,
+            force_null: format.force_null.among(&names)?,
+            force_not_null: format.force_not_null.among(&names)?,
+            names,
+            null: format.null.clone(),
+            delimiter: format.delimiter,
+            header: format.header,
+            records: Vec::new(),
+            bytes: 0,
+        })
+    }
+
+    pub fn table(&self) -> &str {
+        &self.table
+    }
+
+    pub fn width(&self) -> usize {
+        self.names.len()
+    }
+
+    pub fn rows(&self) -> usize {
+        self.records.len()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn push(&mut self, record: Record) -> Outcome<()> {
+        let (found, width) = (record.fields.len(), self.width());
+        if width > 1 && matches!(&record.fields[..], [only] if only.text.trim().is_empty()) {
+            return Ok(());
+        }
+        if found != width {
+            let (columns, delimiter) = (self.names.join(", "), self.delimiter);
+            let problem = format!(
+                "has {found} fields with the delimiter {delimiter:?}, and COPY expects {width}: {columns}. Check FORMAT and DELIMITER"
+            );
+            return Err(malformed(record.line, &problem));
+        }
+        match std::mem::take(&mut self.header) {
+            Header::None => {
+                self.bytes += record.fields.iter().map(|field| field.text.len() + size_of::<Field>()).sum::<usize>();
+                self.records.push(record);
+                Ok(())
+            }
+            header => self.check_header(&record, header),
+        }
+    }
+
+    /// Fields go by position. A header that puts one of the columns elsewhere would load it into another column.
+    fn check_header(&self, record: &Record, header: Header) -> Outcome<()> {
+        for (at, (field, name)) in record.fields.iter().zip(&self.names).enumerate() {
+            let is_called = |name: &String| field.text.trim().eq_ignore_ascii_case(name);
+            if !is_called(name) && (header == Header::Match || self.names.iter().any(is_called)) {
+                let problem = format!(
+                    "has the header {:?} in field {}, where COPY expects {name:?}; list the columns in the file's order: COPY {} (..)",
+                    field.text,
+                    at + 1,
+                    self.table
+                );
+                return Err(malformed(record.line, &problem));
+            }
+        }
+        Ok(())
+    }
+
+    /// Empties the batch, and returns its rows with the line of each.
+    pub fn take(&mut self) -> Outcome<Option<(RecordBatch, Vec<u64>)>> {
+        if self.records.is_empty() {
+            return Ok(None);
+        }
+        let columns =
+            (0..self.width()).map(|at| Ok((&self.names[at], self.column(at)?))).collect::<Outcome<Vec<_>>>()?;
+        let rows = RecordBatch::try_from_iter(columns).expect("each column has a cell for each record");
+        self.bytes = 0;
+        Ok(Some((rows, self.records.drain(..).map(|record| record.line).collect())))
+    }
+
+    fn column(&self, at: usize) -> Outcome<ArrayRef> {
+        let texts = self.records.iter().map(|record| {
+            let field = &record.fields[at];
+            let is_null =
+                if field.is_null { !self.force_not_null[at] } else { self.force_null[at] && field.text == self.null };
+            (!is_null).then_some(field.text.as_str())
+        });
+        Ok(match self.types[at] {
+            ColumnType::String => Arc::new(texts.collect::<StringArray>()),
+            ColumnType::Binary => {
+                let cell = |(text, record): (Option<&str>, &Record)| {
+                    let problem = || format!("has no valid bytea, like \\x00ff, in column {:?}", self.names[at]);
+                    text.map(|text| parse_bytea(text).ok_or_else(|| malformed(record.line, &problem()))).transpose()
+                };
+                Arc::new(texts.zip(&self.records).map(cell).collect::<Outcome<BinaryArray>>()?)
+            }
+            _ => Arc::new(texts.map(|text| text.map(str::trim)).collect::<StringArray>()),
+        })
+    }
+}
+
+/// An error of the engine about a row of a batch, with the row's line in place of its position.
+pub(super) fn with_line(err: Error, lines: &[u64]) -> Error {
+    let Error::Invalid { code: code @ (Invalid::WrongType | Invalid::OutOfRange | Invalid::NotNull), message } = &err
+    else {
+        return err;
+    };
+    let placed = || match lines {
+        [line] => Some((*line, message.as_str())),
+        _ => {
+            let (row, rest) = message.strip_prefix("row ")?.split_once(": ")?;
+            Some((*lines.get(row.parse::<usize>().ok()?.checked_sub(1)?)?, rest))
+        }
+    };
+    placed().map_or(err.clone(), |(line, rest)| Error::invalid(*code, format!("line {line}: {rest}")))
+}

@@ -1,0 +1,251 @@
+//! The extended protocol: prepared statements and portals.
+//!
+//! A prepared statement is its text and the types of its parameters. Each Bind parses the text again with the values in place, so a
+//! statement never runs with the plan of a table that has changed.
+
+use std::collections::BTreeMap;
+
+use datafusion::sql::sqlparser::tokenizer::TokenWithSpan;
+use pgwire::messages::data::{NoData, ParameterDescription};
+use pgwire::messages::extendedquery::{
+    Bind, BindComplete, Close, CloseComplete, Describe, Execute, Parse, ParseComplete, TARGET_TYPE_BYTE_PORTAL,
+    TARGET_TYPE_BYTE_STATEMENT,
+};
+
+use super::command::{Command, Parameters, split};
+use super::connection::Connection;
+use super::cursor::{Column, Cursor, are_binary, row_description};
+use super::dialect::Names;
+use super::execute::text_schema;
+use super::failure::{Failure, Outcome};
+use super::parameter::{Constant, Parameter, bind, number_of};
+use super::types::WireType;
+use crate::error::Invalid;
+use crate::sql::{self, ParameterTypes};
+
+/// Maximum number of prepared statements of a connection. Their texts may have `pg_message_bytes` together.
+const STATEMENTS: usize = 10_000;
+
+/// Maximum number of open portals of a connection. Each may hold a running query.
+const PORTALS: usize = 32;
+
+/// The OIDs that leave the type of a parameter to the server: 0 and `unknown`.
+const UNSPECIFIED: [u32; 2] = [0, 705];
+
+/// The statements and portals of a connection, by name. The unnamed ones have the empty name.
+#[derive(Default)]
+pub(super) struct Prepared {
+    statements: BTreeMap<String, Statement>,
+    /// The bytes of their names and texts.
+    bytes: usize,
+    portals: BTreeMap<String, Portal>,
+}
+
+struct Statement {
+    text: String,
+    parameters: Vec<Parameter>,
+    /// The columns that a Describe has promised.
+    described: Option<Vec<Column>>,
+}
+
+enum Portal {
+    Bound { command: Box<Command>, described: Option<Vec<Column>>, formats: Vec<i16> },
+    Open(Box<Cursor>),
+}
+
+impl Prepared {
+    pub fn close_portals(&mut self) {
+        self.portals.clear();
+    }
+
+    pub fn deallocate(&mut self, name: &str) -> Outcome<()> {
+        let statement = self.statements.remove(name).ok_or_else(|| no_statement(name))?;
+        self.bytes -= statement.bytes(name);
+        Ok(())
+    }
+
+    pub fn deallocate_all(&mut self) {
+        (self.statements, self.bytes) = (BTreeMap::new(), 0);
+    }
+
+    fn add(&mut self, name: String, statement: Statement, most_bytes: usize) -> Outcome<()> {
+        if self.statements.contains_key(&name) {
+            return Err(Failure::new("42P05", Invalid::Request, format!("prepared statement {name:?} already exists")));
+        }
+        let bytes = self.bytes + statement.bytes(&name);
+        if !name.is_empty() && (self.statements.len() >= STATEMENTS || bytes > most_bytes) {
+            let message = format!(
+                "a connection has at most {STATEMENTS} prepared statements, of {most_bytes} bytes together; close some"
+            );
+            return Err(Failure::limit(message));
+        }
+        self.bytes = bytes;
+        self.statements.insert(name, statement);
+        Ok(())
+    }
+
+    fn statement(&mut self, name: &str) -> Outcome<&mut Statement> {
+        self.statements.get_mut(name).ok_or_else(|| no_statement(name))
+    }
+
+    /// Takes the portal out. It is put back unless it fails or ends.
+    fn take_portal(&mut self, name: &str) -> Outcome<Portal> {
+        let missing = || Failure::new("34000", Invalid::Request, format!("there is no portal {name:?}"));
+        self.portals.remove(name).ok_or_else(missing)
+    }
+}
+
+impl Statement {
+    fn bytes(&self, name: &str) -> usize {
+        name.len() + self.text.len() + size_of_val(self.parameters.as_slice())
+    }
+
+    fn with_constants(&self, constants: &[Constant], most_bytes: usize) -> Outcome<Command> {
+        Command::parse(bind(&single(&self.text)?, constants, most_bytes.saturating_mul(4))?, Parameters::Bound)
+    }
+}
+
+impl Connection<'_> {
+    pub async fn parse(&mut self, parse: Parse) -> Outcome<()> {
+        let name = parse.name.unwrap_or_default();
+        if name.is_empty() {
+            let _ = self.prepared.deallocate(&name);
+        }
+        let (tokens, oids) = (single(&parse.query)?, parse.type_oids);
+        let count = tokens.iter().filter_map(|token| number_of(&token.token)).fold(oids.len(), usize::max);
+        let declared = |at: usize| oids.get(at).copied().filter(|oid| !UNSPECIFIED.contains(oid));
+        let inferred = match Command::parse(tokens, Parameters::Unbound)? {
+            Command::Engine(statement) if (0..count).any(|at| declared(at).is_none()) => {
+                self.session.parameter_types(&statement, self.settings.timeout()).await?
+            }
+            _ => ParameterTypes::default(),
+        };
+        let parameter = |at: usize| {
+            let of_context = inferred.get(at + 1).map_or(WireType::Text, |of| WireType::of(&of.to_arrow()));
+            Parameter { oid: declared(at).unwrap_or(of_context.oid()), is_declared: declared(at).is_some() }
+        };
+        let statement =
+            Statement { text: parse.query, parameters: (0..count).map(parameter).collect(), described: None };
+        self.prepared.add(name, statement, self.message_bytes)?;
+        self.wire.send(&ParseComplete::new())
+    }
+
+    pub fn bind(&mut self, bind: Bind) -> Outcome<()> {
+        let name = bind.portal_name.unwrap_or_default();
+        if name.is_empty() {
+            self.prepared.portals.remove(&name);
+        } else if self.prepared.portals.contains_key(&name) {
+            return Err(Failure::new("42P03", Invalid::Request, format!("portal {name:?} already exists")));
+        } else if self.prepared.portals.len() >= PORTALS {
+            return Err(Failure::limit(format!("a connection has at most {PORTALS} open portals; close some")));
+        }
+        let statement = self.prepared.statement(&bind.statement_name.unwrap_or_default())?;
+        let (given, needed) = (bind.parameters.len(), statement.parameters.len());
+        if given != needed {
+            return Err(Failure::protocol(format!("the statement has {needed} parameters, and {given} were given")));
+        }
+        let are_binary = are_binary(&bind.parameter_format_codes, given)?;
+        let constant =
+            |at: usize| statement.parameters[at].constant(at + 1, bind.parameters[at].as_deref(), are_binary[at]);
+        let constants = (0..given).map(constant).collect::<Outcome<Vec<Constant>>>()?;
+        let command = Box::new(statement.with_constants(&constants, self.message_bytes)?);
+        let (described, formats) = (statement.described.clone(), bind.result_column_format_codes);
+        self.prepared.portals.insert(name, Portal::Bound { command, described, formats });
+        self.wire.send(&BindComplete::new())
+    }
+
+    pub async fn describe(&mut self, describe: Describe) -> Outcome<()> {
+        let name = describe.name.unwrap_or_default();
+        let columns = match describe.target_type {
+            TARGET_TYPE_BYTE_STATEMENT => self.describe_statement(&name).await?,
+            TARGET_TYPE_BYTE_PORTAL => self.describe_portal(name).await?,
+            _ => return Err(unknown_target()),
+        };
+        match columns {
+            Some(columns) => self.wire.send(&row_description(&columns)),
+            None => self.wire.send(&NoData::new()),
+        }
+    }
+
+    pub async fn execute(&mut self, execute: Execute) -> Outcome<()> {
+        let name = execute.name.unwrap_or_default();
+        let portal = self.prepared.take_portal(&name)?;
+        let Some(mut cursor) = self.open(portal).await? else { return Ok(()) };
+        self.send_rows(&mut cursor, u64::try_from(execute.max_rows).ok().filter(|most| *most > 0)).await?;
+        self.prepared.portals.insert(name, Portal::Open(cursor));
+        Ok(())
+    }
+
+    pub fn close(&mut self, close: Close) -> Outcome<()> {
+        let name = close.name.unwrap_or_default();
+        match close.target_type {
+            TARGET_TYPE_BYTE_STATEMENT => drop(self.prepared.deallocate(&name)),
+            TARGET_TYPE_BYTE_PORTAL => drop(self.prepared.portals.remove(&name)),
+            _ => return Err(unknown_target()),
+        }
+        self.wire.send(&CloseComplete::new())
+    }
+
+    /// Sends the types of the parameters, and returns the columns.
+    async fn describe_statement(&mut self, name: &str) -> Outcome<Option<Vec<Column>>> {
+        let statement = self.prepared.statement(name)?;
+        let oids = statement.parameters.iter().map(|parameter| parameter.oid).collect();
+        let samples: Vec<Constant> = statement.parameters.iter().map(|parameter| parameter.sample()).collect();
+        let columns = match statement.with_constants(&samples, self.message_bytes)? {
+            Command::Engine(mut statement @ sql::Statement::Query(_)) => {
+                let names = self.adapt(&mut statement);
+                let sql::Statement::Query(query) = statement else { unreachable!("it stays a query") };
+                let schema = self.session.columns(&query, self.settings.timeout()).await?;
+                Some(Column::all(&schema, &names)?)
+            }
+            Command::Catalog(query) => Some(Column::all(&text_schema(&query.column_names()), &Names::default())?),
+            command if command.has_rows() => self.start(command).await?.map(|cursor| cursor.columns),
+            _ => None,
+        };
+        self.prepared.statement(name)?.described.clone_from(&columns);
+        self.wire.send(&ParameterDescription::new(oids))?;
+        Ok(columns)
+    }
+
+    /// Starts the portal's statement if it has rows, so that it is planned only once.
+    async fn describe_portal(&mut self, name: String) -> Outcome<Option<Vec<Column>>> {
+        let portal = self.prepared.take_portal(&name)?;
+        if matches!(&portal, Portal::Bound { command, .. } if !command.has_rows()) {
+            self.prepared.portals.insert(name, portal);
+            return Ok(None);
+        }
+        let cursor = self.open(portal).await?.expect("the command has rows");
+        let columns = cursor.columns.clone();
+        self.prepared.portals.insert(name, Portal::Open(cursor));
+        Ok(Some(columns))
+    }
+
+    /// None: the portal's command has no rows, and has run.
+    async fn open(&mut self, portal: Portal) -> Outcome<Option<Box<Cursor>>> {
+        match portal {
+            Portal::Open(cursor) => Ok(Some(cursor)),
+            Portal::Bound { command, described, formats } => {
+                let Some(mut cursor) = self.start(*command).await? else { return Ok(None) };
+                cursor.conform(described.as_deref(), &formats)?;
+                Ok(Some(Box::new(cursor)))
+            }
+        }
+    }
+}
+
+/// The tokens of the one statement in `text`.
+fn single(text: &str) -> Outcome<Vec<TokenWithSpan>> {
+    let mut statements = split(text)?;
+    if statements.len() > 1 {
+        return Err(Failure::invalid(Invalid::Syntax, "a prepared statement must be a single statement"));
+    }
+    Ok(statements.pop().unwrap_or_default())
+}
+
+fn no_statement(name: &str) -> Failure {
+    Failure::new("26000", Invalid::Request, format!("there is no prepared statement {name:?}"))
+}
+
+fn unknown_target() -> Failure {
+    Failure::protocol("Describe and Close name a statement or a portal")
+}

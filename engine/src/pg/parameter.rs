@@ -1,0 +1,217 @@
+//! Bound parameters: from PostgreSQL's formats to the tokens of a constant, which take the place of `$n`.
+//!
+//! Numbers and texts become plain literals, so a prepared statement takes the same fast paths as one with constants.
+
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use super::failure::{Failure, Outcome};
+use super::settings::boolean;
+use super::types::WireType;
+use super::value::{EPOCH_DAYS, date_text, hex, parse_bytea, time_text, timestamp_text};
+use super::words::{Words, is_space};
+use crate::error::Invalid;
+use crate::sql::tokenize;
+
+/// The type of a parameter.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Parameter {
+    pub oid: u32,
+    /// The client named the type. Otherwise the parameter's context determines it, as that of a string literal.
+    pub is_declared: bool,
+}
+
+/// The tokens of a constant.
+pub(super) type Constant = Vec<Token>;
+
+impl Parameter {
+    /// A NULL of the parameter's type, with which a statement is planned before it has values.
+    pub fn sample(self) -> Constant {
+        cast(Token::make_keyword("NULL"), WireType::from_oid(self.oid).unwrap_or(WireType::Text).sql())
+    }
+
+    /// The constant of a value of `$number`. None is NULL.
+    pub fn constant(self, number: usize, value: Option<&[u8]>, is_binary: bool) -> Outcome<Constant> {
+        let Some(bytes) = value else { return Ok(vec![Token::make_keyword("NULL")]) };
+        let Some(of) = WireType::from_oid(self.oid) else {
+            let message = format!(
+                "parameter ${number} has the type with OID {}, which is not supported; for an array, write IN ($1, $2, ..)",
+                self.oid
+            );
+            return Err(Failure::invalid(Invalid::Unsupported, message));
+        };
+        // The value may be a secret, so the error does not quote it.
+        let wrong =
+            |state| Failure::new(state, Invalid::WrongType, format!("parameter ${number} is not a valid {}", of.sql()));
+        let text = match (is_binary, of) {
+            (true, WireType::Bytea) => return Ok(vec![Token::HexStringLiteral(hex(bytes))]),
+            (false, _) | (true, WireType::Text) => String::from_utf8(bytes.to_vec())
+                .map_err(|_| Failure::new("22021", Invalid::WrongType, format!("parameter ${number} is not UTF-8")))?,
+            (true, _) => binary_as_text(of, bytes).ok_or_else(|| wrong("22P03"))?,
+        };
+        self.of_text(of, text).ok_or_else(|| wrong("22P02"))
+    }
+
+    fn of_text(self, of: WireType, text: String) -> Option<Constant> {
+        use WireType::*;
+        Some(match of {
+            Bool => vec![Token::make_keyword(if boolean(&text)? { "TRUE" } else { "FALSE" })],
+            Int2 | Int4 | Int8 | Float4 | Float8 | Numeric => number(of, text.trim())?,
+            Bytea => vec![Token::HexStringLiteral(hex(&parse_bytea(&text)?))],
+            Text | Uuid => vec![Token::SingleQuotedString(text)],
+            _ if !self.is_declared => vec![Token::SingleQuotedString(text)],
+            Interval => cast(Token::SingleQuotedString(interval_with_units(&text)), of.sql()),
+            Date | Time | Timestamp | TimestampTz => cast(Token::SingleQuotedString(text), of.sql()),
+        })
+    }
+}
+
+/// The number of the parameter that `token` is.
+pub(super) fn number_of(token: &Token) -> Option<usize> {
+    let Token::Placeholder(name) = token else { return None };
+    name.strip_prefix('$')?.parse::<u16>().ok().filter(|number| *number > 0).map(usize::from)
+}
+
+/// `tokens` with `constants[n - 1]` in place of each `$n`. The copies of the constants may have `most` bytes together.
+pub(super) fn bind(tokens: &[TokenWithSpan], constants: &[Constant], most: usize) -> Outcome<Vec<TokenWithSpan>> {
+    let (mut bound, mut bytes) = (Vec::with_capacity(tokens.len()), 0);
+    let mut previous = &Token::EOF;
+    for (at, written) in tokens.iter().enumerate() {
+        let placed = |token: &Token| TokenWithSpan::new(token.clone(), written.span);
+        match number_of(&written.token).and_then(|number| constants.get(number - 1)) {
+            None => bound.push(written.clone()),
+            Some(constant) => {
+                bytes += constant.iter().map(length).sum::<usize>();
+                if bytes > most {
+                    return Err(Failure::limit(format!("the uses of the parameters have more than {most} bytes")));
+                }
+                // `-1::text` would negate a text.
+                let is_bare = constant.first() != Some(&Token::Minus)
+                    || matches!(previous, Token::LParen | Token::Comma | Token::Eq)
+                        && Words(&tokens[at + 1..]).peek() != Some(&Token::DoubleColon);
+                let (open, close) = ((!is_bare).then_some(Token::LParen), (!is_bare).then_some(Token::RParen));
+                bound.extend(open.iter().chain(constant).chain(&close).map(placed));
+            }
+        }
+        if !is_space(written) {
+            previous = &written.token;
+        }
+    }
+    Ok(bound)
+}
+
+fn length(token: &Token) -> usize {
+    match token {
+        Token::SingleQuotedString(text) | Token::Number(text, _) => text.len(),
+        Token::HexStringLiteral(digits) => digits.len() / 2,
+        _ => 1,
+    }
+}
+
+fn cast(value: Token, to: &str) -> Constant {
+    let tokens = tokenize(&format!("CAST($1 AS {to})")).expect("the name of a type");
+    tokens
+        .into_iter()
+        .map(|token| if number_of(&token.token).is_some() { value.clone() } else { token.token })
+        .collect()
+}
+
+fn number(of: WireType, text: &str) -> Option<Constant> {
+    let value: f64 = text.parse().ok()?;
+    let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
+    if !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.') {
+        return Some(cast(Token::SingleQuotedString(value.to_string()), "DOUBLE"));
+    }
+    let is_whole = digits.bytes().all(|byte| byte.is_ascii_digit());
+    let fits_integer = text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok();
+    // The engine would read these digits as a DOUBLE.
+    if of == WireType::Numeric && !fits_integer && !digits.contains(['e', 'E']) {
+        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+        let precision = (whole.trim_start_matches('0').len() + fraction.len()).max(1);
+        if precision <= 38 {
+            let to = format!("DECIMAL({precision}, {})", fraction.len());
+            return Some(cast(Token::SingleQuotedString(text.to_string()), &to));
+        }
+    }
+    // The engine compares a FLOAT column with a literal as DOUBLEs, so the literal must be the FLOAT's exact value.
+    let single = digits.parse::<f32>().ok().filter(|single| of == WireType::Float4 && single.is_finite());
+    // A float stays a float: `1 / $1` must not be an integer division.
+    let point = if is_whole && matches!(of, WireType::Float4 | WireType::Float8) { ".0" } else { "" };
+    let sign = text.starts_with('-').then_some(Token::Minus);
+    let digits = single.map_or_else(|| format!("{digits}{point}"), |single| format!("{:?}", f64::from(single)));
+    Some(sign.into_iter().chain([Token::Number(digits, false)]).collect())
+}
+
+/// The text form of a value in binary form.
+fn binary_as_text(of: WireType, bytes: &[u8]) -> Option<String> {
+    let int4 = |bytes: &[u8]| bytes.try_into().ok().map(i32::from_be_bytes);
+    let int8 = |bytes: &[u8]| bytes.try_into().ok().map(i64::from_be_bytes);
+    let mut text = String::new();
+    match of {
+        WireType::Bool => text = (<[u8; 1]>::try_from(bytes).ok()? != [0]).to_string(),
+        WireType::Int2 => text = i16::from_be_bytes(bytes.try_into().ok()?).to_string(),
+        WireType::Int4 => text = int4(bytes)?.to_string(),
+        WireType::Int8 => text = int8(bytes)?.to_string(),
+        WireType::Float4 => text = format!("{:?}", f32::from_be_bytes(bytes.try_into().ok()?)),
+        WireType::Float8 => text = format!("{:?}", f64::from_be_bytes(bytes.try_into().ok()?)),
+        WireType::Numeric => text = numeric_as_text(bytes)?,
+        WireType::Date => date_text(i64::from(int4(bytes)?) + EPOCH_DAYS, "", &mut text).ok()?,
+        WireType::Time => text = time_text(u64::try_from(int8(bytes)?).ok()?.checked_mul(1_000)?),
+        WireType::Timestamp | WireType::TimestampTz => {
+            let micros = i128::from(int8(bytes)?) + i128::from(EPOCH_DAYS) * 86_400_000_000;
+            timestamp_text(micros * 1_000, "", &mut text).ok()?;
+        }
+        WireType::Interval => {
+            let (micros, days, months) = (int8(bytes.get(..8)?)?, int4(bytes.get(8..12)?)?, int4(bytes.get(12..)?)?);
+            text = format!("{months} months {days} days {micros} microseconds");
+        }
+        WireType::Uuid => {
+            let digits = hex(<&[u8; 16]>::try_from(bytes).ok()?);
+            text = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-");
+        }
+        WireType::Bytea | WireType::Text => return None,
+    }
+    Some(text)
+}
+
+fn numeric_as_text(bytes: &[u8]) -> Option<String> {
+    /// The engine's numbers have far fewer digits. This bounds the text that ten bytes can ask for.
+    const DIGITS: i32 = 400;
+    let (pairs, []) = bytes.as_chunks::<2>() else { return None };
+    let words: Vec<u16> = pairs.iter().map(|pair| u16::from_be_bytes(*pair)).collect();
+    let [count, weight, sign, scale, digits @ ..] = words.as_slice() else { return None };
+    let (weight, scale) = (i32::from(weight.cast_signed()), i32::from(*scale));
+    let mut text = match sign {
+        0 => String::new(),
+        0x4000 => "-".to_string(),
+        0xc000 => return Some("NaN".to_string()),
+        0xd000 => return Some("inf".to_string()),
+        0xf000 => return Some("-inf".to_string()),
+        _ => return None,
+    };
+    if digits.len() != usize::from(*count)
+        || digits.iter().any(|digit| *digit > 9_999)
+        || scale.max(4 * weight) > DIGITS
+    {
+        return None;
+    }
+    let digit = |power: i32| usize::try_from(weight - power).ok().and_then(|at| digits.get(at)).copied().unwrap_or(0);
+    text += &digit(weight.max(0)).to_string();
+    text.extend((0..weight).rev().map(|power| format!("{:04}", digit(power))));
+    if scale > 0 {
+        let fraction: String = (1..=(scale + 3) / 4).map(|power| format!("{:04}", digit(-power))).collect();
+        text += &format!(".{}", &fraction[..scale as usize]);
+    }
+    Some(text)
+}
+
+/// `1 day 2:03:04` as `1 day 2 hours 03 minutes 04 seconds`, which is the form that the engine reads.
+fn interval_with_units(text: &str) -> String {
+    let part = |word: &str| match word.split(':').collect::<Vec<_>>()[..] {
+        [hours, minutes, seconds] => {
+            let sign = if hours.starts_with('-') { "-" } else { "" };
+            format!("{hours} hours {sign}{minutes} minutes {sign}{seconds} seconds")
+        }
+        _ => word.to_string(),
+    };
+    text.split_whitespace().map(part).collect::<Vec<_>>().join(" ")
+}

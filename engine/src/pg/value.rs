@@ -1,0 +1,242 @@
+//! Cells in PostgreSQL's text and binary formats.
+
+use std::fmt::{LowerExp, Write};
+
+use arrow::array::{Array, ArrayRef, AsArray, StringArray};
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::{
+    DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int64Type, IntervalMonthDayNanoType, IntervalUnit,
+    TimeUnit,
+};
+use arrow::util::display::{ArrayFormatter, FormatOptions};
+use bytes::{BufMut, BytesMut};
+use chrono::{Datelike, NaiveDate};
+
+use super::failure::{Failure, Outcome};
+use super::types::WireType;
+use crate::error::Invalid;
+
+/// Days from 1970-01-01 to 2000-01-01, where the binary formats count from.
+pub(super) const EPOCH_DAYS: i64 = 10_957;
+const DAY_NANOS: i128 = 86_400_000_000_000;
+
+/// A column of one batch, in the one Arrow type that its wire type is encoded from.
+pub(super) struct Cells {
+    wire: WireType,
+    array: ArrayRef,
+    /// The length of a timestamp's unit.
+    unit_nanos: i128,
+}
+
+impl Cells {
+    pub fn new(array: &ArrayRef) -> Outcome<Cells> {
+        if let DataType::Dictionary(_, values) = array.data_type() {
+            return Cells::new(&cast(array, values)?);
+        }
+        let (wire, source) = (WireType::of(array.data_type()), array.data_type());
+        let unit_nanos = match source {
+            DataType::Timestamp(TimeUnit::Second, _) => 1_000_000_000,
+            DataType::Timestamp(TimeUnit::Millisecond, _) => 1_000_000,
+            DataType::Timestamp(TimeUnit::Microsecond, _) => 1_000,
+            _ => 1,
+        };
+        let array = match (wire, source) {
+            (WireType::Bool | WireType::Float8, _) | (_, DataType::Utf8) => array.clone(),
+            (WireType::Int2 | WireType::Int4 | WireType::Int8 | WireType::Timestamp | WireType::TimestampTz, _) => {
+                cast(array, &DataType::Int64)?
+            }
+            (WireType::Float4, _) => cast(array, &DataType::Float32)?,
+            (WireType::Bytea, _) => cast(array, &DataType::Binary)?,
+            (WireType::Date, _) => cast(array, &DataType::Date32)?,
+            (WireType::Time, _) => cast(&cast(array, &DataType::Time64(TimeUnit::Nanosecond))?, &DataType::Int64)?,
+            (WireType::Interval, _) => cast(array, &DataType::Interval(IntervalUnit::MonthDayNano))?,
+            // Arrow would drop the digits beyond the precision, which a computed value may have.
+            (_, DataType::Decimal128(_, scale @ 0..)) => {
+                let cells = array.as_primitive::<Decimal128Type>().iter();
+                texts(cells.map(|cell| cell.map(|unscaled| decimal_text(unscaled, *scale as usize))))
+            }
+            _ => {
+                let formatter = ArrayFormatter::try_new(array, &FormatOptions::default()).map_err(unsendable)?;
+                let nulls = array.logical_nulls();
+                let is_valid = |row| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
+                texts((0..array.len()).map(|row| is_valid(row).then(|| formatter.value(row).to_string())))
+            }
+        };
+        Ok(Cells { wire, array, unit_nanos })
+    }
+
+    pub fn is_null(&self, row: usize) -> bool {
+        self.array.is_null(row)
+    }
+
+    /// Appends the text form of a cell that is not NULL.
+    pub fn text(&self, row: usize, out: &mut String) -> Outcome<()> {
+        let array = &self.array;
+        match self.wire {
+            WireType::Bool => out.push(if array.as_boolean().value(row) { 't' } else { 'f' }),
+            WireType::Int2 | WireType::Int4 | WireType::Int8 => _ = write!(out, "{}", self.integer(row)),
+            WireType::Float4 => float_text(array.as_primitive::<Float32Type>().value(row), 6, out),
+            WireType::Float8 => float_text(array.as_primitive::<Float64Type>().value(row), 15, out),
+            WireType::Numeric | WireType::Text | WireType::Uuid => out.push_str(array.as_string::<i32>().value(row)),
+            WireType::Bytea => _ = write!(out, "\\x{}", hex(array.as_binary::<i32>().value(row))),
+            WireType::Date => date_text(array.as_primitive::<Date32Type>().value(row).into(), "", out)?,
+            WireType::Time => out.push_str(&time_text(self.integer(row).unsigned_abs())),
+            WireType::Timestamp => timestamp_text(self.nanos(row), "", out)?,
+            WireType::TimestampTz => timestamp_text(self.nanos(row), "+00", out)?,
+            WireType::Interval => {
+                let cell = array.as_primitive::<IntervalMonthDayNanoType>().value(row);
+                interval_text(cell.months, cell.days, cell.nanoseconds, out);
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends the binary form of a cell that is not NULL. That form counts times in microseconds.
+    pub fn binary(&self, row: usize, out: &mut BytesMut) -> Outcome<()> {
+        let array = &self.array;
+        match self.wire {
+            WireType::Bool => out.put_u8(array.as_boolean().value(row).into()),
+            WireType::Int2 | WireType::Int4 | WireType::Int8 => {
+                out.put_int(self.integer(row), self.wire.size() as usize)
+            }
+            WireType::Float4 => out.put_f32(array.as_primitive::<Float32Type>().value(row)),
+            WireType::Float8 => out.put_f64(array.as_primitive::<Float64Type>().value(row)),
+            WireType::Numeric => numeric_binary(array.as_string::<i32>().value(row), out),
+            WireType::Text | WireType::Uuid => out.put_slice(array.as_string::<i32>().value(row).as_bytes()),
+            WireType::Bytea => out.put_slice(array.as_binary::<i32>().value(row)),
+            WireType::Date => {
+                let days = i64::from(array.as_primitive::<Date32Type>().value(row)) - EPOCH_DAYS;
+                out.put_i32(days.try_into().map_err(|_| beyond_calendar())?);
+            }
+            WireType::Time => out.put_i64(self.integer(row) / 1_000),
+            WireType::Timestamp | WireType::TimestampTz => {
+                let micros = (self.nanos(row) - i128::from(EPOCH_DAYS) * DAY_NANOS).div_euclid(1_000);
+                out.put_i64(micros.try_into().map_err(|_| beyond_calendar())?);
+            }
+            WireType::Interval => {
+                let cell = array.as_primitive::<IntervalMonthDayNanoType>().value(row);
+                out.put_i64(cell.nanoseconds / 1_000);
+                out.put_i32(cell.days);
+                out.put_i32(cell.months);
+            }
+        }
+        Ok(())
+    }
+
+    fn integer(&self, row: usize) -> i64 {
+        self.array.as_primitive::<Int64Type>().value(row)
+    }
+
+    fn nanos(&self, row: usize) -> i128 {
+        i128::from(self.integer(row)) * self.unit_nanos
+    }
+}
+
+/// Arrow's cast. A cell that does not fit is an error.
+pub(super) fn cast(array: &ArrayRef, to: &DataType) -> Outcome<ArrayRef> {
+    cast_with_options(array, to, &CastOptions { safe: false, ..CastOptions::default() }).map_err(unsendable)
+}
+
+fn unsendable(err: arrow::error::ArrowError) -> Failure {
+    Failure::invalid(Invalid::OutOfRange, format!("a value of the result does not fit its PostgreSQL type: {err}"))
+}
+
+fn beyond_calendar() -> Failure {
+    Failure::new("22008", Invalid::OutOfRange, "a date or timestamp is beyond the range of the calendar")
+}
+
+fn texts(cells: impl Iterator<Item = Option<String>>) -> ArrayRef {
+    std::sync::Arc::new(cells.collect::<StringArray>())
+}
+
+fn decimal_text(unscaled: i128, scale: usize) -> String {
+    let digits = format!("{:0width$}", unscaled.unsigned_abs(), width = scale + 1);
+    let (whole, fraction) = digits.split_at(digits.len() - scale);
+    format!("{}{whole}{}{fraction}", if unscaled < 0 { "-" } else { "" }, if scale > 0 { "." } else { "" })
+}
+
+/// The shortest text that reads back as `value`, with an exponent from `digits` digits on.
+fn float_text<T: LowerExp + std::fmt::Display>(value: T, digits: i32, out: &mut String) {
+    let scientific = format!("{value:e}");
+    let parts = scientific.split_once('e').and_then(|(mantissa, exponent)| Some((mantissa, exponent.parse().ok()?)));
+    match parts {
+        None => out.push_str(&scientific.replace("inf", "Infinity")),
+        Some((_, exponent)) if (-4..digits).contains(&exponent) => _ = write!(out, "{value}"),
+        Some((mantissa, exponent)) => _ = write!(out, "{mantissa}e{exponent:+03}"),
+    }
+}
+
+/// The date `days` after 1970-01-01, then `time`, then the era.
+pub(super) fn date_text(days: i64, time: &str, out: &mut String) -> Outcome<()> {
+    let date = i32::try_from(days).ok().and_then(NaiveDate::from_epoch_days).ok_or_else(beyond_calendar)?;
+    let (is_common_era, year) = date.year_ce();
+    let era = if is_common_era { "" } else { " BC" };
+    let _ = write!(out, "{year:04}-{:02}-{:02}{time}{era}", date.month(), date.day());
+    Ok(())
+}
+
+/// The time `nanos` after 1970-01-01.
+pub(super) fn timestamp_text(nanos: i128, zone: &str, out: &mut String) -> Outcome<()> {
+    let time = format!(" {}{zone}", time_text(nanos.rem_euclid(DAY_NANOS) as u64));
+    date_text(nanos.div_euclid(DAY_NANOS).try_into().map_err(|_| beyond_calendar())?, &time, out)
+}
+
+pub(super) fn time_text(nanos: u64) -> String {
+    let (seconds, fraction) = (nanos / 1_000_000_000, format!(".{:09}", nanos % 1_000_000_000));
+    let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
+    format!("{:02}:{:02}:{:02}{fraction}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
+}
+
+fn interval_text(months: i32, days: i32, nanos: i64, out: &mut String) {
+    let counts = [(months / 12, "year"), (months % 12, "mon"), (days, "day")];
+    let counted = |(count, unit): (i32, &str)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" });
+    let mut parts: Vec<String> = counts.into_iter().filter(|(count, _)| *count != 0).map(counted).collect();
+    if nanos != 0 || parts.is_empty() {
+        parts.push(format!("{}{}", if nanos < 0 { "-" } else { "" }, time_text(nanos.unsigned_abs())));
+    }
+    out.push_str(&parts.join(" "));
+}
+
+/// The binary form of a decimal number: digits of base 10,000, the weight of the first, the sign and the scale.
+fn numeric_binary(text: &str, out: &mut BytesMut) {
+    let unsigned = text.trim_start_matches('-');
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let (before, after) = (whole.len().div_ceil(4), fraction.len().div_ceil(4));
+    let padded = format!("{whole:0>0$}{fraction:0<1$}", 4 * before, 4 * after);
+    let digit = |decimals: &[u8]| decimals.iter().fold(0, |sum, decimal| 10 * sum + i16::from(decimal & 0x0f));
+    let digits: Vec<i16> = padded.as_bytes().chunks(4).map(digit).collect();
+    let first = digits.iter().position(|digit| *digit != 0);
+    let used = first.zip(digits.iter().rposition(|digit| *digit != 0)).map_or(&[][..], |(from, to)| &digits[from..=to]);
+    out.put_i16(used.len() as i16);
+    out.put_i16(first.map_or(0, |first| before as i16 - 1 - first as i16));
+    out.put_u16(if text.starts_with('-') { 0x4000 } else { 0 });
+    out.put_i16(fraction.len() as i16);
+    used.iter().for_each(|digit| out.put_i16(*digit));
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0x0f]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}
+
+/// The bytes of a bytea's text form: `\x` and hex digits, or text with `\\` and `\ooo`.
+pub(super) fn parse_bytea(text: &str) -> Option<Vec<u8>> {
+    let number = |digits: &[u8], radix: u32| {
+        let sum = digits.iter().try_fold(0, |sum, digit| Some(sum * radix + char::from(*digit).to_digit(radix)?))?;
+        u8::try_from(sum).ok()
+    };
+    if let Some(digits) = text.strip_prefix("\\x") {
+        return digits.as_bytes().chunks(2).map(|pair| number(pair, 16).filter(|_| pair.len() == 2)).collect();
+    }
+    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    loop {
+        let (byte, length) = match rest {
+            [] => return Some(bytes),
+            [b'\\', b'\\', ..] => (b'\\', 2),
+            [b'\\', after @ ..] => (number(after.get(..3)?, 8)?, 4),
+            [byte, ..] => (*byte, 1),
+        };
+        bytes.push(byte);
+        rest = &rest[length..];
+    }
+}

@@ -1,0 +1,204 @@
+//! The messages of one connection: framing, size limits and buffers.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use pgwire::messages::{DecodeContext, Message, PgWireFrontendMessage, ProtocolVersion, SslNegotiationMetaMessage};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+
+use super::failure::{Failure, Outcome};
+use crate::error::{Error, Invalid};
+use crate::net::Stream;
+
+/// Maximum size of a message before the login is complete, as in PostgreSQL.
+pub(super) const LOGIN_MESSAGE_BYTES: usize = 10_000;
+
+/// The output is written when it reaches this size.
+const OUTPUT_BYTES: usize = 64 << 10;
+
+/// Input is read and discarded for this long after a fatal error. Closing with unread input would reset the connection, and the client
+/// could lose the error.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// A complete message of a client.
+#[derive(Debug)]
+pub(super) enum Incoming {
+    Message(PgWireFrontendMessage),
+    /// A Query or a Parse whose text is not UTF-8.
+    NotUtf8 {
+        is_extended: bool,
+    },
+}
+
+/// Takes the first packet of a connection from `input`. Such a packet has no type byte. None: it is incomplete.
+pub(super) fn decode_opening(input: &mut BytesMut) -> Outcome<Option<PgWireFrontendMessage>> {
+    let Some(length) = input.first_chunk().map(|bytes| u32::from_be_bytes(*bytes) as usize) else { return Ok(None) };
+    if !(8..=LOGIN_MESSAGE_BYTES).contains(&length) {
+        let message = format!("expected a PostgreSQL startup message of at most {LOGIN_MESSAGE_BYTES} bytes");
+        return Err(Failure::protocol(message).fatal());
+    }
+    let mut context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
+    match decode_with(input, &context)? {
+        Some(PgWireFrontendMessage::SslNegotiation(SslNegotiationMetaMessage::None)) => {
+            context.awaiting_frontend_ssl = false;
+            decode_with(input, &context)
+        }
+        other => Ok(other),
+    }
+}
+
+/// Takes the next message from `input`. One of more than `most` bytes is refused at its header. None: it is incomplete.
+pub(super) fn decode(input: &mut BytesMut, most: usize) -> Outcome<Option<Incoming>> {
+    let Some(&[kind, a, b, c, d]) = input.first_chunk::<5>() else { return Ok(None) };
+    let length = u32::from_be_bytes([a, b, c, d]) as usize;
+    if length > most {
+        let option = if most == LOGIN_MESSAGE_BYTES { "before the login" } else { "(pg_message_bytes)" };
+        return Err(Failure::limit(format!("the message has {length} bytes, and the limit is {most} {option}")).fatal());
+    }
+    let mut is_utf8 = true;
+    if let (b'Q' | b'P', Some(body)) = (kind, input.get(5..=length)) {
+        let texts = if kind == b'Q' { 1 } else { 2 };
+        let parts: Vec<&[u8]> = body.splitn(texts + 1, |byte| *byte == 0).collect();
+        // pgwire would run the text up to a NUL inside it, which may be a DELETE without its WHERE.
+        let is_whole = parts.get(texts).is_some_and(|rest| match kind {
+            b'Q' => rest.is_empty(),
+            _ => rest.first_chunk().is_some_and(|count| rest.len() == 2 + 4 * usize::from(u16::from_be_bytes(*count))),
+        });
+        if !is_whole {
+            return Err(Failure::protocol("the text of the statement does not end where its message says").fatal());
+        }
+        is_utf8 = parts[..texts].iter().all(|text| str::from_utf8(text).is_ok());
+    }
+    let mut context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
+    (context.awaiting_frontend_ssl, context.awaiting_frontend_startup) = (false, false);
+    Ok(decode_with(input, &context)?.map(|message| match is_utf8 {
+        true => Incoming::Message(message),
+        false => Incoming::NotUtf8 { is_extended: kind == b'P' },
+    }))
+}
+
+fn decode_with(input: &mut BytesMut, context: &DecodeContext) -> Outcome<Option<PgWireFrontendMessage>> {
+    PgWireFrontendMessage::decode(input, context)
+        .map_err(|err| Failure::protocol(format!("the message is not valid in protocol version 3: {err}")).fatal())
+}
+
+/// A stream with its buffers. Every error of it is fatal.
+pub(super) struct Wire {
+    stream: Box<dyn Stream>,
+    input: BytesMut,
+    output: BytesMut,
+    /// How long the client may neither send nor read.
+    idle: Duration,
+}
+
+impl Wire {
+    pub fn new(stream: Box<dyn Stream>, idle: Duration) -> Wire {
+        Wire { stream, input: BytesMut::new(), output: BytesMut::new(), idle }
+    }
+
+    pub async fn receive_opening(&mut self) -> Outcome<PgWireFrontendMessage> {
+        loop {
+            if let Some(message) = decode_opening(&mut self.input)? {
+                return Ok(message);
+            }
+            self.read().await?;
+        }
+    }
+
+    pub async fn receive(&mut self, most: usize) -> Outcome<Incoming> {
+        loop {
+            if let Some(message) = decode(&mut self.input, most)? {
+                return Ok(message);
+            }
+            self.read().await?;
+        }
+    }
+
+    /// Adds `message` to the output.
+    pub fn send(&mut self, message: &impl Message) -> Outcome<()> {
+        let before = self.output.len();
+        message.encode(&mut self.output).map_err(|err| {
+            self.output.truncate(before);
+            Failure::limit(format!("the answer does not fit in a message: {err}"))
+        })
+    }
+
+    /// Writes the output if it has grown large. This is where a slow client slows its query.
+    pub async fn flush_if_full(&mut self) -> Outcome<()> {
+        if self.output.len() >= OUTPUT_BYTES { self.flush().await } else { Ok(()) }
+    }
+
+    pub async fn flush(&mut self) -> Outcome<()> {
+        while !self.output.is_empty() {
+            if patiently(self.idle, self.stream.write_buf(&mut self.output)).await? == 0 {
+                return Err(lost(&io::ErrorKind::WriteZero.into()));
+            }
+        }
+        patiently(self.idle, self.stream.flush()).await
+    }
+
+    /// Does the TLS handshake, after the client was told to begin it.
+    pub async fn start_tls(&mut self, config: Arc<ServerConfig>) -> Outcome<()> {
+        // They were not encrypted, and would pass as if they had been.
+        if !self.input.is_empty() {
+            return Err(Failure::protocol("unencrypted bytes follow the request for TLS").fatal());
+        }
+        let plain = std::mem::replace(&mut self.stream, Box::new(tokio::io::empty()));
+        match TlsAcceptor::from(config).accept(plain).into_fallible().await {
+            Ok(stream) => self.stream = Box::new(stream),
+            Err((err, plain)) => {
+                self.stream = plain;
+                self.linger().await;
+                self.stream = Box::new(tokio::io::empty());
+                return Err(Failure::new("28000", Invalid::PermissionDenied, format!("TLS handshake: {err}")).fatal());
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a fatal error as far as the client still listens, and closes the connection.
+    pub async fn close_with(mut self, failure: &Failure) {
+        self.idle = LINGER;
+        if self.send(&failure.response()).is_ok() && self.flush().await.is_ok() {
+            self.linger().await;
+        }
+    }
+
+    async fn linger(&mut self) {
+        let draining = async {
+            self.stream.shutdown().await?;
+            tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await
+        };
+        let _ = timeout(LINGER, draining).await;
+    }
+
+    async fn read(&mut self) -> Outcome<()> {
+        self.input.reserve(8 << 10);
+        match patiently(self.idle, self.stream.read_buf(&mut self.input)).await? {
+            0 => Err(lost(&io::ErrorKind::UnexpectedEof.into())),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The SQLSTATE of a connection that has ended.
+pub(super) const LOST: &str = "08006";
+
+fn lost(err: &io::Error) -> Failure {
+    Failure::from(Error::io(err, "the connection to the client")).with_state(LOST).fatal()
+}
+
+async fn patiently<T>(idle: Duration, work: impl Future<Output = io::Result<T>>) -> Outcome<T> {
+    match timeout(idle, work).await {
+        Ok(done) => done.map_err(|err| lost(&err)),
+        Err(_) => {
+            let waiting_for = format!("the client, which was silent for {idle:?} (pg_idle_timeout_ms)");
+            Err(Failure::from(Error::Deadline { waiting_for }).with_state("57P05").fatal())
+        }
+    }
+}

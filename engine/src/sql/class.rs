@@ -1,0 +1,83 @@
+//! What a port must know about a statement before it runs it.
+
+use super::{JobVerb, Statement};
+use crate::access::{Role, UserChange};
+
+/// The name, the required role and the effect of a statement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Class {
+    /// Its leading words, as in PostgreSQL's command tags.
+    pub name: &'static str,
+    /// The least role that may run it.
+    pub role: Role,
+    /// What it does.
+    pub effect: Effect,
+}
+
+/// What a statement does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// It returns rows and changes nothing.
+    Reads,
+    /// It returns no rows and changes nothing outside its session.
+    Waits,
+    /// It writes rows.
+    Writes,
+    /// It changes the catalog or the state of replicas.
+    Defines,
+    /// It returns rows, and may have to undo a pause before it ends. So it must not be dropped halfway.
+    Checks,
+}
+
+impl Class {
+    /// Whether the statement returns rows.
+    pub fn has_rows(self) -> bool {
+        matches!(self.effect, Effect::Reads | Effect::Checks)
+    }
+
+    /// Whether the statement changes something that outlasts its session.
+    pub fn changes_data(self) -> bool {
+        matches!(self.effect, Effect::Writes | Effect::Defines)
+    }
+}
+
+impl Statement {
+    /// The statement's class.
+    pub fn class(&self) -> Class {
+        use {Effect::*, Role::*};
+        let (name, role, effect) = match self {
+            Statement::Query(_) => ("SELECT", ReadOnly, Reads),
+            Statement::Explain(_) => ("EXPLAIN", ReadOnly, Reads),
+            Statement::Describe { .. } => ("DESCRIBE", ReadOnly, Reads),
+            Statement::ShowTables | Statement::ShowJobs | Statement::ShowUsers | Statement::ShowCreate { .. } => {
+                ("SHOW", ReadOnly, Reads)
+            }
+            Statement::Set(_) => ("SET", ReadOnly, Waits),
+            Statement::WaitFor { .. } => ("WAIT", ReadOnly, Waits),
+            Statement::Insert(_) => ("INSERT", ReadWrite, Writes),
+            Statement::Change(change) if change.set.is_some() => ("UPDATE", ReadWrite, Writes),
+            Statement::Change(_) => ("DELETE", ReadWrite, Writes),
+            Statement::CreateTable(_) => ("CREATE TABLE", ReadWrite, Defines),
+            Statement::AlterTable(_) => ("ALTER TABLE", ReadWrite, Defines),
+            Statement::TruncateTable { .. } => ("TRUNCATE TABLE", ReadWrite, Defines),
+            Statement::DropTable { .. } => ("DROP TABLE", ReadWrite, Defines),
+            Statement::CreateView(_) => ("CREATE MATERIALIZED VIEW", ReadWrite, Defines),
+            Statement::RefillView { .. } => ("REFILL MATERIALIZED VIEW", ReadWrite, Defines),
+            Statement::DropView { .. } => ("DROP MATERIALIZED VIEW", ReadWrite, Defines),
+            Statement::CreateIndex { .. } => ("CREATE INDEX", ReadWrite, Defines),
+            Statement::DropIndex { .. } => ("DROP INDEX", ReadWrite, Defines),
+            Statement::Job { verb: JobVerb::Pause, .. } => ("PAUSE JOB", ReadWrite, Defines),
+            Statement::Job { verb: JobVerb::Resume, .. } => ("RESUME JOB", ReadWrite, Defines),
+            Statement::Job { verb: JobVerb::Cancel, .. } => ("CANCEL JOB", ReadWrite, Defines),
+            Statement::Job { verb: JobVerb::RateLimit(_), .. } => ("ALTER JOB", ReadWrite, Defines),
+            Statement::CheckView { .. } | Statement::CheckIndex { .. } | Statement::Checksum { .. } => {
+                ("ADMIN", Admin, Checks)
+            }
+            Statement::Admin { .. } | Statement::MoveReplica { .. } => ("ADMIN", Admin, Defines),
+            Statement::User { change: UserChange::Create { .. }, .. } => ("CREATE USER", Admin, Defines),
+            Statement::User { change: UserChange::Alter { .. }, .. } => ("ALTER USER", Admin, Defines),
+            Statement::User { change: UserChange::Drop { .. }, .. } => ("DROP USER", Admin, Defines),
+        };
+        Class { name, role, effect }
+    }
+}

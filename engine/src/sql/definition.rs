@@ -1,0 +1,113 @@
+//! From the catalog back to SQL: the statements that create a relation as it is now.
+
+use datafusion::sql::sqlparser::keywords::{ALL_KEYWORDS, RESERVED_FOR_COLUMN_ALIAS, RESERVED_FOR_TABLE_ALIAS};
+use datafusion::sql::sqlparser::tokenizer::Token;
+
+use super::cast::show_value;
+use super::partition::show_with;
+use crate::catalog::{PartitionRule, TableDef, columns};
+use crate::types::{Column, ColumnDefault, ColumnType, IndexDef, Schema, Value};
+
+/// Words beyond sqlparser's reserved ones that begin a constraint, an expression or a clause where a name may stand.
+const AMBIGUOUS: &str = "all and any array as between by case cast check collate column constraint convert create \
+    current_catalog current_date current_time current_timestamp current_user default distinct else exists false foreign \
+    fulltext if in index interval is key like localtime localtimestamp map not null or primary prior session_user some \
+    spatial struct table then time to trim true unique user when";
+
+/// `name` as a statement must write it: bare if that is unambiguous, otherwise in double quotes.
+pub fn quote_name(name: &str) -> String {
+    let is_plain = name.starts_with(|first: char| first.is_ascii_lowercase() || first == '_')
+        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
+    let is_reserved = ALL_KEYWORDS.binary_search(&name.to_ascii_uppercase().as_str()).is_ok()
+        && (AMBIGUOUS.split(' ').any(|word| word == name)
+            || matches!(Token::make_keyword(name), Token::Word(word)
+                if RESERVED_FOR_COLUMN_ALIAS.contains(&word.keyword) || RESERVED_FOR_TABLE_ALIAS.contains(&word.keyword)));
+    if is_plain && !is_reserved { name.to_string() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+}
+
+/// The `CREATE TABLE` or `CREATE MATERIALIZED VIEW` of `table`. It omits `replicas`, which depends on the cluster.
+pub fn create_statement(table: &TableDef) -> String {
+    let (name, schema) = (quote_name(&table.name), &table.schema);
+    let mut options = Vec::new();
+    let mut clauses = String::new();
+    match &table.partition {
+        PartitionRule::Hash { regions: 1, .. } => {}
+        PartitionRule::Hash { regions, .. } => options.push(format!("regions = {regions}")),
+        PartitionRule::Expressions { columns, expressions } => {
+            let expressions: Vec<String> =
+                expressions.iter().map(|expr| show_with(expr, schema, &quote_name, &literal)).collect();
+            let columns = name_list(columns.iter().map(String::as_str));
+            clauses = format!(" PARTITION ON COLUMNS ({columns}) ({})", expressions.join(", "));
+        }
+    }
+    match &table.view {
+        Some(view) => {
+            options.extend(view.chunk_rows.map(|rows| format!("fill_chunk_rows = {rows}")));
+            options.extend(view.rate_limit.map(|rows| format!("fill_rate_limit = {rows}")));
+        }
+        None => options.extend(schema.options().shown().iter().map(|(name, value)| format!("{name} = '{value}'"))),
+    }
+    if !options.is_empty() {
+        clauses += &format!(" WITH ({})", options.join(", "));
+    }
+    if let Some(view) = &table.view {
+        return format!("CREATE MATERIALIZED VIEW {name}{clauses} AS {}", view.sql());
+    }
+    let mut lines: Vec<String> = shown_columns(schema).map(column_definition).collect();
+    let key = key_names(schema, schema.primary_key());
+    if !key.is_empty() {
+        lines.push(format!("PRIMARY KEY ({})", name_list(key)));
+    }
+    lines.extend(schema.time_index().map(|at| format!("TIME INDEX ({})", quote_name(&schema.columns()[at].name))));
+    format!("CREATE TABLE {name} (\n    {}\n){clauses}", lines.join(",\n    "))
+}
+
+/// The `CREATE INDEX` of each index of `table`.
+pub fn create_index_statements(table: &TableDef) -> Vec<String> {
+    let statement = |index: &IndexDef| {
+        let columns = name_list(indexed_columns(&table.schema, index).map(|column| column.name.as_str()));
+        format!("CREATE INDEX {} ON {} ({columns})", quote_name(&index.name), quote_name(&table.name))
+    };
+    table.schema.indexes().iter().map(statement).collect()
+}
+
+/// The columns that `SELECT *` returns.
+pub(crate) fn shown_columns(schema: &Schema) -> impl Iterator<Item = &Column> {
+    schema.columns().iter().filter(|column| !columns::is_hidden(&column.name))
+}
+
+/// The columns of `index`, in its order.
+pub(crate) fn indexed_columns<'a>(schema: &'a Schema, index: &'a IndexDef) -> impl Iterator<Item = &'a Column> {
+    index.columns.iter().filter_map(|id| schema.columns().iter().find(|column| column.id == *id))
+}
+
+/// The default of `column` as SQL.
+pub(crate) fn default_text(column: &Column) -> Option<String> {
+    column.default.as_ref().map(|default| match default {
+        ColumnDefault::Constant(value) => literal(value, column.column_type),
+        ColumnDefault::Impure(text) => text.clone(),
+    })
+}
+
+fn key_names<'a>(schema: &'a Schema, key: &[usize]) -> Vec<&'a str> {
+    key.iter().map(|at| schema.columns()[*at].name.as_str()).filter(|name| !columns::is_hidden(name)).collect()
+}
+
+fn name_list<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    names.into_iter().map(quote_name).collect::<Vec<_>>().join(", ")
+}
+
+fn column_definition(column: &Column) -> String {
+    let not_null = if column.nullable { "" } else { " NOT NULL" };
+    let default = default_text(column).map(|text| format!(" DEFAULT {text}")).unwrap_or_default();
+    format!("{} {}{not_null}{default}", quote_name(&column.name), column.column_type)
+}
+
+/// A constant that a column of `column_type` reads back as `value`.
+fn literal(value: &Value, column_type: ColumnType) -> String {
+    let text = show_value(value, column_type);
+    match value {
+        Value::Float(number) if !number.is_finite() => format!("'{text}'"),
+        _ => text,
+    }
+}
