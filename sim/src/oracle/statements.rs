@@ -160,7 +160,7 @@ impl Ddl {
             | StartAlter { name, request, .. }
             | StartTruncate { name, request }
             | StartMove { name, request, .. } => (request, Some(name)),
-            StartControl { request, .. } => (request, None),
+            StartControl { request, .. } | ChangeUser { request, .. } => (request, None),
             _ => return None,
         };
         Some(Ddl { name: *name, table: table.cloned(), is_truncate: matches!(command, StartTruncate { .. }) })

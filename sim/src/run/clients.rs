@@ -1,5 +1,6 @@
 //! The clients of a run: sessions by name, statements and loads, and what the client oracle is told of their answers.
 
+mod postgres;
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +49,8 @@ struct Shared {
     sessions: Sessions,
     /// The sessions that clients have in the frontends of nodes.
     at_nodes: BTreeMap<(String, NodeId), u64>,
+    /// The idle connections of clients to the PostgreSQL ports, each with the number of its statements.
+    connections: BTreeMap<(String, NodeId), Vec<(postgres::Connection, u64)>>,
     asked: u64,
     answered: u64,
     history: BTreeMap<String, Vec<u32>>,
@@ -64,7 +67,8 @@ struct Asked<'a> {
 impl Clients {
     /// Clients of `cluster`, whose data files are in `directory`.
     pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &Plan) -> Clients {
-        let written_scenario = crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
+        let written_scenario =
+            crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
         let shared = Shared { sessions: Sessions::new(plan.cluster.clients.clone()), ..Shared::default() };
         Clients { cluster, hub, directory, written_scenario, shared: Arc::new(Mutex::new(shared)) }
     }
@@ -108,6 +112,7 @@ impl Clients {
             shared.asked += 1;
             shared.asked
         };
+        let what = &*engine::sql::redact(what);
         let end = what.char_indices().nth(TOLD).map_or(what.len(), |(end, _)| end);
         let word = client.replace(' ', "_");
         let text = format_args!("{number} client={word} {}", &what[..end]);
@@ -147,13 +152,7 @@ impl Clients {
             madsim::time::sleep(Duration::from_millis(200)).await;
             output = followed.run(&session, session.execute_within(sql, within)).await;
         }
-        let told = match &output {
-            Ok(Output::Rows { batches, .. }) => as_text(batches).map(|rows| format!("{rows:?}")),
-            Ok(Output::Affected(rows)) => Ok(format!("{rows} rows")),
-            Ok(Output::Done) => Ok("done".to_string()),
-            Err(err) => Ok(err.code().to_string()),
-        };
-        self.answered_with(asked, &told.unwrap_or_else(|err| err.to_string()), &output);
+        self.answered_with(asked, &answer_text(&output), &output);
         if let Ok(Output::Rows { batches, .. }) = &output {
             self.selected(sql);
             if let Ok(Statement::ShowJobs) = parse(sql) {
@@ -276,6 +275,39 @@ impl Clients {
                 None => Ok(answer.affected.map_or(Output::Done, Output::Affected)),
             }
         });
+        followed.answered(output.as_ref());
+        output
+    }
+
+    /// Whether the scenario gives `client` a `protocol`.
+    pub fn uses_postgres(&self, client: &str) -> bool {
+        self.shared().sessions.settings(client).is_some_and(|settings| settings.protocol.is_some())
+    }
+
+    /// Runs `sql` through the PostgreSQL port of `node`; by default of the node that `client` is beside, or else of the first.
+    pub async fn execute_by_postgres(
+        &self,
+        client: &str,
+        node: Option<NodeId>,
+        sql: &str,
+        within: Duration,
+    ) -> Result<Output> {
+        let settings = self.shared().sessions.settings(client).cloned().unwrap_or_default();
+        let beside = settings.node(client, self.cluster.ids().len() as u32).map(|node| NodeId(node.into()));
+        let node = node.or(beside).unwrap_or(NodeId(1));
+        let place = (client.to_string(), node);
+        let (idle, used) = self.shared().connections.get_mut(&place).and_then(Vec::pop).unzip();
+        let (asked, followed) = (self.asks(client, sql), self.hub.statement(client, Some(node), sql));
+        let (net, addr) = self.cluster.postgres_port(beside, node);
+        let (output, connection) = postgres::execute(net.as_ref(), &addr, &settings, idle, sql, within).await;
+        let used = used.unwrap_or_default() + 1;
+        if let Some(connection) = connection.filter(|_| settings.session_statements.is_none_or(|most| used < most)) {
+            self.shared().connections.entry(place).or_default().push((connection, used));
+        }
+        self.answered_with(asked, &answer_text(&output), &output);
+        if let Ok(Output::Rows { .. }) = &output {
+            self.selected(sql);
+        }
         followed.answered(output.as_ref());
         output
     }
@@ -465,6 +497,18 @@ impl Clients {
         if let Err(violation) = judged {
             self.hub.fail(violation);
         }
+    }
+}
+
+/// What an answer says, without anything that depends on timing.
+fn answer_text(output: &Result<Output>) -> String {
+    match output {
+        Ok(Output::Rows { batches, .. }) => {
+            as_text(batches).map_or_else(|err| err.to_string(), |rows| format!("{rows:?}"))
+        }
+        Ok(Output::Affected(rows)) => format!("{rows} rows"),
+        Ok(Output::Done) => "done".to_string(),
+        Err(err) => err.code().to_string(),
     }
 }
 

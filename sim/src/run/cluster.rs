@@ -5,6 +5,7 @@
 //! more when the kill returns. It is started as the product is: `Node::run` on whatever the disk holds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +17,7 @@ use engine::event::{Events, Listen};
 use engine::frontend::Frontend;
 use engine::net::Net;
 use engine::options::Options;
+use engine::pg;
 use engine::server::message::{Request, Response};
 use engine::server::router::Router;
 use engine::server::rpc::Peers;
@@ -79,6 +81,8 @@ struct Shared {
     /// The network of each host of clients, without the tap.
     client_nets: BTreeMap<NodeId, Arc<dyn Net>>,
     client_options: Arc<Options>,
+    /// Some client uses the PostgreSQL protocol, so the nodes open that port.
+    has_postgres: bool,
     _client_host: NodeHandle,
 }
 
@@ -214,6 +218,7 @@ impl Cluster {
             tap,
             client_nets,
             client_options: shared_options,
+            has_postgres: own.values().any(|client| client.protocol.is_some()),
             _client_host: host,
         }));
         for id in ids {
@@ -283,6 +288,11 @@ impl Cluster {
         let Shared { name, tap, client_nets, addresses, client_options, listener, .. } = &*self.0;
         let net = tap.on(client_nets[&node.map_or(CLIENTS, beside)].clone());
         connect(name, net, addresses, client_options.clone(), Events::heard_by(CLIENTS, listener.clone())).1
+    }
+
+    /// The network of a client on the side of the node `side`, and the address of the PostgreSQL port of `node`.
+    pub fn postgres_port(&self, side: Option<NodeId>, node: NodeId) -> (Arc<dyn Net>, String) {
+        (self.0.client_nets[&side.map_or(CLIENTS, beside)].clone(), postgres_address(node))
     }
 
     /// `hosts`, and the hosts of the clients beside them.
@@ -357,14 +367,23 @@ impl Cluster {
         let host = runtime.get_node(machine.id).expect("the machine was made at the start");
         host.spawn(async move {
             cluster.join(node, &config, &seams, start).await;
-            let started = cluster.clone();
+            let (started, net) = (cluster.clone(), seams.net.clone());
+            let (frontend, running) = tokio::sync::oneshot::channel();
+            let has_postgres = cluster.0.has_postgres;
             let ended = Node::run(config, seams, move |handle| {
+                if has_postgres {
+                    let _ = frontend.send(handle.frontend());
+                }
                 let mut state = started.machine(node).state();
                 if state.start == start {
                     state.node = Some(handle);
                 }
             });
-            let ended = ended.await;
+            let ended = tokio::select! {
+                biased;
+                ended = ended => ended,
+                never = serve_postgres(node, net, running), if has_postgres => match never {},
+            };
             let mut state = cluster.machine(node).state();
             if state.start == start {
                 state.up = false;
@@ -582,6 +601,25 @@ fn connect(
     let router = Arc::new(Router::of_client(peers.clone()));
     let clock: Arc<dyn Clock> = Arc::new(SimClock::new());
     (peers, Frontend::new(router, nodes.keys().copied().collect(), clock, options, events))
+}
+
+/// Serves the PostgreSQL port of `node`, once the node is `running`.
+async fn serve_postgres(
+    node: NodeId,
+    net: Arc<dyn Net>,
+    running: tokio::sync::oneshot::Receiver<Frontend>,
+) -> Infallible {
+    let Ok(frontend) = running.await else { return std::future::pending().await };
+    let config = pg::Config { listen: postgres_address(node), auth: pg::Auth::Password, ..pg::Config::default() };
+    match pg::Port::bind(config, net.as_ref()).await {
+        Ok(port) => port.serve(frontend).await,
+        // A fault has halted the process, and its tasks are about to end.
+        Err(_) => std::future::pending().await,
+    }
+}
+
+fn postgres_address(node: NodeId) -> String {
+    format!("{node}:5432")
 }
 
 fn address(node: NodeId) -> String {

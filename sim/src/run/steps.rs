@@ -289,6 +289,7 @@ async fn run_statement(
     let within = deadline_of(&clients, client, statement.within, statement.unknown);
     let before = Before::now(&clients);
     let answer = match node {
+        _ if clients.uses_postgres(client) => clients.execute_by_postgres(client, node, &statement.sql, within).await,
         None => clients.execute(client, &statement.sql, within).await,
         Some(node) => clients.execute_at(client, node, &statement.sql, within).await,
     };

@@ -1,10 +1,12 @@
 //! `[cluster.clients]`: the clients that have a frontend of their own.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use super::period::Period;
+use super::position::one_of;
 use super::target::Target;
 use super::{Action, Step, Workload};
 
@@ -24,6 +26,39 @@ pub struct Client {
     pub within: Option<Period>,
     /// It opens a new session after this many statements.
     pub session_statements: Option<u64>,
+    /// None: it has a frontend of its own.
+    pub protocol: Option<Protocol>,
+    /// The user that it logs in as, if it has a protocol.
+    pub user: Option<String>,
+    /// That user's password.
+    pub password: Option<String>,
+}
+
+/// How a client sends its statements to a node's PostgreSQL port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Protocol {
+    /// Simple queries, with rows as text.
+    Postgres,
+    /// Prepared statements and portals, with rows in binary format.
+    PostgresExtended,
+}
+
+impl Protocol {
+    /// The names in a scenario file.
+    pub const WORDS: [&str; 2] = ["postgres", "postgres_extended"];
+}
+
+impl FromStr for Protocol {
+    type Err = String;
+
+    fn from_str(word: &str) -> Result<Protocol, String> {
+        match word {
+            "postgres" => Ok(Protocol::Postgres),
+            "postgres_extended" => Ok(Protocol::PostgresExtended),
+            _ => Err(one_of("a protocol", word, &Protocol::WORDS)),
+        }
+    }
 }
 
 impl Client {
@@ -61,6 +96,15 @@ pub(super) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a
     found.sort_unstable();
     found.dedup();
     found
+}
+
+/// Whether a `load` step has the client called `name`.
+pub(super) fn loads(steps: &[Step], name: &str) -> bool {
+    steps.iter().any(|step| match &step.action {
+        Action::Load(load) => load.client.as_deref().unwrap_or(STEPS) == name,
+        Action::Repeat { steps, .. } => loads(steps, name),
+        _ => false,
+    })
 }
 
 /// The clients of a workload are called `WORKLOAD/1`, `WORKLOAD/2` and so on.
@@ -101,6 +145,10 @@ mod tests {
             ("a = { beside = \"meta leader\" }", "", "or \"every node\""),
             ("a = { session_statements = 0 }", "", "a number from 1"),
             ("w = { within = \"1s\" }", "", "cannot give up"),
+            ("a = { protocol = \"mysql\" }", "", "a protocol"),
+            ("a = { protocol = \"postgres\" }", "", "`user` and `password`"),
+            ("a = { user = \"ann\" }", "", "`user` and `password`"),
+            ("w = { protocol = \"postgres\", user = \"u\", password = \"p\" }", "", "only `sql` steps"),
             ("", "{ messages = { effect = \"late\" } }", "expected `delay`"),
             ("", "{ messages = { effect = \"lose\", delay = \"1s\" } }", "`delay` applies to"),
             ("", "{ messages = { effect = \"lose\", kinds = [] } }", "at least one kind"),

@@ -53,6 +53,9 @@ pub(super) struct Client {
     pub beside: Text,
     pub within: Text,
     pub session_statements: Number,
+    pub protocol: Text,
+    pub user: Text,
+    pub password: Text,
 }
 
 #[derive(Deserialize)]

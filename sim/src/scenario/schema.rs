@@ -93,6 +93,10 @@ fn client() -> Value {
             "within": time("The timeout of the client's statements. A client of a workload gives the statement up and continues. \
                 A step follows its `unknown`."),
             "session_statements": count(1, "The client opens a new session after this many statements. Default: never."),
+            "protocol": words("The client sends its statements to a node's PostgreSQL port. Default: it has a frontend of its own.",
+                &super::clients::Protocol::WORDS),
+            "user": text("The user that a client with a `protocol` logs in as. A step must create it."),
+            "password": text("That user's password."),
         }),
     )
 }

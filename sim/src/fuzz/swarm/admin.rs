@@ -27,6 +27,7 @@ const SYSTEM_TABLES: &[&str] = &[
     "fill_positions",
     "jobs",
     "metrics",
+    "users",
 ];
 
 impl Walk {
@@ -128,8 +129,9 @@ impl Walk {
     pub(super) fn inspect(&mut self) -> bool {
         let Some(relation) = self.relation(|_| true) else { return false };
         let name = &relation.name;
-        let sql = match self.dice.range(0, 7) {
-            0 => "SHOW TABLES".to_string(),
+        let sql = match self.dice.range(0, 8) {
+            0 => self.dice.pick(&["SHOW TABLES", "SHOW USERS"]).to_string(),
+            8 => format!("{} {name}", self.dice.pick(&["DESCRIBE", "SHOW CREATE TABLE"])),
             1 | 2 => "SHOW JOBS".to_string(),
             3 => format!("ADMIN CHECKSUM TABLE {name}"),
             4 => format!("EXPLAIN SELECT * FROM {name} WHERE {}", self.lookup(&relation)),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::catalog::{Column, Relation, Role};
 use super::dice::Dice;
 use super::options::Settings;
+use super::postgres::Postgres;
 use super::script::{FORGOTTEN, NODE_FAILED, RACED, Statement};
 use super::topics;
 use super::values::Term;
@@ -29,6 +30,7 @@ pub(super) struct Clients {
     stale_percent: u64,
     used: BTreeSet<u64>,
     has_stale_client: bool,
+    pub postgres: Postgres,
 }
 
 impl Clients {
@@ -46,20 +48,20 @@ impl Clients {
             stale_percent: dice.pick(&[0, 0, 0, 50]),
             used: BTreeSet::new(),
             has_stale_client: false,
+            postgres: Postgres::draw(dice),
         }
     }
 
     /// The table `[cluster.clients]`, or nothing.
     pub(super) fn text(&self, nodes: u64) -> String {
-        if !self.have_frontends || self.used.is_empty() {
-            return String::new();
-        }
         let line = |client: &u64| {
             let beside = self.are_beside_nodes.then(|| format!(" beside = \"n{}\"", (client - 1) % nodes + 1));
             let sessions = self.session_statements.map(|count| format!(" session_statements = {count}"));
             format!("c{client} = {{{} }}\n", beside.into_iter().chain(sessions).collect::<Vec<_>>().join(","))
         };
-        format!("[cluster.clients]\n{}", self.used.iter().map(line).collect::<String>())
+        let lines =
+            self.used.iter().filter(|_| self.have_frontends).map(line).collect::<String>() + &self.postgres.lines();
+        if lines.is_empty() { lines } else { format!("[cluster.clients]\n{lines}") }
     }
 }
 
@@ -124,6 +126,9 @@ impl Walk {
     }
 
     fn maybe_at_node(&mut self, statement: Statement) -> Statement {
+        if self.draws_postgres(&statement) {
+            return self.by_postgres(statement);
+        }
         if !self.dice.percent(self.clients.at_node_percent) {
             return statement;
         }
@@ -133,7 +138,7 @@ impl Walk {
     }
 
     /// A deadline that ends within a request, within its first retries, or within an election.
-    fn deadline_ms(&self) -> u64 {
+    pub(super) fn deadline_ms(&self) -> u64 {
         let timeout = self.settings.most("rpc_timeout_ms");
         match self.dice.range(0, 3) {
             0 => self.dice.range(1, 20),

@@ -11,7 +11,7 @@
 //! | `walk` | draws the actions of a run and takes them |
 //! | `catalog`, `script` | the state of the walk, and its steps |
 //! | `options`, `clients`, `values` | what a run is like |
-//! | `tables`, `writes`, `fills`, `admin` | the actions |
+//! | `tables`, `writes`, `fills`, `admin`, `postgres` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
 //! | `faults`, `rules`, `topics` | which faults are injected, and when |
 
@@ -23,6 +23,7 @@ mod expressions;
 mod faults;
 mod fills;
 mod options;
+mod postgres;
 mod queries;
 mod rules;
 mod script;

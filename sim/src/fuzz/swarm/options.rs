@@ -93,6 +93,11 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
     // The heartbeats of a node's raft groups take some places.
     ("rpc_window", Group::Requests, 4, 16, 256),
     ("rpc_frame_bytes", Group::Requests, 1 << 16, 1 << 17, 1 << 26),
+    ("pg_connections", Group::Requests, 1, 4, 200),
+    ("pg_message_bytes", Group::Requests, 1 << 16, 1 << 17, 1 << 24),
+    ("pg_login_timeout_ms", Group::Requests, 300, 2_000, 10_000),
+    ("pg_idle_timeout_ms", Group::Requests, 300, 5_000, 3_600_000),
+    ("user_cache_ms", Group::Requests, 0, 1_000, 60_000),
     ("session_window", Group::Sessions, 1, 3, 10_000),
     ("session_requests", Group::Sessions, 1, 8, 1_024),
     ("ingested_files", Group::Sessions, 1, 3, 10_000),

@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use engine::access::UserChange;
 use engine::protocol::Kind;
 use engine::sql::{AdminVerb, JobVerb, Statement};
 use engine::types::TableOptions;
@@ -9,6 +10,7 @@ use super::script::Step;
 use super::walk::Walk;
 use super::*;
 use crate::plan::Plan;
+use crate::scenario::clients::Protocol;
 use crate::scenario::fault::{DiskEffect, MessageEffect, StormKind};
 use crate::scenario::{VERBS, dry_run, job};
 
@@ -42,6 +44,7 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(VERBS.iter().skip_while(|verb| **verb != "power_loss").map(|verb| format!("fault:{verb}")));
     wanted.extend(StormKind::WORDS.iter().map(|kind| format!("storm:{kind}")));
     wanted.extend(MessageEffect::WORDS.iter().map(|effect| format!("message:every kind {effect}")));
+    wanted.extend(Protocol::WORDS.map(|protocol| format!("client:{protocol}")));
     wanted.retain(|feature| !found.contains(feature));
     let kinds = Kind::ALL.iter().map(|(_, kind)| format!("message:{kind} "));
     wanted.extend(kinds.filter(|kind| !found.iter().any(|feature| feature.starts_with(kind))));
@@ -96,6 +99,12 @@ kinds! {
     Statement::Admin { verb: AdminVerb::Close { .. }, .. },
     Statement::Admin { verb: AdminVerb::Open { .. }, .. },
     Statement::MoveReplica { .. },
+    Statement::Describe { .. },
+    Statement::ShowCreate { .. },
+    Statement::ShowUsers,
+    Statement::User { change: UserChange::Create { .. }, .. },
+    Statement::User { change: UserChange::Alter { .. }, .. },
+    Statement::User { change: UserChange::Drop { .. }, .. },
 }
 
 #[test]

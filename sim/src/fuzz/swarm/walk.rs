@@ -51,6 +51,8 @@ const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
     ("check", Walk::check_fill, 15, 1, false),
     ("race", Walk::race_definitions, 12, 1, false),
     ("refused", Walk::refused, 10, 1, false),
+    ("forbidden write", Walk::forbidden_write, 50, 1, false),
+    ("user", Walk::change_user, 50, 1, false),
     ("other options", Walk::restart_with_other_options, 100, 2, false),
     ("sleep", Walk::idle, 70, 3, true),
 ];
@@ -143,6 +145,7 @@ impl Walk {
     }
 
     fn begin(&mut self) {
+        self.create_users();
         self.create_table();
         self.first_rows();
         self.add_workload();

@@ -8,7 +8,7 @@ use engine::types::NodeId;
 use futures::FutureExt;
 
 use crate::run::cluster::Cluster;
-use crate::scenario::clients::{Clients, settings};
+use crate::scenario::clients::{Client, Clients, settings};
 
 /// Opens the session of a client at its first use.
 #[derive(Default)]
@@ -38,7 +38,8 @@ impl Sessions {
 
     /// Counts a statement that `client` is about to send, and replaces its session if that is used up.
     pub(super) fn count(&mut self, cluster: &Cluster, client: &str) {
-        let Some(limit) = settings(&self.settings, client).and_then(|settings| settings.session_statements) else {
+        let own_frontend = self.settings(client).filter(|settings| settings.protocol.is_none());
+        let Some(limit) = own_frontend.and_then(|settings| settings.session_statements) else {
             return;
         };
         let open = self.of(cluster, client);
@@ -59,6 +60,11 @@ impl Sessions {
         {
             open.set = Some(sql.to_string());
         }
+    }
+
+    /// What the scenario says about `client`.
+    pub(super) fn settings(&self, client: &str) -> Option<&Client> {
+        settings(&self.settings, client)
     }
 
     /// The deadline that the scenario gives the statements of `client`.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use toml::Spanned;
 
-use super::super::clients::{Client, Clients, names};
+use super::super::clients::{Client, Clients, loads, names};
 use super::super::dry_run::Task;
 use super::super::position::one_of;
 use super::super::raw::{self, Number};
@@ -128,7 +128,19 @@ impl Decoder<'_> {
             }
             let within = self.parsed(&raw.within);
             let session_statements = self.number(&raw.session_statements, 1, MANY);
-            clients.insert(name.into_inner(), Client { beside, within, session_statements });
+            let protocol = self.parsed(&raw.protocol);
+            if raw.user.is_some() != raw.protocol.is_some() || raw.password.is_some() != raw.protocol.is_some() {
+                self.source
+                    .wrong(name.span(), "a client has `user` and `password` if, and only if, it has a `protocol`");
+            }
+            let has_more =
+                loads(steps, name.get_ref()) || workloads.iter().any(|workload| workload.name == *name.get_ref());
+            if let Some(at) = text_place(&raw.protocol).filter(|_| has_more) {
+                self.source
+                    .wrong(at, "only `sql` steps can use a protocol; give the load or the workload another client");
+            }
+            let (user, password) = (raw.user.map(Spanned::into_inner), raw.password.map(Spanned::into_inner));
+            clients.insert(name.into_inner(), Client { beside, within, session_statements, protocol, user, password });
         }
         clients
     }
