@@ -131,7 +131,7 @@
 //! * [`tls`]: certificates and encrypted streams, for the real server only.
 //! * [`log`]: the node's raft log, which all its groups share.
 //! * [`storage`]: the LSM tree of a replica.
-//! * [`catalog`]: the definitions of tables and views.
+//! * [`access`], [`catalog`]: users and their roles; the definitions of tables and views.
 //! * [`protocol`]: the messages between nodes.
 //! * [`rpc`]: connections, frames and calls.
 //! * [`raft`]: raft groups. It is the only module that names openraft.
@@ -140,12 +140,14 @@
 //! * [`region`]: a replica of a region: applying entries, flushes, scans, snapshots and repair.
 //! * [`meta`]: the state machine of group 0: the catalog, and the procedures that change it.
 //! * [`frontend`]: runs clients' statements against the regions.
+//! * [`pg`]: the PostgreSQL port.
 //! * [`fill`]: fills views and indexes, and keeps views up to date.
 //! * [`kafka`]: a Kafka consumer.
 //! * [`source`]: reads a topic into the regions of a table, each message once.
 //! * [`server`]: the node, which assembles all of these.
 #![warn(missing_docs)]
 
+pub mod access;
 pub mod catalog;
 pub mod clock;
 pub mod disk;
@@ -161,6 +163,7 @@ pub mod meta;
 pub mod metrics;
 pub mod net;
 pub mod options;
+pub mod pg;
 pub mod protocol;
 pub mod raft;
 pub mod region;

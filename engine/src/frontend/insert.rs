@@ -16,6 +16,7 @@ use super::row_id;
 use super::session::Session;
 use super::view::refuse_view;
 use super::write::{Images, Written, another_table};
+use crate::access::Role;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::{Evaluator, Insert, Source, invalid, suggest, to_column};
@@ -82,6 +83,7 @@ impl Session {
         file: Option<&IngestedFile>,
         deadline: Deadline,
     ) -> Result<u64> {
+        self.require(Role::ReadWrite, "loading rows", deadline).await?;
         let table = self.frontend().routes().table(table, deadline).await?;
         refuse_view(&table, "INSERT INTO")?;
         if file.and_then(|file| file.piece.as_ref()).is_some_and(|(_, id)| *id != table.id) {

@@ -23,6 +23,7 @@ mod change;
 mod check;
 mod checksum;
 mod deadline;
+mod describe;
 mod file_checksum;
 mod flush;
 mod index;
@@ -42,9 +43,11 @@ mod scripts;
 mod session;
 mod snapshot;
 mod source;
+mod stream;
 mod system;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
+mod users;
 mod view;
 mod write;
 
@@ -61,6 +64,8 @@ pub use self::parquet_file::parquet_reader;
 pub use self::partition::split;
 use self::route::Routes;
 pub use self::session::Session;
+pub use self::stream::{RowStream, Streamed};
+use self::users::UserCache;
 use crate::catalog::RegionDef;
 use crate::clock::Clock;
 use crate::error::Result;
@@ -103,6 +108,7 @@ struct Shared {
     memory: Arc<GreedyMemoryPool>,
     /// The names of the brokers in the node's configuration. None: the frontend is a client's, and does not know them.
     brokers: Option<Vec<String>>,
+    users: UserCache,
 }
 
 impl Frontend {
@@ -117,7 +123,8 @@ impl Frontend {
         let routes = Routes::new(router, meta, options.clone(), events);
         let memory = usize::try_from(options.queries_memory_bytes).unwrap_or(usize::MAX);
         let memory = Arc::new(GreedyMemoryPool::new(memory));
-        Frontend { shared: Arc::new(Shared { routes, planner: Planner::new(), clock, options, memory, brokers: None }) }
+        let users = UserCache::default();
+        Frontend { shared: Arc::new(Shared { routes, planner: Planner::new(), clock, options, memory, brokers: None, users }) }
     }
 
     /// Makes CREATE SOURCE refuse all other brokers. The frontend must not have been cloned.
@@ -126,7 +133,7 @@ impl Frontend {
         self
     }
 
-    /// A new session. It costs nothing until it writes.
+    /// A new session that may do everything. It costs nothing until it writes.
     pub fn session(&self) -> Session {
         Session::new(self.clone())
     }
@@ -149,7 +156,7 @@ impl Frontend {
         &self.shared.planner
     }
 
-    fn options(&self) -> &Options {
+    pub(crate) fn options(&self) -> &Options {
         &self.shared.options
     }
 }

@@ -13,7 +13,8 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReser
 use datafusion::physical_plan::displayable;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use datafusion::sql::sqlparser::ast;
-use futures::{FutureExt, StreamExt};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
 
 use super::deadline::Deadline;
@@ -109,7 +110,6 @@ impl Frontend {
         let mut pauses = self.options().pauses();
         loop {
             let left = deadline.left().max(Duration::from_millis(1));
-            let late = || Error::Deadline { waiting_for: "the rows of a query".to_string() };
             let once = timeout(left, self.query_once(query, tables.clone(), sums, snapshot, staleness, deadline));
             match once.await.unwrap_or_else(|_| Err(late())) {
                 Err(Error::TooOld { .. }) if snapshot.try_begin_anew() && deadline.pause(&mut pauses).await => {}
@@ -123,7 +123,7 @@ impl Frontend {
 
     /// That a view which `query` reads has failed. The catalog knows that first: until its regions are told, they say that it is
     /// being filled.
-    async fn failed_view(&self, query: &ast::Query, deadline: Deadline) -> Option<Error> {
+    pub(super) async fn failed_view(&self, query: &ast::Query, deadline: Deadline) -> Option<Error> {
         for name in Planner::tables(query).ok()? {
             if let Err(err @ Error::Invalid { code: Invalid::ViewFailed, .. }) =
                 self.is_view_ready(&name, deadline).await
@@ -148,6 +148,35 @@ impl Frontend {
         {
             return Ok(result);
         }
+        let plan = self.plan_over(query, tables, sums, snapshot, staleness, deadline).await?;
+        let (schema, mut result) = (plan.schema(), self.result());
+        let mut rows = self.batches(plan, &result);
+        while let Some(batch) = rows.next().await {
+            result.push(batch?)?;
+        }
+        Ok((schema, result.into_batches()))
+    }
+
+    /// The plan of `query`, ready to run.
+    pub(super) async fn plan_query(
+        &self,
+        query: &ast::Query,
+        snapshot: &Arc<Snapshot>,
+        staleness: Duration,
+        deadline: Deadline,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        self.plan_over(query, Tables::new(), Sums::Rounded, snapshot, staleness, deadline).await
+    }
+
+    async fn plan_over(
+        &self,
+        query: &ast::Query,
+        tables: Tables,
+        sums: Sums,
+        snapshot: &Arc<Snapshot>,
+        staleness: Duration,
+        deadline: Deadline,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
         let tables = self.tables(query, tables, snapshot, staleness, deadline).await?;
         let (mut state, budget) = (self.planner().at(snapshot.now()), deadline.budget());
         if sums == Sums::Exact {
@@ -158,22 +187,19 @@ impl Frontend {
         if staleness.is_zero() {
             snapshot.settle(self.routes(), deadline).await?;
         }
-        // Functions that make long texts panic where one array cannot have those of all rows: `repeat`, `lpad`.
-        let batches = AssertUnwindSafe(self.collect(physical.clone())).catch_unwind().await;
-        let too_long =
-            |_| Err(Error::invalid(Invalid::QueryTooLarge, "a result of the query is too large for one batch of rows"));
-        Ok((physical.schema(), batches.unwrap_or_else(too_long)?))
+        Ok(physical)
     }
 
-    /// The rows of `plan`, as long as they fit into what a query may take.
-    async fn collect(&self, plan: Arc<dyn ExecutionPlan>) -> Result<Vec<RecordBatch>> {
-        let mut result = self.result();
-        let task = self.planner().task(result.memory.clone());
-        let mut rows = execute_stream(plan, task).map_err(|err| result.with_limit(err))?;
-        while let Some(batch) = rows.next().await {
-            result.push(batch.map_err(|err| result.with_limit(err))?)?;
-        }
-        Ok(result.into_batches())
+    /// The rows of `plan`. Its operators take their memory from that of `result`.
+    pub(super) fn batches(&self, plan: Arc<dyn ExecutionPlan>, result: &Collected) -> BoxStream<'static, Result<RecordBatch>> {
+        let (frontend, memory) = (self.clone(), result.memory.clone());
+        let task = self.planner().task(memory.clone());
+        let rows = futures::stream::once(async move { execute_stream(plan, task) }).try_flatten();
+        // Functions that make long texts panic where one array cannot have those of all rows: `repeat`, `lpad`.
+        let too_long =
+            |_| Error::invalid(Invalid::QueryTooLarge, "a result of the query is too large for one batch of rows");
+        let rows = AssertUnwindSafe(rows).catch_unwind();
+        rows.map(move |batch| batch.map_err(too_long)?.map_err(|err| with_limit(err, &memory, frontend.options()))).boxed()
     }
 
     /// An empty result, with the memory of a new query.
@@ -186,7 +212,7 @@ impl Frontend {
     }
 
     /// The tables that `query` names, added to `tables`.
-    async fn tables(
+    pub(super) async fn tables(
         &self,
         query: &ast::Query,
         mut tables: Tables,
@@ -270,6 +296,11 @@ impl Frontend {
     }
 }
 
+/// The error of a query that has used up its time.
+pub(super) fn late() -> Error {
+    Error::Deadline { waiting_for: "the rows of a query".to_string() }
+}
+
 fn explained(lines: &[(String, String)]) -> Result<Output> {
     let schema = Arc::new(ArrowSchema::new(vec![
         Field::new("plan_type", DataType::Utf8, false),
@@ -283,7 +314,7 @@ fn explained(lines: &[(String, String)]) -> Result<Output> {
 }
 
 /// Memory of the cells. (Not of the arrays that they are slices of: several batches may share one.)
-fn bytes(batch: &RecordBatch) -> usize {
+pub(super) fn bytes(batch: &RecordBatch) -> usize {
     let bytes = |cells: &ArrayRef| cells.to_data().get_slice_memory_size().unwrap_or(cells.get_array_memory_size());
     batch.columns().iter().map(bytes).sum()
 }

@@ -22,7 +22,7 @@ use crate::sql::partition::show_rule;
 use crate::sql::{invalid, suggest};
 use crate::types::{IndexId, NodeId, ROW_ID, RegionId, ReplicaId};
 
-const TABLES: [&str; 12] = [
+const TABLES: [&str; 13] = [
     "tables",
     "views",
     "indexes",
@@ -35,6 +35,7 @@ const TABLES: [&str; 12] = [
     "fill_positions",
     "metrics",
     "sources",
+    "users",
 ];
 
 impl Frontend {
@@ -54,6 +55,7 @@ impl Frontend {
             "pins" => self.pins(deadline).await?,
             "metrics" => self.metrics(deadline).await?,
             "sources" => self.sources(deadline).await?,
+            "users" => self.user_rows(deadline).await?,
             "views" => self.views(deadline).await?,
             "indexes" => self.indexes(deadline).await?,
             "fills" => self.jobs(deadline).await?,

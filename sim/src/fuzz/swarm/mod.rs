@@ -11,7 +11,7 @@
 //! | `walk` | draws the actions of a run and takes them |
 //! | `catalog`, `script` | the state of the walk, and its steps |
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
-//! | `tables`, `writes`, `fills`, `sources`, `admin` | the actions |
+//! | `tables`, `writes`, `fills`, `sources`, `admin`, `postgres` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
 //! | `faults`, `rules`, `topics` | which faults are injected, and when |
 
@@ -24,6 +24,7 @@ mod faults;
 mod fills;
 mod focus;
 mod options;
+mod postgres;
 mod queries;
 mod rules;
 mod script;
