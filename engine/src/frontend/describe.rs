@@ -203,12 +203,28 @@ mod tests {
              d DECIMAL(38, 20) DEFAULT -0.12345678901234567891, e BINARY DEFAULT x'00ff', f STRING DEFAULT '\\''\n', \
              g DATE DEFAULT '2013-01-31', h TIMESTAMP(6) DEFAULT '9999-12-31 23:59:59.5', i BOOLEAN DEFAULT true, \
              j BIGINT UNSIGNED DEFAULT 18446744073709551615, l DOUBLE DEFAULT 1e300)",
+            "CREATE TABLE t (n INT) WITH (regions = 2)",
             "CREATE TABLE t (\"Day\" DATE, s STRING, PRIMARY KEY (s, \"Day\")) PARTITION ON COLUMNS (\"Day\", s) \
              (\"Day\" < '2013-02-01' AND (s = 'a''b' OR s = 'c'), \"Day\" < '2013-02-01' AND s <> 'a''b' AND s <> 'c', \
              \"Day\" >= '2013-02-01')",
         ] {
             assert_is_recreated(sql).await;
         }
+    }
+
+    #[test]
+    fn a_shown_source_has_its_topic_and_its_selectors() {
+        let planner = Planner::new();
+        let resolve = |sql: &str| match crate::sql::parse(sql) {
+            Ok(Statement::CreateTable(table)) => table.resolve(&planner.evaluator(crate::types::Timestamp(0))).unwrap(),
+            other => panic!("{sql}: {other:?}"),
+        };
+        let sql = "CREATE SOURCE s (k INT FROM KEY PRIMARY KEY, a STRING FROM '$.x[0]' DEFAULT '-') \
+            WITH (broker = 'main', topic = 't', on_error = 'skip')";
+        let crate::catalog::CreateTable { name, schema, partition, .. } = resolve(sql);
+        let (id, regions, indexes) = (crate::types::TableId(1), Vec::new(), Default::default());
+        let table = TableDef { id, name, schema, partition, regions, view: None, indexes };
+        assert_eq!(resolve(&create_statement(&table)), resolve(sql));
     }
 
     #[test]

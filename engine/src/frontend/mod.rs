@@ -124,7 +124,9 @@ impl Frontend {
         let memory = usize::try_from(options.queries_memory_bytes).unwrap_or(usize::MAX);
         let memory = Arc::new(GreedyMemoryPool::new(memory));
         let users = UserCache::default();
-        Frontend { shared: Arc::new(Shared { routes, planner: Planner::new(), clock, options, memory, brokers: None, users }) }
+        Frontend {
+            shared: Arc::new(Shared { routes, planner: Planner::new(), clock, options, memory, brokers: None, users }),
+        }
     }
 
     /// Makes CREATE SOURCE refuse all other brokers. The frontend must not have been cloned.

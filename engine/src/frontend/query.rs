@@ -49,7 +49,7 @@ pub(super) struct Collected<'a> {
 impl Collected<'_> {
     /// Adds rows, if the query may take their memory.
     pub fn push(&mut self, batch: RecordBatch) -> Result<()> {
-        self.taken.try_grow(bytes(&batch)).map_err(|err| self.with_limit(err))?;
+        self.taken.try_grow(bytes(&batch)).map_err(|err| with_limit(err, &self.memory, self.options))?;
         self.batches.push(batch);
         Ok(())
     }
@@ -58,22 +58,21 @@ impl Collected<'_> {
     pub fn into_batches(self) -> Vec<RecordBatch> {
         self.batches
     }
+}
 
-    /// `err`, with the option that is its cause if the query ran out of memory.
-    fn with_limit(&self, err: DataFusionError) -> Error {
-        let (limit, together) = (self.options.query_memory_bytes, self.options.queries_memory_bytes);
-        match invalid(err) {
-            Error::Invalid { code: Invalid::QueryTooLarge, .. } if self.memory.is_crowded() => {
-                let what = format!(
-                    "the queries on this node have reached their memory limit: queries_memory_bytes = {together}"
-                );
-                Error::Busy { what }
-            }
-            Error::Invalid { code: Invalid::QueryTooLarge, message } => {
-                Error::invalid(Invalid::QueryTooLarge, format!("{message}; query_memory_bytes = {limit}"))
-            }
-            err => err,
+/// `err`, with the option that is its cause if the query ran out of memory.
+fn with_limit(err: DataFusionError, memory: &QueryMemory, options: &Options) -> Error {
+    let (limit, together) = (options.query_memory_bytes, options.queries_memory_bytes);
+    match invalid(err) {
+        Error::Invalid { code: Invalid::QueryTooLarge, .. } if memory.is_crowded() => {
+            let what =
+                format!("the queries on this node have reached their memory limit: queries_memory_bytes = {together}");
+            Error::Busy { what }
         }
+        Error::Invalid { code: Invalid::QueryTooLarge, message } => {
+            Error::invalid(Invalid::QueryTooLarge, format!("{message}; query_memory_bytes = {limit}"))
+        }
+        err => err,
     }
 }
 
@@ -191,7 +190,11 @@ impl Frontend {
     }
 
     /// The rows of `plan`. Its operators take their memory from that of `result`.
-    pub(super) fn batches(&self, plan: Arc<dyn ExecutionPlan>, result: &Collected) -> BoxStream<'static, Result<RecordBatch>> {
+    pub(super) fn batches(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        result: &Collected<'_>,
+    ) -> BoxStream<'static, Result<RecordBatch>> {
         let (frontend, memory) = (self.clone(), result.memory.clone());
         let task = self.planner().task(memory.clone());
         let rows = futures::stream::once(async move { execute_stream(plan, task) }).try_flatten();
@@ -199,7 +202,8 @@ impl Frontend {
         let too_long =
             |_| Error::invalid(Invalid::QueryTooLarge, "a result of the query is too large for one batch of rows");
         let rows = AssertUnwindSafe(rows).catch_unwind();
-        rows.map(move |batch| batch.map_err(too_long)?.map_err(|err| with_limit(err, &memory, frontend.options()))).boxed()
+        rows.map(move |batch| batch.map_err(too_long)?.map_err(|err| with_limit(err, &memory, frontend.options())))
+            .boxed()
     }
 
     /// An empty result, with the memory of a new query.

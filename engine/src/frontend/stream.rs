@@ -119,8 +119,11 @@ impl Session {
 
     async fn buffer_query(&self, query: &ast::Query, deadline: Deadline) -> Result<RowStream> {
         let (frontend, snapshot) = (self.frontend(), self.frontend().snapshot());
-        if let Some((schema, batches)) = frontend.look_up(query, &snapshot, self.staleness(), deadline).await? {
-            return Ok(RowStream::of(schema, batches));
+        match frontend.look_up(query, &snapshot, self.staleness(), deadline).await {
+            Ok(Some((schema, batches))) => return Ok(RowStream::of(schema, batches)),
+            // With a TIME INDEX, one PRIMARY KEY may have any number of rows.
+            Ok(None) | Err(Error::Invalid { code: Invalid::QueryTooLarge, .. }) => {}
+            Err(err) => return Err(err),
         }
         let plan = frontend.plan_query(query, &snapshot, self.staleness(), deadline.renewable()).await?;
         let (schema, rest) = (plan.schema(), Some(frontend.batches(plan, &frontend.result())));

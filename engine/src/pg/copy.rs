@@ -47,7 +47,7 @@ impl Connection<'_> {
         while cursor.advance(&self.cancel).await? {
             let mut line = String::new();
             for (at, is_quoted) in are_quoted.iter().enumerate() {
-                format.write(at, cursor.text(at)?, *is_quoted, &mut line);
+                format.write(at, cursor.text(at, true)?, *is_quoted, &mut line);
             }
             self.wire.send(&CopyData::new((line + "\n").into()))?;
             self.wire.flush_if_full().await?;

@@ -103,18 +103,18 @@ impl Cursor {
     }
 
     /// The text of the current row's cell in `column`; none for NULL.
-    pub fn text(&mut self, column: usize) -> Outcome<Option<&str>> {
+    pub fn text(&mut self, column: usize, has_nanos: bool) -> Outcome<Option<&str>> {
         let (cells, row) = (&self.cells[column], self.next - 1);
         if cells.is_null(row) {
             return Ok(None);
         }
         self.text.clear();
-        cells.text(row, &mut self.text)?;
+        cells.text(row, has_nanos, &mut self.text)?;
         Ok(Some(&self.text))
     }
 
     /// The current row.
-    pub fn data_row(&mut self) -> Outcome<DataRow> {
+    pub fn data_row(&mut self, has_nanos: bool) -> Outcome<DataRow> {
         let (mut data, row) = (BytesMut::with_capacity(16 * self.columns.len()), self.next - 1);
         for column in 0..self.columns.len() {
             data.put_i32(-1);
@@ -124,7 +124,7 @@ impl Cursor {
             } else if self.columns[column].is_binary {
                 self.cells[column].binary(row, &mut data)?;
             } else {
-                data.put_slice(self.text(column)?.unwrap_or_default().as_bytes());
+                data.put_slice(self.text(column, has_nanos)?.unwrap_or_default().as_bytes());
             }
             let length = (data.len() - start) as i32;
             data[start - 4..start].copy_from_slice(&length.to_be_bytes());

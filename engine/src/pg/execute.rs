@@ -63,13 +63,13 @@ impl Connection<'_> {
 
     /// Sends rows up to the end, then the completion. After `most` rows it suspends the portal instead.
     pub async fn send_rows(&mut self, cursor: &mut Cursor, most: Option<u64>) -> Outcome<()> {
-        let mut count = 0;
+        let (mut count, has_nanos) = (0, self.settings.wants_nanoseconds());
         while most != Some(count) {
             if !cursor.advance(&self.cancel).await? {
                 let tag = cursor.tag;
                 return self.complete(if tag == "SELECT" { format!("{tag} {count}") } else { tag.to_string() });
             }
-            self.wire.send(&cursor.data_row()?)?;
+            self.wire.send(&cursor.data_row(has_nanos)?)?;
             self.wire.flush_if_full().await?;
             count += 1;
         }

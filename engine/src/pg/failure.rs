@@ -102,7 +102,7 @@ fn invalid_state(code: Invalid, message: &str) -> &'static str {
         Invalid::DuplicateColumn => "42701",
         Invalid::DuplicateFile | Invalid::DuplicateUser => "42710",
         Invalid::HasDependants => "2BP01",
-        Invalid::ViewNotReady | Invalid::ViewFailed => "55000",
+        Invalid::ViewNotReady | Invalid::ViewFailed | Invalid::SourceStopped => "55000",
         Invalid::WrongType if message.contains(" is not a valid ") => "22P02",
         Invalid::WrongType => "42804",
         Invalid::OutOfRange => "22003",

@@ -49,6 +49,8 @@ const KNOWN: &[(&str, &str, Rule, bool)] = &[
     ("client_min_messages", "notice", Rule::Any, false),
     ("default_transaction_read_only", "off", Rule::Boolean, true),
     ("statement_timeout", "0", Rule::Time, false),
+    // PostgreSQL has no such setting. Some drivers fail on a timestamp with more than six decimals.
+    ("nanoseconds", "off", Rule::Boolean, false),
     // These have no effect.
     ("extra_float_digits", "1", Rule::Any, false),
     ("search_path", "public", Rule::Any, false),
@@ -81,6 +83,10 @@ impl Settings {
         values[position("session_authorization")?] = user.clone();
         values[position("is_superuser")?] = if is_admin { "on" } else { "off" }.to_string();
         values[position("statement_timeout")?] = format!("{}ms", timeout.as_millis());
+        // psql only prints the text.
+        if parameters.get("application_name").is_some_and(|name| name == "psql") {
+            values[position("nanoseconds")?] = "on".to_string();
+        }
         let reported = vec![None; KNOWN.len()];
         let mut settings = Settings { user, database, values, at_startup: Vec::new(), reported };
         for (name, value) in parameters {
@@ -168,6 +174,10 @@ impl Settings {
 
     pub fn is_read_only(&self) -> bool {
         self.value("default_transaction_read_only") == "on"
+    }
+
+    pub fn wants_nanoseconds(&self) -> bool {
+        self.value("nanoseconds") == "on"
     }
 
     pub fn wants_notices(&self) -> bool {

@@ -69,9 +69,10 @@ impl Cells {
         self.array.is_null(row)
     }
 
-    /// Appends the text form of a cell that is not NULL.
-    pub fn text(&self, row: usize, out: &mut String) -> Outcome<()> {
+    /// Appends the text form of a cell that is not NULL. Without `has_nanos` a timestamp is rounded down to microseconds.
+    pub fn text(&self, row: usize, has_nanos: bool, out: &mut String) -> Outcome<()> {
         let array = &self.array;
+        let nanos = || if has_nanos { self.nanos(row) } else { self.nanos(row).div_euclid(1_000) * 1_000 };
         match self.wire {
             WireType::Bool => out.push(if array.as_boolean().value(row) { 't' } else { 'f' }),
             WireType::Int2 | WireType::Int4 | WireType::Int8 => _ = write!(out, "{}", self.integer(row)),
@@ -81,8 +82,8 @@ impl Cells {
             WireType::Bytea => _ = write!(out, "\\x{}", hex(array.as_binary::<i32>().value(row))),
             WireType::Date => date_text(array.as_primitive::<Date32Type>().value(row).into(), "", out)?,
             WireType::Time => out.push_str(&time_text(self.integer(row).unsigned_abs())),
-            WireType::Timestamp => timestamp_text(self.nanos(row), "", out)?,
-            WireType::TimestampTz => timestamp_text(self.nanos(row), "+00", out)?,
+            WireType::Timestamp => timestamp_text(nanos(), "", out)?,
+            WireType::TimestampTz => timestamp_text(nanos(), "+00", out)?,
             WireType::Interval => {
                 let cell = array.as_primitive::<IntervalMonthDayNanoType>().value(row);
                 interval_text(cell.months, cell.days, cell.nanoseconds, out);

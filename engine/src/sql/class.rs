@@ -54,9 +54,14 @@ impl Statement {
             }
             Statement::Set(_) => ("SET", ReadOnly, Waits),
             Statement::WaitFor { .. } => ("WAIT", ReadOnly, Waits),
+            Statement::Flush { .. } => ("FLUSH", ReadOnly, Waits),
             Statement::Insert(_) => ("INSERT", ReadWrite, Writes),
             Statement::Change(change) if change.set.is_some() => ("UPDATE", ReadWrite, Writes),
             Statement::Change(_) => ("DELETE", ReadWrite, Writes),
+            // A source uses the node's credentials for its broker.
+            Statement::CreateTable(table) if table.source.is_some() => ("CREATE SOURCE", Admin, Defines),
+            Statement::ControlSource { .. } => ("ALTER SOURCE", Admin, Defines),
+            Statement::DropSource { .. } => ("DROP SOURCE", Admin, Defines),
             Statement::CreateTable(_) => ("CREATE TABLE", ReadWrite, Defines),
             Statement::AlterTable(_) => ("ALTER TABLE", ReadWrite, Defines),
             Statement::TruncateTable { .. } => ("TRUNCATE TABLE", ReadWrite, Defines),

@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use super::cast::show_value;
 use super::partition::show_with;
 use crate::catalog::{PartitionRule, TableDef, columns};
-use crate::types::{Column, ColumnDefault, ColumnType, IndexDef, Schema, Value};
+use crate::types::{Column, ColumnDefault, ColumnType, IndexDef, Schema, SourceDef, Value};
 
 /// Words beyond sqlparser's reserved ones that begin a constraint, an expression or a clause where a name may stand.
 const AMBIGUOUS: &str = "all and any array as between by case cast check collate column constraint convert create \
@@ -25,8 +25,13 @@ pub fn quote_name(name: &str) -> String {
     if is_plain && !is_reserved { name.to_string() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
 
-/// The `CREATE TABLE` or `CREATE MATERIALIZED VIEW` of `table`. It omits `replicas`, which depends on the cluster.
+/// The `CREATE TABLE`, `CREATE SOURCE` or `CREATE MATERIALIZED VIEW` of `table`. It omits `replicas`, which depends on the cluster.
 pub fn create_statement(table: &TableDef) -> String {
+    create_statement_with_replicas(table, None)
+}
+
+/// As [`create_statement`], with the option `replicas` if it is given.
+pub fn create_statement_with_replicas(table: &TableDef, replicas: Option<usize>) -> String {
     let (name, schema) = (quote_name(&table.name), &table.schema);
     let mut options = Vec::new();
     let mut clauses = String::new();
@@ -40,6 +45,11 @@ pub fn create_statement(table: &TableDef) -> String {
             clauses = format!(" PARTITION ON COLUMNS ({columns}) ({})", expressions.join(", "));
         }
     }
+    if let Some(SourceDef { broker, topic, start, on_error, .. }) = schema.source() {
+        let broker = broker.replace('\'', "''");
+        options.push(format!("broker = '{broker}', topic = '{topic}', start = '{start}', on_error = '{on_error}'"));
+    }
+    options.extend(replicas.map(|replicas| format!("replicas = {replicas}")));
     match &table.view {
         Some(view) => {
             options.extend(view.chunk_rows.map(|rows| format!("fill_chunk_rows = {rows}")));
@@ -53,13 +63,15 @@ pub fn create_statement(table: &TableDef) -> String {
     if let Some(view) = &table.view {
         return format!("CREATE MATERIALIZED VIEW {name}{clauses} AS {}", view.sql());
     }
-    let mut lines: Vec<String> = shown_columns(schema).map(column_definition).collect();
+    let mut lines: Vec<String> =
+        shown_columns(schema).map(|column| column_definition(column, schema.source())).collect();
     let key = key_names(schema, schema.primary_key());
     if !key.is_empty() {
         lines.push(format!("PRIMARY KEY ({})", name_list(key)));
     }
     lines.extend(schema.time_index().map(|at| format!("TIME INDEX ({})", quote_name(&schema.columns()[at].name))));
-    format!("CREATE TABLE {name} (\n    {}\n){clauses}", lines.join(",\n    "))
+    let kind = if schema.source().is_some() { "SOURCE" } else { "TABLE" };
+    format!("CREATE {kind} {name} (\n    {}\n){clauses}", lines.join(",\n    "))
 }
 
 /// The `CREATE INDEX` of each index of `table`.
@@ -97,10 +109,11 @@ fn name_list<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     names.into_iter().map(quote_name).collect::<Vec<_>>().join(", ")
 }
 
-fn column_definition(column: &Column) -> String {
+fn column_definition(column: &Column, source: Option<&SourceDef>) -> String {
+    let from = source.map(|source| format!(" FROM {}", source.selector(column))).unwrap_or_default();
     let not_null = if column.nullable { "" } else { " NOT NULL" };
     let default = default_text(column).map(|text| format!(" DEFAULT {text}")).unwrap_or_default();
-    format!("{} {}{not_null}{default}", quote_name(&column.name), column.column_type)
+    format!("{} {}{from}{not_null}{default}", quote_name(&column.name), column.column_type)
 }
 
 /// A constant that a column of `column_type` reads back as `value`.

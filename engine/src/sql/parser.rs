@@ -284,8 +284,8 @@ fn of_jobs(verb: &str, parser: &mut Parser) -> Result<Statement> {
 /// After SHOW CREATE.
 fn show_create(parser: &mut Parser) -> Result<Statement> {
     let is_view = parser.parse_keywords(&[Keyword::MATERIALIZED, Keyword::VIEW]) || parser.parse_keyword(Keyword::VIEW);
-    if !is_view && !parser.parse_keyword(Keyword::TABLE) {
-        return Err(expected("TABLE or MATERIALIZED VIEW", &parser.peek_token()));
+    if !is_view && !parser.parse_keyword(Keyword::TABLE) && !source::follows(parser) {
+        return Err(expected("TABLE, SOURCE or MATERIALIZED VIEW", &parser.peek_token()));
     }
     Ok(Statement::ShowCreate { name: described_table(parser)?, is_view })
 }

@@ -103,7 +103,8 @@ impl Connection {
         let mut connection = Connection { stream, input: BytesMut::new(), output: BytesMut::new() };
         let password = client.password.as_deref().unwrap_or_default();
         let mut scram = ScramSha256::new(password.as_bytes(), ChannelBinding::unsupported());
-        frontend::startup_message([("user", client.user.as_deref().unwrap_or_default())], &mut connection.output)?;
+        let user = client.user.as_deref().unwrap_or_default();
+        frontend::startup_message([("user", user), ("nanoseconds", "on")], &mut connection.output)?;
         loop {
             let (kind, mut body) = connection.receive().await?;
             match (kind, (kind == b'R').then(|| body.get_i32())) {
