@@ -1,0 +1,79 @@
+"""A cluster of real `seedbed` processes on loopback, for tests with clients that are not ours."""
+
+import os
+import pathlib
+import socket
+import subprocess
+import tempfile
+import time
+
+
+def free_ports(count):
+    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
+    ports = [one.getsockname()[1] for one in sockets]
+    for one in sockets:
+        one.close()
+    return ports
+
+
+def until(what, attempt, errors=()):
+    """Returns the first true result of `attempt`. Elections take real time; two minutes are far beyond any of them."""
+    deadline, last = time.monotonic() + 120, None
+    while time.monotonic() < deadline:
+        try:
+            if result := attempt():
+                return result
+        except errors as error:
+            last = error
+        time.sleep(0.1)
+    raise AssertionError(f"not within two minutes: {what} ({last})")
+
+
+class Cluster:
+    """`postgres` is added to each node's section [postgres]. With `tls` the folder `certs` has the cluster's certificates."""
+
+    def __init__(self, test, program, nodes=1, postgres="", tls=False, log="warn"):
+        folder = tempfile.TemporaryDirectory()
+        test.addCleanup(folder.cleanup)
+        test.addCleanup(lambda: self.kill(*self.processes))
+        self.program, self.folder, self.log, self.processes = program, pathlib.Path(folder.name), log, {}
+        self.nodes = range(1, nodes + 1)
+        ports = free_ports(2 * nodes)
+        self.ports = dict(zip(self.nodes, ports[nodes:]))
+        addresses = "".join(f'{node} = "127.0.0.1:{port}"\n' for node, port in zip(self.nodes, ports))
+        for node in self.nodes:
+            config = f'cluster = "test"\nnode = {node}\ndata = "data{node}"\n[nodes]\n{addresses}'
+            config += f'[postgres]\nlisten = "127.0.0.1:{self.ports[node]}"\n{postgres}\n'
+            self.config(node).write_text(config)
+            if tls:
+                self.run("certs", node=node)
+                config += f'[tls]\nca = "certs/ca.crt"\ncert = "certs/node{node}.crt"\nkey = "certs/node{node}.key"\n'
+                self.config(node).write_text(config)
+            self.run("init", node=node)
+        self.serve(*self.nodes)
+        until("the cluster is formed", lambda: self.run("bootstrap"), subprocess.CalledProcessError)
+
+    def config(self, node):
+        return self.folder / f"node{node}.toml"
+
+    def run(self, command, *arguments, node=1):
+        line = [self.program, command, "--config", self.config(node), *arguments]
+        return subprocess.run(line, check=True, capture_output=True, text=True)
+
+    def serve(self, *nodes):
+        for node in nodes:
+            with open(self.folder / f"node{node}.log", "a") as log:
+                line = [self.program, "serve", "--config", self.config(node)]
+                self.processes[node] = subprocess.Popen(line, stdout=log, stderr=log, env={**os.environ, "RUST_LOG": self.log})
+
+    def kill(self, *nodes):
+        """SIGKILL, to all of them before any has ended."""
+        processes = [self.processes.pop(node) for node in nodes]
+        for process in processes:
+            process.kill()
+        for process in processes:
+            process.wait()
+
+    def dsn(self, node=1, **settings):
+        usual = {"host": "127.0.0.1", "port": self.ports[node], "user": "seedbed", "dbname": "seedbed", "connect_timeout": 20}
+        return " ".join(f"{name}='{value}'" for name, value in {**usual, **settings}.items())

@@ -1,0 +1,243 @@
+"""psql and psycopg 3 against the real server.
+
+Usage: python postgres.py PATH_OF_SEEDBED [arguments of unittest]
+"""
+
+import collections
+import csv
+import datetime
+import decimal
+import io
+import itertools
+import pathlib
+import subprocess
+import sys
+import threading
+import unittest
+
+import psycopg
+import pyarrow.parquet
+from cluster import Cluster, until
+from psycopg import errors
+
+FLIGHTS = pathlib.Path(__file__).parents[3] / "scenarios/data/flights-2013-01.parquet"
+
+CREATE_FLIGHTS = """CREATE TABLE flights (origin TEXT, carrier TEXT, flight INT, sched_dep TIMESTAMP, dep_delay INT,
+    arr_delay INT, air_time INT, dest TEXT NOT NULL, tailnum TEXT, distance INT,
+    PRIMARY KEY (origin, carrier, flight, sched_dep)) WITH (regions = 2)"""
+
+DELAYS = "SELECT carrier, count(*) AS flights, count(tailnum) AS known, sum(dep_delay) AS delay FROM flights GROUP BY carrier"
+
+
+def flights():
+    """The flights as CSV with a header, and the rows of DELAYS as Python computes them."""
+    table, text = pyarrow.parquet.read_table(FLIGHTS), io.StringIO()
+    writer = csv.DictWriter(text, table.column_names, lineterminator="\n")
+    writer.writeheader()
+    delays = collections.defaultdict(lambda: [0, 0, 0])
+    for row in table.to_pylist():
+        writer.writerow(row)
+        for at, added in enumerate([1, row["tailnum"] is not None, row["dep_delay"] or 0]):
+            delays[row["carrier"]][at] += added
+    return text.getvalue(), sorted((carrier, *sums) for carrier, sums in delays.items())
+
+
+def psql(dsn, script, *flags):
+    line = ["psql", "--no-psqlrc", "--no-password", "--set=ON_ERROR_STOP=1", *flags, dsn]
+    done = subprocess.run(line, input=script, capture_output=True, text=True)
+    return done.stdout if done.returncode == 0 else f"failed: {done.stderr}"
+
+
+class Clients(unittest.TestCase):
+    def test_psql_copies_the_flights_and_reads_a_view(self):
+        cluster, (text, delays) = Cluster(self, PROGRAM), flights()
+        dsn, source, copy = cluster.dsn(), cluster.folder / "flights.csv", cluster.folder / "copy.csv"
+        source.write_text(text)
+        script = f"""{CREATE_FLIGHTS};
+            \\copy flights FROM '{source}' (FORMAT csv, HEADER)
+            CREATE MATERIALIZED VIEW delays AS {DELAYS};
+            CREATE INDEX by_dest ON flights (dest);
+            WAIT FOR MATERIALIZED VIEW delays TIMEOUT '2m';
+            WAIT FOR INDEX by_dest ON flights TIMEOUT '2m';
+            \\copy flights TO '{copy}' CSV HEADER
+        """
+        self.assertEqual(psql(dsn, script).count("COPY 27004"), 2)
+        self.assertEqual(sorted(copy.read_text().splitlines()), sorted(text.splitlines()))
+        rows = psql(dsn, "SELECT * FROM delays ORDER BY carrier", "--tuples-only", "--no-align")
+        self.assertEqual(rows.splitlines(), ["|".join(map(str, row)) for row in delays])
+
+        for command, expected in {
+            "\\dt": "public|flights|table|\n",
+            "\\dt other*": "",
+            "\\dm": "public|delays|materialized view|\n",
+            "\\di public.by_*": "public|by_dest|index||flights\n",
+        }.items():
+            self.assertEqual(psql(dsn, command, "--tuples-only", "--no-align"), expected)
+        for command, expected in {
+            "\\d flights": ["sched_dep|TIMESTAMP(3)||not null|", "PRIMARY KEY, lsm (origin, carrier,", '"by_dest" lsm (dest)\n'],
+            "\\d+ delays": ['Materialized view "public.delays"', "flights|BIGINT|", "GROUP BY carrier;"],
+            "\\d by_dest": ['lsm, for table "public.flights"'],
+        }.items():
+            for part in expected:
+                self.assertIn(part, psql(dsn, command, "--no-align"))
+
+    def test_psycopg_copies_the_flights_and_reads_a_view(self):
+        text, delays = flights()
+        with psycopg.connect(Cluster(self, PROGRAM).dsn()) as db:
+            db.execute(CREATE_FLIGHTS)
+            with db.cursor().copy("COPY flights FROM STDIN (FORMAT csv, HEADER)") as copy:
+                copy.write(text)
+            db.execute(f"CREATE MATERIALIZED VIEW delays AS {DELAYS}")
+            db.execute("WAIT FOR MATERIALIZED VIEW delays TIMEOUT '2m'")
+            for binary in (False, True):
+                self.assertEqual(db.execute("SELECT * FROM delays ORDER BY carrier", binary=binary).fetchall(), delays)
+            with self.assertRaisesRegex(errors.FeatureNotSupported, "ROLLBACK cannot undo"):
+                db.rollback()
+            self.assertEqual(sum(1 for _ in db.cursor().stream("SELECT * FROM flights WHERE distance > %s", [0])), 27004)
+            db.rollback()
+
+    def test_psycopg_sends_and_receives_every_type(self):
+        values = {
+            "BOOLEAN": True,
+            "TINYINT": -128,
+            "INT UNSIGNED": 2**32 - 1,
+            "BIGINT": -(2**63),
+            "BIGINT UNSIGNED": 2**64 - 1,
+            "FLOAT": 0.5,
+            "DOUBLE": -1e-300,
+            "DECIMAL(38, 18)": decimal.Decimal("-12345678901234567890.000000000000000001"),
+            "STRING": "it's \\N\t😀",
+            "BINARY": b"\x00\\\xff",
+            "DATE": datetime.date(1, 1, 1),
+            "TIMESTAMP(6)": datetime.datetime(9999, 12, 31, 23, 59, 59, 999999),
+        }
+        row, nulls = tuple(values.values()), (None,) * len(values)
+        with psycopg.connect(Cluster(self, PROGRAM).dsn(), autocommit=True) as db:
+            db.execute(f"CREATE TABLE t (k INT PRIMARY KEY, {', '.join(f'c{at} {of}' for at, of in enumerate(values))})")
+            for key, mark in enumerate(["%t", "%b"]):
+                db.cursor().executemany(f"INSERT INTO t VALUES (%s{f', {mark}' * len(row)})", [(key, *row), (key + 3, *nulls)])
+                equal = " AND ".join(f"c{at} = {mark}" for at in range(len(row)))
+                self.assertEqual(db.execute(f"SELECT count(*) FROM t WHERE {equal}", row, prepare=True).fetchone(), (key + 1,))
+            with db.cursor().copy("COPY t FROM STDIN") as copy:
+                copy.write_row((2, *row))
+                copy.write_row((5, *nulls))
+            for binary in (False, True):
+                self.assertEqual(db.execute("SELECT * EXCEPT (k) FROM t ORDER BY k", binary=binary).fetchall(), [row] * 3 + [nulls] * 3)
+                later = datetime.timedelta(days=1, seconds=3661.5)
+                self.assertEqual(db.execute("SELECT %t, %b", [later, later], binary=binary).fetchone(), (later, later))
+
+    def test_psycopg_cancels_a_query(self):
+        with psycopg.connect(Cluster(self, PROGRAM).dsn(), autocommit=True) as db:
+            rows = db.cursor().stream("SELECT value FROM generate_series(1, 1000000000000)")
+            self.assertEqual(next(rows), (1,))
+            db.cancel_safe()
+            with self.assertRaisesRegex(errors.QueryCanceled, "the client cancelled"):
+                collections.deque(rows, maxlen=0)
+            self.assertEqual(db.execute("SELECT 1").fetchone(), (1,))
+
+
+class Access(unittest.TestCase):
+    def test_a_wrong_password_a_wrong_certificate_and_a_forbidden_write_are_refused(self):
+        cluster = Cluster(self, PROGRAM, postgres='client_ca = "certs/ca.crt"', tls=True, log="trace")
+        certs, foreign = cluster.folder / "certs", cluster.folder / "foreign"
+        for folder in (certs, foreign):
+            cluster.run("certs", "--user", "guest", "--out", folder)
+        own = {"sslmode": "verify-full", "sslrootcert": certs / "ca.crt", "user": "guest", "password": "open-sesame"}
+        own |= {"sslcert": certs / "user-guest.crt", "sslkey": certs / "user-guest.key"}
+        cluster.run("sql", "CREATE USER root PASSWORD 'close-sesame' ROLE admin", "CREATE TABLE t (k INT PRIMARY KEY)")
+        admin = cluster.dsn(**own | {"user": "root", "password": "close-sesame"})
+        self.assertEqual(psql(admin, "CREATE USER guest PASSWORD 'open-sesame'"), "CREATE USER\n")
+        self.assertNotIn("sesame", psql(admin, "ALTER USER guest PASSWORD sesame", "--set=VERBOSITY=verbose"))
+
+        with psycopg.connect(cluster.dsn(**own), autocommit=True) as db:
+            self.assertEqual(db.execute("SELECT count(*) FROM t").fetchone(), (0,))
+            self.assertRaises(errors.InsufficientPrivilege, db.execute, "INSERT INTO t VALUES (%s)", [1])
+        for changed, cause in [
+            ({"password": "wrong-sesame"}, "password authentication failed"),
+            ({"user": "seedbed"}, "password authentication failed"),
+            ({"sslmode": "disable"}, "requires TLS"),
+            ({"sslcert": "missing", "sslkey": "missing"}, "certificate required"),
+            ({"sslcert": foreign / "user-guest.crt", "sslkey": foreign / "user-guest.key"}, "alert"),
+            ({"sslrootcert": foreign / "ca.crt"}, "certificate verify failed"),
+        ]:
+            self.assertIn(cause, psql(cluster.dsn(**own | changed), "SELECT 1"))
+            self.assertRaisesRegex(psycopg.OperationalError, cause, psycopg.connect, cluster.dsn(**own | changed))
+
+        self.assertIn("password authentication failed", (cluster.folder / "node1.log").read_text())
+        for file in cluster.folder.rglob("*"):
+            self.assertFalse(file.is_file() and b"sesame" in file.read_bytes(), file)
+
+
+class Crashes(unittest.TestCase):
+    def test_kill_9_during_a_fill_loses_no_acknowledged_row(self):
+        cluster, query = Cluster(self, PROGRAM, nodes=3), "SELECT k % 7 AS g, count(*) AS n, sum(k) AS total FROM t GROUP BY k % 7"
+
+        def run(sql):
+            """For statements that may run twice."""
+
+            def attempt():
+                with psycopg.connect(cluster.dsn(min(cluster.processes)), autocommit=True) as db:
+                    cursor = db.execute(sql)
+                    return [cursor.fetchall() if cursor.description else None]
+
+            return until(sql, attempt, psycopg.OperationalError)[0]
+
+        acknowledged, stop = {node: [] for node in cluster.nodes}, threading.Event()
+
+        def write(node):
+            keys = itertools.count(node * 10**9)
+            while not stop.wait(0.1):
+                try:
+                    with psycopg.connect(cluster.dsn(node), autocommit=True) as db:
+                        while not stop.wait(0.05):
+                            db.execute("INSERT INTO t VALUES (%s)", [key := next(keys)])
+                            acknowledged[node].append(key)
+                except psycopg.OperationalError:
+                    pass
+
+        def await_progress():
+            """Returns when each running node has acknowledged a row, and the fill has advanced without ending."""
+            rows = lambda: run("SELECT rows_done FROM sys.fills")[0][0] or 0
+            done, written = rows(), {node: len(acknowledged[node]) for node in cluster.processes}
+            until("writes succeed", lambda: all(len(acknowledged[node]) > count for node, count in written.items()))
+            until("the fill advances", lambda: rows() > done)
+            self.assertRaises(errors.ObjectNotInPrerequisiteState, self.read_view, cluster)
+
+        run("CREATE TABLE IF NOT EXISTS t (k BIGINT PRIMARY KEY)")
+        run("INSERT INTO t SELECT value FROM generate_series(1, 10000)")
+        run(f"CREATE MATERIALIZED VIEW IF NOT EXISTS v WITH (fill_chunk_rows = 25, fill_rate_limit = 25) AS {query}")
+        writers = [threading.Thread(target=write, args=[node], daemon=True) for node in cluster.nodes]
+        self.addCleanup(stop.set)
+        for writer in writers:
+            writer.start()
+        await_progress()
+        leader = int(until("a leader", lambda: run("SELECT node FROM sys.regions WHERE table_name = 't' AND is_leader"))[0][0])
+        cluster.kill(leader)
+        await_progress()
+        cluster.serve(leader)
+        await_progress()
+        cluster.kill(*cluster.nodes)
+        cluster.serve(*cluster.nodes)
+        await_progress()
+        stop.set()
+        for writer in writers:
+            writer.join()
+
+        run(f"ALTER JOB {run('SELECT job_id FROM sys.fills')[0][0]} SET rate_limit = 1000000")
+        run("WAIT FOR MATERIALIZED VIEW v TIMEOUT '2m'")
+        stored = {key for (key,) in run("SELECT k FROM t")}
+        self.assertEqual(set(itertools.chain(range(1, 10001), *acknowledged.values())) - stored, set())
+        until("the view equals its query", lambda: sorted(run("SELECT * FROM v")) == sorted(run(query)))
+        self.assertEqual(run("ADMIN CHECK MATERIALIZED VIEW v"), [])
+
+    @staticmethod
+    def read_view(cluster):
+        with psycopg.connect(cluster.dsn(min(cluster.processes)), autocommit=True) as db:
+            db.execute("SELECT * FROM v")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    PROGRAM = pathlib.Path(sys.argv.pop(1)).resolve()
+    unittest.main()
