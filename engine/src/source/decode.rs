@@ -265,7 +265,7 @@ mod tests {
             (b"\xff\xfe{\0", "is not UTF-8"),
             (b"\0\0\0\0\x01{}", "schema registry"),
             (b"[1]", "not a JSON object"),
-            (b"{}", "column \"k\" is NOT NULL, and the message has no value at '$.k'"),
+            (b"{}", "column \"k\" is NOT NULL, and the message has no value at FIELD 'k'"),
             (large.as_bytes(), "the limit is 1048576"),
         ] {
             let found = decoded("k STRING PRIMARY KEY", None, Some(value));

@@ -128,7 +128,7 @@ impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let quoted = |text: &dyn fmt::Display| format!("'{}'", text.to_string().replace('\'', "''"));
         match self {
-            Selector::Named(name) => f.write_str(&quoted(&JsonPath(vec![PathStep::Field(name.clone())]))),
+            Selector::Named(name) => write!(f, "FIELD {}", quoted(name)),
             Selector::Value(path) => f.write_str(&quoted(path)),
             Selector::Key => f.write_str("KEY"),
             Selector::KeyField(path) => write!(f, "KEY {}", quoted(path)),

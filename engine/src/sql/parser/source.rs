@@ -20,7 +20,7 @@ pub(super) fn follows(parser: &mut Parser) -> bool {
     is_source
 }
 
-/// After a column's FROM: `[VALUE] 'path'`, `KEY ['path']`, `HEADER 'name'`, `TIMESTAMP`, `PARTITION` or `OFFSET`.
+/// After a column's FROM: `[VALUE] 'path'`, `FIELD 'name'`, `KEY ['path']`, `HEADER 'name'`, `TIMESTAMP`, `PARTITION` or `OFFSET`.
 pub(super) fn selector(parser: &mut Parser) -> Result<Selector> {
     if let Some(path) = path(parser)? {
         return Ok(Selector::Value(path));
@@ -29,6 +29,7 @@ pub(super) fn selector(parser: &mut Parser) -> Result<Selector> {
     let part = if let Token::Word(word) = &token.token { word.value.to_uppercase() } else { String::new() };
     Ok(match part.as_str() {
         "VALUE" => Selector::Value(path(parser)?.unwrap_or(JsonPath(Vec::new()))),
+        "FIELD" => Selector::Named(text(parser).ok_or_else(|| expected("the field's name", &parser.peek_token()))?),
         "KEY" => path(parser)?.map_or(Selector::Key, Selector::KeyField),
         "HEADER" => Selector::Header(text(parser).ok_or_else(|| expected("the header's name", &parser.peek_token()))?),
         "TIMESTAMP" => Selector::Timestamp,
