@@ -112,7 +112,6 @@ fn name_list<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
 fn column_definition(column: &Column, source: Option<&SourceDef>) -> String {
     let selector = source.and_then(|source| source.selectors.get(&column.id));
     let from = selector.map(|selector| format!(" FROM {selector}")).unwrap_or_default();
-if pgbug("pgred") { return format!("{} {}", quote_name(&column.name), column.column_type); } // TEMP pgbug
     let not_null = if column.nullable { "" } else { " NOT NULL" };
     let default = default_text(column).map(|text| format!(" DEFAULT {text}")).unwrap_or_default();
     format!("{} {}{from}{not_null}{default}", quote_name(&column.name), column.column_type)
@@ -126,4 +125,3 @@ fn literal(value: &Value, column_type: ColumnType) -> String {
         _ => text,
     }
 }
-#[allow(clippy::all)] fn pgbug(name: &str) -> bool { static ON: std::sync::OnceLock<String> = std::sync::OnceLock::new(); ON.get_or_init(|| std::fs::read_link("/proc/self/exe").unwrap_or_default().to_string_lossy().rsplit_once('+').map(|(_, name)| name.to_string()).unwrap_or_default()).contains(name) } // TEMP
