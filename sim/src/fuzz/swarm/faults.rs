@@ -228,29 +228,40 @@ impl Walk {
 
     /// Faults that last for the whole run: messages of any kind, or those of the work in focus, are lost, late or repeated.
     pub(super) fn lasting_faults(&mut self) {
-        if !self.faults.classes.contains(&Class::Messages) || !self.dice.percent(80) {
+        if !self.faults.classes.contains(&Class::Messages) {
             return;
         }
-        let repeats = self.dice.percent(if self.settings.forget_writes() { 60 } else { 15 });
-        let effect = if repeats { "repeat" } else { self.dice.pick(MessageEffect::WORDS) };
-        let mut keys = vec![format!("effect = \"{effect}\"")];
-        let topic = self.dice.any(self.focus.topics.iter()).filter(|_| self.dice.percent(80));
-        if let Some(topic) = topic {
-            let kinds = BTreeSet::from_iter(topic.messages.iter().filter(|kind| **kind != "append"));
-            let percent = if effect == "repeat" { 100 } else { self.dice.pick(&[15, 30, 50]) };
-            keys.push(format!("kinds = {:?}", Vec::from_iter(kinds)));
-            keys.push(format!("percent = {percent}, times = {}", if effect == "repeat" { 40 } else { 8 }));
-        } else {
-            keys.push(format!(
-                "percent = {}, times = {}",
-                self.dice.pick(&[20, 50, 100]),
-                self.dice.pick(&[1, 2, 4, 8])
-            ));
-            self.note("message", &format!("every kind {effect}"));
+        if self.settings.forget_writes() && self.dice.percent(80) {
+            self.echo(&["write"]);
         }
-        let delay = ["late", "repeat"].contains(&effect).then(|| self.lateness());
-        keys.extend(delay.map(|ms| format!("delay = \"{ms}ms\"")));
-        self.step(format!("messages = {{ {} }}", keys.join(", ")));
+        if !self.dice.percent(75) {
+            return;
+        }
+        let effect = self.dice.pick(MessageEffect::WORDS);
+        let topic = self.dice.any(self.focus.topics.iter()).filter(|_| self.dice.percent(75));
+        let kinds =
+            topic.map(|topic| BTreeSet::from_iter(topic.messages.iter().copied().filter(|kind| *kind != "append")));
+        let extent = match kinds.map(Vec::from_iter) {
+            Some(kinds) if effect == "repeat" => return self.echo(&kinds),
+            Some(kinds) => format!("kinds = {kinds:?}, percent = {}, times = 8", self.dice.pick(&[15, 30, 50])),
+            None => {
+                self.note("message", &format!("every kind {effect}"));
+                format!("percent = {}, times = {}", self.dice.pick(&[20, 50, 100]), self.dice.pick(&[1, 2, 4, 8]))
+            }
+        };
+        let delay = ["late", "repeat"].contains(&effect).then(|| format!(", delay = \"{}ms\"", self.lateness()));
+        self.step(format!("messages = {{ effect = \"{effect}\", {extent}{} }}", delay.unwrap_or_default()));
+        self.note("fault", "messages");
+    }
+
+    /// Each request of these kinds arrives several times more. A receiver that accepts a copy only in some states is then met in one.
+    fn echo(&mut self, kinds: &[&str]) {
+        let first = self.dice.range(8, 30);
+        for delay in [first, 2 * first, 3 * first, 5 * first, self.lateness()] {
+            self.step(format!(
+                "messages = {{ effect = \"repeat\", kinds = {kinds:?}, times = 40, delay = \"{delay}ms\" }}"
+            ));
+        }
         self.note("fault", "messages");
     }
 

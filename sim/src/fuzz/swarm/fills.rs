@@ -49,9 +49,11 @@ impl Walk {
 
     /// Gives a table tombstones before a fill reads it.
     fn shape_history(&mut self, table: &Relation) {
-        if table.is_writable() && table.merge != Merge::Append && self.dice.percent(45) {
-            self.delete_run(table);
-            self.note("action", "tombstones");
+        match self.dice.range(0, 9) {
+            _ if !table.is_writable() || table.merge == Merge::Append => {}
+            0..=3 => self.bury_versions(table),
+            4 | 5 => _ = self.delete_run(table),
+            _ => {}
         }
     }
 

@@ -79,7 +79,7 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
     // The harness's own final queries must fit.
     ("query_memory_bytes", Group::Memory, 1 << 24, 1 << 25, 1 << 28),
     ("queries_memory_bytes", Group::Memory, 1 << 28, 1 << 29, 1 << 30),
-    ("fill_chunk_rows", Group::Fill, 1, 6, 131_072),
+    ("fill_chunk_rows", Group::Fill, 1, 4, 131_072),
     ("fill_chunk_bytes", Group::Fill, 1, 4_096, 1 << 21),
     ("fill_window", Group::Fill, 1, 4, 8),
     ("fill_live_rows", Group::Fill, 0, 6, 8_192),
@@ -93,7 +93,7 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
     // The heartbeats of a node's raft groups take some places.
     ("rpc_window", Group::Requests, 4, 16, 256),
     ("rpc_frame_bytes", Group::Requests, 1 << 16, 1 << 17, 1 << 26),
-    ("session_window", Group::Sessions, 1, 3, 10_000),
+    ("session_window", Group::Sessions, 1, 4, 10_000),
     ("session_requests", Group::Sessions, 1, 8, 1_024),
     ("ingested_files", Group::Sessions, 1, 3, 10_000),
     ("meta_results", Group::Sessions, 1, 4, 10_000),

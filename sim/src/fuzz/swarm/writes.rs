@@ -1,7 +1,6 @@
 //! Writes, and the shaped histories that they make: near duplicates, hot keys, runs of tombstones, changes that cancel.
 
 use super::catalog::{Column, Merge, Relation, Role, Row};
-use super::options::Group;
 use super::queries::names;
 use super::script::{FORGOTTEN, RACED, Statement, Step};
 use super::topics;
@@ -154,16 +153,26 @@ impl Walk {
         true
     }
 
-    /// Deletes a run of rows, possibly after many versions of each, and with a flush on either side. Returns the run.
+    /// Writes more versions of a run of rows than a fill reads in many chunks, and deletes them all. Some rows stay behind the run.
+    pub(super) fn bury_versions(&mut self, table: &Relation) {
+        let (from, to) = self.run_of_rows();
+        let to = to.min(self.data.first + self.data.rows as i64 - 2).max(from);
+        let count = (self.settings.least("fill_chunk_rows") * self.dice.range(8, 48)).min(150);
+        let rows: Vec<(i64, Row)> = (from..=to).map(|number| (number, self.near_duplicate(table, number))).collect();
+        let versions: Vec<(i64, Row)> = rows.into_iter().cycle().take(count as usize).collect();
+        self.send_write(&table.name, Statement::new(self.insert_sql(table, &versions)));
+        self.note("history", "many dead versions");
+        self.delete_between(table, (from, to));
+    }
+
+    /// Deletes a run of rows, and returns it.
     pub(super) fn delete_run(&mut self, table: &Relation) -> (i64, i64) {
-        let ((from, to), name, number) = (self.run_of_rows(), &table.name, table.number());
-        if self.dice.percent(if self.focus.groups.contains(&Group::Fill) { 40 } else { 10 }) {
-            let rows = (from..=to).map(|number| (number, self.near_duplicate(table, number)));
-            let rows: Vec<(i64, Row)> = rows.collect();
-            let versions: Vec<(i64, Row)> = rows.into_iter().cycle().take(self.dice.range(20, 80) as usize).collect();
-            self.send_write(name, Statement::new(self.insert_sql(table, &versions)));
-            self.note("history", "many dead versions");
-        }
+        self.delete_between(table, self.run_of_rows())
+    }
+
+    /// There may be a flush on either side.
+    fn delete_between(&mut self, table: &Relation, (from, to): (i64, i64)) -> (i64, i64) {
+        let (name, number) = (&table.name, table.number());
         self.maybe_flush(table);
         self.send_write(name, Statement::new(format!("DELETE FROM {name} WHERE {number} BETWEEN {from} AND {to}")));
         self.maybe_flush(table);
