@@ -123,6 +123,7 @@ const UNITS: &[Unit] = &[
             "net",
             "log",
             "metrics",
+            "access",
             "catalog",
             "protocol",
             "rpc",
