@@ -7,8 +7,9 @@
 //! dead.
 //!
 //! Any choice is right: sequences are kept per row, and what may be dropped is decided row by row (see
-//! [`Retention`](super::scan::Retention)). The choice is about work only: the smallest runs are merged, so that a row is
-//! rewritten about as often as the logarithm of the size of its window.
+//! [`Retention`](super::scan::Retention)). The choice is about work only. The smallest runs are merged, and with them each
+//! further run that is no larger than all of those together. Without that rule the runs would grow equally large, and each flush
+//! would rewrite one of them.
 
 use std::collections::BTreeMap;
 
@@ -51,6 +52,9 @@ pub struct Pick {
 /// Spans that a window is inferred from, in seconds: a day, a week, a year, ten years. No less, whatever a flush has: windows are never
 /// put together, and whoever reads in the order of the keys has a file of each open.
 const BUCKETS: [i64; 4] = [86_400, 604_800, 31_536_000, 315_360_000];
+
+/// Rewriting fewer bytes than this is cheap, and not worth avoiding.
+pub(crate) const COSTLY_BYTES: u64 = 1 << 20;
 
 /// What to merge next; none: every window is as it may be. `oldest`: the oldest sequence that is to be readable afterwards.
 pub fn pick<'a>(files: impl IntoIterator<Item = &'a FileMeta>, strategy: &Strategy, oldest: Sequence) -> Option<Pick> {
@@ -114,14 +118,19 @@ pub fn inferred_window<'a>(files: impl IntoIterator<Item = &'a FileMeta>, unit: 
     buckets.into_iter().find(|bucket| *bucket > span).unwrap_or(i64::MAX)
 }
 
-/// The smallest runs, so many that one run in their place leaves `most`.
+/// The smallest runs, at least so many that one run in their place leaves `most`.
 fn too_many_runs(files: &[&FileMeta], most: usize, strategy: &Strategy) -> Option<Vec<FileId>> {
     let mut runs = runs(files);
     if runs.len() <= most.max(1) {
         return None;
     }
-    let merged = runs.len() - most.max(1) + 1;
-    runs.sort_by_key(|run| (run.iter().map(|file| file.bytes).sum::<u64>(), run[0].id));
+    let bytes = |run: &Vec<&FileMeta>| run.iter().map(|file| file.bytes).sum::<u64>();
+    runs.sort_by_key(|run| (bytes(run), run[0].id));
+    let mut merged = runs.len() - most.max(1) + 1;
+    let mut total: u64 = runs[..merged].iter().map(bytes).sum();
+    while let Some(next) = runs.get(merged).map(bytes).filter(|next| total >= COSTLY_BYTES && *next <= total) {
+        (merged, total) = (merged + 1, total + next);
+    }
     let mut chosen: Vec<&FileMeta> = runs.into_iter().take(merged).flatten().collect();
     sort(&mut chosen);
     // Files that overlap none of the others need not be written again, and would be picked again and again.
