@@ -32,6 +32,9 @@ fn main() {
     if side_by_side::memory::is_alone() {
         return side_by_side::memory::measure();
     }
+    if side_by_side::growth::step() {
+        return;
+    }
     divan::main();
     side_by_side::main();
 }

@@ -36,17 +36,26 @@ pub struct One {
     pub session: Session,
     // (It ends before its folder goes.)
     runtime: Runtime,
-    folder: TempDir,
+    folder: PathBuf,
+    /// Removes the folder, if it is the node's own.
+    own: Option<TempDir>,
 }
 
 impl One {
     /// Starts it on an empty disk.
     pub fn start(options: Options, events: Events) -> One {
-        let runtime = Runtime::new().unwrap();
         let folder = tempfile::tempdir().unwrap();
-        let node = runtime.block_on(node(&folder, options, events));
+        let mut one = One::start_in(folder.path(), options, events);
+        one.own = Some(folder);
+        one
+    }
+
+    /// Starts it in `folder`, which is empty or holds the store of an earlier start.
+    pub fn start_in(folder: &Path, options: Options, events: Events) -> One {
+        let runtime = Runtime::new().unwrap();
+        let node = runtime.block_on(node(folder, options, events));
         let session = node.frontend().session();
-        One { node, session, runtime, folder }
+        One { node, session, runtime, folder: folder.to_path_buf(), own: None }
     }
 
     /// Runs `work` to its end.
@@ -71,7 +80,7 @@ impl One {
 
     /// Its folder.
     pub fn folder(&self) -> &Path {
-        self.folder.path()
+        &self.folder
     }
 
     /// All files of rows.
@@ -150,8 +159,9 @@ impl Drop for One {
     }
 }
 
-async fn node(folder: &TempDir, options: Options, events: Events) -> Node {
-    let disk = Arc::new(OsDisk::new(folder.path()));
+async fn node(folder: &Path, options: Options, events: Events) -> Node {
+    let is_new = folder.read_dir().unwrap().next().is_none();
+    let disk = Arc::new(OsDisk::new(folder));
     let config = NodeConfig {
         cluster: "bench".into(),
         node: NODE,
@@ -160,7 +170,9 @@ async fn node(folder: &TempDir, options: Options, events: Events) -> Node {
         nodes: BTreeMap::from([(NODE, "127.0.0.1:1".to_string())]),
         options,
     };
-    Node::init(&config, &*disk).await.unwrap();
+    if is_new {
+        Node::init(&config, &*disk).await.unwrap();
+    }
     let seams = Seams { disk, net: Arc::new(OsNet), clock: Arc::new(OsClock), events };
     let (started, node) = tokio::sync::oneshot::channel();
     let members = Node::meta_members(&config);
@@ -169,10 +181,11 @@ async fn node(folder: &TempDir, options: Options, events: Events) -> Node {
     }));
     let node: Node = node.await.unwrap();
     let within = Duration::from_secs(10);
-    while node
-        .handle(NodeId(0), Request::InitGroup { region: RegionId::META, members: members.clone() }, within)
-        .await
-        .is_err()
+    while is_new
+        && node
+            .handle(NodeId(0), Request::InitGroup { region: RegionId::META, members: members.clone() }, within)
+            .await
+            .is_err()
     {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

@@ -104,7 +104,7 @@ fn rows(batch: usize) -> RecordBatch {
 }
 
 /// What the system says of this process, in bytes (proc(5)).
-fn memory(name: &str) -> u64 {
+pub(super) fn memory(name: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("only Linux tells the peak of a process");
     let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap();
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10

@@ -5,6 +5,7 @@ mod compaction;
 mod files;
 mod fill;
 mod freshness;
+pub mod growth;
 mod ingest;
 pub mod memory;
 mod pairs;
@@ -19,7 +20,7 @@ use std::time::Duration;
 /// Pairs of turns that count.
 const PAIRS: usize = 7;
 
-const BENCHES: [(&str, fn()); 10] = [
+const BENCHES: [(&str, fn()); 11] = [
     ("side_by_side::ingest", ingest::run),
     ("side_by_side::point_read", reads::point),
     ("side_by_side::ordered_scan", reads::ordered),
@@ -27,6 +28,7 @@ const BENCHES: [(&str, fn()); 10] = [
     ("side_by_side::compaction", compaction::run),
     ("side_by_side::fill_filter", fill::filter),
     ("side_by_side::fill_group_by", fill::group_by),
+    ("side_by_side::fill_growth", growth::run),
     ("side_by_side::steady_state", steady::run),
     ("side_by_side::freshness", freshness::run),
     ("side_by_side::memory", memory::run),
