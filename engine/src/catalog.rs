@@ -133,12 +133,14 @@ pub struct PlanVersion(pub u32);
 impl PlanVersion {
     /// A query without the comment.
     pub const FIRST: PlanVersion = PlanVersion(1);
-    /// New views get this one. Version 2 differs from version 1 in three things:
+    /// Version 2 differs from version 1 in three things:
     ///
     /// - A key that GROUP BY names twice counts once.
     /// - `round` of a DECIMAL has the same type wherever it occurs.
     /// - `date_trunc` and `date_bin` have a bucket for every time; that of a DATE is a TIMESTAMP(6).
-    pub const CURRENT: PlanVersion = PlanVersion(2);
+    pub const SECOND: PlanVersion = PlanVersion(2);
+    /// New views get this one. It computes the same as version 2, and has another [layout](columns) of groups.
+    pub const CURRENT: PlanVersion = PlanVersion(3);
 
     /// The [`ViewDef::query`] of a view of `sql` that has this version.
     pub fn mark(self, sql: &str) -> String {
@@ -157,10 +159,12 @@ impl fmt::Display for PlanVersion {
 /// A view *without aggregates* has one row for each feeder row that passes its condition. Its row key is the feeder's
 /// key if the query selects all of that key's columns unchanged. Otherwise it is [`KEY`](columns::KEY).
 ///
-/// A view *with aggregates* has several adjacent rows for each group. The row key is the GROUP BY columns, then
-/// [`PART`](columns::PART) and [`VALUE`](columns::VALUE). GROUP BY columns that the query does not select unchanged are
-/// hidden. Part 0 is the row that SELECT shows, if it passes HAVING. Part 1 holds the state of the group's aggregates
-/// in [`STATE`](columns::STATE). Parts 2 and up have one row for each value that MIN and MAX choose from.
+/// A view *with aggregates* has several rows for each group. The row key is [`PART`](columns::PART), the GROUP BY
+/// columns, and [`VALUE`](columns::VALUE). GROUP BY columns that the query does not select unchanged are hidden. Part 0
+/// is the row that SELECT shows, if it passes HAVING, so a read scans only those rows. Part 1 holds the state of the
+/// group's aggregates in [`STATE`](columns::STATE). Parts 2 and up hold the values of DISTINCT, MIN and MAX calls.
+///
+/// Before plan version 3, the part follows the GROUP BY columns, and each value has a row of its own.
 pub mod columns {
     /// BINARY: the leg (4 bytes, big endian), then the feeder's row key. For a feeder in append mode, the sequence
     /// follows (8 bytes, big endian).
@@ -171,7 +175,7 @@ pub mod columns {
     pub const PART: &str = "__part";
     /// BINARY: the value, encoded in the order in which the aggregate chooses. Empty in parts 0 and 1.
     pub const VALUE: &str = "__value";
-    /// BINARY: the state of a group (part 1), or the number of occurrences of a value (parts 2 and up).
+    /// BINARY: the state of a group (part 1), or the number of occurrences of a value or a chunk of values (parts 2 and up).
     pub const STATE: &str = "__state";
 
     /// Whether a column belongs to the engine and is hidden from users.

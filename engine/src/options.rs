@@ -76,6 +76,13 @@ pub struct Options {
     pub fill_chunk_rows: u64,
     /// Maximum size in memory of one page of a fill.
     pub fill_chunk_bytes: u64,
+    /// A fill combines pages into one batch if a page has at least this many groups and values of DISTINCT, MIN and
+    /// MAX. The view then updates each group less often. A view with its own `fill_chunk_rows` or a rate limit never
+    /// combines pages.
+    pub fill_combine_entries: u64,
+    /// Memory for the batches that all fills of a node read and have in flight. One batch takes at most half of it. 0
+    /// means half of `write_buffer_bytes`, and at least 128 MiB.
+    pub fill_buffer_bytes: u64,
     /// Maximum number of unacknowledged batches that a source sends to one region of a view. It bounds how much is sent
     /// twice after a failure.
     pub fill_window: u64,
@@ -211,6 +218,8 @@ impl Default for Options {
             expire_step_ms: 3_600_000,
             fill_chunk_rows: 131_072,
             fill_chunk_bytes: 2 << 20,
+            fill_combine_entries: 8_192,
+            fill_buffer_bytes: 0,
             fill_window: 4,
             fill_live_rows: 8_192,
             fill_advance_ms: 1_000,
@@ -260,6 +269,14 @@ impl Options {
     /// in one window, in key order.
     pub fn fill_reach(&self) -> u64 {
         self.fill_live_rows.max(1).saturating_mul(self.fill_window)
+    }
+
+    /// The memory for the fills of a node, see `fill_buffer_bytes`.
+    pub fn fill_buffer(&self) -> u64 {
+        match self.fill_buffer_bytes {
+            0 => (self.write_buffer_bytes / 2).max(128 << 20),
+            bytes => bytes,
+        }
     }
 
     /// Extra time that a message of this size may take: one second for each MB. With a shorter timeout, a large message

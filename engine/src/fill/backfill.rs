@@ -15,6 +15,9 @@ use crate::region::command::{Command, decode_outcome};
 use crate::region::index::Backfill;
 use crate::types::{IndexDef, IndexId};
 
+/// Memory that is reserved for each row of a row group.
+const ROW_BYTES: usize = 64;
+
 impl Reader<'_> {
     /// Backfills one index after another, chunk by chunk. Other indexes proceed while one waits for its rate limit.
     /// Runs until the replica no longer leads.
@@ -61,6 +64,9 @@ impl Reader<'_> {
         let rows = index.rate_limit.map_or(rows, |rate| rate.min(rows));
         let bytes = options.fill_chunk_bytes.min(options.rpc_frame_bytes / 4);
         let [rows, bytes] = [rows, bytes].map(|limit| usize::try_from(limit).unwrap_or(usize::MAX).max(1));
+        // Reading a chunk decodes parts of whole row groups.
+        let memory = (self.region.visible().0.min(options.sst_row_group_rows) as usize).saturating_mul(ROW_BYTES);
+        let _memory = self.region.fill_buffer().reserve(memory).await;
         let (chunk, read) = self.region.index_chunk(index, self.term, backfill.cursor, (rows, bytes)).await?;
         let within = Duration::from_millis(options.statement_timeout_ms);
         let deposed = async {

@@ -56,6 +56,7 @@
 
 pub mod advance;
 pub mod backfill;
+mod batch;
 pub mod pace;
 pub mod plan;
 pub mod reader;

@@ -1,10 +1,6 @@
-//! Sends a window of a leg to the regions of its view, page by page.
+//! Sends a window of a leg to the regions of its view. [`batch`](super::batch) makes the batches.
 //!
-//! A page is a run of changes in key order. It is filtered, projected and pre-aggregated
-//! ([`Leg::run`](crate::view::Leg::run)), then split by the view's partition rule into one batch for each region that
-//! gets rows.
-//!
-//! Up to `fill_window` pages are in flight while the next one is read. Each batch starts where the previous one ends. A
+//! Up to `fill_window` batches are in flight while the next one is read. Each batch starts where the previous one ends. A
 //! batch that overtakes another is refused and resent. Any other error ends the attempt, and the next attempt starts
 //! from the positions that the regions report. So a failure resends at most `fill_window` batches to each region.
 
@@ -13,26 +9,22 @@ use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 
-use arrow::array::{AsArray, RecordBatch};
-use arrow::datatypes::Int8Type;
-use bytes::Bytes;
 use futures::future::try_join_all;
 use futures::stream::{FuturesOrdered, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use super::batch::{Batch, Batches, Share};
 use super::plan::{Destination, Window};
 use super::reader::{End, Reader};
 use crate::catalog::TableDef;
 use crate::error::Error;
 use crate::event::Event;
-use crate::frontend::split;
 use crate::protocol::Request;
 use crate::protocol::region::{Absorb, Taken};
 use crate::region::fill::progress::Leg;
-use crate::region::fill::source::{LegPage, Limit};
-use crate::types::{FillPosition, LegId, Op, Position, RegionId, Sequence, Source, encode_batch};
-use crate::view::{self, Program};
+use crate::types::{FillPosition, LegId, Position, RegionId, Source};
+use crate::view::Program;
 
 /// The pages in flight, oldest first. Each future returns the page's row count when all its batches are acknowledged.
 struct Flight<F: Future> {
@@ -93,14 +85,9 @@ impl Reader<'_> {
     ) -> Result<(), End> {
         let options = self.context.options;
         let table = &leg.view;
-        let chunk_rows = table.view.as_ref().and_then(|view| view.chunk_rows).unwrap_or(options.fill_chunk_rows);
-        // A page covers at most one second at the rate limit, so that a new limit or a pause takes effect soon.
-        let chunk_rows = leg.rate_limit.filter(|_| !leg.is_live).map_or(chunk_rows, |rate| chunk_rows.min(rate));
-        let mut chunk = usize::try_from(chunk_rows).unwrap_or(usize::MAX).max(1);
+        let mut reading = Batches::new(self, id, leg, program, &window);
         let most = usize::try_from(options.fill_window).unwrap_or(usize::MAX).max(1);
         let Window { since, upto, to } = window;
-        let width = upto.0.saturating_sub(since.map_or(0, |since| since.0));
-        let mut at_once = leg.is_live && width <= options.fill_reach();
         let mut after: Option<Position> = to.values().min().cloned().flatten();
         // For each destination, the number of pages since its last batch.
         let mut silent: BTreeMap<RegionId, u64> = BTreeMap::new();
@@ -118,26 +105,8 @@ impl Reader<'_> {
                 return flight.until(0).await;
             }
             let stop = to.values().flatten().filter(|start| Some(*start) > after.as_ref()).min();
-            let rules = program.leg(id.leg);
-            let with_keys = rules.needs_keys() || stop.is_some();
-            let (rows, shares, next) = loop {
-                let page = self.page(rules, since, upto, after.clone(), self.limit(chunk, width, at_once), with_keys);
-                let page = flight.beside(page).await??;
-                let (page, next) = cut(page, stop);
-                let rows = page.changes.batch.num_rows() as u64;
-                match shares(id, program, table, page, options.rpc_frame_bytes / 2) {
-                    Err(end) => return Err(end),
-                    Ok(Shares::Small(shares)) => break (rows, shares, next),
-                    Ok(Shares::Large) if rows > 1 && at_once => at_once = false,
-                    // A changed row counts as two: its old and its new value.
-                    Ok(Shares::Large) if rows <= 1 || chunk == 1 => {
-                        return Err(End::Failed(
-                            "the result of one row does not fit in a frame (rpc_frame_bytes)".into(),
-                        ));
-                    }
-                    Ok(Shares::Large) => chunk = (chunk / 2).max(1),
-                }
-            };
+            let reading = reading.next(after.as_ref(), stop);
+            let Batch { rows, shares, next, memory } = flight.beside(reading).await??;
             read += rows;
             let end = match &next {
                 Some(next) => FillPosition { done: since, within: Some((upto, next.clone())) },
@@ -177,7 +146,10 @@ impl Reader<'_> {
                 let turn = Turn { page: number, taken: flight.taken.subscribe() };
                 batches.push(self.deliver(table, *region, batch, turn));
             }
-            flight.pages.push_back(async move { try_join_all(batches).await.map(|_| rows) });
+            flight.pages.push_back(async move {
+                let _memory = memory;
+                try_join_all(batches).await.map(|_| rows)
+            });
             if let Some(rate) = leg.rate_limit.filter(|_| !leg.is_live) {
                 let earliest = Duration::from_secs_f64(read as f64 / rate.max(1) as f64);
                 flight.beside(sleep_until(started + earliest)).await?;
@@ -191,33 +163,6 @@ impl Reader<'_> {
             (destination.sent, destination.read) = (Some(upto), before + read);
         }
         Ok(())
-    }
-
-    /// The limit for a page of `chunk` rows. With `at_once`, for all changes of `width` rows, if they fit in a message.
-    fn limit(&self, chunk: usize, width: u64, at_once: bool) -> Limit {
-        let options = self.context.options;
-        let frame = usize::try_from(options.rpc_frame_bytes / 4).unwrap_or(usize::MAX);
-        let bytes = usize::try_from(options.fill_chunk_bytes).unwrap_or(usize::MAX).min(frame);
-        // A changed row counts as two: its old and its new value.
-        let changes = usize::try_from(width.saturating_mul(2)).unwrap_or(usize::MAX);
-        match at_once {
-            true => Limit { rows: chunk.max(changes), bytes: frame, taken: usize::MAX },
-            // A page also ends after many versions that yielded no change.
-            false => Limit { rows: chunk, bytes, taken: chunk.saturating_mul(16) },
-        }
-    }
-
-    async fn page(
-        &self,
-        rules: &view::Leg,
-        since: Option<Sequence>,
-        upto: Sequence,
-        after: Option<Position>,
-        limit: Limit,
-        with_keys: bool,
-    ) -> Result<LegPage, End> {
-        let columns = rules.columns().to_vec();
-        Ok(self.region.leg_page(columns, since, upto, after, limit, with_keys).await?)
     }
 
     /// Sends a batch until the region has it. A duplicate gets the same answer as a batch that is applied.
@@ -264,75 +209,4 @@ impl Reader<'_> {
 
 fn known(destinations: &mut BTreeMap<RegionId, Destination>, region: RegionId) -> &mut Destination {
     destinations.get_mut(&region).expect("a window goes to the regions that were greeted")
-}
-
-/// Returns the part of a page up to `stop`, and where the next page starts. None: this is the last page.
-fn cut(page: LegPage, stop: Option<&Position>) -> (LegPage, Option<Position>) {
-    let LegPage { mut changes, appends } = page;
-    let next = changes.next.take();
-    let Some(stop) = stop.filter(|stop| next.as_ref().is_none_or(|next| *stop < next)) else {
-        return (LegPage { changes, appends }, next);
-    };
-    let position = |at: usize| Position {
-        key: changes.keys[at].clone(),
-        sequence: if appends { changes.sequences[at] } else { Sequence(0) },
-    };
-    let rows = (0..changes.keys.len()).find(|at| position(*at) > *stop).unwrap_or(changes.keys.len());
-    changes.batch = changes.batch.slice(0, rows);
-    changes.keys.truncate(rows);
-    changes.sequences.truncate(rows);
-    (LegPage { changes, appends }, Some(stop.clone()))
-}
-
-/// The part of a page for one region of the view.
-#[derive(Clone)]
-struct Share {
-    rows: Bytes,
-    ops: Bytes,
-    changes: u64,
-}
-
-impl Share {
-    fn of(rows: &RecordBatch, ops: &[Op]) -> Share {
-        let ops = ops.iter().map(|op| *op as u8).collect::<Vec<u8>>();
-        Share { rows: encode_batch(rows), ops: ops.into(), changes: rows.num_rows() as u64 }
-    }
-
-    fn empty(program: &Program) -> Share {
-        Share::of(&RecordBatch::new_empty(program.delta().clone()), &[])
-    }
-}
-
-enum Shares {
-    Small(BTreeMap<RegionId, Share>),
-    /// A share does not fit in a frame, so the page must be smaller.
-    Large,
-}
-
-/// Runs the leg on a page and splits the result by the view's regions. Each share may have `most` bytes.
-fn shares(id: LegId, program: &Program, table: &TableDef, page: LegPage, most: u64) -> Result<Shares, End> {
-    let LegPage { changes, appends } = page;
-    if changes.batch.num_rows() == 0 {
-        return Ok(Shares::Small(BTreeMap::new()));
-    }
-    let last = changes.batch.num_columns() - 1;
-    let signs = changes.batch.column(last).as_primitive::<Int8Type>().clone();
-    let columns: Vec<usize> = (0..last).collect();
-    let rows = changes.batch.project(&columns).map_err(|err| End::Failed(err.to_string()))?;
-    let delta = program.leg(id.leg).run(&rows, &signs, &changes.keys, &changes.sequences, appends);
-    let delta = delta.map_err(|failure| End::Failed(failure.message))?;
-    let mut shares = BTreeMap::new();
-    for share in split(&delta.rows, table)? {
-        let ops: Vec<Op> = match (&share.positions, delta.ops.is_empty()) {
-            (_, true) => Vec::new(),
-            (None, false) => delta.ops.clone(),
-            (Some(positions), false) => positions.values().iter().map(|at| delta.ops[*at as usize]).collect(),
-        };
-        let encoded = Share::of(&share.rows, &ops);
-        if (encoded.rows.len() + encoded.ops.len()) as u64 > most {
-            return Ok(Shares::Large);
-        }
-        shares.insert(table.regions[share.region].id, encoded);
-    }
-    Ok(Shares::Small(shares))
 }

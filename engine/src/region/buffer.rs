@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
+use super::fill::memory::FillBuffer;
 use super::pressure::{Due, Limits, Pressure, Scope, Share, Ticket, Verdict};
 use crate::error::{Error, Result};
 use crate::event::{Event, Events};
@@ -24,6 +25,8 @@ use crate::types::{RegionId, ReplicaId};
 /// The node's. See the module.
 pub struct Buffer {
     inner: Mutex<Inner>,
+    /// The separate budget of the fills.
+    pub(super) fills: FillBuffer,
     events: Events,
 }
 
@@ -63,7 +66,7 @@ impl Buffer {
     pub fn new(options: &Options, events: Events) -> Arc<Buffer> {
         let pressure = Pressure::new(Limits::of(options));
         let inner = Inner { pressure, owners: BTreeMap::new(), waiting: BTreeMap::new() };
-        Arc::new(Buffer { inner: Mutex::new(inner), events })
+        Arc::new(Buffer { inner: Mutex::new(inner), fills: FillBuffer::new(options), events })
     }
 
     /// A replica is opened. `full` is notified when it is to flush.

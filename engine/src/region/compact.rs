@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::options::Pauses;
 use crate::storage::FileId;
-use crate::storage::compaction::{Strategy, inferred_window, pick};
+use crate::storage::compaction::{COSTLY_BYTES, Strategy, inferred_window, pick};
 use crate::storage::manifest::{Action, Edit, ManifestState};
 use crate::storage::merge::Merge;
 use crate::storage::rows::timestamps;
@@ -206,7 +206,7 @@ pub(super) async fn work(region: Weak<Region>) {
         let options = &region.spec.options;
         let is_strict = asked.iter().any(|asked| asked.is_strict);
         let strategy = region.strategy(!asked.is_empty(), is_strict);
-        let done = region.compact_by(&strategy).await.map_err(|err| region.noticed(err));
+        let done = region.compact_by(&strategy, !asked.is_empty()).await.map_err(|err| region.noticed(err));
         failing = match &done {
             Ok(()) => None,
             Err(err) => {
@@ -244,17 +244,44 @@ impl Region {
         let has_time = version.schema().time_index().is_some();
         let strategy = self.strategy(false, false);
         version.files().any(|sst| hidden.hides_file(sst.meta(), has_time))
-            || version
-                .trees()
-                .any(|(_, tree)| pick(tree.ssts.values().map(|sst| sst.meta()), &strategy, oldest).is_some())
+            || version.trees().any(|(index, tree)| {
+                pick(tree.ssts.values().map(|sst| sst.meta()), &self.deferring(index, &strategy), oldest).is_some()
+            })
     }
 
-    async fn compact_by(&self, strategy: &Strategy) -> Result<()> {
+    async fn compact_by(&self, strategy: &Strategy, is_asked: bool) -> Result<()> {
         let trees: Vec<Option<IndexId>> = self.version().trees().map(|(index, _)| index).collect();
         for index in trees {
-            while self.compact_once(index, strategy).await? {}
+            let strategy = if is_asked { strategy.clone() } else { self.deferring(index, strategy) };
+            while self.compact_once(index, &strategy).await? {}
         }
         Ok(())
+    }
+
+    /// Whether a tree is large and still being filled. No query reads it then.
+    fn is_bulk_filled(&self, index: Option<IndexId>) -> bool {
+        let is_filling = match index {
+            Some(index) => self.index_status().iter().any(|status| status.index == index && !status.is_complete),
+            None => self.is_filling(),
+        };
+        let version = self.version();
+        let files = version.tree(index).into_iter().flat_map(|tree| tree.ssts.values());
+        is_filling && files.map(|sst| sst.meta().bytes).sum::<u64>() >= COSTLY_BYTES
+    }
+
+    /// `strategy` for one tree. A fill only writes to an index or to a view without aggregates, so such a tree collects
+    /// as many files as one compaction can merge.
+    fn deferring(&self, index: Option<IndexId>, strategy: &Strategy) -> Strategy {
+        let has_groups = self.program.as_ref().is_some_and(|program| program.fold().is_some());
+        if has_groups || !self.is_bulk_filled(index) {
+            return strategy.clone();
+        }
+        let Strategy { active_runs, small_files, max_inputs, .. } = *strategy;
+        Strategy {
+            active_runs: active_runs.max(max_inputs - 1),
+            small_files: small_files.max(max_inputs.saturating_add(1)),
+            ..strategy.clone()
+        }
     }
 
     /// As the table says, or else the node; `is_asked`: to one run in each window.
@@ -295,6 +322,8 @@ impl Region {
             let mut state = self.state.lock().expect("no panic holds the lock");
             (state.version.clone(), state.horizon.passed())
         };
+        // No scan needs the older versions of a view that is being filled, and each lookup would pass over them.
+        let passed = if index.is_none() && self.is_bulk_filled(None) { Some(version.flushed.sequence) } else { passed };
         let is_inferred = version.schema().options().compaction_window_ms.is_none();
         let Some(version) = version.tree(index) else { return Ok(false) };
         let flushed = version.flushed.clone();

@@ -191,6 +191,7 @@ impl Region {
             if is_through {
                 self.spec.events.emit(|| Event::IndexComplete { region, replica, index });
                 self.legs_changed();
+                self.compacting.due.notify_one();
             }
         }
         Ok(outcome)
@@ -209,7 +210,7 @@ impl Region {
             return Err(damaged("a backfill chunk has different numbers of sequences and entries".into()));
         }
         let keys = row_keys(&entries, tree.schema());
-        let newest = version.newest(&keys, Sequence(u64::MAX)).await?;
+        let newest = newest_rows(&version, &keys).await?;
         let is_newest =
             |(newest, sequence): (&Option<(Sequence, Op)>, &Sequence)| *newest == Some((*sequence, Op::Put));
         let mask: Vec<bool> = newest.iter().zip(&chunk.sequences).map(is_newest).collect();
@@ -464,6 +465,25 @@ fn of_entry(schema: &Schema, index: &IndexDef, predicate: &Predicate) -> Option<
     let ordered = positions(schema, index).into_iter().position(|one| one == at).map(index_column);
     let column = ordered.or_else(|| schema.key().into_iter().position(|one| one == at).map(key_column))?;
     Some(Predicate { column, condition: predicate.condition.clone() })
+}
+
+/// The newest version of each row of a chunk, unless it is deleted. A backfill reads each block once, so it bypasses the cache.
+async fn newest_rows(version: &Version, keys: &[Key]) -> Result<Vec<Option<(Sequence, Op)>>> {
+    if !keys.is_sorted_by(|a, b| a < b) {
+        return version.newest(keys, Sequence(u64::MAX)).await;
+    }
+    let scan = Scan { upto: Sequence(u64::MAX), only: Some(keys.into()), ..Scan::default() };
+    let mut merge = version.scan_uncached(&scan, keys.len())?;
+    let mut newest = Vec::with_capacity(keys.len());
+    while let Some(rows) = merge.next().await? {
+        for (key, sequence) in rows.keys.iter().zip(rows.sequences) {
+            let missing = keys[newest.len()..].iter().take_while(|wanted| *wanted != key).count();
+            newest.resize(newest.len() + missing, None);
+            newest.push(Some((sequence, Op::Put)));
+        }
+    }
+    newest.resize(keys.len(), None);
+    Ok(newest)
 }
 
 /// The row keys of entries.

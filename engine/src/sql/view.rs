@@ -87,4 +87,47 @@ pub enum Function {
     Min,
     /// `MAX(x)`
     Max,
+    /// `COUNT(DISTINCT x)`
+    CountDistinct,
+    /// `SUM(DISTINCT x)`
+    SumDistinct,
+    /// `AVG(DISTINCT x)`
+    AvgDistinct,
+    /// `BOOL_AND(x)`
+    BoolAnd,
+    /// `BOOL_OR(x)`
+    BoolOr,
+}
+
+impl Function {
+    /// The function that it applies to the distinct values; itself if it has no DISTINCT.
+    pub fn without_distinct(self) -> Function {
+        match self {
+            Function::CountDistinct => Function::Count,
+            Function::SumDistinct => Function::Sum,
+            Function::AvgDistinct => Function::Avg,
+            other => other,
+        }
+    }
+
+    /// Whether it counts each value once.
+    pub fn is_distinct(self) -> bool {
+        self.without_distinct() != self
+    }
+
+    /// The SQL before its argument, such as `count(DISTINCT `.
+    pub(crate) fn opening(self) -> &'static str {
+        match self {
+            Function::Count => "count(",
+            Function::Sum => "sum(",
+            Function::Avg => "avg(",
+            Function::Min => "min(",
+            Function::Max => "max(",
+            Function::CountDistinct => "count(DISTINCT ",
+            Function::SumDistinct => "sum(DISTINCT ",
+            Function::AvgDistinct => "avg(DISTINCT ",
+            Function::BoolAnd => "bool_and(",
+            Function::BoolOr => "bool_or(",
+        }
+    }
 }

@@ -123,9 +123,14 @@ impl Memtable {
         let number = u32::try_from(content.batches.len()).expect("a memtable is flushed long before 2^32 writes");
         content.batches.push(Arc::new(batch));
         content.firsts.push(first);
-        for (row, ((key, op), sequence)) in keys.into_iter().zip(ops).zip(sequences).enumerate() {
-            let slot = Slot { op: *op, batch: number, row: row as u32 };
-            content.index.insert(InternalKey::new(key, *sequence), slot);
+        let is_large = keys.len() >= BULK_ROWS && keys.len() >= content.index.len() / 2;
+        let entries = keys.into_iter().zip(ops).zip(sequences).zip(0..).map(|(((key, op), sequence), row)| {
+            (InternalKey::new(key, *sequence), Slot { op: *op, batch: number, row })
+        });
+        match is_large {
+            // Builds the tree again from two sorted sequences, without a search for each key.
+            true => content.index.append(&mut entries.collect()),
+            false => content.index.extend(entries),
         }
     }
 
@@ -219,6 +224,9 @@ impl Memtable {
         self.content.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+/// A write of fewer rows is always inserted key by key.
+const BULK_ROWS: usize = 4_096;
 
 /// An index entry: B-tree nodes are between half full and full.
 const ENTRY_BYTES: usize = (size_of::<InternalKey>() + size_of::<Slot>()) * 3 / 2;

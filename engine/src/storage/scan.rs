@@ -160,6 +160,8 @@ pub(crate) struct Plan {
     pub(crate) batch_rows: usize,
     /// Rows that are decoded together of each file.
     pub(crate) source_rows: usize,
+    /// Whether a short read or a lookup uses the block cache.
+    pub(crate) is_cached: bool,
 }
 
 impl Plan {
@@ -222,6 +224,7 @@ impl Plan {
             field_filters,
             batch_rows: batch_rows.max(1),
             source_rows: batch_rows.max(1),
+            is_cached: true,
         })
     }
 
@@ -325,6 +328,9 @@ impl Plan {
 
     /// Whether all of `rows`, which no other source has versions of, come out of the merge as they are.
     pub(crate) fn passes(&self, rows: &Rows) -> bool {
+        if self.versions == Versions::All {
+            return rows.bytes() <= super::merge::BATCH_BYTES;
+        }
         matches!(self.versions, Versions::Visible { .. })
             && !self.folds()
             && rows.ops.iter().all(|op| *op == Op::Put)

@@ -12,7 +12,7 @@ use super::memtable::Memtable;
 use super::merge::Merge;
 use super::range::Hidden;
 use super::rules::Rules;
-use super::scan::Scan;
+use super::scan::{Plan, Scan};
 use super::sst::Sst;
 use crate::error::Result;
 use crate::types::{IndexDef, IndexId, Key, LogId, Op, Schema, Sequence};
@@ -230,6 +230,13 @@ impl Version {
     pub fn scan(&self, scan: &Scan, batch_rows: usize) -> Result<Merge> {
         let memtables = self.memtables().cloned();
         Merge::visible(&self.rules, memtables, self.ssts.values().cloned(), scan, batch_rows)
+    }
+
+    /// As [`Version::scan`], for a bulk lookup that would only push other blocks out of the cache.
+    pub(crate) fn scan_uncached(&self, scan: &Scan, batch_rows: usize) -> Result<Merge> {
+        let mut plan = Plan::new(scan, &self.rules, batch_rows)?;
+        plan.is_cached = false;
+        Ok(Merge::new(plan, self.memtables().cloned(), self.ssts.values().cloned()))
     }
 
     /// For each of `keys`, in any order, the newest version that is not newer than `upto`, a tombstone too. What is hidden

@@ -36,6 +36,17 @@ impl Key {
     pub fn time(&self) -> Option<i64> {
         self.0.last_chunk::<8>().map(|time| (u64::from_be_bytes(*time) ^ (1 << 63)) as i64)
     }
+
+    /// The encoding of a TINYINT UNSIGNED cell.
+    pub(crate) fn of_byte(cell: u8) -> [u8; 2] {
+        [VALUE, cell]
+    }
+
+    /// Appends the encoding of a BINARY cell.
+    pub(crate) fn append_binary(key: &mut Vec<u8>, cell: &[u8]) {
+        key.push(VALUE);
+        put_bytes(key, cell);
+    }
 }
 
 impl fmt::Debug for Key {
@@ -163,6 +174,10 @@ impl<'a> Cells<'a> {
                     out.push(VALUE);
                     put_bytes(out, values.value(row).as_bytes());
                 })
+            }
+            DataType::Binary => {
+                let values = column.as_binary::<i32>();
+                Box::new(move |out, row| Key::append_binary(out, values.value(row)))
             }
             other => {
                 let column_type = ColumnType::from_arrow(other).expect("a key column has a column type");

@@ -6,6 +6,8 @@
 //!
 //! (The idea is Kulisch's long accumulator.)
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Words of the sum: the largest DOUBLE is less than 2^(1024 + 1074) units, 2^63 of them and a sign take 2162 bits.
@@ -88,13 +90,18 @@ impl ExactSum {
             *count += one;
         } else {
             let (mantissa, shift) = units(value);
-            let (at, bits) = (shift / 64, shift % 64);
-            let low = mantissa << bits;
-            let high = if bits == 0 { 0 } else { mantissa >> (64 - bits) };
-            match value.is_sign_negative() == is_retraction {
-                true => self.step(at, low, high, u64::overflowing_add),
-                false => self.step(at, low, high, u64::overflowing_sub),
-            }
+            self.add_units(mantissa, shift, value.is_sign_negative() != is_retraction);
+        }
+    }
+
+    /// Adds or subtracts `units << shift` units.
+    fn add_units(&mut self, units: u64, shift: usize, subtracts: bool) {
+        let (at, bits) = (shift / 64, shift % 64);
+        let low = units << bits;
+        let high = if bits == 0 { 0 } else { units >> (64 - bits) };
+        match subtracts {
+            false => self.step(at, low, high, u64::overflowing_add),
+            true => self.step(at, low, high, u64::overflowing_sub),
         }
     }
 
@@ -149,6 +156,59 @@ impl ExactSum {
         let bits = if exponent > 2045 { f64::INFINITY.to_bits() } else { (exponent << 52) + mantissa };
         let value = f64::from_bits(bits);
         if is_negative { -value } else { value }
+    }
+}
+
+/// An exact sum for each of many groups, in 16 bytes each as long as the floats are of similar magnitude.
+#[derive(Default)]
+pub(super) struct ExactSums {
+    /// The unit of `near` is the least unit shifted left by this. None: there was no float but zero yet.
+    base: Option<usize>,
+    near: Vec<i128>,
+    /// What does not fit in `near`, by group.
+    far: BTreeMap<usize, ExactSum>,
+}
+
+impl ExactSums {
+    /// A mantissa is shifted by at most this many bits in `near`.
+    const SPREAD: usize = 60;
+
+    /// Makes room for `groups` sums. The first nonzero `values` decide which magnitudes are near.
+    pub(super) fn prepare(&mut self, groups: usize, values: impl Iterator<Item = f64>) {
+        self.near.resize(groups, 0);
+        if self.base.is_none() {
+            let largest = values.filter(|value| value.is_finite() && *value != 0.0).map(|value| units(value).1).max();
+            // Leave room for larger values in later pages.
+            self.base = largest.map(|shift| shift.saturating_sub(Self::SPREAD - 12));
+        }
+    }
+
+    /// Adds `value` to the sum of `group`, or subtracts it.
+    #[inline]
+    pub(super) fn count(&mut self, group: usize, value: f64, is_retraction: bool) {
+        if value == 0.0 {
+            return;
+        }
+        let (mantissa, shift) = units(value);
+        let up =
+            self.base.and_then(|base| shift.checked_sub(base)).filter(|up| *up <= Self::SPREAD && value.is_finite());
+        let sum = up.and_then(|up| {
+            let units = i128::from(mantissa) << up;
+            self.near[group].checked_add(if value.is_sign_negative() == is_retraction { units } else { -units })
+        });
+        match sum {
+            Some(sum) => self.near[group] = sum,
+            None => self.far.entry(group).or_default().count(value, is_retraction),
+        }
+    }
+
+    /// The sum of `group`.
+    pub(super) fn get(&self, group: usize) -> ExactSum {
+        let mut sum = self.far.get(&group).cloned().unwrap_or_default();
+        let (near, base) = (self.near[group], self.base.unwrap_or(0));
+        sum.add_units(near.unsigned_abs() as u64, base, near < 0);
+        sum.add_units((near.unsigned_abs() >> 64) as u64, base + 64, near < 0);
+        sum
     }
 }
 
@@ -270,6 +330,14 @@ mod tests {
     }
 
     #[test]
+    fn a_sum_that_outgrows_its_128_bits_stays_exact() {
+        let mut sums = ExactSums::default();
+        sums.prepare(1, [1.0].into_iter());
+        (0..50_000).for_each(|_| sums.count(0, 8_191.0, false));
+        assert_eq!((sums.far.len(), sums.get(0).value()), (1, 50_000.0 * 8_191.0));
+    }
+
+    #[test]
     fn what_is_not_finite_goes_as_it_came() {
         let mut total = sum(&[1.5, f64::INFINITY]);
         assert_eq!(total.value(), f64::INFINITY);
@@ -306,6 +374,20 @@ mod tests {
         fn a_sum_of_two_is_the_processors(a in any_float(), b in any_float()) {
             prop_assert!(same(sum(&[a, b]).value(), a + b), "{a:?} + {b:?}: {:?}", sum(&[a, b]).value());
             prop_assert!(same(sum(&[a]).value(), a));
+        }
+
+        #[test]
+        fn the_sums_of_many_groups_are_those_of_each(
+            values in prop::collection::vec((0..2usize, any_float(), any::<bool>()), 0..30),
+            first in 0..3usize,
+        ) {
+            let (mut sums, mut each) = (ExactSums::default(), [ExactSum::default(), ExactSum::default()]);
+            sums.prepare(2, values.iter().take(first).map(|(_, value, _)| *value));
+            for (group, value, is_retraction) in values {
+                sums.count(group, value, is_retraction);
+                each[group].count(value, is_retraction);
+            }
+            prop_assert_eq!([sums.get(0), sums.get(1)], each);
         }
 
         #[test]

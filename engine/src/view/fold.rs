@@ -1,8 +1,8 @@
 //! Adds deltas to the groups of a view with aggregates, at the view.
 //!
-//! How a group's rows are laid out: [`columns`]. The state of a group (part 1) has its counts and sums and the values that MIN and
-//! MAX choose at present. All values with their counts are rows of their own (parts from 2 on), so a change touches those rows
-//! alone that have its values; only where the chosen one goes, the next one is looked for, and it is the first that stays.
+//! [`columns`] describes the rows of a group. Its state (part 1) has its counts and sums, and the current results of MIN and MAX.
+//! Parts 2 and up have all values of a DISTINCT, MIN or MAX call. DISTINCT keeps a count row for each value, and its result changes
+//! when such a row appears or disappears. [`rank`](super::rank) describes MIN and MAX.
 //!
 //! What a group shows is computed of its state, and there may be no such value: `100 / sum(x)` of a sum that is 0, a sum that does
 //! not fit BIGINT. As long as a view is filled its states are none that anybody's rows had: of a group with rows in several batches
@@ -14,7 +14,6 @@
 //! without a word; to show its row of before would be to do that for as long as nobody writes to the group; and how long it is in
 //! passing nobody can say, for other feeders may lag for any time. A view that is loud can be refilled.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,15 +26,18 @@ use async_trait::async_trait;
 
 use super::expression::{Expression, cells, pick};
 use super::group::{Calls, Change, Known, Partial, State};
+use super::layout::Layout;
 use super::leg::comparator;
+use super::packed::Packed;
+use super::rank::{Chunks, Counts, Ranking, is_chunked};
 use super::{Failure, PARTIAL, mismatch};
 use crate::catalog::{TableDef, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::sql::{AggregatePlan, ViewPlan, show_value};
-use crate::types::{ColumnType, Key, Op, Value, decode_key, encode_key, encode_keys};
+use crate::sql::{AggregatePlan, ViewPlan};
+use crate::types::{ColumnType, Key, Op, Value, encode_keys};
 
-/// Values that are looked at in one go where the chosen one is gone, at most.
-const PAGE: usize = 1_000;
+/// A delta is applied in slices of about this many groups and values. That bounds the memory for decoded states.
+const SLICE_ENTRIES: usize = 16_384;
 
 /// The rows of groups are made in parts of about so many bytes. A small delta may meet many groups with long values, and no array has
 /// more than 2 GiB.
@@ -90,12 +92,10 @@ pub struct Folded {
 /// GROUP BY, aggregates and HAVING of a view.
 #[derive(Debug)]
 pub struct Fold {
-    view: String,
+    layout: Layout,
     calls: Arc<Calls>,
-    /// The part that has the values of each call which chooses from them.
-    parts: Vec<Option<u8>>,
-    /// The types of the columns of GROUP BY.
-    groups: Vec<ColumnType>,
+    /// For each call that keeps its values: its position, and the part that has them.
+    lists: Vec<(usize, u8)>,
     /// Columns of GROUP BY, then results: what the expressions are over.
     input: SchemaRef,
     having: Option<Expression>,
@@ -119,16 +119,26 @@ enum Made {
 }
 
 /// A group that a delta changes.
-struct Touched {
+struct Touched<'a> {
     /// The row of the delta that has its cells.
     row: u32,
-    /// How long they are, encoded.
-    bytes: usize,
+    /// The encoded cells.
+    key: &'a Key,
     partial: Partial,
     /// What is stored of it.
     old: Option<State>,
-    /// For each call, how often each value that the delta names is there: before and after.
-    counts: Vec<BTreeMap<Vec<u8>, (i64, i64)>>,
+    /// One for each of [`Fold::lists`].
+    lists: Vec<List>,
+}
+
+/// The values of one call that a delta changes in a group.
+struct List {
+    values: Packed,
+    /// The sum of their counts.
+    rows: i64,
+    /// Whether they are written as chunks, without a lookup.
+    is_chunked: bool,
+    counts: Counts,
 }
 
 /// A row to write, in the order of the parts and values.
@@ -160,18 +170,19 @@ struct Shown {
 }
 
 impl Fold {
-    pub(super) fn new(table: &TableDef, plan: &ViewPlan, aggregate: &AggregatePlan, calls: Arc<Calls>) -> Result<Fold> {
+    pub(super) fn new(
+        table: &TableDef,
+        plan: &ViewPlan,
+        aggregate: &AggregatePlan,
+        calls: Arc<Calls>,
+        layout: Layout,
+    ) -> Result<Fold> {
         let schema = &table.schema;
-        let key: Vec<&str> = schema.key().iter().map(|at| schema.columns()[*at].name.as_str()).collect();
-        let (groups, rest) = key.split_at_checked(aggregate.groups).unwrap_or((&[], &key));
-        if rest != [columns::PART, columns::VALUE] {
-            return Err(mismatch(table, format!("its row key is {key:?}")));
-        }
         let mut made = Vec::with_capacity(schema.columns().len());
-        for column in schema.columns() {
+        for (position, column) in schema.columns().iter().enumerate() {
             let name = column.name.as_str();
             let output = plan.columns.iter().position(|(of, _)| of == name);
-            made.push(match (groups.iter().position(|of| *of == name), name, output) {
+            made.push(match (layout.columns.iter().position(|at| *at == position), name, output) {
                 (Some(at), ..) => Made::Group(at),
                 (None, columns::PART, _) => Made::Part,
                 (None, columns::VALUE, _) => Made::Value,
@@ -183,9 +194,7 @@ impl Fold {
         if !made.contains(&Made::State) {
             return Err(mismatch(table, "it has no column for the state of a group"));
         }
-        let groups: Vec<ColumnType> =
-            schema.key().iter().take(aggregate.groups).map(|at| schema.columns()[*at].column_type).collect();
-        let types = groups.iter().copied().chain(calls.iter().map(|(call, _)| call.output_type));
+        let types = layout.types.iter().copied().chain(calls.iter().map(|(call, _)| call.output_type));
         let types: Vec<_> = types.map(ColumnType::to_arrow).collect();
         let fields = aggregate.input.fields();
         if !fields.iter().map(|field| field.data_type()).eq(&types) {
@@ -205,10 +214,9 @@ impl Fold {
             }
         }
         Ok(Fold {
-            view: table.name.clone(),
-            parts: calls.parts(),
+            layout,
+            lists: calls.parts().into_iter().enumerate().filter_map(|(at, part)| Some((at, part?))).collect(),
             calls,
-            groups,
             input,
             having: having.transpose()?,
             outputs,
@@ -223,14 +231,14 @@ impl Fold {
 
     /// Whether all rows are one group, which is always there.
     fn is_global(&self) -> bool {
-        self.groups.is_empty()
+        self.layout.types.is_empty()
     }
 
     pub(super) fn initial(&self, broken: Broken) -> Result<Option<Folded>, Failure> {
         if !self.is_global() {
             return Ok(None);
         }
-        let nothing = self.calls.nothing();
+        let nothing = self.calls.nothing(self.layout.has_chunks);
         let shown = self.shown(&[], &[(0, &nothing)], broken)?;
         let mut rows = Vec::new();
         if let Some(show) = shown.rows[0] {
@@ -252,23 +260,51 @@ impl Fold {
         groups: &dyn Groups,
         broken: Broken,
     ) -> Result<Result<Folded, Failure>> {
-        let mut touched = self.decode(delta)?;
-        self.read(&mut touched, groups).await?;
-        let mut news: Vec<State> = Vec::with_capacity(touched.len());
-        for (key, group) in &touched {
-            match self.add(key, group, groups).await? {
-                Ok(new) => news.push(new),
-                Err(failure) => return Ok(Err(failure)),
+        let (keys, order) = self.keys(delta)?;
+        let (cells, partials) = delta.columns().split_at(self.layout.types.len());
+        let partials = partials[0].as_binary_opt::<i32>().ok_or_else(|| self.wrong(&PARTIAL))?;
+        let mut folded = Folded { writes: Vec::new(), broken: 0 };
+        let mut rows = order.into_iter().peekable();
+        while rows.peek().is_some() {
+            let (mut touched, mut entries) = (Vec::new(), 0);
+            while let Some(row) = rows.next_if(|_| entries < SLICE_ENTRIES) {
+                let group = self.decode(partials, row, &keys[row as usize], broken == Broken::Hidden);
+                let (group, size) = group.ok_or_else(|| self.wrong(&format_args!("its row {row}")))?;
+                touched.push(group);
+                entries += size;
+            }
+            if let Err(failure) = self.apply_slice(cells, touched, groups, broken, &mut folded).await? {
+                return Ok(Err(failure));
             }
         }
-        let (cells, touched) = (&delta.columns()[..self.groups.len()], touched.into_values().collect::<Vec<_>>());
-        let mut folded = Folded { writes: Vec::new(), broken: 0 };
+        Ok(Ok(folded))
+    }
+
+    /// Adds the writes for some groups of a delta to `folded`.
+    async fn apply_slice(
+        &self,
+        cells: &[ArrayRef],
+        mut touched: Vec<Touched<'_>>,
+        groups: &dyn Groups,
+        broken: Broken,
+        folded: &mut Folded,
+    ) -> Result<Result<(), Failure>> {
+        self.read_states(&mut touched, groups).await?;
+        self.read_counts(&mut touched, groups).await?;
+        let mut news: Vec<State> = Vec::with_capacity(touched.len());
+        for group in &mut touched {
+            let Some(new) = self.add(group, groups).await? else {
+                let message = format!("more rows go from group {} than it has", self.layout.named(group.key));
+                return Ok(Err(Failure { message }));
+            };
+            news.push(new);
+        }
         let bytes = touched
             .iter()
             .zip(&news)
-            .map(|(group, new)| 2 * group.bytes + group.old.as_ref().map_or(0, State::bytes) + new.bytes());
+            .map(|(group, new)| 2 * group.key.0.len() + group.old.as_ref().map_or(0, State::bytes) + new.bytes());
         for part in parts(bytes) {
-            match self.write(cells, &touched[part.clone()], &news[part], broken) {
+            match self.write(cells, &mut touched[part.clone()], &news[part], broken) {
                 Ok((writes, broken)) => {
                     folded.writes.extend(writes);
                     folded.broken += broken;
@@ -276,18 +312,18 @@ impl Fold {
                 Err(failure) => return Ok(Err(failure)),
             }
         }
-        Ok(Ok(folded))
+        Ok(Ok(()))
     }
 
     /// Why one of these groups cannot be shown; none: all can. `states` are rows of part 1 with the columns of GROUP BY, then
     /// [`STATE`](columns::STATE).
     pub fn first_broken(&self, states: &RecordBatch) -> Result<Option<Failure>> {
-        let (cells, column) = states.columns().split_at(self.groups.len());
-        let [column] = column else { return Err(self.unreadable(&Key::default())) };
+        let (cells, column) = states.columns().split_at(self.layout.types.len());
+        let [column] = column else { return Err(self.layout.unreadable(&Key::default())) };
         let column = column.as_binary::<i32>();
         let state = |row: usize| {
             let state = column.is_valid(row).then(|| self.calls.read_state(column.value(row))).flatten();
-            state.ok_or_else(|| self.unreadable(&Key::default()))
+            state.ok_or_else(|| self.layout.unreadable(&Key::default()))
         };
         let states = (0..column.len()).map(state).collect::<Result<Vec<_>>>()?;
         let states: Vec<(u32, &State)> = (0..).zip(&states).collect();
@@ -296,89 +332,89 @@ impl Fold {
 
     /// The names of the columns of GROUP BY.
     pub fn groups(&self) -> impl Iterator<Item = &str> {
-        (0..self.groups.len()).map(|group| {
+        (0..self.layout.types.len()).map(|group| {
             let at = self.made.iter().position(|made| *made == Made::Group(group)).expect("each is in the row key");
             self.schema.field(at).name().as_str()
         })
     }
 
-    /// The groups of a delta, by the encoded cells of GROUP BY.
-    fn decode(&self, delta: &RecordBatch) -> Result<BTreeMap<Key, Touched>> {
-        let wrong = |what: &dyn fmt::Display| {
-            Error::invalid(
-                Invalid::Mismatch,
-                format!("a batch for view {} does not match its query: {what}", self.view),
-            )
-        };
+    /// The encoded GROUP BY cells of each row of a delta, and the positions of the rows in that order.
+    fn keys(&self, delta: &RecordBatch) -> Result<(Vec<Key>, Vec<u32>)> {
         let types = delta.columns().iter().map(|column| ColumnType::from_arrow(column.data_type()));
-        if !types.eq(self.groups.iter().copied().chain([ColumnType::Binary]).map(Some)) {
-            return Err(wrong(&delta.schema()));
+        if !types.eq(self.layout.types.iter().copied().chain([ColumnType::Binary]).map(Some)) {
+            return Err(self.wrong(&delta.schema()));
         }
-        let at: Vec<usize> = (0..self.groups.len()).collect();
-        let keys = encode_keys(delta, &at);
-        let partials = delta.column(self.groups.len()).as_binary_opt::<i32>().ok_or_else(|| wrong(&PARTIAL))?;
-        let mut touched: BTreeMap<Key, Touched> = BTreeMap::new();
-        for (row, key) in keys.into_iter().enumerate() {
-            let partial = partials.is_valid(row).then(|| self.calls.read_partial(partials.value(row))).flatten();
-            let partial = partial.ok_or_else(|| wrong(&format_args!("its row {row}")))?;
-            let counts = vec![BTreeMap::new(); self.parts.len()];
-            let group = Touched { row: row as u32, bytes: key.0.len(), partial, old: None, counts };
-            if let Some(before) = touched.insert(key.clone(), group) {
-                return Err(wrong(&format_args!("rows {} and {row} are of one group", before.row)));
-            }
+        let keys = encode_keys(delta, &(0..self.layout.types.len()).collect::<Vec<_>>());
+        let mut order: Vec<u32> = (0..keys.len() as u32).collect();
+        order.sort_by_key(|row| &keys[*row as usize]);
+        match order.windows(2).find(|pair| keys[pair[0] as usize] == keys[pair[1] as usize]) {
+            Some(pair) => Err(self.wrong(&format_args!("rows {} and {} are of one group", pair[0], pair[1]))),
+            None => Ok((keys, order)),
         }
-        Ok(touched)
     }
 
-    /// Reads the states of the groups, and the counts of the values that their deltas name, in one go.
-    async fn read(&self, touched: &mut BTreeMap<Key, Touched>, groups: &dyn Groups) -> Result<()> {
-        let mut keys = Vec::new();
-        for (key, group) in &*touched {
-            keys.push(row_key(key, 1, &[]));
-            for (part, values) in self.values(&group.partial) {
-                keys.extend(values.keys().map(|value| row_key(key, part, value)));
-            }
+    /// The group in a row of a delta, and how much it counts in a slice. None: the row is not of this view.
+    fn decode<'a>(
+        &self,
+        partials: &BinaryArray,
+        row: u32,
+        key: &'a Key,
+        is_filling: bool,
+    ) -> Option<(Touched<'a>, usize)> {
+        let bytes = partials.is_valid(row as usize).then(|| partials.value(row as usize))?;
+        let partial = self.calls.read_partial(bytes)?;
+        let (mut lists, mut entries) = (Vec::with_capacity(self.lists.len()), 1);
+        for (at, _) in &self.lists {
+            let Change::Packed(values) = &partial.calls[*at] else { return None };
+            let summary = values.summary()?;
+            let is_chunked = self.layout.has_chunks && self.calls.get(*at).chooses() && is_chunked(summary, is_filling);
+            entries += if is_chunked { summary.values / 16 } else { summary.values };
+            lists.push(List { values: values.clone(), rows: summary.rows, is_chunked, counts: Counts::default() });
         }
+        Some((Touched { row, key, partial, old: None, lists }, entries))
+    }
+
+    async fn read_states(&self, touched: &mut [Touched<'_>], groups: &dyn Groups) -> Result<()> {
+        let keys = self.layout.row_keys(touched.iter().map(|group| (group.key, 1, &[][..])));
         let states = groups.states(&keys).await?;
         assert_eq!(states.len(), keys.len(), "as many states as keys");
-        let mut states = keys.iter().zip(states);
-        let mut next = || states.next().expect("one for each key");
-        for group in touched.values_mut() {
-            let (key, state) = next();
-            group.old = match state {
-                Some(bytes) => Some(self.calls.read_state(&bytes).ok_or_else(|| self.unreadable(key))?),
-                None => None,
-            };
-            for (counts, change) in group.counts.iter_mut().zip(&group.partial.calls) {
-                let Change::Values(values) = change else { continue };
-                for (value, more) in values {
-                    let (key, count) = next();
-                    let count = match count {
-                        Some(bytes) => postcard::from_bytes::<i64>(&bytes).map_err(|_| self.unreadable(key))?,
-                        None => 0,
-                    };
-                    counts.insert(value.clone(), (count, count + more));
-                }
+        for ((group, key), state) in touched.iter_mut().zip(&keys).zip(states) {
+            let read = |bytes: Vec<u8>| self.calls.read_state(&bytes).ok_or_else(|| self.layout.unreadable(key));
+            group.old = state.map(read).transpose()?;
+        }
+        Ok(())
+    }
+
+    /// Reads the count rows that the groups change, with one lookup for each call. A new group has none.
+    async fn read_counts(&self, touched: &mut [Touched<'_>], groups: &dyn Groups) -> Result<()> {
+        for (at, (_, part)) in self.lists.iter().enumerate() {
+            let mut rows = Vec::new();
+            for group in touched.iter().filter(|group| group.old.is_some() && !group.lists[at].is_chunked) {
+                rows.extend(group.lists[at].values.iter().map(|(value, _)| (group.key, *part, value)));
+            }
+            let keys = self.layout.row_keys(rows.into_iter());
+            let stored = if keys.is_empty() { Vec::new() } else { groups.states(&keys).await? };
+            assert_eq!(stored.len(), keys.len(), "as many counts as keys");
+            let mut stored = keys.iter().zip(stored);
+            for group in touched.iter_mut().filter(|group| !group.lists[at].is_chunked) {
+                let (is_new, List { values, counts, .. }) = (group.old.is_none(), &mut group.lists[at]);
+                let count = |(value, more): (&[u8], i64)| {
+                    let found = if is_new { None } else { stored.next() };
+                    let count = found.map_or(Ok(0), |(key, count)| self.layout.count(key, count.as_deref()))?;
+                    Ok((value.to_vec(), (count, count + more)))
+                };
+                counts.values = values.iter().map(count).collect::<Result<_>>()?;
             }
         }
         Ok(())
     }
 
-    /// The values that a partial names, with the parts that they are in.
-    fn values<'a>(&self, partial: &'a Partial) -> impl Iterator<Item = (u8, &'a BTreeMap<Vec<u8>, i64>)> {
-        self.parts.iter().zip(&partial.calls).filter_map(|(part, change)| match (part, change) {
-            (Some(part), Change::Values(values)) => Some((*part, values)),
-            _ => None,
-        })
-    }
-
-    /// The state of a group after its delta.
-    async fn add(&self, key: &Key, group: &Touched, groups: &dyn Groups) -> Result<Result<State, Failure>> {
-        let mut new = group.old.clone().unwrap_or_else(|| self.calls.nothing());
+    /// The state of a group after its delta. None: the delta retracts what the group does not have.
+    async fn add(&self, group: &mut Touched<'_>, groups: &dyn Groups) -> Result<Option<State>> {
+        let mut new = group.old.clone().unwrap_or_else(|| self.calls.nothing(self.layout.has_chunks));
         new.rows += group.partial.rows;
         let mut is_there = new.rows >= 0;
-        let calls = new.calls.iter_mut().zip(&group.partial.calls).zip(group.counts.iter().zip(&self.parts));
-        for ((known, change), (counts, part)) in calls {
+        for (known, change) in new.calls.iter_mut().zip(&group.partial.calls) {
             match (known, change) {
                 (Known::Count(count), Change::Count(more)) => {
                     *count += more;
@@ -389,61 +425,44 @@ impl Fold {
                     *count += more;
                     is_there &= *count >= 0 && !total.is_negative();
                 }
-                (Known::Best(best, count), Change::Values(values)) => {
-                    *count += values.values().sum::<i64>();
-                    let part = part.expect("MIN and MAX have a part");
-                    *best = self.choose(key, best.take(), counts, part, *count, groups).await?;
-                    is_there &= counts.values().all(|(_, count)| *count >= 0) && best.is_some() == (*count > 0);
-                }
+                (_, Change::Packed(_)) => {}
                 (known, change) => panic!("decoded as of one call: {known:?}, {change:?}"),
             }
         }
+        for ((at, part), List { values, rows, is_chunked, counts }) in self.lists.iter().zip(&mut group.lists) {
+            let mut no_chunks = Chunks::default();
+            let (best, count, chunks) = match &mut new.calls[*at] {
+                Known::Ranked(best, count, chunks) => (best, count, chunks),
+                Known::Best(best, count) if !*is_chunked => (best, count, &mut no_chunks),
+                distinct => {
+                    for (value, (before, after)) in &counts.values {
+                        is_there &= *after >= 0;
+                        if (*before > 0) != (*after > 0) {
+                            let counted = distinct.count_distinct(self.calls.get(*at), value, *after > 0);
+                            counted.ok_or_else(|| self.layout.unreadable(group.key))?;
+                        }
+                    }
+                    continue;
+                }
+            };
+            *count += *rows;
+            if *is_chunked {
+                chunks.add(values, best, counts);
+            } else {
+                let ranking = Ranking { groups, layout: &self.layout, group: group.key, part: *part };
+                ranking.update(best, *count, chunks, counts).await?;
+            }
+            is_there &= !chunks.is_overdrawn() && best.is_some() == (*count > 0);
+        }
         is_there &= new.rows != 0 || new.calls.iter().all(Known::is_nothing);
-        let message = || format!("more rows go from group {} than it has", self.named(key));
-        Ok(if is_there { Ok(new) } else { Err(Failure { message: message() }) })
-    }
-
-    /// The least of the values that stay. `best` was the least; `left` is how many rows stay.
-    async fn choose(
-        &self,
-        key: &Key,
-        best: Option<Vec<u8>>,
-        counts: &BTreeMap<Vec<u8>, (i64, i64)>,
-        part: u8,
-        left: i64,
-        groups: &dyn Groups,
-    ) -> Result<Option<Vec<u8>>> {
-        let least = counts.iter().find(|(_, (_, count))| *count > 0).map(|(value, _)| value.clone());
-        let is_gone = |value: &[u8]| counts.get(value).is_some_and(|(_, count)| *count == 0);
-        let Some(best) = best else { return Ok(least) };
-        if !is_gone(&best) {
-            return Ok(least.map_or(Some(best.clone()), |least| Some(least.min(best))));
-        }
-        // Nothing that is stored comes before what was the best.
-        if left == 0 || least.as_ref().is_some_and(|least| *least < best) {
-            return Ok(least);
-        }
-        let group = self.cells(key);
-        let going = counts.values().filter(|(before, after)| *before > 0 && *after == 0).count();
-        let most = (going + 1).min(PAGE);
-        let mut behind = best;
-        loop {
-            let page = groups.values(&group, part, Some(&behind), most).await?;
-            if let Some((value, _)) = page.iter().find(|(value, _)| !is_gone(value)) {
-                return Ok(least.map_or(Some(value.clone()), |least| Some(least.min(value.clone()))));
-            }
-            match page.last() {
-                Some((last, _)) if page.len() == most => behind = last.clone(),
-                _ => return Ok(least),
-            }
-        }
+        Ok(is_there.then_some(new))
     }
 
     /// The rows to write where the groups' states become `news`; and how many more are broken.
     fn write(
         &self,
         cells: &[ArrayRef],
-        touched: &[Touched],
+        touched: &mut [Touched<'_>],
         news: &[State],
         broken: Broken,
     ) -> Result<(Vec<Writes>, i64), Failure> {
@@ -460,11 +479,11 @@ impl Fold {
         let (befores, afters) = shown.rows.split_at(olds);
         let (mut befores, mut afters) = (befores.iter().copied(), afters.iter().copied());
         let mut rows = Vec::new();
-        for (group, new) in touched.iter().zip(news) {
+        for (group, new) in touched.iter_mut().zip(news) {
             let before = group.old.as_ref().and_then(|_| befores.next().expect("one for each"));
             let after = if stays(new) { afters.next().expect("one for each") } else { None };
             let mut put = |part, value: Vec<u8>, what| {
-                let bytes = group.bytes + value.len();
+                let bytes = group.key.0.len() + value.len();
                 rows.push(Row { group: group.row, bytes, part, value, what });
             };
             match (before, after) {
@@ -479,16 +498,18 @@ impl Fold {
                 false if group.old.is_some() => put(1, Vec::new(), What::Delete),
                 _ => {}
             }
-            for (part, counts) in self.parts.iter().zip(&group.counts) {
-                for (value, (before, after)) in counts {
-                    let part = part.expect("only MIN and MAX have counts");
-                    match (before, after) {
-                        (_, 1..) => put(part, value.clone(), What::State(stored(after))),
-                        (1.., _) => put(part, value.clone(), What::Delete),
-                        _ => {}
-                    }
+            for ((_, part), list) in self.lists.iter().zip(&mut group.lists) {
+                let Counts { values, chunks } = std::mem::take(&mut list.counts);
+                for (value, chunk) in chunks {
+                    put(*part, value, chunk.map_or(What::Delete, What::State));
+                }
+                for (value, (_, after)) in values.into_iter().filter(|(_, (before, after))| before != after) {
+                    put(*part, value, if after == 0 { What::Delete } else { What::State(stored(&after)) });
                 }
             }
+        }
+        if self.layout.is_part_first {
+            rows.sort_by_key(|row| row.part);
         }
         let parts = parts(rows.iter().map(|row| row.bytes)).into_iter();
         Ok((parts.map(|part| self.writes(cells, &rows[part], &shown)).collect(), broken))
@@ -519,7 +540,7 @@ impl Fold {
         let rows: UInt32Array = states.iter().map(|(row, _)| *row).collect();
         let named = |at: usize| {
             let cells: Vec<Value> = cells.iter().map(|column| Value::of_cell(column, states[at].0 as usize)).collect();
-            self.named(&encode_key(&cells, &self.groups))
+            self.layout.named(&self.layout.group(&cells))
         };
         let mut columns: Vec<ArrayRef> = cells.iter().map(|column| self::cells(column, &rows)).collect();
         for (at, (call, name)) in self.calls.iter().enumerate() {
@@ -553,17 +574,13 @@ impl Fold {
             What::Show(at) => Some(at),
             What::Delete | What::State(_) => None,
         };
-        let state = |row: &Row| match &row.what {
-            What::State(state) => Some(state.clone()),
-            What::Delete | What::Show(_) => None,
-        };
         let show: UInt32Array = rows.iter().map(show).collect();
         let column = |made: &Made| -> ArrayRef {
             match made {
                 Made::Group(at) => cells(&groups[*at], &group),
                 Made::Part => Arc::new(UInt8Array::from_iter_values(rows.iter().map(|row| row.part))),
                 Made::Value => Arc::new(BinaryArray::from_iter_values(rows.iter().map(|row| &row.value))),
-                Made::State => Arc::new(rows.iter().map(state).collect::<BinaryArray>()),
+                Made::State => Arc::new(rows.iter().map(Row::state).collect::<BinaryArray>()),
                 Made::Output(at) if show.null_count() == rows.len() => {
                     new_null_array(self.outputs[*at].data_type(), rows.len())
                 }
@@ -575,20 +592,18 @@ impl Fold {
         Writes { rows: RecordBatch::try_new(self.schema.clone(), columns).expect("the columns of the view"), ops }
     }
 
-    fn cells(&self, key: &Key) -> Vec<Value> {
-        decode_key(key, &self.groups).expect("encoded from cells of these types")
+    fn wrong(&self, what: &dyn fmt::Display) -> Error {
+        let message = format!("a batch for view {} does not match its query: {what}", self.layout.view);
+        Error::invalid(Invalid::Mismatch, message)
     }
+}
 
-    /// A group for a message.
-    fn named(&self, key: &Key) -> String {
-        let cells = self.cells(key);
-        let cells: Vec<String> = cells.iter().zip(&self.groups).map(|(cell, of)| show_value(cell, *of)).collect();
-        format!("({})", cells.join(", "))
-    }
-
-    fn unreadable(&self, key: &Key) -> Error {
-        let what = format!("the row with key {key:?} of view {}", self.view);
-        crate::format::unknown(&what, "the state of its aggregates is unknown")
+impl Row {
+    fn state(&self) -> Option<&[u8]> {
+        match &self.what {
+            What::State(state) => Some(state),
+            What::Delete | What::Show(_) => None,
+        }
     }
 }
 
@@ -605,13 +620,6 @@ fn parts(sizes: impl Iterator<Item = usize>) -> Vec<Range<usize>> {
     }
     parts.push(first..end);
     parts
-}
-
-/// The row key of a row of a group.
-fn row_key(group: &Key, part: u8, value: &[u8]) -> Key {
-    let rest = [Value::UInt(part.into()), Value::Binary(value.to_vec())];
-    let rest = encode_key(&rest, &[ColumnType::UInt8, ColumnType::Binary]);
-    Key([&group.0[..], &rest.0[..]].concat().into())
 }
 
 fn stored(what: &impl serde::Serialize) -> Vec<u8> {

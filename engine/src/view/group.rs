@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type, UInt64Type, i256};
+use arrow::datatypes::i256;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::ExactSum;
+use super::packed::{Packed, Packer};
+use super::rank::Chunks;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::{AggregatePlan, Call, Function, LegPlan};
-use crate::types::{ColumnType, Key, Value, decode_key, encode_keys};
+use crate::types::{ColumnType, Key, Value, decode_key};
 
 /// What changes of a group's rows come to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -30,10 +30,12 @@ pub(super) struct Partial {
 pub(super) enum Change {
     /// How many more, of COUNT.
     Count(i64),
-    /// By how much the sum grows, and how many more are not NULL: of SUM and AVG.
+    /// By how much the sum grows, and how many more are not NULL: of SUM and AVG. BOOL_AND and BOOL_OR count TRUE as 1.
     Sum(Total, i64),
-    /// How many more there are of each value, of MIN and MAX.
+    /// What earlier releases logged in place of [`Change::Packed`]. Decoding converts it.
     Values(BTreeMap<Vec<u8>, i64>),
+    /// How many more there are of each value, of DISTINCT, MIN and MAX.
+    Packed(Packed),
 }
 
 /// What is known of the rows of a group.
@@ -49,7 +51,7 @@ impl State {
     /// Of what can be long in it: the values that MIN and MAX choose.
     pub(super) fn bytes(&self) -> usize {
         let bytes = |known: &Known| match known {
-            Known::Best(Some(best), _) => best.len(),
+            Known::Best(Some(best), _) | Known::Ranked(Some(best), ..) => best.len(),
             _ => 0,
         };
         self.calls.iter().map(bytes).sum()
@@ -65,6 +67,8 @@ pub(super) enum Known {
     Sum(Total, i64),
     /// The value that MIN or MAX chooses, and how many are not NULL.
     Best(Option<Vec<u8>>, i64),
+    /// The same in a view that stores chunks.
+    Ranked(Option<Vec<u8>>, i64, Chunks),
 }
 
 /// A sum, exactly.
@@ -89,8 +93,7 @@ impl Calls {
     pub(super) fn new(plan: &AggregatePlan, legs: &[LegPlan]) -> Result<Calls> {
         let named = |call: &Call| {
             let input = call.input.and_then(|at| legs.first()?.outputs.get(at)).map(ToString::to_string);
-            let function = format!("{:?}", call.function).to_uppercase();
-            format!("{function}({})", input.as_deref().unwrap_or("*"))
+            format!("{}{})", call.function.opening().to_uppercase(), input.as_deref().unwrap_or("*"))
         };
         let names: Vec<String> = plan.calls.iter().map(named).collect();
         for (call, name) in plan.calls.iter().zip(&names) {
@@ -99,15 +102,19 @@ impl Calls {
                 return Err(Error::invalid(Invalid::WrongType, message));
             }
         }
-        let choosing = plan.calls.iter().filter(|call| call.chooses()).count();
+        let choosing = plan.calls.iter().filter(|call| call.keeps_values()).count();
         let most = usize::from(u8::MAX - FIRST_VALUES) + 1;
         if choosing > most {
             let message = format!(
-                "a view can have at most {most} MIN and MAX aggregates, not {choosing}; split it into two views"
+                "a view can have at most {most} MIN, MAX and DISTINCT aggregates, not {choosing}; split it into two views"
             );
             return Err(Error::invalid(Invalid::Unsupported, message));
         }
         Ok(Calls { calls: plan.calls.clone(), names })
+    }
+
+    pub(super) fn get(&self, at: usize) -> &Call {
+        &self.calls[at]
     }
 
     /// The calls with their names.
@@ -115,46 +122,38 @@ impl Calls {
         self.calls.iter().zip(self.names.iter().map(String::as_str))
     }
 
-    /// The part of a group that has the values of each call which chooses from them; none for the others.
+    /// The part of a group that has the values of each call which keeps them; none for the others.
     pub(super) fn parts(&self) -> Vec<Option<u8>> {
         let mut parts = FIRST_VALUES..=u8::MAX;
-        let part = |call: &Call| if call.chooses() { parts.next() } else { None };
+        let part = |call: &Call| if call.keeps_values() { parts.next() } else { None };
         self.calls.iter().map(part).collect()
     }
 
-    /// What rows come to, one for each of `groups`: a row belongs to the group that `group_of` has for it, and counts as its
-    /// sign; `outputs` are the leg's.
-    pub(super) fn gather(&self, outputs: &[ArrayRef], signs: &[i8], group_of: &[u32], groups: usize) -> Vec<Partial> {
-        let mut partials = vec![Partial { rows: 0, calls: Vec::with_capacity(self.calls.len()) }; groups];
-        for (sign, group) in signs.iter().zip(group_of) {
-            partials[*group as usize].rows += i64::from(*sign);
-        }
-        for call in &self.calls {
-            let input = call.input.map(|at| &outputs[at]);
-            for (partial, change) in partials.iter_mut().zip(changes(call, input, signs, group_of, groups)) {
-                partial.calls.push(change);
-            }
-        }
-        partials
-    }
-
-    /// The state of no rows.
-    pub(super) fn nothing(&self) -> State {
-        let known = |call: &Call| match call.function {
+    /// The state of no rows. `has_chunks`: MIN and MAX may store chunks.
+    pub(super) fn nothing(&self, has_chunks: bool) -> State {
+        let known = |call: &Call| match call.function.without_distinct() {
             Function::Count => Known::Count(0),
-            Function::Sum | Function::Avg => Known::Sum(Total::zero(call.input_type), 0),
+            Function::Min | Function::Max if has_chunks => Known::Ranked(None, 0, Chunks::default()),
             Function::Min | Function::Max => Known::Best(None, 0),
+            _ => Known::Sum(Total::zero(call.input_type), 0),
         };
         State { rows: 0, calls: self.calls.iter().map(known).collect() }
     }
 
     /// What a [`Partial`] was stored as; none if it is none of these calls.
     pub(super) fn read_partial(&self, bytes: &[u8]) -> Option<Partial> {
-        let partial: Partial = crate::format::decode(bytes, "a change of a group").ok()?;
+        let mut partial: Partial = crate::format::decode(bytes, "a change of a group").ok()?;
+        for change in &mut partial.calls {
+            if let Change::Values(values) = change {
+                let mut packer = Packer::default();
+                values.iter().for_each(|(value, count)| packer.push(value, *count));
+                *change = Change::Packed(packer.finish());
+            }
+        }
         let fits = |call: &Call, change: &Change| match change {
             Change::Count(_) => call.function == Function::Count,
-            Change::Sum(total, _) => call.sums() && total.is_of(call.input_type),
-            Change::Values(_) => call.chooses(),
+            Change::Sum(total, _) => call.sums() && !call.keeps_values() && total.is_of(call.input_type),
+            Change::Values(_) | Change::Packed(_) => call.keeps_values(),
         };
         let fit = self.calls.len() == partial.calls.len()
             && self.calls.iter().zip(&partial.calls).all(|(call, change)| fits(call, change));
@@ -165,9 +164,9 @@ impl Calls {
     pub(super) fn read_state(&self, bytes: &[u8]) -> Option<State> {
         let state: State = crate::format::decode(bytes, "the state of a group").ok()?;
         let fits = |call: &Call, known: &Known| match known {
-            Known::Count(_) => call.function == Function::Count,
+            Known::Count(_) => call.function.without_distinct() == Function::Count,
             Known::Sum(total, _) => call.sums() && total.is_of(call.input_type),
-            Known::Best(..) => call.chooses(),
+            Known::Best(..) | Known::Ranked(..) => call.chooses(),
         };
         let fit = self.calls.len() == state.calls.len()
             && self.calls.iter().zip(&state.calls).all(|(call, known)| fits(call, known));
@@ -180,11 +179,16 @@ const FIRST_VALUES: u8 = 2;
 
 impl Call {
     fn sums(&self) -> bool {
-        matches!(self.function, Function::Sum | Function::Avg)
+        !self.chooses() && self.function.without_distinct() != Function::Count
     }
 
     pub(super) fn chooses(&self) -> bool {
         matches!(self.function, Function::Min | Function::Max)
+    }
+
+    /// Whether the view stores each value of its input.
+    pub(super) fn keeps_values(&self) -> bool {
+        self.chooses() || self.function.is_distinct()
     }
 }
 
@@ -195,6 +199,7 @@ impl Partial {
             Change::Count(count) => *count == 0,
             Change::Sum(total, count) => *count == 0 && total.is_zero(),
             Change::Values(values) => values.is_empty(),
+            Change::Packed(values) => values.0.is_empty(),
         };
         self.rows == 0 && self.calls.iter().all(is_zero)
     }
@@ -206,13 +211,39 @@ impl Known {
         match self {
             Known::Count(count) => Ok(Value::Int(*count)),
             Known::Sum(_, 0) => Ok(Value::Null),
-            Known::Sum(total, count) => match call.function {
+            Known::Sum(total, count) => match call.function.without_distinct() {
                 Function::Avg => average(total, *count, call),
+                Function::BoolAnd => Ok(Value::Boolean(*total == Total::Whole(i256::from(*count)))),
+                Function::BoolOr => Ok(Value::Boolean(!total.is_zero())),
                 _ => sum(total, call.output_type),
             },
-            Known::Best(None, _) => Ok(Value::Null),
-            Known::Best(Some(best), _) => value(best, call),
+            Known::Best(best, _) | Known::Ranked(best, ..) => {
+                best.as_ref().map_or(Ok(Value::Null), |best| value(best, call))
+            }
         }
+    }
+
+    /// Updates a DISTINCT call for a value that appears in the group or disappears from it. None: the bytes are not a
+    /// value of the call.
+    pub(super) fn count_distinct(&mut self, call: &Call, encoded: &[u8], appears: bool) -> Option<()> {
+        let sign = if appears { 1 } else { -1 };
+        match self {
+            Known::Count(count) => *count += sign,
+            Known::Sum(total, count) => {
+                let whole = |number: i128| Total::Whole(i256::from_i128(number * i128::from(sign)));
+                match (value(encoded, call).ok()?, total) {
+                    (Value::Float(number), Total::Float(total)) if appears => total.add(number),
+                    (Value::Float(number), Total::Float(total)) => total.subtract(number),
+                    (Value::Int(number), total) => total.merge(&whole(number.into())),
+                    (Value::UInt(number), total) => total.merge(&whole(number.into())),
+                    (Value::Decimal(number), total) => total.merge(&whole(number)),
+                    _ => return None,
+                }
+                *count += sign;
+            }
+            Known::Best(..) | Known::Ranked(..) => return None,
+        }
+        Some(())
     }
 
     /// Whether there is nothing.
@@ -221,6 +252,7 @@ impl Known {
             Known::Count(count) => *count == 0,
             Known::Sum(total, count) => *count == 0 && total.is_zero(),
             Known::Best(best, count) => *count == 0 && best.is_none(),
+            Known::Ranked(best, count, chunks) => *count == 0 && best.is_none() && chunks.is_empty(),
         }
     }
 }
@@ -272,7 +304,7 @@ fn is_sound(call: &Call) -> bool {
         return call.function == Function::Count && call.output_type == Int64;
     }
     let is_integer = |of: ColumnType| matches!(of, Int8 | Int16 | Int32 | Int64 | UInt8 | UInt16 | UInt32 | UInt64);
-    match (call.function, call.input_type, call.output_type) {
+    match (call.function.without_distinct(), call.input_type, call.output_type) {
         (Function::Count, _, output) => output == Int64,
         (Function::Min | Function::Max, input, output) => input == output,
         (Function::Sum, Decimal { scale: from, .. }, Decimal { scale: to, .. }) => from == to,
@@ -280,102 +312,11 @@ fn is_sound(call: &Call) -> bool {
         (Function::Sum | Function::Avg, Float32 | Float64, Float64) => true,
         (Function::Sum, input, output) => is_integer(input) && is_integer(output),
         (Function::Avg, input, output) => is_integer(input) && output == Float64,
+        (_, input, output) => input == Boolean && output == Boolean,
     }
 }
 
-/// What rows come to for one call, one for each of `groups`.
-fn changes(
-    call: &Call,
-    input: Option<&ArrayRef>,
-    signs: &[i8],
-    group_of: &[u32],
-    groups: usize,
-) -> Box<dyn Iterator<Item = Change>> {
-    let mut counts = vec![0i64; groups];
-    for (row, (sign, group)) in signs.iter().zip(group_of).enumerate() {
-        if input.is_none_or(|input| input.is_valid(row)) {
-            counts[*group as usize] += i64::from(*sign);
-        }
-    }
-    let Some(input) = input else { return Box::new(counts.into_iter().map(Change::Count)) };
-    // What is not NULL: its row, its sign, its group.
-    let rows = || {
-        let rows = signs.iter().zip(group_of).enumerate().filter(|(row, _)| input.is_valid(*row));
-        rows.map(|(row, (sign, group))| (row, *sign, *group as usize))
-    };
-    match call.function {
-        Function::Count => Box::new(counts.into_iter().map(Change::Count)),
-        Function::Min | Function::Max => {
-            let cells = RecordBatch::try_from_iter_with_nullable([("value", input.clone(), true)]).expect("one column");
-            let keys = encode_keys(&cells, &[0]);
-            let mut values: Vec<BTreeMap<&Key, i64>> = vec![BTreeMap::new(); groups];
-            for (row, sign, group) in rows() {
-                *values[group].entry(&keys[row]).or_insert(0) += i64::from(sign);
-            }
-            let changed = |values: BTreeMap<&Key, i64>| {
-                let changed = values.into_iter().filter(|(_, count)| *count != 0);
-                Change::Values(changed.map(|(key, count)| (choice(key, call.function), count)).collect())
-            };
-            Box::new(values.into_iter().map(changed).collect::<Vec<_>>().into_iter())
-        }
-        Function::Sum | Function::Avg if matches!(call.input_type, ColumnType::Float32 | ColumnType::Float64) => {
-            let column = cast(input, &DataType::Float64).expect("a float is a DOUBLE");
-            let column = column.as_primitive::<Float64Type>();
-            let mut totals = vec![ExactSum::default(); groups];
-            for (row, sign, group) in rows() {
-                match sign {
-                    1 => totals[group].add(column.value(row)),
-                    _ => totals[group].subtract(column.value(row)),
-                }
-            }
-            let change = |(total, count)| Change::Sum(Total::Float(total), count);
-            Box::new(totals.into_iter().zip(counts).map(change))
-        }
-        Function::Sum | Function::Avg => {
-            // A batch has no 2^63 rows: its numbers of 64 bits have room in 128, its DECIMALs in 256.
-            let totals: Vec<i256> = match call.input_type {
-                ColumnType::Decimal { .. } => {
-                    let column = input.as_primitive::<Decimal128Type>();
-                    let mut totals = vec![i256::ZERO; groups];
-                    for (row, sign, group) in rows() {
-                        let number = i256::from_i128(column.value(row) * i128::from(sign));
-                        totals[group] = totals[group].wrapping_add(number);
-                    }
-                    totals
-                }
-                ColumnType::UInt64 => {
-                    let column = input.as_primitive::<UInt64Type>();
-                    small_totals(rows().map(|(row, sign, group)| (column.value(row).into(), sign, group)), groups)
-                }
-                _ => {
-                    let column = cast(input, &DataType::Int64).expect("an integer is a BIGINT");
-                    let column = column.as_primitive::<Int64Type>();
-                    small_totals(rows().map(|(row, sign, group)| (column.value(row).into(), sign, group)), groups)
-                }
-            };
-            let change = |(total, count)| Change::Sum(Total::Whole(total), count);
-            Box::new(totals.into_iter().zip(counts).map(change))
-        }
-    }
-}
-
-/// The total of each group, of numbers with their signs and groups.
-fn small_totals(numbers: impl Iterator<Item = (i128, i8, usize)>, groups: usize) -> Vec<i256> {
-    let mut totals = vec![0i128; groups];
-    numbers.for_each(|(number, sign, group)| totals[group] += number * i128::from(sign));
-    totals.into_iter().map(i256::from_i128).collect()
-}
-
-/// A value, encoded as a key, as bytes in the order in which MIN, or MAX, chooses.
-fn choice(key: &Key, function: Function) -> Vec<u8> {
-    match function {
-        // No key is the beginning of another one, so this turns the order round.
-        Function::Max => key.0.iter().map(|byte| !byte).collect(),
-        _ => key.0.to_vec(),
-    }
-}
-
-/// The value that [`choice`] wrote.
+/// Decodes a value of a call. MAX stores the bytes inverted.
 fn value(bytes: &[u8], call: &Call) -> Result<Value, String> {
     let bytes: Vec<u8> = match call.function {
         Function::Max => bytes.iter().map(|byte| !byte).collect(),
@@ -447,7 +388,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::encode_key;
 
     #[test]
     fn a_small_sum_is_small() {
@@ -466,22 +406,11 @@ mod tests {
                 prop_assert_eq!(postcard::from_bytes::<Total>(&bytes).unwrap(), total);
             }
         }
-
-        #[test]
-        fn values_are_in_the_order_of_the_choice(values in prop::collection::vec(".{0,4}", 2..8)) {
-            for function in [Function::Min, Function::Max] {
-                let column_type = ColumnType::String;
-                let call = Call { function, input: Some(0), input_type: column_type, output_type: column_type };
-                let key = |value: &String| encode_key(&[Value::String(value.clone())], &[column_type]);
-                let best = values.iter().map(|value| choice(&key(value), function)).min().unwrap();
-                let expected = if function == Function::Min { values.iter().min() } else { values.iter().max() };
-                prop_assert_eq!(value(&best, &call), Ok(Value::String(expected.unwrap().clone())));
-            }
-        }
     }
 
     #[test]
     fn golden_bytes() {
-        crate::format::golden::Golden::default().of::<Partial>().of::<State>().check("view");
+        let list = crate::view::tests::packed(&[(b"a", 1), (b"bc", -64)]);
+        crate::format::golden::Golden::default().of::<Partial>().of::<State>().bytes("Packed", &list.0).check("view");
     }
 }

@@ -1,25 +1,21 @@
 //! What becomes of the changes of a feeder's rows, at the feeder.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ahash::RandomState;
-use arrow::array::{
-    ArrayRef, BinaryArray, DynComparator, Int8Array, RecordBatch, RecordBatchOptions, UInt32Array, make_comparator,
-};
+use arrow::array::{Array, ArrayRef, BinaryArray, DynComparator, Int8Array, RecordBatch, UInt32Array, make_comparator};
 use arrow::compute::SortOptions;
 use arrow::datatypes::{FieldRef, SchemaRef};
-use arrow::row::{RowConverter, SortField};
 use datafusion::common::DFSchema;
-use datafusion::common::utils::normalize_float_zero;
 
 use super::expression::{Expression, cells, pick};
+use super::gather::{Gathered, Size};
 use super::group::Calls;
 use super::{Failure, mismatch};
 use crate::catalog::{TableDef, columns};
 use crate::error::Result;
 use crate::sql::{LegPlan, ViewPlan, show};
-use crate::types::{Key, Op, Sequence, encode_keys};
+use crate::types::{Key, Op, Sequence};
 
 /// How much of a cell a message has: it is stored, with the view that failed.
 const CELL_CHARS: usize = 100;
@@ -44,11 +40,21 @@ enum Into {
         /// Positions of the view's key columns.
         key: Vec<usize>,
     },
-    Partials {
-        /// How many of the outputs are grouped by.
-        groups: usize,
-        calls: Arc<Calls>,
-    },
+    Partials(Arc<Calls>),
+}
+
+/// Combines the changes of several pages into one delta of a view with aggregates.
+pub struct Combiner<'a> {
+    leg: &'a Leg,
+    gathered: Gathered,
+}
+
+/// The rows that pass a leg's filter.
+struct Passed {
+    /// Their positions.
+    rows: Vec<u32>,
+    signs: Vec<i8>,
+    outputs: Vec<ArrayRef>,
 }
 
 /// What some changes come to in the view.
@@ -104,7 +110,7 @@ impl Leg {
                         return Err(mismatch(table, what));
                     }
                 }
-                Into::Partials { groups: aggregate.groups, calls: calls.clone() }
+                Into::Partials(calls.clone())
             }
             _ => {
                 let mut made = Vec::with_capacity(schema.columns().len());
@@ -154,32 +160,50 @@ impl Leg {
         sequences: &[Sequence],
         appends: bool,
     ) -> Result<Delta, Failure> {
+        let (made, key) = match &self.into {
+            Into::Rows { made, key } => (made, key),
+            Into::Partials(_) => {
+                let mut combiner = self.combiner().expect("the view has aggregates");
+                combiner.add(rows, signs)?;
+                return Ok(combiner.finish());
+            }
+        };
         let count = rows.num_rows();
-        let has_keys = keys.len() == count && sequences.len() == count;
-        assert!(signs.len() == count && (has_keys || !self.needs_keys()), "{count} rows");
-        assert!(signs.iter().all(|sign| matches!(sign, Some(-1 | 1))), "a sign is neither -1 nor 1");
+        assert!(keys.len() == count && sequences.len() == count, "{count} rows");
+        let passed = self.evaluate(rows, signs)?;
+        let row = |row: &u32| {
+            let row = *row as usize;
+            (&keys[row], if appends { sequences[row] } else { Sequence(0) })
+        };
+        let rows: Vec<(&Key, Sequence)> = passed.rows.iter().map(row).collect();
+        Ok(self.rows(&passed.outputs, &passed.signs, &rows, appends, made, key))
+    }
+
+    /// An empty combiner. None: the view has no aggregates.
+    pub fn combiner(&self) -> Option<Combiner<'_>> {
+        let Into::Partials(calls) = &self.into else { return None };
+        Some(Combiner { leg: self, gathered: Gathered::new(calls, &self.delta) })
+    }
+
+    fn evaluate(&self, rows: &RecordBatch, signs: &Int8Array) -> Result<Passed, Failure> {
+        let count = rows.num_rows();
+        assert!(signs.len() == count && signs.null_count() == 0, "{count} rows");
+        let signs = signs.values();
+        assert!(signs.iter().all(|sign| matches!(sign, -1 | 1)), "a sign is neither -1 nor 1");
         let passed: Vec<u32> = match &self.filter {
             Some(filter) => filter.holds(rows, &|row| named(rows, row))?,
             None => (0..count as u32).collect(),
         };
-        let rows = match passed.len() == count {
-            true => rows.clone(),
-            false => pick(rows, &UInt32Array::from(passed.clone())),
+        let (rows, signs) = match passed.len() == count {
+            true => (rows.clone(), signs.to_vec()),
+            false => {
+                let signs = passed.iter().map(|row| signs[*row as usize]).collect();
+                (pick(rows, &UInt32Array::from(passed.clone())), signs)
+            }
         };
         let output = |output: &Expression| output.column(&rows, &|row| named(&rows, row));
-        let outputs: Vec<ArrayRef> = self.outputs.iter().map(output).collect::<Result<_, _>>()?;
-        let signs: Vec<i8> = passed.iter().map(|row| signs.value(*row as usize)).collect();
-        Ok(match &self.into {
-            Into::Rows { made, key } => {
-                let row = |row: &u32| {
-                    let row = *row as usize;
-                    (&keys[row], if appends { sequences[row] } else { Sequence(0) })
-                };
-                let rows: Vec<(&Key, Sequence)> = passed.iter().map(row).collect();
-                self.rows(&outputs, &signs, &rows, appends, made, key)
-            }
-            Into::Partials { groups, calls } => self.partials(&outputs, &signs, *groups, calls),
-        })
+        let outputs = self.outputs.iter().map(output).collect::<Result<_, _>>()?;
+        Ok(Passed { rows: passed, signs, outputs })
     }
 
     /// Of each row of the feeder what it was at first and what it is at last decide. `rows` says which row each one is.
@@ -231,79 +255,24 @@ impl Leg {
         let columns = made.iter().enumerate().map(column).collect();
         Delta { rows: RecordBatch::try_new(self.delta.clone(), columns).expect("the columns of the view"), ops }
     }
+}
 
-    fn partials(&self, outputs: &[ArrayRef], signs: &[i8], groups: usize, calls: &Calls) -> Delta {
-        // -0.0 and 0.0 are one group, as in a query, and have two keys.
-        let named: Vec<ArrayRef> = outputs[..groups].iter().map(normalize_float_zero).collect();
-        let alike = Alike::of(&named, signs.len());
-        let keys = match groups {
-            0 => vec![Key::default(); alike.firsts.len()],
-            _ => {
-                let firsts = UInt32Array::from(alike.firsts.clone());
-                let columns = named.iter().map(|column| ("g", cells(column, &firsts), true));
-                let columns = RecordBatch::try_from_iter_with_nullable(columns).expect("columns of one length");
-                encode_keys(&columns, &(0..groups).collect::<Vec<_>>())
-            }
-        };
-        // The number of each group, and its first row.
-        let mut found: BTreeMap<&Key, (u32, u32)> = BTreeMap::new();
-        let mut group_of = Vec::with_capacity(keys.len());
-        for (key, row) in keys.iter().zip(&alike.firsts) {
-            let next = found.len() as u32;
-            group_of.push(found.entry(key).or_insert((next, *row)).0);
-        }
-        let group_of: Vec<u32> = alike.number_of.iter().map(|number| group_of[*number as usize]).collect();
-        let partials = calls.gather(outputs, signs, &group_of, found.len());
-        let (mut firsts, mut bytes) = (Vec::new(), Vec::new());
-        for (group, first) in found.into_values() {
-            let partial = &partials[group as usize];
-            if !partial.is_zero() {
-                firsts.push(first);
-                bytes.push(postcard::to_allocvec(partial).expect("plain data has bytes"));
-            }
-        }
-        let partials = Arc::new(BinaryArray::from_iter_values(&bytes)) as ArrayRef;
-        let firsts = UInt32Array::from(firsts);
-        let columns = named.iter().map(|column| cells(column, &firsts)).chain([partials]).collect();
-        let options = RecordBatchOptions::new().with_row_count(Some(firsts.len()));
-        let rows = RecordBatch::try_new_with_options(self.delta.clone(), columns, &options);
-        Delta { rows: rows.expect("the columns of the groups"), ops: Vec::new() }
+impl Combiner<'_> {
+    /// Adds a page of changes. The arguments are those of [`Leg::run`].
+    pub fn add(&mut self, rows: &RecordBatch, signs: &Int8Array) -> Result<(), Failure> {
+        let passed = self.leg.evaluate(rows, signs)?;
+        self.gathered.add(&passed.outputs, &passed.signs);
+        Ok(())
     }
-}
 
-/// Rows whose cells are the same, bit by bit.
-struct Alike {
-    /// Of each row the number that those have which are like it.
-    number_of: Vec<u32>,
-    /// The first row of each number.
-    firsts: Vec<u32>,
-}
+    /// How large the delta would be now.
+    pub fn size(&self) -> Size {
+        self.gathered.size()
+    }
 
-impl Alike {
-    fn of(columns: &[ArrayRef], rows: usize) -> Alike {
-        if columns.is_empty() {
-            return Alike { number_of: vec![0; rows], firsts: vec![0; rows.min(1)] };
-        }
-        let fields = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
-        let converter = RowConverter::new(fields).expect("every column type has an order");
-        let cells = converter.convert_columns(columns).expect("columns of one length");
-        #[expect(clippy::disallowed_types, reason = "only looked up in: nothing depends on its order")]
-        let mut numbers = std::collections::HashMap::with_hasher(RandomState::with_seeds(1, 2, 3, 4));
-        let mut alike = Alike { number_of: Vec::with_capacity(rows), firsts: Vec::new() };
-        let mut before = None;
-        for (row, cells) in cells.iter().enumerate() {
-            let number = match before {
-                // Neighbours often are.
-                Some((known, number)) if known == cells => number,
-                _ => *numbers.entry(cells).or_insert_with(|| {
-                    alike.firsts.push(row as u32);
-                    alike.firsts.len() as u32 - 1
-                }),
-            };
-            alike.number_of.push(number);
-            before = Some((cells, number));
-        }
-        alike
+    /// The delta of all pages.
+    pub fn finish(self) -> Delta {
+        Delta { rows: self.gathered.finish(), ops: Vec::new() }
     }
 }
 

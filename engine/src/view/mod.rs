@@ -6,7 +6,7 @@
 //! without aggregates has nothing to add to: its deltas are the rows to put and delete.
 //!
 //! What comes out does not depend on how the changes were cut into deltas, or on their order: sums are exact ([`ExactSum`] those
-//! of floats), MIN and MAX know every value that is there, and whether an expression can be computed for a row does not depend
+//! of floats), DISTINCT, MIN and MAX know every value that is there, and whether an expression can be computed for a row does not depend
 //! on the rows beside it.
 //!
 //! Not here: which changes there are (`storage::changes`), who sends them where and how often (`server`), and what a position is
@@ -15,8 +15,12 @@
 mod exact;
 mod expression;
 mod fold;
+mod gather;
 mod group;
+mod layout;
 mod leg;
+mod packed;
+mod rank;
 mod reference;
 #[cfg(test)]
 mod tests;
@@ -28,13 +32,15 @@ use arrow::datatypes::{DataType, Field, Schema as ArrowSchema, SchemaRef};
 
 pub use exact::ExactSum;
 pub use fold::{Broken, Fold, Folded, Groups, Writes};
-pub use leg::{Delta, Leg};
+pub use gather::Size;
+pub use leg::{Combiner, Delta, Leg};
 pub use reference::use_exact_sums;
 
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::{self, StoredPlan, ViewPlan};
 use group::Calls;
+use layout::Layout;
 
 /// The column of a [`Delta`] of a view with aggregates that has what the changes come to in the group: BINARY, never NULL.
 pub const PARTIAL: &str = "__partial";
@@ -84,13 +90,11 @@ impl Program {
             None => (None, rows),
             Some(aggregate) => {
                 let calls = Arc::new(Calls::new(aggregate, &plan.legs)?);
-                let key = table.schema.key();
-                let groups =
-                    key.get(..aggregate.groups).ok_or_else(|| mismatch(table, "it has too few key columns"))?;
+                let layout = Layout::of(table, aggregate.groups)?;
                 let partial = Field::new(PARTIAL, DataType::Binary, false);
-                let fields = groups.iter().map(|at| rows.field(*at).clone()).chain([partial]);
+                let fields = layout.columns.iter().map(|at| rows.field(*at).clone()).chain([partial]);
                 let delta: SchemaRef = Arc::new(ArrowSchema::new(fields.collect::<Vec<_>>()));
-                (Some(Fold::new(table, plan, aggregate, calls)?), delta)
+                (Some(Fold::new(table, plan, aggregate, calls, layout)?), delta)
             }
         };
         let calls = fold.as_ref().map(|fold| fold.calls().clone());

@@ -3,6 +3,7 @@
 //! A view adds floats exactly and rounds once. DataFusion rounds after each addition, so its error has no bound relative to the
 //! result: of 1e16, 1 and -1e16 it makes 0. No tolerance covers that, nor a HAVING that such a sum decides.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray};
@@ -16,7 +17,7 @@ use datafusion::scalar::ScalarValue;
 
 use super::ExactSum;
 
-/// Makes SUM and AVG of floats exact in the queries that are planned with `state`. With DISTINCT, which no view has, they stay.
+/// Makes SUM and AVG of floats exact in the queries that are planned with `state`.
 pub fn use_exact_sums(state: &mut SessionState) {
     for name in ["sum", "avg"] {
         let usual = state.udaf(name).expect("a planner has SUM and AVG");
@@ -30,8 +31,8 @@ struct Exact {
     usual: Arc<AggregateUDF>,
 }
 
-fn is_exact(result: &Field, is_distinct: bool) -> bool {
-    *result.data_type() == DataType::Float64 && !is_distinct
+fn is_exact(result: &Field) -> bool {
+    *result.data_type() == DataType::Float64
 }
 
 impl AggregateUDFImpl for Exact {
@@ -60,23 +61,23 @@ impl AggregateUDFImpl for Exact {
     }
 
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        match is_exact(&args.return_field, args.is_distinct) {
-            true => {
-                Ok(Box::new(Total { encoded: Total::encode(&ExactSum::default(), 0), is_mean: self.name() == "avg" }))
-            }
+        let total = Total { encoded: Total::encode(&ExactSum::default(), 0), is_mean: self.name() == "avg" };
+        match is_exact(&args.return_field) {
+            true if args.is_distinct => Ok(Box::new(Distinct { bits: BTreeSet::new(), is_mean: total.is_mean })),
+            true => Ok(Box::new(total)),
             false => self.usual.accumulator(args),
         }
     }
 
     fn state_fields(&self, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
-        match is_exact(&args.return_field, args.is_distinct) {
+        match is_exact(&args.return_field) {
             true => Ok(vec![Arc::new(Field::new(format_state_name(args.name, "exact"), DataType::Binary, true))]),
             false => self.usual.state_fields(args),
         }
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
-        !is_exact(&args.return_field, args.is_distinct) && self.usual.groups_accumulator_supported(args)
+        !is_exact(&args.return_field) && self.usual.groups_accumulator_supported(args)
     }
 
     fn create_groups_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
@@ -136,5 +137,40 @@ impl Accumulator for Total {
 
     fn size(&self) -> usize {
         size_of_val(self) + self.encoded.capacity()
+    }
+}
+
+/// The distinct values of one group. The planner has made all zeros one value, and all NaNs.
+#[derive(Debug)]
+struct Distinct {
+    bits: BTreeSet<u64>,
+    is_mean: bool,
+}
+
+impl Accumulator for Distinct {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        self.bits.extend(values[0].as_primitive::<Float64Type>().iter().flatten().map(f64::to_bits));
+        Ok(())
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        let values = states[0].as_binary::<i32>().iter().flatten().flat_map(|state| state.as_chunks().0);
+        self.bits.extend(values.map(|bytes| u64::from_le_bytes(*bytes)));
+        Ok(())
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        Ok(vec![ScalarValue::Binary(Some(self.bits.iter().flat_map(|bits| bits.to_le_bytes()).collect()))])
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let mut sum = ExactSum::default();
+        self.bits.iter().for_each(|bits| sum.add(f64::from_bits(*bits)));
+        let divisor = if self.is_mean { self.bits.len() as f64 } else { 1.0 };
+        Ok(ScalarValue::Float64((!self.bits.is_empty()).then(|| sum.value() / divisor)))
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self) + 2 * size_of::<u64>() * self.bits.len()
     }
 }

@@ -13,6 +13,7 @@
 //! At the end of a block all changes that are left are absorbed, and what changed in the view is printed. A delta that fails
 //! changes nothing; its changes stay, and are tried again together with those of the next block.
 
+mod chunks;
 mod programs;
 mod property;
 
@@ -34,6 +35,12 @@ use programs::{FEEDER, View, view};
 #[test]
 fn scripts() {
     crate::testscripts::run_all::<Script>("operator");
+}
+
+pub(super) fn packed(values: &[(&[u8], i64)]) -> packed::Packed {
+    let mut packer = packed::Packer::default();
+    values.iter().for_each(|(value, count)| packer.push(value, *count));
+    packer.finish()
 }
 
 /// The rows of a view, and how far they have come.
@@ -188,7 +195,8 @@ impl Groups for Stored<'_> {
         most: usize,
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let rows = self.store.rows.values().filter(|row| self.view.part(row) == u64::from(part));
-        let key = self.view.schema.key();
+        let mut key = self.view.schema.key();
+        key.retain(|at| self.view.schema.columns()[*at].name != columns::PART);
         let rows = rows.filter(|row| key.iter().zip(group).all(|(at, cell)| row[*at] == *cell));
         let cells = rows.map(|row| match &row[row.len() - 2..] {
             [Value::Binary(value), Value::Binary(state)] => (value.clone(), state.clone()),

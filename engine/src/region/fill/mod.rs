@@ -4,8 +4,10 @@
 //! * [`source`]: the entries and reads of a feeder's region.
 //! * [`target`]: the entries of a view's region.
 //! * `ends`: where recent writes ended, so that a live window never splits a write.
+//! * `memory`: the budget that the fills of a node share.
 
 pub(super) mod ends;
+pub(crate) mod memory;
 pub mod progress;
 pub mod source;
 pub mod target;

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::memory::FillBuffer;
 use super::progress::{ATTEMPTS, Leg, LegStep};
 use crate::catalog::{TableDef, columns};
 use crate::error::Result;
@@ -50,6 +51,11 @@ impl Region {
     /// One leg. None: the view does not read this region.
     pub fn leg(&self, id: LegId) -> Option<Leg> {
         self.state.lock().expect("no panic holds the lock").side.legs.get(&id).cloned()
+    }
+
+    /// The memory that the fills of this node share.
+    pub(crate) fn fill_buffer(&self) -> &FillBuffer {
+        &self.spec.buffer.fills
     }
 
     /// Whether any view reads this region.

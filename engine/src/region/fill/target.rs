@@ -17,6 +17,7 @@ use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::concat_batches;
 use async_trait::async_trait;
 use bytes::Bytes;
+use tokio::task::yield_now;
 
 use super::progress::{Absorbed, FillState, Filled};
 use crate::catalog::columns;
@@ -163,6 +164,7 @@ impl Region {
         if is_new {
             // Views that read this view wait for this state.
             self.legs_changed();
+            self.compacting.due.notify_one();
             let (region, replica) = (self.id, self.spec.replica);
             match reason {
                 None => self.spec.events.emit(|| Event::ViewReady { region, replica }),
@@ -256,7 +258,7 @@ impl Region {
         match program.fold() {
             Some(fold) => {
                 let delta = decode_batch(&batch.rows, program.delta()).map_err(|err| damaged(err.to_string()))?;
-                fold.apply(&delta, &Stored { version: &version }, broken).await
+                fold.apply(&delta, &Stored { version: &version, is_filling: broken == Broken::Hidden }, broken).await
             }
             None => {
                 let rows = decode_batch(&batch.rows, program.delta());
@@ -341,14 +343,26 @@ fn more(broken: u64, by: i64) -> u64 {
 /// Reads the groups of a view from its region.
 struct Stored<'a> {
     version: &'a Version,
+    is_filling: bool,
 }
+
+/// A lookup of this many keys is a bulk lookup.
+const BULK_KEYS: usize = 4_096;
 
 #[async_trait]
 impl Groups for Stored<'_> {
     async fn states(&self, keys: &[Key]) -> Result<Vec<Option<Vec<u8>>>> {
         let (columns, only) = (vec![columns::STATE.to_string()], Some(keys.into()));
         let scan = Scan { columns, upto: Sequence(u64::MAX), only, ..Scan::default() };
-        let mut merge = self.version.scan(&scan, keys.len().clamp(1, 8_192))?;
+        let batch_rows = keys.len().clamp(1, 8_192);
+        let mut merge = match self.is_filling && keys.len() >= BULK_KEYS {
+            true => {
+                // A large batch takes long to apply, and lookups in memtables wait for nothing.
+                yield_now().await;
+                self.version.scan_uncached(&scan, batch_rows)?
+            }
+            false => self.version.scan(&scan, batch_rows)?,
+        };
         let mut states = Vec::with_capacity(keys.len());
         while let Some(rows) = merge.next().await? {
             for (key, state) in rows.keys.iter().zip(state_cells(&rows.batch, 0)) {
@@ -369,13 +383,12 @@ impl Groups for Stored<'_> {
         most: usize,
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let schema = self.version.schema();
-        let key = schema.key();
-        let name = |at: &usize| schema.columns()[*at].name.clone();
-        let equals = |(at, cell): (&usize, &Value)| Predicate {
-            column: name(at),
+        let key = schema.key().into_iter().map(|at| schema.columns()[at].name.clone());
+        let equals = |(column, cell): (String, &Value)| Predicate {
+            column,
             condition: if cell.is_null() { Condition::IsNull } else { Condition::Eq(cell.clone()) },
         };
-        let mut predicates: Vec<Predicate> = key.iter().zip(group).map(equals).collect();
+        let mut predicates: Vec<Predicate> = key.filter(|name| name != columns::PART).zip(group).map(equals).collect();
         let part = Condition::Eq(Value::UInt(part.into()));
         predicates.push(Predicate { column: columns::PART.into(), condition: part });
         if let Some(behind) = behind {

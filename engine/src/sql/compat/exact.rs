@@ -278,6 +278,7 @@ impl Sides<'_> {
             }
             Expr::Case(case) => self.case(case),
             Expr::ScalarFunction(call) => self.function(call),
+            Expr::AggregateFunction(call) => self.aggregate(call),
             // Protect every cast, because a comparison may reach it through a column alias.
             Expr::Cast(_) | Expr::TryCast(_) => Ok(narrowed(expr, self.schema)),
             Expr::Between(Between { expr, negated, low, high })

@@ -1,8 +1,9 @@
-//! DataFusion's logical optimizer, with workarounds for two of its rules and with a deadline.
+//! DataFusion's logical optimizer, with workarounds for three of its rules and with a deadline.
 //!
 //! Each workaround has a test that runs DataFusion's own rule and fails when the workaround can go.
 
 mod case;
+mod distinct;
 mod projections;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ pub(in crate::sql) fn rules() -> Vec<Rule> {
         match rule.name() {
             "simplify_expressions" => Arc::new(case::KeepCase(rule)),
             "optimize_projections" => Arc::new(projections::KeepProjections(rule)),
+            "single_distinct_aggregation_to_group_by" => Arc::new(distinct::SumOnce(rule)),
             _ => rule,
         }
     };

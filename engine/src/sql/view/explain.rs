@@ -121,6 +121,5 @@ fn input(plan: &ViewPlan, at: usize) -> String {
 }
 
 fn shown_call(plan: &ViewPlan, call: &Call) -> String {
-    let function = format!("{:?}", call.function).to_lowercase();
-    format!("{function}({})", call.input.map_or("*".to_string(), |at| input(plan, at)))
+    format!("{}{})", call.function.opening(), call.input.map_or("*".to_string(), |at| input(plan, at)))
 }

@@ -18,7 +18,9 @@ use datafusion::error::DataFusionError;
 use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::utils::{conjunction, grouping_set_to_exprlist};
-use datafusion::logical_expr::{Aggregate, Cast, Distinct, Expr, ExprSchemable, LogicalPlan, Union, Volatility};
+use datafusion::logical_expr::{
+    Aggregate, Case, Cast, Distinct, Expr, ExprSchemable, LogicalPlan, Union, Volatility, lit,
+};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::sql::sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier, TableFactor, Visit, Visitor};
 
@@ -335,20 +337,20 @@ impl Walk<'_> {
         };
         let over = input.schema();
         // What the legs give: each once.
-        let mut inputs: Vec<(&Expr, ColumnType)> = Vec::new();
+        let mut inputs: Vec<(Expr, ColumnType)> = Vec::new();
         for group in groups {
-            inputs.push((group, column_type(&group.get_type(over).map_err(invalid)?, group)?));
+            inputs.push((group.clone(), column_type(&group.get_type(over).map_err(invalid)?, group)?));
         }
         let mut fields: Vec<Field> =
             inputs.iter().enumerate().map(|(at, (_, of))| Field::new(format!("g{at}"), of.to_arrow(), true)).collect();
         let mut made = Vec::new();
         for (at, (call, field)) in calls.iter().zip(schema.fields().iter().skip(groups.len())).enumerate() {
-            let (function, argument) = function(call)?;
+            let (function, argument) = function(call, over)?;
             let output_type = column_type(field.data_type(), call)?;
             let (input, input_type) = match argument {
                 None => (None, ColumnType::Int64),
                 Some(argument) => {
-                    let input_type = column_type(&argument.get_type(over).map_err(invalid)?, argument)?;
+                    let input_type = column_type(&argument.get_type(over).map_err(invalid)?, &argument)?;
                     let known = inputs[groups.len()..].iter().position(|(known, _)| *known == argument);
                     let input = groups.len() + known.unwrap_or(inputs.len() - groups.len());
                     if known.is_none() {
@@ -538,32 +540,30 @@ impl TreeNodeVisitor<'_> for Size {
     }
 }
 
-/// What `call` computes, and of what; none: rows.
-fn function(call: &Expr) -> Result<(Function, Option<&Expr>)> {
+/// What `call` computes, and of what; none: rows. A FILTER becomes part of the argument, because every aggregate ignores NULL.
+fn function(call: &Expr, schema: &DFSchema) -> Result<(Function, Option<Expr>)> {
+    const AGGREGATES: &str = "use COUNT, SUM, AVG, MIN, MAX, BOOL_AND or BOOL_OR";
     let mut call = call;
     while let Expr::Alias(alias) = call {
         call = &alias.expr;
     }
     let Expr::AggregateFunction(AggregateFunction { func, params }) = call else {
-        return Err(unsupported(call, "use COUNT, SUM, AVG, MIN or MAX"));
+        return Err(unsupported(call, AGGREGATES));
     };
-    let function = match func.name() {
-        "count" => Function::Count,
-        "sum" => Function::Sum,
-        "avg" => Function::Avg,
-        "min" => Function::Min,
-        "max" => Function::Max,
-        other => return Err(unsupported(format!("{other}()"), "use COUNT, SUM, AVG, MIN or MAX")),
+    let function = match (func.name(), params.distinct) {
+        ("count", false) => Function::Count,
+        ("count", true) => Function::CountDistinct,
+        ("sum", false) => Function::Sum,
+        ("sum", true) => Function::SumDistinct,
+        ("avg", false) => Function::Avg,
+        ("avg", true) => Function::AvgDistinct,
+        ("min", _) => Function::Min,
+        ("max", _) => Function::Max,
+        ("bool_and", _) => Function::BoolAnd,
+        ("bool_or", _) => Function::BoolOr,
+        (other, _) => return Err(unsupported(format!("{other}()"), AGGREGATES)),
     };
     let written = func.name().to_uppercase();
-    if params.distinct {
-        let instead = "make a view that is SELECT DISTINCT of it and aggregate that";
-        return Err(unsupported(format!("{written}(DISTINCT ..)"), instead));
-    }
-    if params.filter.is_some() {
-        let instead = format!("write {written}(CASE WHEN .. THEN .. END)");
-        return Err(unsupported(format!("{written}(..) FILTER (WHERE ..)"), &instead));
-    }
     if !params.order_by.is_empty() || params.null_treatment.is_some() {
         let instead = "its result does not depend on the order; NULLs are left out already";
         return Err(unsupported(format!("{written}(..) with ORDER BY, IGNORE NULLS or RESPECT NULLS"), instead));
@@ -572,11 +572,17 @@ fn function(call: &Expr) -> Result<(Function, Option<&Expr>)> {
         return Err(unsupported(format!("{written} of {} columns", params.args.len()), "name one column"));
     };
     allowed(argument)?;
-    match (function, argument) {
-        // COUNT(*) comes as this.
-        (Function::Count, Expr::Literal(value, _)) if !value.is_null() => Ok((function, None)),
-        _ => Ok((function, Some(argument))),
+    // COUNT(*) comes as a count of a constant.
+    let counts_rows = function == Function::Count && matches!(argument, Expr::Literal(value, _) if !value.is_null());
+    let Some(filter) = &params.filter else { return Ok((function, (!counts_rows).then(|| argument.clone()))) };
+    allowed(filter)?;
+    let of = filter.get_type(schema).map_err(invalid)?;
+    if !matches!(of, DataType::Boolean | DataType::Null) {
+        return Err(Error::invalid(Invalid::WrongType, format!("the FILTER of {written} is {of}, not BOOLEAN")));
     }
+    let filter = cast(Expr::clone(filter), schema, &DataType::Boolean)?;
+    let argument = if counts_rows { lit(true) } else { argument.clone() };
+    Ok((function, Some(Expr::Case(Case::new(None, vec![(Box::new(filter), Box::new(argument))], None)))))
 }
 
 /// Refuses what does not give the same for the same row at all times, and what a row alone does not decide.

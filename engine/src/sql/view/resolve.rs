@@ -236,13 +236,13 @@ fn leg_of(feeder: TableId, schema: &Schema, name: &str, leg: &LegPlan) -> LegDef
 /// How the rows are stored, see [`columns`].
 fn layout(plan: &ViewPlan, legs: &[LegDef]) -> Layout {
     let mut all = plan.columns.clone();
-    let (places, rest) = match &plan.aggregate {
+    let (places, is_grouped) = match &plan.aggregate {
         None => {
             let places = feeder_key(plan, legs).unwrap_or_else(|| {
                 all.push((columns::KEY.to_string(), ColumnType::Binary));
                 vec![columns::KEY.to_string()]
             });
-            (places, Vec::new())
+            (places, false)
         }
         Some(aggregate) => {
             let places: Vec<String> = (0..aggregate.groups)
@@ -261,7 +261,7 @@ fn layout(plan: &ViewPlan, legs: &[LegDef]) -> Layout {
             all.push((columns::PART.to_string(), ColumnType::UInt8));
             all.push((columns::VALUE.to_string(), ColumnType::Binary));
             all.push((columns::STATE.to_string(), ColumnType::Binary));
-            (places, vec![columns::PART.to_string(), columns::VALUE.to_string()])
+            (places, true)
         }
     };
     let column = |(at, (name, column_type)): (usize, (String, ColumnType))| Column {
@@ -271,7 +271,8 @@ fn layout(plan: &ViewPlan, legs: &[LegDef]) -> Layout {
         nullable: true,
         default: None,
     };
-    let key: Vec<String> = places.iter().cloned().chain(rest).collect();
+    let hidden = |name: &str| is_grouped.then(|| name.to_string()).into_iter();
+    let key: Vec<String> = hidden(columns::PART).chain(places.iter().cloned()).chain(hidden(columns::VALUE)).collect();
     let schema = Schema::of_view(all.into_iter().enumerate().map(column).collect(), &key);
     // All there is of the one row of a view without GROUP BY.
     let places = if places.is_empty() { vec![columns::PART.to_string()] } else { places };

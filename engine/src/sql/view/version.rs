@@ -38,14 +38,16 @@ pub fn stored_plan(view: &ViewDef) -> Result<StoredPlan> {
         return Err(Error::invalid(Invalid::Mismatch, message));
     }
     let plan = plan_as(view, version)?;
-    if version == current {
+    // Later versions differ only in the layout of rows, which is stored with the view.
+    let second = PlanVersion::SECOND;
+    if version >= second {
         return Ok(StoredPlan { plan, outdated: None });
     }
     Ok(match plan_as(view, current) {
         Ok(now) if meaning(&now) == meaning(&plan) && !had_null_bins(&now) => StoredPlan { plan: now, outdated: None },
         _ => {
             let outdated = format!(
-                "it was filled with plan version {version}, and version {current} computes its query differently, so it \
+                "it was filled with plan version {version}, and version {second} computes its query differently, so it \
                  needs a REFILL"
             );
             StoredPlan { plan, outdated: Some(outdated) }

@@ -445,7 +445,7 @@ impl SstScan {
             let shape = Shape::of(&content.index.schema, &plan.rules.schema, plan);
             let spans = content.spans(plan);
             let is_short = spans.iter().map(|span| span.blocks.len()).sum::<usize>() <= FEW_BLOCKS;
-            let source = if is_short || plan.only.is_some() {
+            let source = if spans.is_empty() || plan.is_cached && (is_short || plan.only.is_some()) {
                 Reading::Blocks(content.blocks(&shape.read, &shape.read_schema, &spans)?)
             } else {
                 let batch_rows = content.batch_rows(plan.source_rows);

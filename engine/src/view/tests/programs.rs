@@ -6,12 +6,12 @@ use arrow::datatypes::{Field, Schema as ArrowSchema};
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::{Expr, cast, col, lit};
 
-use crate::catalog::{PartitionRule, TableDef, columns};
+use crate::catalog::{PartitionRule, PlanVersion, TableDef, ViewDef, columns};
 use crate::sql::{AggregatePlan, Call, Function, LegPlan, ViewPlan};
 use crate::types::{Column, ColumnId, ColumnType, Schema, TableId};
 use crate::view::Program;
 
-use ColumnType::{Binary, Float64, Int64, UInt8};
+use ColumnType::{Binary, Boolean, Float64, Int64, UInt8};
 
 const STRING: ColumnType = ColumnType::String;
 const MONEY: ColumnType = ColumnType::Decimal { precision: 10, scale: 2 };
@@ -32,7 +32,24 @@ pub(super) struct View {
     pub(super) query: &'static str,
 }
 
-/// The view of that name.
+impl View {
+    /// The same view with the layout of the current plan version.
+    pub(super) fn current(self) -> View {
+        if self.plan.aggregate.is_none() {
+            return self;
+        }
+        let mut key: Vec<String> = self.schema.key().iter().map(|at| self.schema.columns()[*at].name.clone()).collect();
+        let part = key.remove(key.len() - 2);
+        key.insert(0, part);
+        let schema = Schema::of_view(self.schema.columns().to_vec(), &key);
+        let query = PlanVersion::CURRENT.mark(self.query);
+        let view = ViewDef { query, legs: Vec::new(), chunk_rows: None, rate_limit: None };
+        let program = Program::new(&table(&schema, Some(Box::new(view))), &self.plan).unwrap();
+        View { program, schema, ..self }
+    }
+}
+
+/// The view of that name, with the layout of plan version 2.
 pub(super) fn view(name: &str) -> View {
     let (i, positive) = (|| col("i"), || Some(col("i").gt(lit(0i64))));
     match name {
@@ -144,6 +161,36 @@ pub(super) fn view(name: &str) -> View {
             ];
             groups(query, &[("g", STRING)], vec![leg(None, [col("g"), col("f")])], calls, None, &outputs)
         }
+        "distinct" => {
+            let query = "SELECT g, COUNT(DISTINCT i) AS c, SUM(DISTINCT i) AS s, AVG(DISTINCT f) AS a, \
+                         COUNT(DISTINCT f) AS z, SUM(DISTINCT d) AS m, MIN(i) AS l FROM t GROUP BY g";
+            let money = ColumnType::Decimal { precision: 20, scale: 2 };
+            let calls = vec![
+                call(Function::CountDistinct, 1, Int64, Int64),
+                call(Function::SumDistinct, 1, Int64, Int64),
+                call(Function::AvgDistinct, 2, Float64, Float64),
+                call(Function::CountDistinct, 2, Float64, Int64),
+                call(Function::SumDistinct, 3, MONEY, money),
+                call(Function::Min, 1, Int64, Int64),
+            ];
+            let outputs = [
+                ("g", col("g0"), STRING),
+                ("c", col("a0"), Int64),
+                ("s", col("a1"), Int64),
+                ("a", col("a2"), Float64),
+                ("z", col("a3"), Int64),
+                ("m", col("a4"), money),
+                ("l", col("a5"), Int64),
+            ];
+            let leg = leg(None, [col("g"), i(), col("f"), col("d")]);
+            groups(query, &[("g", STRING)], vec![leg], calls, None, &outputs)
+        }
+        "booleans" => {
+            let query = "SELECT g, BOOL_AND(i > 0) AS every, BOOL_OR(i > 0) AS one FROM t GROUP BY g";
+            let calls = [Function::BoolAnd, Function::BoolOr].map(|of| call(of, 1, Boolean, Boolean)).to_vec();
+            let outputs = [("g", col("g0"), STRING), ("every", col("a0"), Boolean), ("one", col("a1"), Boolean)];
+            groups(query, &[("g", STRING)], vec![leg(None, [col("g"), i().gt(lit(0i64))])], calls, None, &outputs)
+        }
         "float_group" => {
             let outputs = [("f", col("g0"), Float64), ("n", col("a0"), Int64)];
             let query = "SELECT f, COUNT(*) AS n FROM t GROUP BY f";
@@ -239,15 +286,18 @@ fn made(
     let columns = (1..).zip(shown.iter().chain(hidden)).map(column).collect();
     let key: Vec<String> = key.iter().map(ToString::to_string).collect();
     let schema = Schema::of_view(columns, &key);
-    let table = TableDef {
+    let program = Program::new(&table(&schema, None), &plan).unwrap();
+    View { program, plan, schema, shown: (0..shown.len()).collect(), appends: false, query }
+}
+
+fn table(schema: &Schema, view: Option<Box<ViewDef>>) -> TableDef {
+    TableDef {
         id: TableId(2),
         name: "v".into(),
         schema: schema.clone(),
         partition: PartitionRule::Hash { columns: Vec::new(), regions: 1 },
         regions: Vec::new(),
-        view: None,
+        view,
         indexes: Default::default(),
-    };
-    let program = Program::new(&table, &plan).unwrap();
-    View { program, plan, schema, shown: (0..shown.len()).collect(), appends: false, query }
+    }
 }

@@ -32,6 +32,8 @@ const VIEWS: &[&str] = &[
     "decimals",
     "floats",
     "float_group",
+    "distinct",
+    "booleans",
 ];
 
 fn step() -> impl Strategy<Value = Step> {
@@ -141,6 +143,10 @@ proptest! {
             // All that is stored is the same, also what is not shown.
             prop_assert_eq!(&store.rows, &run(&view, &steps, &b).rows, "{}", name);
             let mut shown: Vec<Vec<Value>> = view.shown(&store).into_values().collect();
+            // While it is filled, a view of the current version writes every insertion into a chunk.
+            let current = super::view(name).current();
+            let filled = run_from(current.store_of(true).unwrap(), &current, &steps, &b);
+            prop_assert_eq!(&shown, &current.shown(&filled).into_values().collect::<Vec<_>>(), "{}", name);
             let mut expected = query(view.query, &rows);
             shown.sort();
             expected.sort();

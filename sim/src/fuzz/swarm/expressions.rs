@@ -117,13 +117,21 @@ impl Walk {
             Family::Float if term.is_small || is_in_view => Some("DOUBLE"),
             _ => None,
         };
-        match (self.dice.range(0, 9), sum) {
-            (0, _) => Term::computed("count(*)".to_string(), "BIGINT", true),
-            (1, _) => Term::computed(format!("count({sql})"), "BIGINT", true),
-            (2..=5, Some(of)) => Term::computed(format!("sum({sql})"), of, term.is_small || term.of.is_integer()),
-            (6, Some(DECIMAL_38)) => Term::computed(format!("avg({sql})"), DECIMAL_38, false),
-            (6, Some(_)) => Term::computed(format!("avg({sql})"), "DOUBLE", false),
-            _ => term.spelled(format!("{}({sql})", self.dice.pick(&["min", "max"]))),
+        let distinct = if self.dice.percent(25) { "DISTINCT " } else { "" };
+        let filter =
+            if self.dice.percent(20) { format!(" FILTER (WHERE {})", self.condition(terms, 1)) } else { String::new() };
+        let call = |name: &str| format!("{name}({distinct}{sql}){filter}");
+        match (self.dice.range(0, 11), sum) {
+            (0, _) => Term::computed(format!("count(*){filter}"), "BIGINT", true),
+            (1 | 10, _) => Term::computed(call("count"), "BIGINT", true),
+            (2..=5, Some(of)) => Term::computed(call("sum"), of, term.is_small || term.of.is_integer()),
+            (6, Some(DECIMAL_38)) => Term::computed(call("avg"), DECIMAL_38, false),
+            (6, Some(_)) => Term::computed(call("avg"), "DOUBLE", false),
+            (11, _) => {
+                let name = self.dice.pick(&["bool_and", "bool_or"]);
+                Term::computed(format!("{name}({}){filter}", self.condition(terms, 0)), "BOOLEAN", true)
+            }
+            _ => term.spelled(call(self.dice.pick(&["min", "max"]))),
         }
     }
 }

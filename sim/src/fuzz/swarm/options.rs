@@ -81,6 +81,9 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
     ("queries_memory_bytes", Group::Memory, 1 << 28, 1 << 29, 1 << 30),
     ("fill_chunk_rows", Group::Fill, 1, 6, 131_072),
     ("fill_chunk_bytes", Group::Fill, 1, 4_096, 1 << 21),
+    // Only a page with that many groups starts a batch of several pages, which leaves fewer batches to interrupt.
+    ("fill_combine_entries", Group::Fill, 0, 24, 8_192),
+    ("fill_buffer_bytes", Group::Fill, 0, 65_536, 1 << 24),
     ("fill_window", Group::Fill, 1, 4, 8),
     ("fill_live_rows", Group::Fill, 0, 6, 8_192),
     ("fill_advance_ms", Group::Fill, 10, 500, 5_000),

@@ -52,6 +52,27 @@ fn every_option_message_type_and_fault_is_generated() {
     assert!(wanted.is_empty(), "never generated: {wanted:?}");
 }
 
+#[test]
+fn every_kind_of_aggregate_is_generated_in_a_view() {
+    let mut wanted = vec![
+        "count(DISTINCT ",
+        "sum(DISTINCT ",
+        "avg(DISTINCT ",
+        " FILTER (WHERE ",
+        "bool_and(",
+        "bool_or(",
+        "min(",
+        "max(",
+    ];
+    let is_found = (0..MANY).any(|seed| {
+        for view in text(seed).lines().filter(|line| line.contains("CREATE MATERIALIZED VIEW")) {
+            wanted.retain(|call| !view.contains(call));
+        }
+        wanted.is_empty()
+    });
+    assert!(is_found, "never generated: {wanted:?}");
+}
+
 /// Defines `kind_of` and `KINDS` from one list. A new kind of statement does not compile until it is listed.
 macro_rules! kinds {
     ($($pattern:pat),* $(,)?) => {

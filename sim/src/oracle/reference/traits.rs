@@ -196,6 +196,8 @@ fn is_portable(expr: &Expr, schema: &DFSchema) -> bool {
             is_simple && like.escape_char.is_none()
         }
         Expr::ScalarFunction(call) => PORTABLE_FUNCTIONS.contains(&call.func.name()) && operands(&is_common),
+        // DataFusion counts -0.0 and 0.0 as two values.
+        Expr::AggregateFunction(call) if call.params.distinct && !operands(&|of| !of.is_floating()) => false,
         Expr::AggregateFunction(call) => match call.func.name() {
             "sum" | "avg" | "bool_and" | "bool_or" => operands(&is_common),
             name => CHOOSING.contains(&name),

@@ -172,10 +172,11 @@ impl Route {
         let physical = |expr: &Expr| {
             create_physical_expr(expr, &leg.input, &ExecutionProps::new(), &PhysicalPlanningContext::default())
         };
+        let parts_before = usize::from(view.schema.columns()[view.schema.key()[0]].name == columns::PART);
         let column = |(at, column): (usize, usize)| {
             let name = &view.schema.columns()[column].name;
             // What is grouped by comes first among the outputs; without aggregates they are the view's columns.
-            let output = if plan.aggregate.is_some() { at } else { column };
+            let output = if plan.aggregate.is_some() { at.saturating_sub(parts_before) } else { column };
             let column = match name.as_str() {
                 columns::KEY => KeyColumn::OfTheFeeder,
                 columns::PART => KeyColumn::Part,

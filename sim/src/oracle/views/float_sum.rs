@@ -22,16 +22,18 @@ pub(in crate::oracle) fn with_exact_sums(plan: LogicalPlan) -> Result<LogicalPla
             expr.transform_up(|part| match part {
                 Expr::AggregateFunction(mut call) if matches!(call.func.name(), "sum" | "avg") => {
                     let (name, argument) = (call.func.name().to_string(), &call.params.args[0]);
-                    let is_mean = name == "avg";
+                    let (is_mean, is_distinct) = (name == "avg", call.params.distinct);
                     // The analyzer may still give a CASE another type.
                     let is_typed = !argument.exists(|part| Ok(matches!(part, Expr::Case(_))))?;
                     let (term, parts) = match argument.get_type(&*input)? {
                         of if of.is_floating() => (DataType::Float64, 1),
+                        // A query converts the integers before it compares them.
+                        of if of.is_integer() && is_mean && is_distinct => (DataType::Float64, 1),
                         of @ (DataType::Int64 | DataType::UInt64) if is_mean && is_typed => (of, 2),
                         _ => return Ok(Transformed::no(Expr::AggregateFunction(call))),
                     };
                     let terms: AccumulatorFactoryFunction =
-                        Arc::new(move |_| Ok(Box::new(Terms { values: Vec::new(), parts, is_mean })));
+                        Arc::new(move |_| Ok(Box::new(Terms { values: Vec::new(), parts, is_mean, is_distinct })));
                     let (float, state) = (Arc::new(DataType::Float64), Arc::new(vec![DataType::Binary]));
                     call.func = Arc::new(create_udaf(&name, vec![term], float, Volatility::Immutable, terms, state));
                     Ok(Transformed::yes(Expr::AggregateFunction(call)))
@@ -50,6 +52,7 @@ struct Terms {
     /// The number of values that one term is split into. A 64-bit integer needs two.
     parts: usize,
     is_mean: bool,
+    is_distinct: bool,
 }
 
 impl Accumulator for Terms {
@@ -80,6 +83,11 @@ impl Accumulator for Terms {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
+        if self.is_distinct {
+            self.values.iter_mut().filter(|value| value.is_nan()).for_each(|value| *value = f64::NAN);
+            self.values.sort_by(f64::total_cmp);
+            self.values.dedup_by(|a, b| a == b || a.is_nan() && b.is_nan());
+        }
         let divisor = if self.is_mean { (self.values.len() / self.parts) as f64 } else { 1.0 };
         Ok(ScalarValue::Float64((!self.values.is_empty()).then(|| exact_sum(&self.values) / divisor)))
     }

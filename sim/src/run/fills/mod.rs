@@ -64,6 +64,8 @@ struct Fill {
     name: String,
     /// Rows of a full batch.
     batch_rows: u64,
+    /// Whether some batch held several pages of `batch_rows`.
+    is_combined: bool,
     course: Course,
     interruptions: Vec<Interruption>,
     /// Of a view: the epoch and the end of the last batch that each destination stored.

@@ -4,6 +4,7 @@
 //! is printed, and the snapshot differs.
 
 use engine::meta::catalog::{TableDef, columns};
+use engine::sql::{Function, view_plan};
 use engine::types::{Key, RegionId, Source, decode_key};
 
 use super::course::{Course, Resume};
@@ -116,9 +117,11 @@ impl Journal {
 
     /// Finds rows that a batch of the first round claims by its positions, but cannot hold.
     ///
-    /// A batch holds one page. Its positions may span earlier pages too, if these had no row for its destination.
+    /// A batch holds one page, unless the fill [combines](may_combine) pages. Its positions may span earlier pages too, if these had no row for its destination.
     fn find_hidden_gaps(&mut self, model: &Model, id: FillId) {
-        let (Subject::View(leg), Some(Fill { course, batch_rows, .. })) = (id.subject, self.fills.get_mut(&id)) else {
+        let (Subject::View(leg), Some(Fill { course, batch_rows, is_combined, .. })) =
+            (id.subject, self.fills.get_mut(&id))
+        else {
             return;
         };
         let (Some(view), Some(round)) = (model.table(leg.view), course.rounds.first()) else { return };
@@ -127,10 +130,22 @@ impl Journal {
             let page = batch.to.saturating_sub(*batch_rows);
             let earlier = round.rows.get(batch.from as usize..page as usize).unwrap_or_default();
             if !earlier.is_empty() && rows_routed_to(model, view, batch.destination, source, round.upto, earlier) > 0 {
-                batch.from = page;
+                match may_combine(view, *batch_rows, self.options.fill_combine_entries) {
+                    true => *is_combined = true,
+                    false => batch.from = page,
+                }
             }
         }
     }
+}
+
+/// Whether a page of `rows` rows can have `entries` groups and values, so that the fill of `view` may add further pages to it.
+fn may_combine(view: &TableDef, rows: u64, entries: u64) -> bool {
+    let def = view.view.as_ref().filter(|def| def.chunk_rows.is_none());
+    let Some(aggregate) = def.and_then(|def| view_plan(def).ok()?.aggregate) else { return false };
+    let keeps_values = |of: Function| of.is_distinct() || matches!(of, Function::Min | Function::Max);
+    let lists = aggregate.calls.iter().filter(|call| keeps_values(call.function)).count() as u64;
+    rows.saturating_mul(1 + lists) >= entries
 }
 
 /// Writes the lines of one fill.
@@ -180,7 +195,8 @@ impl Writer<'_> {
             FillDetail::Exact => rounds(&self.fill().course),
             FillDetail::Bounds => "written during the fill".to_string(),
         };
-        format!("{}{scan}: {rows}, batches of {}", region(self.model, self.id.source), self.fill().batch_rows)
+        let pages = if self.fill().is_combined { "several pages of " } else { "" };
+        format!("{}{scan}: {rows}, batches of {pages}{}", region(self.model, self.id.source), self.fill().batch_rows)
     }
 
     /// Each with its rule, in the order of the fill, and then of the scenario.
@@ -321,7 +337,7 @@ impl Writer<'_> {
         let is_between_rounds = (0..=course.rounds.len()).any(|round| course.start_of(round) == at.position);
         let in_flight = if is_between_rounds { 0 } else { (self.window() - 1) * self.fill().batch_rows };
         let latest = at.position + in_flight;
-        match dies_at_once && (in_flight == 0 || course.destinations.len() == 1) {
+        match dies_at_once && (in_flight == 0 || course.destinations.len() == 1 && !self.fill().is_combined) {
             false => format!("{who} at the stored position: {} or later", row(at.position)),
             true if in_flight == 0 || resume.at > latest => format!("{who} at {}", row(resume.at)),
             true => format!("{who} at the stored position: {}, or at most {in_flight} rows later", row(at.position)),
@@ -336,6 +352,7 @@ impl Writer<'_> {
         let lost = links.map(|link| link.lost).max().unwrap_or(0).max(self.fill().refused.1);
         let window = self.window() * self.scans();
         let again = match lost <= window {
+            _ if self.fill().is_combined => format!("at most {} of these batches", window.max(lost)),
             true => format!("at most {}", window * batch_rows),
             false => (lost * batch_rows).to_string(),
         };

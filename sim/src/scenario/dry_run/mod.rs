@@ -73,7 +73,9 @@ fn replay(tasks: &[Task], directory: &Path) -> Findings {
     let mut catalog = Catalog::new(&PLANNER);
     for task in tasks {
         match task {
-            Task::Anytime(text) => sql::parse(&job::with_id(text, |_| 1)).iter().for_each(|statement| catalog.may_change(statement)),
+            Task::Anytime(text) => {
+                sql::parse(&job::with_id(text, |_| 1)).iter().for_each(|statement| catalog.may_change(statement))
+            }
             Task::Churn(prefix) => catalog.forget_all_beginning_with(prefix),
             _ => {}
         }
@@ -99,7 +101,8 @@ fn replay(tasks: &[Task], directory: &Path) -> Findings {
     // Where tables were only added, a statement that the last catalog refuses is refused at any time.
     for (at, task) in tasks.iter().enumerate().filter(|_| replay.catalog.has_only_grown()) {
         if let Task::Anytime(text) = task
-            && let Err(err) = sql::parse(&job::with_id(text, |_| 1)).and_then(|statement| replay.catalog.plan(&statement))
+            && let Err(err) =
+                sql::parse(&job::with_id(text, |_| 1)).and_then(|statement| replay.catalog.plan(&statement))
         {
             replay.findings.insert(at, refused(&err));
         }

@@ -4,7 +4,7 @@ use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::Transformed;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::functions::math::expr_fn::round;
-use datafusion::logical_expr::expr::{Case, Cast, ScalarFunction};
+use datafusion::logical_expr::expr::{AggregateFunction, Case, Cast, ScalarFunction};
 use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, lit};
 use datafusion::scalar::ScalarValue;
@@ -12,7 +12,30 @@ use datafusion::scalar::ScalarValue;
 use super::{Sides, are_apart, as_double, decimal_beside, parsed, unseen, unsupported};
 use crate::catalog::PlanVersion;
 
+/// Aggregates of one argument that ignore NULL.
+const IGNORE_NULL: [&str; 7] = ["avg", "bool_and", "bool_or", "count", "max", "min", "sum"];
+
 impl Sides<'_> {
+    /// Makes FILTER and DISTINCT mean the same in every plan, and so in a query and in a view.
+    pub(super) fn aggregate(&self, mut call: AggregateFunction) -> Result<Transformed<Expr>> {
+        let (params, mut is_other) = (&mut call.params, false);
+        if let ([argument], true) = (&mut params.args[..], IGNORE_NULL.contains(&call.func.name())) {
+            let of = self.type_of(argument);
+            // DataFusion computes the argument also for the rows that the filter rejects, where it may fail.
+            let is_computed = !matches!(argument, Expr::Column(_) | Expr::Literal(..));
+            if let Some(filter) = params.filter.take_if(|_| is_computed) {
+                let branch = (filter, Box::new(std::mem::take(argument)));
+                (*argument, is_other) = (Expr::Case(Case::new(None, vec![branch], None)), true);
+            }
+            // Only some of its plans for DISTINCT treat -0.0 as 0.0. Adding zero makes it so.
+            let counts_once = params.distinct && !matches!(call.func.name(), "min" | "max");
+            if let Some(of) = of.filter(|of| counts_once && of.is_floating()) {
+                (*argument, is_other) = (std::mem::take(argument) + lit(ScalarValue::new_zero(&of)?), true);
+            }
+        }
+        Ok(Transformed::new_transformed(Expr::AggregateFunction(call), is_other))
+    }
+
     pub(super) fn function(&self, mut call: ScalarFunction) -> Result<Transformed<Expr>> {
         let of = |at: usize| call.args.get(at).and_then(|of| self.type_of(of));
         match (call.func.name(), of(0), of(1)) {

@@ -1,0 +1,291 @@
+//! Reads a window of a leg and turns it into batches.
+//!
+//! A page is a run of changes in key order. It is filtered, projected and pre-aggregated
+//! ([`Leg::run`](crate::view::Leg::run)), then split by the view's partition rule into one share for each region that
+//! gets rows.
+//!
+//! A batch is usually one page. But the view reads and writes every group of a batch, and with many groups each page has
+//! most of them. Such pages are *combined* into one batch, for as long as its memory reservation allows.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use arrow::array::{AsArray, Int8Array, RecordBatch};
+use arrow::datatypes::Int8Type;
+use bytes::Bytes;
+use tokio::task::yield_now;
+use tokio::time::Instant;
+
+use super::plan::Window;
+use super::reader::{End, Reader};
+use crate::catalog::TableDef;
+use crate::frontend::split;
+use crate::region::fill::memory::Reserved;
+use crate::region::fill::progress::Leg;
+use crate::region::fill::source::{LegPage, Limit};
+use crate::types::{LegId, Op, Position, RegionId, Sequence, encode_batch};
+use crate::view::{self, Combiner, Delta, Failure, Program};
+
+/// A batch takes no further page after this time, so that a pause takes effect soon and a failure loses little.
+const COMBINE_TIME: Duration = Duration::from_secs(1);
+/// Memory that is reserved for each row of a page: its key, its cells, and its entry in the view's memtable.
+const PAGE_ROW_BYTES: usize = 256;
+/// Memory that is reserved for each row of a window when pages are combined.
+const COMBINED_ROW_BYTES: usize = 4_096;
+
+/// Makes the batches of one window.
+pub(super) struct Batches<'a> {
+    reader: &'a Reader<'a>,
+    rules: &'a view::Leg,
+    table: &'a TableDef,
+    since: Option<Sequence>,
+    upto: Sequence,
+    /// Maximum number of rows in a page.
+    chunk: usize,
+    /// Whether the window is live and short, and so goes into one batch if it fits.
+    at_once: bool,
+    combining: Combining,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Combining {
+    Never,
+    /// Only if a page has many groups or values.
+    Possible,
+    /// A page had that many, so each batch reserves memory for several pages.
+    Expected,
+}
+
+/// The result of one or more pages.
+pub(super) struct Batch {
+    /// Number of changes that were read.
+    pub rows: u64,
+    pub shares: BTreeMap<RegionId, Share>,
+    /// Where the next batch starts. None: this is the last one.
+    pub next: Option<Position>,
+    /// Held until the view has the batch. None for a short live window, which never waits for other fills.
+    pub memory: Option<Reserved>,
+}
+
+/// The part of a batch for one region of the view.
+#[derive(Clone)]
+pub(super) struct Share {
+    pub rows: Bytes,
+    pub ops: Bytes,
+    pub changes: u64,
+}
+
+/// A batch before it is split.
+struct Unsplit {
+    delta: Delta,
+    rows: u64,
+    pages: usize,
+    next: Option<Position>,
+    /// Its estimated memory, if pages were combined.
+    memory_bytes: usize,
+}
+
+impl<'a> Batches<'a> {
+    pub(super) fn new(reader: &'a Reader<'a>, id: LegId, leg: &'a Leg, program: &'a Program, window: &Window) -> Self {
+        let options = reader.context.options;
+        let own_rows = leg.view.view.as_ref().and_then(|view| view.chunk_rows);
+        let rate_limit = leg.rate_limit.filter(|_| !leg.is_live);
+        // A page covers at most one second at the rate limit, so that a new limit or a pause takes effect soon.
+        let chunk = own_rows.unwrap_or(options.fill_chunk_rows).min(rate_limit.unwrap_or(u64::MAX));
+        let (since, upto) = (window.since, window.upto);
+        let at_once = leg.is_live && width(since, upto) as u64 <= options.fill_reach();
+        let combines = program.fold().is_some() && !at_once && own_rows.or(rate_limit).is_none();
+        Batches {
+            reader,
+            rules: program.leg(id.leg),
+            table: &leg.view,
+            since,
+            upto,
+            chunk: clamped(chunk).max(1),
+            at_once,
+            combining: if combines { Combining::Possible } else { Combining::Never },
+        }
+    }
+
+    /// The batch that starts after `after`. It ends at `stop` at the latest.
+    pub(super) async fn next(&mut self, after: Option<&Position>, stop: Option<&Position>) -> Result<Batch, End> {
+        let most = self.reader.context.options.rpc_frame_bytes / 2;
+        loop {
+            let mut memory = match self.at_once {
+                true => None,
+                false => Some(self.reader.region.fill_buffer().reserve(self.memory_wanted()).await),
+            };
+            let unsplit = match (&mut memory, self.combining) {
+                (None, _) | (_, Combining::Never) => Some(self.one_page(after, stop).await?),
+                (Some(memory), _) => self.combined(after, stop, memory).await?,
+            };
+            let Some(Unsplit { delta, rows, pages, next, memory_bytes }) = unsplit else { continue };
+            match shares(&delta, self.table, most)? {
+                Some(shares) => {
+                    let size = |share: &Share| 4 * share.rows.len() + clamped(share.changes) * PAGE_ROW_BYTES / 2;
+                    let bytes = shares.values().map(size).sum::<usize>().max(memory_bytes);
+                    memory.iter_mut().for_each(|memory| memory.shrink(bytes));
+                    return Ok(Batch { rows, shares, next, memory });
+                }
+                None if pages > 1 => self.combining = Combining::Never,
+                None if rows > 1 && self.at_once => self.at_once = false,
+                // A changed row counts as two: its old and its new value.
+                None if rows <= 1 || self.chunk == 1 => {
+                    return Err(End::Failed("the result of one row does not fit in a frame (rpc_frame_bytes)".into()));
+                }
+                None => self.chunk = (self.chunk / 2).max(1),
+            }
+        }
+    }
+
+    async fn one_page(&self, after: Option<&Position>, stop: Option<&Position>) -> Result<Unsplit, End> {
+        let (LegPage { changes, appends }, next) = self.page(after, stop).await?;
+        let (rows, signs) = signed(&changes.batch)?;
+        let delta = self.rules.run(&rows, &signs, &changes.keys, &changes.sequences, appends).map_err(failed)?;
+        Ok(Unsplit { delta, rows: rows.num_rows() as u64, pages: 1, next, memory_bytes: 0 })
+    }
+
+    /// Reads one page, and more if that is worthwhile. None: start again, with a larger reservation.
+    async fn combined(
+        &mut self,
+        after: Option<&Position>,
+        stop: Option<&Position>,
+        memory: &mut Reserved,
+    ) -> Result<Option<Unsplit>, End> {
+        let (options, started) = (self.reader.context.options, Instant::now());
+        let mut combiner: Combiner<'a> = self.rules.combiner().expect("only a view with aggregates combines pages");
+        let (mut next, mut rows, mut pages) = (after.cloned(), 0, 0);
+        loop {
+            let (page, end) = self.page(next.as_ref(), stop).await?;
+            let (changes, signs) = signed(&page.changes.batch)?;
+            let before = combiner.size();
+            combiner.add(&changes, &signs).map_err(failed)?;
+            (next, rows, pages) = (end, rows + changes.num_rows() as u64, pages + 1);
+            let size = combiner.size();
+            if next.is_none() || next.as_ref() == stop || (size.entries as u64) < options.fill_combine_entries {
+                break;
+            }
+            if std::mem::replace(&mut self.combining, Combining::Expected) == Combining::Possible
+                && !self.reader.region.fill_buffer().try_grow(memory, self.memory_wanted())
+            {
+                return Ok(None);
+            }
+            // Assume that the next page adds half as much as this one: it has fewer new groups.
+            let then = |now: usize, before: usize| now + now.saturating_sub(before) / 2;
+            if then(size.memory_bytes, before.memory_bytes) > memory.bytes()
+                || then(size.encoded_bytes, before.encoded_bytes) > clamped(options.rpc_frame_bytes / 4)
+                || started.elapsed() >= COMBINE_TIME
+            {
+                break;
+            }
+            // A page from a memtable waits for nothing.
+            yield_now().await;
+        }
+        let memory_bytes = combiner.size().memory_bytes;
+        Ok(Some(Unsplit { delta: combiner.finish(), rows, pages, next, memory_bytes }))
+    }
+
+    /// The memory to reserve for a batch. A short window needs little.
+    fn memory_wanted(&self) -> usize {
+        let width = width(self.since, self.upto);
+        match self.combining {
+            Combining::Expected => width.saturating_mul(COMBINED_ROW_BYTES),
+            Combining::Never | Combining::Possible => self.chunk.min(width).saturating_mul(PAGE_ROW_BYTES),
+        }
+    }
+
+    /// The page after `after`, up to `stop`, and where the next one starts.
+    async fn page(
+        &self,
+        after: Option<&Position>,
+        stop: Option<&Position>,
+    ) -> Result<(LegPage, Option<Position>), End> {
+        let (columns, with_keys) = (self.rules.columns().to_vec(), self.rules.needs_keys() || stop.is_some());
+        let page = self.reader.region.leg_page(columns, self.since, self.upto, after.cloned(), self.limit(), with_keys);
+        Ok(cut(page.await?, stop))
+    }
+
+    /// The limit for a page. With `at_once` it admits all changes of the window, if they fit in a message.
+    fn limit(&self) -> Limit {
+        let options = self.reader.context.options;
+        let frame = clamped(options.rpc_frame_bytes / 4);
+        // A changed row counts as two: its old and its new value.
+        let changes = width(self.since, self.upto).saturating_mul(2);
+        match self.at_once {
+            true => Limit { rows: self.chunk.max(changes), bytes: frame, taken: usize::MAX },
+            // A page also ends after many versions that yielded no change.
+            false => Limit {
+                rows: self.chunk,
+                bytes: clamped(options.fill_chunk_bytes).min(frame),
+                taken: self.chunk.saturating_mul(16),
+            },
+        }
+    }
+}
+
+impl Share {
+    fn of(rows: &RecordBatch, ops: &[Op]) -> Share {
+        let ops = ops.iter().map(|op| *op as u8).collect::<Vec<u8>>();
+        Share { rows: encode_batch(rows), ops: ops.into(), changes: rows.num_rows() as u64 }
+    }
+
+    pub(super) fn empty(program: &Program) -> Share {
+        Share::of(&RecordBatch::new_empty(program.delta().clone()), &[])
+    }
+}
+
+/// Number of row versions that were written in a window.
+fn width(since: Option<Sequence>, upto: Sequence) -> usize {
+    clamped(upto.0.saturating_sub(since.map_or(0, |since| since.0)))
+}
+
+fn clamped(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
+
+fn failed(failure: Failure) -> End {
+    End::Failed(failure.message)
+}
+
+/// The columns of a page, and the signs of its rows.
+fn signed(changes: &RecordBatch) -> Result<(RecordBatch, Int8Array), End> {
+    let last = changes.num_columns() - 1;
+    let rows = changes.project(&(0..last).collect::<Vec<_>>()).map_err(|err| End::Failed(err.to_string()))?;
+    Ok((rows, changes.column(last).as_primitive::<Int8Type>().clone()))
+}
+
+/// Returns the part of a page up to `stop`, and where the next page starts. None: this is the last page.
+fn cut(page: LegPage, stop: Option<&Position>) -> (LegPage, Option<Position>) {
+    let LegPage { mut changes, appends } = page;
+    let next = changes.next.take();
+    let Some(stop) = stop.filter(|stop| next.as_ref().is_none_or(|next| *stop < next)) else {
+        return (LegPage { changes, appends }, next);
+    };
+    let position = |at: usize| Position {
+        key: changes.keys[at].clone(),
+        sequence: if appends { changes.sequences[at] } else { Sequence(0) },
+    };
+    let rows = (0..changes.keys.len()).find(|at| position(*at) > *stop).unwrap_or(changes.keys.len());
+    changes.batch = changes.batch.slice(0, rows);
+    changes.keys.truncate(rows);
+    changes.sequences.truncate(rows);
+    (LegPage { changes, appends }, Some(stop.clone()))
+}
+
+/// Splits a delta by the view's regions. None: a share has more than `most` bytes.
+fn shares(delta: &Delta, table: &TableDef, most: u64) -> Result<Option<BTreeMap<RegionId, Share>>, End> {
+    let mut shares = BTreeMap::new();
+    for share in split(&delta.rows, table)? {
+        let ops: Vec<Op> = match (&share.positions, delta.ops.is_empty()) {
+            (_, true) => Vec::new(),
+            (None, false) => delta.ops.clone(),
+            (Some(positions), false) => positions.values().iter().map(|at| delta.ops[*at as usize]).collect(),
+        };
+        let encoded = Share::of(&share.rows, &ops);
+        if (encoded.rows.len() + encoded.ops.len()) as u64 > most {
+            return Ok(None);
+        }
+        shares.insert(table.regions[share.region].id, encoded);
+    }
+    Ok(Some(shares))
+}
