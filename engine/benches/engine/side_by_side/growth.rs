@@ -71,6 +71,8 @@ struct Cost {
     datafusion: Option<f64>,
     /// Of `SELECT *` from the view.
     read: Option<f64>,
+    /// Row versions of the view.
+    written: Option<f64>,
 }
 
 /// Prints a line for each size and case.
@@ -92,7 +94,7 @@ pub fn run() {
         let ingest = measured(folder.path(), rows, None).settled;
         say(format_args!("  {} rows: ingest {ingest:.2}", grouped(rows as f64)));
         say(format_args!(
-            "    case            ready  growth  settled  growth  peak MiB  DataFusion  times  of ingest    read"
+            "    case            ready  growth  settled  growth  peak MiB  DataFusion  times  of ingest    read   written"
         ));
         let mut costs = Vec::new();
         for (at, case) in cases.iter().enumerate() {
@@ -104,7 +106,7 @@ pub fn run() {
             let shown =
                 |value: Option<f64>, digits: usize| value.map_or("-".into(), |value| format!("{value:.digits$}"));
             say(format_args!(
-                "    {case:<14}{:>7.2}{:>8}{:>9.2}{:>8}{:>10}{:>12}{:>7}{:>11.2}{:>8}",
+                "    {case:<14}{:>7.2}{:>8}{:>9.2}{:>8}{:>10}{:>12}{:>7}{:>11.2}{:>8}{:>10}",
                 cost.ready,
                 shown(growth(|cost| cost.ready), 1),
                 cost.settled,
@@ -114,6 +116,7 @@ pub fn run() {
                 shown(cost.datafusion.map(|theirs| cost.ready / theirs), 1),
                 cost.ready / ingest,
                 shown(cost.read, 4),
+                shown(cost.written, 0),
             ));
             costs.push(cost);
         }
@@ -169,8 +172,9 @@ fn view(one: &One, query: &str) -> Cost {
     }
     let datafusion = median_cpu(|| drop(theirs(query)));
     let read = median_cpu(|| drop(one.sql("SELECT * FROM v")));
+    let written = numbers(&one.sql("SELECT sum(sequence) FROM sys.regions WHERE table_name = 'v'")[0]).next();
     one.sql("DROP MATERIALIZED VIEW v");
-    Cost { datafusion: Some(datafusion), read: Some(read), ..cost }
+    Cost { datafusion: Some(datafusion), read: Some(read), written, ..cost }
 }
 
 /// Runs `create` and waits for its job. `table` has the new rows.

@@ -117,7 +117,8 @@ impl Journal {
 
     /// Finds rows that a batch of the first round claims by its positions, but cannot hold.
     ///
-    /// A batch holds one page, unless the fill [combines](may_combine) pages. Its positions may span earlier pages too, if these had no row for its destination.
+    /// A batch holds one page, unless the fill [combines](may_combine) pages. Its positions may span earlier pages too, if these
+    /// had no row for its destination.
     fn find_hidden_gaps(&mut self, model: &Model, id: FillId) {
         let (Subject::View(leg), Some(Fill { course, batch_rows, is_combined, .. })) =
             (id.subject, self.fills.get_mut(&id))
