@@ -43,6 +43,7 @@ fn tls(local: &Local, stream: TcpStream, name: Option<&str>) -> StreamOwned<Clie
     let key = |name: &str| PrivateKeyDer::from_pem_file(local.path(format!("{name}.key"))).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate("seedbed-data/certs/ca")).unwrap();
+    #[expect(deprecated, reason = "only one provider is compiled in")]
     let builder = ClientConfig::builder().with_root_certificates(roots);
     let config = match name {
         Some(name) => builder.with_client_auth_cert(vec![certificate(name)], key(name)).unwrap(),

@@ -27,7 +27,7 @@ impl Rows {
 
 /// The rows of `batch`. A cell is none for NULL.
 pub fn cells(batch: &RecordBatch) -> Result<Vec<Vec<Option<String>>>> {
-    let mut rows = vec![Vec::with_capacity(batch.num_columns()); batch.num_rows()];
+    let mut rows = vec![Vec::new(); batch.num_rows()];
     let options = FormatOptions::default().with_null("NULL");
     for column in batch.columns() {
         let formatter = ArrayFormatter::try_new(column.as_ref(), &options).map_err(unprintable)?;

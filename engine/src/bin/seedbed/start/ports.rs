@@ -28,7 +28,8 @@ pub fn choose(nodes: usize, port: Option<u16>) -> Result<Vec<Ports>> {
         Ok(addr) => Ok(addr.to_string()),
         Err(err) => Err(Error::io(&err, "find a free port")),
     };
-    let of_node = |at| Ok(Ports { postgres: addr(&postgres[at])?, native: addr(&native[at])?, http: addr(&http[at])? });
+    let of_node =
+        |at: usize| Ok(Ports { postgres: addr(&postgres[at])?, native: addr(&native[at])?, http: addr(&http[at])? });
     (0..nodes).map(of_node).collect()
 }
 
