@@ -31,7 +31,7 @@ const SYSTEM_TABLES: &[&str] = &[
 
 impl Walk {
     /// A statement on the replicas of `relation`.
-    fn admin(&mut self, topic: &'static Topic, relation: &Relation, sql: String) -> Statement {
+    pub(super) fn admin(&mut self, topic: &'static Topic, relation: &Relation, sql: String) -> Statement {
         self.aim(topic, &relation.name);
         let statement = Statement::new(sql).within(NODE_WITHIN_MS).or_if(relation.is_fragile, VIEW_FAILED);
         statement.or(REPLICA_FAILED).or_if(self.is_racing, RACED)
@@ -141,20 +141,28 @@ impl Walk {
         true
     }
 
-    /// Switches the nodes to the run's second set of options, once.
-    pub(super) fn restart_with_other_options(&mut self) -> bool {
+    /// Gives nodes the run's second set of options at their next start, once.
+    pub(super) fn change_options(&mut self) -> bool {
         let changed = changes(&self.settings.first, &self.settings.second);
-        if changed.is_empty() || self.features.contains("action:other options") {
+        if changed.is_empty() || self.features.contains("fault:option") {
             return false;
         }
         for name in changed.keys() {
             self.note("restart with", name);
         }
         self.step(format!("option = {}", toml::Value::Table(changed)));
+        self.note("fault", "option");
+        true
+    }
+
+    /// Restarts nodes with the run's second set of options.
+    pub(super) fn restart_with_other_options(&mut self) -> bool {
+        if !self.change_options() {
+            return false;
+        }
         let is_whole = self.settings.change_timing() || self.dice.percent(50);
         let target = if is_whole { "every node".to_string() } else { format!("n{}", self.node()) };
         self.step(format!("restart = \"{target}\""));
-        self.note("fault", "option");
         self.note("fault", "restart");
         true
     }

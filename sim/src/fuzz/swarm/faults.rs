@@ -10,7 +10,7 @@ use super::catalog::Relation;
 use super::dice::Dice;
 use super::focus::Focus;
 use super::options::Settings;
-use super::script::{FORGOTTEN, Statement, Step};
+use super::script::Step;
 use super::topics::{self, Topic};
 use super::walk::Walk;
 use crate::scenario::fault::{Direction, MessageEffect, Side};
@@ -99,6 +99,11 @@ impl Faults {
     pub(super) fn created(&mut self, relation: &Relation) {
         self.groups += relation.regions;
         self.replicas += relation.regions * relation.replicas;
+    }
+
+    pub(super) fn caused_an_election(&mut self, relation: &str) {
+        self.left = self.left.saturating_sub(1);
+        self.cause(&topics::ELECTION, relation);
     }
 
     fn cause(&mut self, topic: &'static Topic, relation: &str) {
@@ -201,33 +206,11 @@ impl Walk {
         }
     }
 
-    /// Cuts a leader off, writes through its successor, and has every client read. Some still have the old leader in their cache.
-    fn depose(&mut self, table: &Relation) {
-        self.read_by_all(table);
-        let (leader, ms) = (format!("leader of {}/0", table.name), 3 * self.settings.most("election_max_ms"));
-        let verb = self.dice.pick(&["isolate", "isolate", "isolate", "pause"]);
-        let keys = vec![format!("{verb} = \"{leader}\""), format!("for = \"{ms}ms\"")];
-        self.note("fault", verb);
-        self.note("history", "deposed leader");
-        self.faults.left = self.faults.left.saturating_sub(1);
-        self.faults.cause(&topics::ELECTION, &table.name);
-        self.steps.push(Step::Keys(keys));
-        let write = Statement::new(self.certain_write(table));
-        self.push(write.or_if(self.settings.forget_writes(), FORGOTTEN));
-        self.read_by_all(table);
-    }
-
-    fn read_by_all(&mut self, table: &Relation) {
-        let clients = if self.clients.have_frontends { self.clients.count } else { 1 };
-        for client in 1..=clients {
-            let read = self.any_read(table).within(1_000);
-            let read = self.by_client(client, read);
-            self.push(read);
-        }
-    }
-
     /// Faults that last for the whole run: messages of any kind, or those of the work in focus, are lost, late or repeated.
     pub(super) fn lasting_faults(&mut self) {
+        if self.faults.are_injected() && self.dice.percent(25) {
+            self.echo(topics::COMMANDS);
+        }
         if !self.faults.classes.contains(&Class::Messages) {
             return;
         }
@@ -257,7 +240,7 @@ impl Walk {
     /// Each request of these kinds arrives several times more. A receiver that accepts a copy only in some states is then met in one.
     fn echo(&mut self, kinds: &[&str]) {
         let first = self.dice.range(8, 30);
-        for delay in [first, 2 * first, 3 * first, 5 * first, self.lateness()] {
+        for delay in [first, 2 * first, 3 * first, 6 * first, 30 * first, self.lateness()] {
             self.step(format!(
                 "messages = {{ effect = \"repeat\", kinds = {kinds:?}, times = 40, delay = \"{delay}ms\" }}"
             ));
@@ -292,13 +275,7 @@ impl Walk {
         self.add_storm();
         self.faults.left = 0;
         self.faults.interrupts = None;
-        if self.faults.are_injected() && self.dice.percent(30) {
-            self.short_sleep();
-            let verb = self.dice.pick(&["power_loss", "power_loss", "crash"]);
-            self.steps
-                .push(Step::Keys(vec![format!("{verb} = \"every node\""), "restart_after = \"100ms\"".to_string()]));
-            self.note("fault", verb);
-        }
+        self.maybe_restart_all();
     }
 
     fn place(&self, relation: &str) -> Place {

@@ -132,6 +132,7 @@ impl Walk {
         self.shape_history(&table);
         let name = self.name("x");
         self.aim_at_progress(&name, &table);
+        self.maybe_keep_busy(&table.name);
         self.create_index_on(name, &table);
         true
     }
@@ -182,6 +183,7 @@ impl Walk {
     }
 
     fn drop_job(&mut self, job: &Job) {
+        self.maybe_keep_busy(job.relation());
         let sql = match &job.index {
             Some((table, _)) => format!("DROP INDEX IF EXISTS {} ON {table}", job.name),
             None => format!("DROP MATERIALIZED VIEW IF EXISTS {} CASCADE", job.name),
@@ -231,7 +233,7 @@ impl Walk {
     }
 
     /// Sends a job statement that leaves the job as `job` says.
-    fn control(&mut self, job: Job, verb: &str, setting: &str) {
+    pub(super) fn control(&mut self, job: Job, verb: &str, setting: &str) {
         let statement = Statement::new(format!("{verb} JOB OF {}{setting}", job.name));
         let statement = statement.or_if(self.is_fragile(&job), JOB_FAILED);
         self.catalog.put_job(job);

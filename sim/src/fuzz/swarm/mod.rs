@@ -11,7 +11,7 @@
 //! | `walk` | draws the actions of a run and takes them |
 //! | `catalog`, `script` | the state of the walk, and its steps |
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
-//! | `tables`, `writes`, `fills`, `admin` | the actions |
+//! | `tables`, `writes`, `fills`, `admin`, `episodes` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
 //! | `faults`, `rules`, `topics` | which faults are injected, and when |
 
@@ -19,6 +19,7 @@ mod admin;
 mod catalog;
 mod clients;
 mod dice;
+mod episodes;
 mod expressions;
 mod faults;
 mod fills;

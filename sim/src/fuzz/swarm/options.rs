@@ -128,13 +128,13 @@ impl Settings {
         } else {
             drawn(dice, &usual(), certain, |_, _| true)
         };
-        let keeps_timing = dice.percent(70);
+        let keeps_timing = dice.percent(80);
         let can_change = |name: &str, group: Group| {
             !FIXED_AT_BOOTSTRAP.contains(&name)
                 && group != Group::Staleness
                 && (group != Group::Timing || !keeps_timing)
         };
-        let second = if dice.percent(25) { drawn(dice, &first, &[], can_change) } else { first.clone() };
+        let second = if dice.percent(45) { drawn(dice, &first, certain, can_change) } else { first.clone() };
         Settings { first, second, are_server_defaults }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::catalog::{Relation, Role};
 use super::script::{Statement, VIEW_FAILED};
+use super::topics;
 use super::values::{Family, Term};
 use super::walk::Walk;
 
@@ -121,16 +122,24 @@ impl Walk {
             keys.truncate(1);
         }
         let mut items: Vec<Term> = keys.iter().filter(|_| self.dice.percent(90)).cloned().collect();
+        let mut aggregates: Vec<String> = Vec::new();
         for _ in 0..self.dice.pick(&[1, 1, 2, 3]) {
             let aggregate = self.aggregate(terms, is_view);
+            // The same holds for two aggregates.
+            if aggregates.iter().any(|other| *other != aggregate.sql && uncast(other) == uncast(&aggregate.sql)) {
+                continue;
+            }
+            aggregates.push(aggregate.sql.clone());
             items.push(if self.dice.percent(25) { self.expression(&[aggregate], 1) } else { aggregate });
         }
         let mut tail = String::new();
         if has_keys {
             tail += &format!(" GROUP BY {}", keys.iter().map(|key| key.sql.as_str()).collect::<Vec<_>>().join(", "));
         }
-        if self.dice.percent(20) {
-            tail += &format!(" HAVING {}", self.comparison(&self.aggregate(terms, false)));
+        let having = self.aggregate(terms, false);
+        let is_distinct = aggregates.iter().all(|other| *other == having.sql || uncast(other) != uncast(&having.sql));
+        if is_distinct && self.dice.percent(20) {
+            tail += &format!(" HAVING {}", self.comparison(&having));
             query.shapes.push("having");
         }
         (self.dice.shuffled(items), tail)
@@ -244,7 +253,9 @@ impl Walk {
              (SELECT count(CASE WHEN {condition} THEN 1 END) AS n FROM {name}) b WHERE a.n <> b.n"
         );
         let statement = self.reading(name, Statement::new(sql).without_rows());
-        self.send_query(&relation, statement);
+        // The scans of a stale read may see different moments.
+        self.aim(&topics::READ, name);
+        self.send(statement);
         true
     }
 }
@@ -256,6 +267,12 @@ fn select(verb: &str, items: &[Term], prefix: &str, tail: &str) -> (String, Vec<
     let list: Vec<String> =
         items.iter().zip(&columns).map(|(item, column)| format!("{} AS {}", item.sql, column.sql)).collect();
     (format!("{verb} {} {tail}", list.join(", ")), columns)
+}
+
+/// The words of an expression, without those of its casts. The generator writes types in capitals.
+fn uncast(sql: &str) -> Vec<&str> {
+    let words = sql.split(|letter: char| !letter.is_ascii_alphanumeric());
+    words.filter(|word| word.starts_with(|letter: char| letter.is_ascii_lowercase())).collect()
 }
 
 fn qualified(alias: &str, terms: &[Term]) -> Vec<Term> {

@@ -11,7 +11,7 @@ use crate::fuzz::with;
 pub(super) const GROUPS_MAX: u64 = 6;
 
 const TABLE_OPTIONS: &[(&str, &[&str])] = &[
-    ("ttl", &["'1s'", "'3s'", "'1h'", "'30d'"]),
+    ("ttl", &["'1s'", "'3s'", "'3s'", "'10s'", "'1h'", "'30d'"]),
     ("compaction_window", &["'1s'", "'1h'", "'30d'"]),
     ("compaction_active_runs", &["1", "2", "8"]),
     ("compaction_inactive_runs", &["1", "2", "8"]),
@@ -101,7 +101,9 @@ impl Walk {
     }
 
     fn create(&mut self, name: String, columns: Vec<Column>) {
-        let merge = self.dice.weighted(&[(Merge::LastRow, 6), (Merge::LastNonNull, 3), (Merge::Append, 1)]);
+        // A table that appends can have no index.
+        let appends = if self.focus.is_on(&topics::INDEX_FILL) { 0 } else { 2 };
+        let merge = self.dice.weighted(&[(Merge::LastRow, 5), (Merge::LastNonNull, 3), (Merge::Append, appends)]);
         let (regions, replicas) = (self.regions(false), self.replicas());
         let table = Relation { name, columns, regions, replicas, merge, ..Relation::default() };
         let mut parts: Vec<String> = table.columns.iter().map(Column::definition).collect();
@@ -122,7 +124,7 @@ impl Walk {
             options.push(format!("regions = {regions}"));
         }
         for (option, values) in TABLE_OPTIONS {
-            let percent = if *option == "ttl" { 40 * u64::from(table.has_time_index()) } else { 10 };
+            let percent = if *option == "ttl" { 60 * u64::from(table.has_time_index()) } else { 10 };
             if self.dice.percent(percent) {
                 options.push(format!("{option} = {}", self.dice.pick(values)));
                 self.note("table option", option);
@@ -168,6 +170,7 @@ impl Walk {
             return false;
         }
         table.last_load = None;
+        self.maybe_keep_busy(&table.name);
         let sql = format!("ALTER TABLE {} {}", table.name, changes.join(", "));
         self.aim(&topics::ALTER, &table.name);
         self.catalog.put(table);

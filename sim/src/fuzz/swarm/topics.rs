@@ -15,6 +15,20 @@ pub(super) struct Topic {
     pub fans_out: bool,
 }
 
+/// The requests by which meta changes regions. They are few, so all of them can be repeated.
+pub(super) const COMMANDS: &[&str] = &[
+    "view",
+    "greet",
+    "alter",
+    "truncate",
+    "create_replica",
+    "init_group",
+    "drop_replica",
+    "add_learner",
+    "change_members",
+    "remove_learner",
+];
+
 const STORED: &[&str] = &["sst", "sst folder", "manifest delta", "manifest folder", "manifest checkpoint", "current"];
 const LOGGED: Topic =
     Topic { events: &["Applied"], messages: &["append"], files: &["log segment"], classes: &["log"], fans_out: true };

@@ -48,6 +48,8 @@ const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
     ("drop fill", Walk::drop_fill, 25, 1, false),
     ("refill", Walk::refill, 25, 2, false),
     ("job", Walk::control_job, 40, 3, false),
+    ("lag", Walk::lag, 35, 2, false),
+    ("depose", Walk::depose_leader, 15, 1, false),
     ("wait", Walk::wait_for_fill, 60, 2, false),
     ("check", Walk::check_fill, 15, 1, false),
     ("race", Walk::race_definitions, 12, 1, false),
@@ -161,6 +163,10 @@ impl Walk {
         self.add_workload();
         self.lasting_faults();
         self.scattered_disk_errors();
+        // Then the work that a crash interrupts is resumed under other limits.
+        if !self.settings.change_timing() && self.dice.percent(65) {
+            self.change_options();
+        }
     }
 
     fn wander(&mut self) {

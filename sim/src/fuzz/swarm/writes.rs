@@ -310,6 +310,7 @@ impl Walk {
 
     pub(super) fn truncate(&mut self) -> bool {
         let Some(table) = self.writable() else { return false };
+        self.maybe_keep_busy(&table.name);
         self.aim(&topics::TRUNCATE, &table.name);
         self.send_procedure(Statement::new(format!("TRUNCATE TABLE {}", table.name)).or_if(self.is_racing, RACED));
         if self.dice.percent(60) {
