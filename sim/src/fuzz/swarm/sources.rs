@@ -93,7 +93,7 @@ impl Walk {
         let word = self.dice.pick(&["FROM '$.a[0].w'", "FROM HEADER 'w'"]);
         let origin = self.dice.pick(&["OFFSET", "PARTITION"]);
         let merge = self.dice.weighted(&[(Merge::LastRow, 3), (Merge::LastNonNull, 1)]);
-        let (name, regions, replicas) = (source.name.clone(), self.regions(), self.replicas());
+        let (name, regions, replicas) = (source.name.clone(), self.regions(false), self.replicas());
         let start = self.dice.weighted(&[("earliest", 4), ("latest", 1)]);
         (source.is_paused, source.skips) = (false, self.dice.percent(50));
         let options = [
