@@ -43,6 +43,7 @@ const ALL: &[Focus] = &[
             "delete and insert",
             "range of rows",
             "flush",
+            "flush views",
             "job",
             "lag",
         ],
