@@ -143,6 +143,11 @@ impl Walk {
         if is_read {
             self.aim(&topics::DELIVERY, &source.name);
         }
+        // The reader then sends a stored delivery again. The general faults rarely cause that.
+        if is_read && self.faults.are_injected() && self.dice.percent(20) {
+            self.note("message", "feed lost");
+            self.step("cut = { kind = 'feed', side = 'answer', times = 1 }".to_string());
+        }
         self.step(format!("produce = {{ topic = '{SOURCE}'{keys}, messages = [{}] }}", messages.join(", ")));
         self.short_sleep();
         // The fault meets the delivery, and not the next statement.
