@@ -46,7 +46,7 @@ pub(in crate::run) fn snapshot(state: &mut State, plan: &Plan) -> Snapshot {
             snapshot.lines.push(String::new());
         }
         for id in of_object {
-            if ending == Ending::Wrong {
+            if !journal.find_combined_pages(&state.model, *id) && ending == Ending::Wrong {
                 journal.find_hidden_gaps(&state.model, *id);
             }
             let writer = Writer { model: &state.model, plan, detail, journal: &journal, id: *id };
@@ -117,12 +117,9 @@ impl Journal {
 
     /// Finds rows that a batch of the first round claims by its positions, but cannot hold.
     ///
-    /// A batch holds one page, unless the fill [combines](may_combine) pages. Its positions may span earlier pages too, if these
-    /// had no row for its destination.
+    /// A batch holds one page. Its positions may span earlier pages too, if these had no row for its destination.
     fn find_hidden_gaps(&mut self, model: &Model, id: FillId) {
-        let (Subject::View(leg), Some(Fill { course, batch_rows, is_combined, .. })) =
-            (id.subject, self.fills.get_mut(&id))
-        else {
+        let (Subject::View(leg), Some(Fill { course, batch_rows, .. })) = (id.subject, self.fills.get_mut(&id)) else {
             return;
         };
         let (Some(view), Some(round)) = (model.table(leg.view), course.rounds.first()) else { return };
@@ -131,12 +128,30 @@ impl Journal {
             let page = batch.to.saturating_sub(*batch_rows);
             let earlier = round.rows.get(batch.from as usize..page as usize).unwrap_or_default();
             if !earlier.is_empty() && rows_routed_to(model, view, batch.destination, source, round.upto, earlier) > 0 {
-                match may_combine(view, *batch_rows, self.options.fill_combine_entries) {
-                    true => *is_combined = true,
-                    false => batch.from = page,
-                }
+                batch.from = page;
             }
         }
+    }
+
+    /// Records and returns whether a batch of the first round combined pages: the view allows that, and the batch has rows from
+    /// before its last page.
+    fn find_combined_pages(&mut self, model: &Model, id: FillId) -> bool {
+        /// Number of rows before the last page that are examined.
+        const SAMPLE: usize = 64;
+        let (Subject::View(leg), Some(fill)) = (id.subject, self.fills.get_mut(&id)) else { return false };
+        let (Some(view), Some(round)) = (model.table(leg.view), fill.course.rounds.first()) else { return false };
+        let (source, page) = (Source { leg: leg.leg, feeder: id.source }, fill.batch_rows);
+        let batches = fill.course.batches.iter().filter(|batch| batch.to <= round.rows.len() as u64);
+        let mut long = batches.filter(|batch| batch.to.saturating_sub(batch.from) > page).peekable();
+        let is_combined = long.peek().is_some()
+            && may_combine(view, page, self.options.fill_combine_entries)
+            && long.any(|batch| {
+                let earlier = &round.rows[batch.from as usize..(batch.to - page) as usize];
+                let sample = &earlier[earlier.len().saturating_sub(SAMPLE)..];
+                rows_routed_to(model, view, batch.destination, source, round.upto, sample) > 0
+            });
+        fill.is_combined = is_combined;
+        is_combined
     }
 }
 
