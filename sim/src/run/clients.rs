@@ -2,6 +2,7 @@
 
 mod pieces;
 mod postgres;
+mod rest;
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use engine::sql::{Statement, parse};
 use engine::types::{Key, NodeId, RegionId, Sequence, Value, encode_keys};
 use engine::{Error, Result};
 
+use self::rest::Rest;
 use self::sessions::Sessions;
 use super::hub::{Hub, now};
 use crate::oracle::model::{Row, row_at};
@@ -411,9 +413,9 @@ impl Clients {
         for table in tables.into_values().filter(|table| table.view.is_none()) {
             let columns: Vec<String> = table.schema.visible_columns().map(|column| quoted(&column.name)).collect();
             let sql = format!("SELECT {} FROM {}", columns.join(", "), quoted(&table.name));
-            let mut before;
+            let mut rest = Rest::default();
             let output = loop {
-                before = self.hub.state().model.sequences(&table);
+                rest.begin(&self.hub.state().model, &table);
                 let output = match self.execute("oracle", &sql, Duration::from_secs(60)).await {
                     Ok(Output::Rows { batches, .. }) => batches,
                     Err(err) if self.was_dropped(&table.name, &err) => break None,
@@ -421,7 +423,7 @@ impl Clients {
                     Err(err) => return Err(err),
                 };
                 // Rows may expire still.
-                if before == self.hub.state().model.sequences(&table) {
+                if rest.has_lasted(&self.hub.state().model, &table) {
                     break Some(output);
                 }
             };
@@ -504,14 +506,15 @@ impl Clients {
             let shown = table.schema.columns().iter().filter(|column| !columns::is_hidden(&column.name));
             let shown: Vec<String> = shown.map(|column| quoted(&column.name)).collect();
             let sql = format!("SELECT {} FROM {}", shown.join(", "), quoted(&table.name));
+            let mut rest = Rest::default();
             loop {
-                let before = self.hub.state().model.sequences(&table);
+                rest.begin(&self.hub.state().model, &table);
                 let found = match self.execute("oracle", &sql, Duration::from_secs(60)).await? {
                     Output::Rows { batches, .. } => batches,
                     _ => return Err(Error::Stopped),
                 };
                 // Rows of its feeders may expire still.
-                if before != self.hub.state().model.sequences(&table) {
+                if !rest.has_lasted(&self.hub.state().model, &table) {
                     continue;
                 }
                 let judged = {

@@ -69,7 +69,7 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
     ("sst_row_group_rows", Group::Files, 1, 8, 100_000),
     ("scan_batch_rows", Group::Files, 1, 8, 8_192),
     ("open_jobs", Group::Files, 1, 2, 16),
-    ("expire_interval_ms", Group::Files, 100, 2_000, 60_000),
+    ("expire_interval_ms", Group::Files, 300, 2_000, 60_000),
     ("expire_step_ms", Group::Files, 1_000, 1 << 28, 1 << 42),
     ("write_buffer_bytes", Group::Memory, 1_024, 16_384, 1 << 30),
     ("write_buffer_stall_bytes", Group::Memory, 1_024, 32_768, 1 << 30),
