@@ -67,6 +67,20 @@ impl<R> ParquetFile<R> {
     }
 }
 
+#[cfg(test)]
+impl ParquetFile<bytes::Bytes> {
+    /// A file of `rows`, in row groups of `group_rows`.
+    pub(crate) fn of_rows(name: &str, rows: &RecordBatch, group_rows: usize) -> ParquetFile<bytes::Bytes> {
+        use parquet::arrow::ArrowWriter;
+        use parquet::file::properties::WriterProperties;
+
+        let properties = WriterProperties::builder().set_max_row_group_row_count(Some(group_rows)).build();
+        let mut writer = ArrowWriter::try_new(Vec::new(), rows.schema(), Some(properties)).unwrap();
+        writer.write(rows).unwrap();
+        ParquetFile::new(name, writer.into_inner().unwrap().into())
+    }
+}
+
 /// What a [`Loader`] reports about a file, in this order. Each pair is a number of rows, and that of all rows of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step<'a> {

@@ -5,8 +5,6 @@ use std::sync::Mutex;
 use arrow::array::{ArrayRef, DictionaryArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::Int32Type;
 use bytes::Bytes;
-use parquet::arrow::ArrowWriter;
-use parquet::file::properties::WriterProperties;
 
 use super::*;
 use crate::error::Error;
@@ -67,11 +65,7 @@ async fn with_table(columns: &str) -> World {
 
 /// A file with row groups of 7 rows.
 fn file(columns: Vec<(&str, ArrayRef)>) -> ParquetFile<Bytes> {
-    let rows = RecordBatch::try_from_iter(columns).unwrap();
-    let properties = WriterProperties::builder().set_max_row_group_row_count(Some(7)).build();
-    let mut writer = ArrowWriter::try_new(Vec::new(), rows.schema(), Some(properties)).unwrap();
-    writer.write(&rows).unwrap();
-    ParquetFile::new("a.parquet", writer.into_inner().unwrap().into())
+    ParquetFile::of_rows("a.parquet", &RecordBatch::try_from_iter(columns).unwrap(), 7)
 }
 
 fn numbers(values: impl IntoIterator<Item = i64>) -> ArrayRef {
