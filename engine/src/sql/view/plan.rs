@@ -576,10 +576,6 @@ fn function(call: &Expr, schema: &DFSchema) -> Result<(Function, Option<Expr>)> 
     let counts_rows = function == Function::Count && matches!(argument, Expr::Literal(value, _) if !value.is_null());
     let Some(filter) = &params.filter else { return Ok((function, (!counts_rows).then(|| argument.clone()))) };
     allowed(filter)?;
-    let of = filter.get_type(schema).map_err(invalid)?;
-    if !matches!(of, DataType::Boolean | DataType::Null) {
-        return Err(Error::invalid(Invalid::WrongType, format!("the FILTER of {written} is {of}, not BOOLEAN")));
-    }
     let filter = cast(Expr::clone(filter), schema, &DataType::Boolean)?;
     let argument = if counts_rows { lit(true) } else { argument.clone() };
     Ok((function, Some(Expr::Case(Case::new(None, vec![(Box::new(filter), Box::new(argument))], None)))))
