@@ -38,7 +38,7 @@ pub struct One {
     runtime: Runtime,
     folder: PathBuf,
     /// Removes the folder, if it is the node's own.
-    own: Option<TempDir>,
+    _own: Option<TempDir>,
 }
 
 impl One {
@@ -46,7 +46,7 @@ impl One {
     pub fn start(options: Options, events: Events) -> One {
         let folder = tempfile::tempdir().unwrap();
         let mut one = One::start_in(folder.path(), options, events);
-        one.own = Some(folder);
+        one._own = Some(folder);
         one
     }
 
@@ -55,7 +55,7 @@ impl One {
         let runtime = Runtime::new().unwrap();
         let node = runtime.block_on(node(folder, options, events));
         let session = node.frontend().session();
-        One { node, session, runtime, folder: folder.to_path_buf(), own: None }
+        One { node, session, runtime, folder: folder.to_path_buf(), _own: None }
     }
 
     /// Runs `work` to its end.
