@@ -134,13 +134,18 @@ impl Connection {
         let mut bytes = vec![0; length];
         let mut filled = 0;
         while filled < length {
-            match within(self.timeout, self.stream.read(&mut bytes[filled..])).await? {
+            let count = match within(self.timeout, self.stream.read(&mut bytes[filled..])).await {
+                // Also a hang-up: without the last message of TLS, or with a request unread.
+                Err(err) if matches!(err.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => 0,
+                read => read?,
+            };
+            match count {
                 // A broker that wants TLS or a login hangs up on the first or the second request.
                 0 if self.last_id <= 2 => {
                     return Err(io::Error::other("it closed the connection; it may need `tls` or `sasl`"));
                 }
                 0 => return Err(io::Error::other("it closed the connection")),
-                count => filled += count,
+                _ => filled += count,
             }
         }
         Ok(bytes.into())
