@@ -30,9 +30,12 @@ def until(what, attempt, errors=()):
 
 
 class Cluster:
-    """`postgres` is added to each node's section [postgres]. With `tls` the folder `certs` has the cluster's certificates."""
+    """`postgres` is added to each node's section [postgres], and `sections` after it.
 
-    def __init__(self, test, program, nodes=1, postgres="", tls=False, log="warn"):
+    With `tls` the folder `certs` has the cluster's certificates.
+    """
+
+    def __init__(self, test, program, nodes=1, postgres="", sections="", tls=False, log="warn"):
         folder = tempfile.TemporaryDirectory()
         test.addCleanup(folder.cleanup)
         test.addCleanup(lambda: self.kill(*self.processes))
@@ -43,7 +46,7 @@ class Cluster:
         addresses = "".join(f'{node} = "127.0.0.1:{port}"\n' for node, port in zip(self.nodes, ports))
         for node in self.nodes:
             config = f'cluster = "test"\nnode = {node}\ndata = "data{node}"\n[nodes]\n{addresses}'
-            config += f'[postgres]\nlisten = "127.0.0.1:{self.ports[node]}"\n{postgres}\n'
+            config += f'[postgres]\nlisten = "127.0.0.1:{self.ports[node]}"\n{postgres}\n{sections}\n'
             self.config(node).write_text(config)
             if tls:
                 self.run("certs", node=node)

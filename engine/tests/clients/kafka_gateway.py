@@ -20,7 +20,8 @@ def make_certificates(folder):
     signed = ["-CA", "ca.pem", "-CAkey", "ca.key", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
     for name, more in [("ca", []), ("other", []), ("broker", signed)]:
         new = ["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", f"/CN={name}"]
-        subprocess.run(["openssl", *new, "-keyout", f"{name}.key", "-out", f"{name}.pem", *more], cwd=folder, check=True, capture_output=True)
+        line = ["openssl", *new, "-keyout", f"{name}.key", "-out", f"{name}.pem", *more]
+        subprocess.run(line, cwd=folder, check=True, capture_output=True)
 
 
 class Gateway(socketserver.ThreadingTCPServer):
