@@ -143,9 +143,17 @@ async fn reopen(path: &Path, nodes: Option<u64>, port: Option<u16>) -> Result<()
     if port.is_some() {
         return move_ports(path, &configs, &ports::choose(configs.len(), port)?);
     }
+    // A node that stops releases its store shortly before its ports.
+    let begun = Instant::now();
     for config in &configs {
-        if let Some(addr) = addresses(config)?.into_iter().flatten().find(|addr| ports::is_taken(addr)) {
-            return Err(config.wrong(format!("{addr} is in use; stop that process, or move this cluster with --port")));
+        for addr in addresses(config)?.into_iter().flatten() {
+            while ports::is_taken(&addr) {
+                if begun.elapsed() >= ORPHANS {
+                    let message = format!("{addr} is in use; stop that process, or move this cluster with --port");
+                    return Err(config.wrong(message));
+                }
+                sleep(POLL).await;
+            }
         }
     }
     Ok(())
