@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, SelectItem, SetExpr, Value,
-    visit_expressions_mut,
+    self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, OrderBy, OrderByKind, SelectItem, SetExpr,
+    Value, visit_expressions_mut,
 };
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
@@ -58,6 +58,7 @@ impl Names {
 pub(super) fn adapt(query: &mut ast::Query, settings: &Settings, connection_id: i32) -> Names {
     let mut names = Names::default();
     alias_computed(&mut query.body, &mut names);
+    sort_by_aliases(query, &names);
     let _ = visit_expressions_mut(query, |expr| {
         if let Some(value) = session_value(expr, settings, connection_id) {
             *expr = Expr::Value(value.into());
@@ -90,6 +91,27 @@ fn alias_computed(body: &mut SetExpr, names: &mut Names) {
             alias_computed(right, names);
         }
         _ => {}
+    }
+}
+
+/// Makes ORDER BY use those aliases where it repeats a column's expression, or has the name of a column's function.
+fn sort_by_aliases(query: &mut ast::Query, names: &Names) {
+    let SetExpr::Select(select) = query.body.as_ref() else { return };
+    let Some(OrderBy { kind: OrderByKind::Expressions(keys), .. }) = &mut query.order_by else { return };
+    for item in &select.projection {
+        let SelectItem::ExprWithAlias { expr, alias } = item else { continue };
+        let Some(name) = names.0.get(&alias.value) else { continue };
+        for key in keys.iter_mut() {
+            let is_meant = match &key.expr {
+                // A number is a position.
+                Expr::Value(_) => false,
+                Expr::Identifier(_) => matches!(expr, Expr::Function(_)) && column_name(&key.expr) == *name,
+                other => other == expr,
+            };
+            if is_meant {
+                key.expr = Expr::Identifier(alias.clone());
+            }
+        }
     }
 }
 

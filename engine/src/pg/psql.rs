@@ -121,7 +121,11 @@ impl CatalogQuery {
                 self.listed(&relations)?
             }
             // SQLAlchemy's has_table and get_table_names
-            ("pg_class", "pg_class.relname") if self.items.len() == 1 => self.listed(&relations)?,
+            ("pg_class", "pg_class.relname")
+                if self.items.len() == 1 && self.after("pg_class.relkind = any (").is_some() =>
+            {
+                self.listed(&relations)?
+            }
             ("pg_class", "c.relchecks") => with_oid("c.oid =")?.map(Relation::row).collect(),
             ("pg_class", "c2.relname") => with_oid("c.oid =")?.flat_map(Relation::index_rows).collect(),
             ("pg_index", "i.indisunique") => with_oid("c.oid =")?.filter_map(Relation::index_details).collect(),
@@ -149,15 +153,11 @@ impl CatalogQuery {
         let is_public = self.matches("n.nspname", "public")?
             && self.string_after("pg_namespace.nspname =").is_none_or(|schema| schema == "public");
         let kinds = self.after("c.relkind in (").or_else(|| self.after("pg_class.relkind = any ("));
-        let has_kind = |kind: &str| {
-            kinds.is_none_or(|kinds| {
-                kinds.iter().take_while(|word| *word != ")").any(|word| word.strip_prefix('\'') == Some(kind))
-            })
-        };
-        let exact = self.string_after("pg_class.relname =");
+        let (exact, names) = (self.string_after("pg_class.relname ="), self.after("pg_class.relname in ("));
         let mut rows = Vec::new();
-        for relation in relations.iter().filter(|relation| is_public && has_kind(relation.kind().0)) {
-            if exact.is_none_or(|name| name == relation.name()) && self.matches("c.relname", relation.name())? {
+        for relation in relations.iter().filter(|relation| is_public && is_among(kinds, relation.kind().0)) {
+            let is_named = exact.is_none_or(|name| name == relation.name()) && is_among(names, relation.name());
+            if is_named && self.matches("c.relname", relation.name())? {
                 rows.push(relation.row());
             }
         }
@@ -229,6 +229,12 @@ fn item(words: &[String]) -> (String, String) {
         [column] => (column.rsplit('.').next().unwrap_or(column).to_string(), column.clone()),
         _ => ("?column?".to_string(), words.join(" ")),
     }
+}
+
+/// Whether `text` is one of the strings before the closing parenthesis of `list`. True if there is no list.
+fn is_among(list: Option<&[String]>, text: &str) -> bool {
+    let Some(list) = list else { return true };
+    list.iter().take_while(|word| *word != ")").any(|word| word.strip_prefix('\'') == Some(text))
 }
 
 fn flag(is_set: bool) -> String {

@@ -155,8 +155,25 @@ async fn what_drivers_send_on_connecting_is_answered() {
         ("CREATE TABLE t (k INT PRIMARY KEY); SELEC", "E 42601"),
         ("SELECT * FROM t", "E 42P01"),
         ("SELECT 1 / 0", "E 22012"),
+        ("SELECT DISTINCT value / 2 FROM generate_series(1, 3) ORDER BY value / 2 DESC", "T ?column?:20\nD 1\nD 0\nC"),
+        ("SELECT abs(value) FROM generate_series(-2, -1) ORDER BY abs", "T abs:20\nD 1\nD 2\nC"),
     ] {
         assert_starts(&client.query(sql).await, start);
+    }
+}
+
+#[tokio::test]
+async fn sqlalchemy_learns_which_tables_exist() {
+    let server = Server::start().await;
+    let mut client = server.client().await;
+    client.query("CREATE TABLE t (k INT PRIMARY KEY)").await;
+    for condition in ["= $1::VARCHAR", "IN ($1::VARCHAR)"] {
+        let sql = format!(
+            "SELECT pg_catalog.pg_class.relname FROM pg_catalog.pg_class WHERE pg_catalog.pg_class.relname {condition} \
+             AND pg_catalog.pg_class.relkind = ANY (ARRAY[$2::VARCHAR])"
+        );
+        assert!(client.prepared(&sql, &["t", "r"]).await.ends_with("D t\nC SELECT 1"), "{condition}");
+        assert!(client.prepared(&sql, &["other", "r"]).await.ends_with("C SELECT 0"), "{condition}");
     }
 }
 
