@@ -125,7 +125,8 @@ fn a_backup_during_writes_has_each_region_at_one_moment() {
     let (acknowledged, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
     let before = std::thread::scope(|scope| {
         scope.spawn(|| {
-            for round in (1..).take_while(|_| !is_done.load(Ordering::SeqCst)) {
+            // A scan passes over the newer versions too, and with such small pages it could not keep up for ever.
+            for round in (1..=30).take_while(|_| !is_done.load(Ordering::SeqCst)) {
                 local.csv(&format!("INSERT INTO t SELECT value, {round} FROM generate_series(1, 1000)"));
                 acknowledged.store(round, Ordering::SeqCst);
             }
