@@ -40,6 +40,8 @@ const RANGES: &[(&str, u64, u64)] = &[
     ("expire_step_ms", 3_600_000, 1 << 40),
     ("fill_chunk_rows", 1, 8_192),
     ("fill_chunk_bytes", 1, 1 << 20),
+    ("fill_buffer_bytes", 1 << 16, 1 << 27),
+    ("fill_combine_entries", 1, 8_192),
     ("fill_live_rows", 0, 8_192),
     ("fill_advance_ms", 20, 5_000),
     ("fill_silent_pages", 0, 64),
@@ -84,6 +86,15 @@ pub(super) const FIXED: &[&str] = &[
     "ingested_files",
     "meta_results",
     "table_regions",
+    // A long scenario has no source and no PostgreSQL client.
+    "source_fetch_bytes",
+    "source_batch_bytes",
+    "source_poll_ms",
+    "pg_connections",
+    "pg_message_bytes",
+    "pg_login_timeout_ms",
+    "pg_idle_timeout_ms",
+    "user_cache_ms",
 ];
 
 /// The second option is at least so many times the first, in halves. Elections need room to differ, the others are legal so.

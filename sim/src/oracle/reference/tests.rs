@@ -79,8 +79,8 @@ fn what_cannot_be_decided_is_skipped() {
 
 #[test]
 fn the_engine_is_the_reference_where_it_differs_on_purpose() {
-    // DataFusion would cut the constant to seconds, and find the two equal.
-    let sql = "SELECT count(*) FROM t WHERE to_timestamp_seconds(k) < '1970-01-01 00:00:01.5'";
+    // DataFusion's IN tells -0.0 from 0.0.
+    let sql = "SELECT count(*) FROM t WHERE -(CAST(k - 1 AS DOUBLE)) IN (0.0, 7.0, 8.0, 9.0)";
     let (right, tally) = verdict(sql, &[&[1]]);
     assert_eq!((right, tally.by_engine), (Ok(true), 1));
 }
