@@ -95,11 +95,8 @@ impl Sources {
     pub async fn status(&self, region: &Region, ends_within: Option<Duration>) -> SourceStatus {
         let (table, id) = (region.source_table(), region.region());
         let mut status = SourceStatus { offsets: region.offsets(), ..SourceStatus::default() };
-        let errors = |errors: &Errors| {
-            let own = errors.range((id, None)..=(id, Some(u32::MAX)));
-            own.map(|((_, partition), error)| (*partition, error.clone())).collect()
-        };
-        status.errors = errors(&self.errors());
+        let own = (id, None)..=(id, Some(u32::MAX));
+        status.errors = self.errors().range(own).map(|((_, partition), error)| (*partition, error.clone())).collect();
         if let Some((source, within)) = table.as_ref().and_then(|table| table.schema.source()).zip(ends_within) {
             // What is missing after an error or the timeout stays unknown.
             let _ = timeout(within, self.find_ends(source, &mut status.ends)).await;

@@ -129,10 +129,10 @@ pub enum Command {
         /// A file of statements, separated by semicolons. `-` is standard input. May be repeated.
         #[arg(long = "file", short, value_name = "FILE", conflicts_with = "statements")]
         files: Vec<PathBuf>,
-        /// How rows are printed.
-        #[arg(long, value_enum, ignore_case = true, default_value_t = Format::Table)]
-        format: Format,
-        /// The text for NULL. [default: NULL in a table, nothing in CSV]
+        /// How rows are printed. [default: table]
+        #[arg(long, value_enum, ignore_case = true)]
+        format: Option<Format>,
+        /// The text for NULL. [default: NULL in a table, unless arguments are piped out without --format; nothing in CSV]
         #[arg(long, value_name = "TEXT", env = "SEEDBED_NULL")]
         null: Option<String>,
         /// The statements. Without any, and without --file, they are read from standard input.

@@ -95,7 +95,8 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Metrics { cluster } => metrics(&config_of(&cluster)?).await,
         Command::Sql { cluster, node, timeout, files, format, null, statements } => {
             let client = Client::new(&config_of(&cluster)?)?.only(node)?;
-            sql::run(sql::Session::new(&client, timeout), &sql::Printer { format, null }, &files, &statements).await
+            let printer = sql::Printer::new(format, null, !statements.is_empty());
+            sql::run(sql::Session::new(&client, timeout), &printer, &files, &statements).await
         }
         Command::Backup { cluster, timeout, folder } => {
             backup::save(&Client::new(&config_of(&cluster)?)?, &folder, timeout).await

@@ -13,7 +13,8 @@ fn each_format_tells_null_from_the_empty_string() {
     local.csv(ROWS);
     let print = |options: &[&str], query| local.run(&[&["sql"], options, &[query]].concat()).ok();
     let (two, all) = ("SELECT s FROM t WHERE k < 3 ORDER BY k", "SELECT * FROM t ORDER BY k");
-    assert_eq!(print(&[], two), "+------+\n| s    |\n+------+\n| NULL |\n|      |\n+------+\n");
+    assert_eq!(print(&[], two), "+---+\n| s |\n+---+\n|   |\n|   |\n+---+\n", "as scripts expect it");
+    assert_eq!(print(&["--format", "table"], two), "+------+\n| s    |\n+------+\n| NULL |\n|      |\n+------+\n");
     assert_eq!(print(&["--null", "-"], two), "+---+\n| s |\n+---+\n| - |\n|   |\n+---+\n");
     assert_eq!(
         print(&["--format", "csv"], all),

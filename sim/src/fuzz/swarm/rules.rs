@@ -188,7 +188,7 @@ impl Walk {
     /// In some runs, one or two faults at times that have nothing to do with the steps.
     pub(super) fn add_storm(&mut self) {
         let damages = self.faults.destroy_data() && self.faults.storm_damages;
-        if !damages && !(self.faults.are_injected() && self.dice.percent(10)) {
+        if !(damages || self.faults.are_injected() && self.dice.percent(10)) {
             return;
         }
         let fits = |word: &&str| {

@@ -172,7 +172,8 @@ pub fn cell(row: &Row, column: &Column) -> Value {
 pub fn normalized(value: Value) -> Value {
     match value {
         Value::Float(number) if number.is_nan() => Value::Float(f64::NAN),
-        Value::Float(number) if number == 0.0 => Value::Float(0.0),
+        // The pattern also matches -0.0.
+        Value::Float(0.0) => Value::Float(0.0),
         value => value,
     }
 }

@@ -77,7 +77,7 @@ impl State {
         let mut idle: Vec<String> = idle.map(|oracle| oracle.name().to_string()).collect();
         let are_rows_gone =
             lasting && contents.rows && self.meta.tables().all(|table| self.model.rows(table).is_empty());
-        idle.retain(|oracle| !self.is_exempt(oracle) && !(are_rows_gone && oracle == self.scans.name()));
+        idle.retain(|oracle| !(self.is_exempt(oracle) || are_rows_gone && oracle == self.scans.name()));
         idle.sort_unstable();
         idle
     }

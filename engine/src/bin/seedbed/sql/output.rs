@@ -1,5 +1,7 @@
 //! Prints results as a table, CSV or JSON. Each format tells NULL from the empty string.
 
+use std::io::IsTerminal;
+
 use arrow::array::RecordBatch;
 use arrow::datatypes::DataType;
 use arrow::util::display::FormatOptions;
@@ -18,6 +20,12 @@ pub struct Printer {
 }
 
 impl Printer {
+    /// Scripts parse the tables that statements in the arguments print without `--format`. NULL stays an empty cell there.
+    pub fn new(format: Option<Format>, null: Option<String>, has_arguments: bool) -> Printer {
+        let is_parsed = format.is_none() && has_arguments && !std::io::stdout().is_terminal();
+        Printer { format: format.unwrap_or(Format::Table), null: null.or(is_parsed.then(String::new)) }
+    }
+
     pub fn print(&self, answer: &SqlAnswer) -> Result<()> {
         let Some(bytes) = &answer.rows else {
             let status = answer.affected.map_or("done\n".to_string(), |rows| format!("{rows} rows\n"));
