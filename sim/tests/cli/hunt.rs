@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::command::{Project, all};
 
-/// One node whose disk only pretends to sync. That shows only if the power goes.
+/// One node whose disk only pretends to sync, once. That shows only if the power goes before the next sync.
 const LYING: &str = r#"# Goal: fail after a power loss.
 title = "a lying disk"
 [cluster]
@@ -12,7 +12,7 @@ nodes = 1
 [[step]]
 sql = "CREATE TABLE t (k BIGINT PRIMARY KEY)"
 [[step]]
-disk = { node = "n1", files = "log", op = "fsync", effect = "lie" }
+disk = { node = "n1", files = "log", op = "fsync", effect = "lie", times = 1 }
 [[step]]
 sql = "INSERT INTO t VALUES (1)"
 [[step]]
@@ -137,8 +137,8 @@ fn wrong_arguments_are_refused_with_their_cause() {
 
 #[test]
 fn a_sweep_reports_the_states_that_faults_hit_and_the_features_that_never_met() {
-    let crash =
-        "[[step]]\nrestart = \"n1\"\n[[step]]\nsql = \"TRUNCATE TABLE t\"\n[expect]\nholds = [\"SELECT k FROM t\"]\n";
+    let crash = "[[step]]\nrestart = \"n1\"\n[[step]]\nsql = \"TRUNCATE TABLE t\"\n\
+        [[step]]\nsql = \"INSERT INTO t VALUES (1)\"\n[expect]\nholds = [\"SELECT k FROM t WHERE k < 0\"]\n";
     let project =
         with("crash", &format!("{}{crash}", &IMPATIENT[..IMPATIENT.find("[[step]]\nsql = \"INSERT").unwrap()]));
     project.write("scenarios/index.toml", IMPATIENT);
