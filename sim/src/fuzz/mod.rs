@@ -255,7 +255,9 @@ mod tests {
         }
         let mut features: Vec<String> = Vec::new();
         features.extend(StormKind::WORDS.iter().map(|kind| format!("\"{kind}\"")));
-        features.extend(crate::scenario::WORKLOADS.iter().map(|kind| format!("kind = \"{kind}\"")));
+        // Only short scenarios have sources.
+        let workloads = crate::scenario::WORKLOADS.iter().filter(|kind| **kind != "produce");
+        features.extend(workloads.map(|kind| format!("kind = \"{kind}\"")));
         let words = [
             "[[storm]]",
             "[[on]]",

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::command::{Project, all};
 
-/// One node whose disk only pretends to sync, once. That shows only if the power goes before the next sync.
+/// One node whose disk only pretends to sync, three times. That shows only if the power goes before the next sync.
 const LYING: &str = r#"# Goal: fail after a power loss.
 title = "a lying disk"
 [cluster]
@@ -12,11 +12,17 @@ nodes = 1
 [[step]]
 sql = "CREATE TABLE t (k BIGINT PRIMARY KEY)"
 [[step]]
-disk = { node = "n1", files = "log", op = "fsync", effect = "lie", times = 1 }
+sql = "INSERT INTO t VALUES (0)"
+[[step]]
+disk = { node = "n1", files = "log", op = "fsync", effect = "lie", times = 3 }
 [[step]]
 sql = "INSERT INTO t VALUES (1)"
 [[step]]
 sql = "INSERT INTO t VALUES (2)"
+[[step]]
+sql = "INSERT INTO t VALUES (3)"
+[[step]]
+sql = "INSERT INTO t VALUES (4)"
 [expect]
 holds = ["SELECT k FROM t WHERE k < 0"]
 "#;
