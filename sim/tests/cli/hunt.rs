@@ -73,8 +73,7 @@ fn explore_finds_the_points_where_a_lying_disk_matters_and_each_failure_replays_
     let (again, _) = project.json(one["replay"].as_str().unwrap().strip_prefix("cargo sim ").unwrap(), 10);
     assert_eq!((&again[0]["signature"], &again[0]["fingerprint"]), (&one["signature"], &one["fingerprint"]));
     project.sim(&format!("shrink {} --for 1s --out small.toml", one["run_dir"].as_str().unwrap()), 0);
-    let small = std::fs::read_to_string(project.path("small.toml")).unwrap();
-    assert!(small.contains("power_loss") && !small.contains("event = \"NodeStarted\""), "{small}");
+    project.sim("run small.toml", 10);
 }
 
 #[test]
