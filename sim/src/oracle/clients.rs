@@ -250,7 +250,8 @@ impl ClientOracle {
         for (table, key, row) in &self.refused {
             self.evaluations += 1;
             // Which region it was for nobody knows, where the key came to none before.
-            if model.histories(*table, key).any(|(_, version)| same(version, Some(row))) {
+            let is_in_log = model.histories(*table, key).any(|(_, version)| same(version, Some(row)));
+            if is_in_log && !self.has_another_sender(*table, key, row) {
                 let known = model.table(*table);
                 let (name, schema) =
                     (known.map_or(table.to_string(), |one| one.name.clone()), known.map(|one| &one.schema));
@@ -265,6 +266,14 @@ impl ClientOracle {
     /// How often it judged something.
     pub fn evaluations(&self) -> u64 {
         self.evaluations
+    }
+
+    /// Whether a statement that was not refused sent the same row. An update can draw the value that its row was inserted with.
+    fn has_another_sender(&self, table: TableId, key: &Key, row: &Row) -> bool {
+        let of_key = self.sent.iter().filter(|((region, known), _)| region.table() == table && known == key);
+        let rows = of_key.flat_map(|(_, rows)| rows);
+        let sent: usize = rows.filter(|(known, _)| known == row).map(|(_, times)| *times).sum();
+        sent > self.refused.iter().filter(|(of, at, known)| *of == table && at == key && known == row).count()
     }
 
     fn raise(&mut self, now: Duration, region: RegionId, key: &Key, sequence: Sequence) {
