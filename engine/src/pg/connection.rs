@@ -50,7 +50,7 @@ pub(super) async fn serve(shared: Arc<Shared>, stream: Box<dyn Stream>, peer: St
     };
     let (session, settings, permit) = match admit(&shared, &mut wire).await {
         Ok(Some(admitted)) => admitted,
-        Ok(None) => return,
+        Ok(None) => return wire.close().await,
         // psql hangs up to ask for the password.
         Err(failure) if failure.state == LOST => return,
         Err(failure) => {

@@ -25,6 +25,12 @@ const OUTPUT_BYTES: usize = 64 << 10;
 /// could lose the error.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// After a fatal error, a client that is in the middle of a message has this long to send the rest.
+const REST_OF_MESSAGE: Duration = Duration::from_secs(5);
+
+/// A client that sends nothing for this long has sent the rest.
+const QUIET: Duration = Duration::from_millis(200);
+
 /// A complete message of a client.
 #[derive(Debug)]
 pub(super) enum Incoming {
@@ -161,11 +167,26 @@ impl Wire {
         Ok(())
     }
 
+    /// Closes the connection in order. Over TLS, libpq takes a mere end of the stream for an error.
+    pub async fn close(mut self) {
+        let _ = timeout(LINGER, self.stream.shutdown()).await;
+    }
+
     /// Sends a fatal error as far as the client still listens, and closes the connection.
     pub async fn close_with(mut self, failure: &Failure) {
         self.idle = LINGER;
         if self.send(&failure.response()).is_ok() && self.flush().await.is_ok() {
+            // If libpq meets the end of the stream while it is sending, it reports that and not the error.
+            let _ = timeout(REST_OF_MESSAGE, self.discard_until_quiet()).await;
             self.linger().await;
+        }
+    }
+
+    async fn discard_until_quiet(&mut self) {
+        self.idle = QUIET;
+        while !self.input.is_empty() {
+            self.input.clear();
+            let _ = self.read().await;
         }
     }
 
