@@ -25,6 +25,7 @@ mod connection;
 mod copy;
 mod cursor;
 mod dialect;
+mod digits;
 mod execute;
 mod extended;
 mod failure;

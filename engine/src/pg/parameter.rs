@@ -4,6 +4,7 @@
 
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use super::digits::without_exponent;
 use super::failure::{Failure, Outcome};
 use super::settings::boolean;
 use super::types::WireType;
@@ -116,6 +117,8 @@ fn cast(value: Token, to: &str) -> Constant {
 }
 
 fn number(of: WireType, text: &str) -> Option<Constant> {
+    let plain = without_exponent(text).filter(|_| of == WireType::Numeric);
+    let text = plain.as_deref().unwrap_or(text);
     let value: f64 = text.parse().ok()?;
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     if !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.') {

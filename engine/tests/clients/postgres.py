@@ -4,6 +4,7 @@ Usage: python postgres.py PATH_OF_SEEDBED [arguments of unittest]
 """
 
 import collections
+import contextlib
 import csv
 import datetime
 import decimal
@@ -126,14 +127,40 @@ class Clients(unittest.TestCase):
                 later = datetime.timedelta(days=1, seconds=3661.5)
                 self.assertEqual(db.execute("SELECT %t, %b", [later, later], binary=binary).fetchone(), (later, later))
 
-    def test_psycopg_cancels_a_query(self):
+    def test_numbers_arrive_exactly_as_python_and_pandas_write_them(self):
+        large, small = decimal.Decimal("1.2345678901234567892E+25"), decimal.Decimal("-1E-7")
         with psycopg.connect(Cluster(self, PROGRAM).dsn(), autocommit=True) as db:
-            rows = db.cursor().stream("SELECT value FROM generate_series(1, 1000000000000)")
-            self.assertEqual(next(rows), (1,))
-            db.cancel_safe()
-            with self.assertRaisesRegex(errors.QueryCanceled, "the client cancelled"):
-                collections.deque(rows, maxlen=0)
-            self.assertEqual(db.execute("SELECT 1").fetchone(), (1,))
+
+            def copy(text, options=""):
+                with db.cursor().copy(f"COPY t FROM STDIN (FORMAT csv{options})") as copy:
+                    copy.write(text)
+
+            db.execute("CREATE TABLE t (k INT PRIMARY KEY, d DECIMAL(38, 10))")
+            with self.subTest("a parameter"):
+                self.assertEqual(db.execute("SELECT CAST(%t AS DECIMAL(38, 10))", [large]).fetchone(), (large,))
+            with self.subTest("COPY"):
+                copy(f'1.0,{large}\n-2.00,{small}\n3,0E-10\n4,""\n', ", FORCE_NULL (d)")
+                self.assertEqual(db.execute("SELECT * FROM t ORDER BY k").fetchall(), [(-2, small), (1, large), (3, 0), (4, None)])
+            for text, cause in [("1.5,0", "without a fraction"), ("1.2E+5,0", "an exponent"), ('5,""', "FORCE_NULL")]:
+                with self.subTest(text), self.assertRaisesRegex(errors.InvalidTextRepresentation, f"line 1.*{cause}"):
+                    copy(text)
+
+    def test_psycopg_cancels_a_query(self):
+        cluster = Cluster(self, PROGRAM, tls=True)
+        for sslmode in ("disable", "require"):
+            with psycopg.connect(cluster.dsn(sslmode=sslmode), autocommit=True) as db:
+                rows = db.cursor().stream("SELECT value FROM generate_series(1, 1000000000000)")
+                self.assertEqual(next(rows), (1,))
+                with contextlib.closing(rows), self.assertRaisesRegex(errors.QueryCanceled, "the client cancelled"):
+                    db.cancel_safe()
+                    collections.deque(rows, maxlen=0)
+                self.assertEqual(db.execute("SELECT 1").fetchone(), (1,))
+
+    def test_psycopg_learns_why_its_message_is_too_large(self):
+        cluster = Cluster(self, PROGRAM, tls=True)
+        for sslmode in ("disable", "require"):
+            with self.subTest(sslmode), psycopg.connect(cluster.dsn(sslmode=sslmode), autocommit=True) as db:
+                self.assertRaisesRegex(errors.ProgramLimitExceeded, "pg_message_bytes", db.execute, "SELECT %s", ["x" * (17 << 20)])
 
 
 class Access(unittest.TestCase):

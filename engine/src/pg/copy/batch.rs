@@ -1,5 +1,6 @@
 //! The records of a COPY FROM that are not written yet. The engine casts their texts, as it does those of an INSERT.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BinaryArray, RecordBatch, StringArray};
@@ -8,6 +9,7 @@ use super::format::{Format, Header};
 use super::reader::{Field, Record, malformed};
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid};
+use crate::pg::digits::without_exponent;
 use crate::pg::failure::{Failure, Outcome};
 use crate::pg::value::parse_bytea;
 use crate::sql::{shown_columns, suggest};
@@ -136,8 +138,39 @@ impl Batch {
                 };
                 Arc::new(texts.zip(&self.records).map(cell).collect::<Outcome<BinaryArray>>()?)
             }
-            _ => Arc::new(texts.map(|text| text.map(str::trim)).collect::<StringArray>()),
+            _ => {
+                let mut cells: Vec<Option<Cow<'_, str>>> = Vec::with_capacity(self.records.len());
+                for (text, record) in texts.zip(&self.records) {
+                    cells.push(text.map(|text| self.castable(text.trim(), at, record.line)).transpose()?);
+                }
+                Arc::new(cells.iter().map(|cell| cell.as_deref()).collect::<StringArray>())
+            }
         })
+    }
+
+    /// `text` in a form that the engine casts to the column `at`, which is neither STRING nor BINARY.
+    fn castable<'a>(&self, text: &'a str, at: usize, line: u64) -> Outcome<Cow<'a, str>> {
+        let of = self.types[at];
+        let invalid = |hint: &str| {
+            let column = format!("column {:?} of table {}", self.names[at], self.table);
+            let message = format!("line {line}: '{text:.60}' is not a valid {of}, the type of {column}; {hint}");
+            Failure::invalid(Invalid::WrongType, message)
+        };
+        if text.is_empty() {
+            return Err(invalid("to read it as NULL, use the option FORCE_NULL or NULL"));
+        }
+        if matches!(of, ColumnType::Decimal { .. }) {
+            return Ok(without_exponent(text).map_or(Cow::Borrowed(text), Cow::Owned));
+        }
+        if !(text.contains(['.', 'e', 'E']) && of.to_arrow().is_integer() && text.parse::<f64>().is_ok()) {
+            return Ok(Cow::Borrowed(text));
+        }
+        match text.split_once('.') {
+            // pandas writes an integer column that has a NULL as 1.0, 2.0, ..
+            Some((whole, zeros)) if zeros.bytes().all(|digit| digit == b'0') => Ok(Cow::Borrowed(whole)),
+            // A spreadsheet that writes 1.23457E+17 has lost digits.
+            _ => Err(invalid("write it without a fraction or an exponent")),
+        }
     }
 }
 
