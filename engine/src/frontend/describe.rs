@@ -79,6 +79,9 @@ impl Frontend {
         deadline: Deadline,
     ) -> Result<()> {
         types.note_written(query);
+        if tables.is_empty() && self.describe_lookup(query, types, deadline).await?.is_some() {
+            return Ok(());
+        }
         let snapshot = self.snapshot();
         let tables = self.tables(query, tables, &snapshot, Duration::ZERO, deadline).await?;
         let state = self.planner().at(snapshot.now());
@@ -152,6 +155,10 @@ impl Session {
             let frontend = self.frontend();
             // No region is asked, so nothing else would notice a changed table.
             Planner::tables(query)?.iter().for_each(|name| frontend.routes().forget(name));
+            let mut types = ParameterTypes::default();
+            if let Some(columns) = frontend.describe_lookup(query, &mut types, deadline).await? {
+                return Ok(columns);
+            }
             Ok(frontend.plan_query(query, &frontend.snapshot(), Duration::ZERO, deadline).await?.schema())
         }))
     }

@@ -17,8 +17,8 @@ use super::scan::{RegionTable, field};
 use super::snapshot::Snapshot;
 use super::write::another_table;
 use crate::error::Result;
-use crate::sql::{Lookup, invalid};
-use crate::types::{Condition, Predicate, Value};
+use crate::sql::{Lookup, ParameterTypes, invalid};
+use crate::types::{Condition, Predicate, Schema, Value};
 
 impl Frontend {
     /// The result of `query`. None: it is no SELECT by key, and nothing was read.
@@ -29,9 +29,7 @@ impl Frontend {
         staleness: Duration,
         deadline: Deadline,
     ) -> Result<Option<(SchemaRef, Vec<RecordBatch>)>> {
-        let Some(lookup) = Lookup::of(query).filter(|lookup| !self.planner().is_table_function(&lookup.table)) else {
-            return Ok(None);
-        };
+        let Some(lookup) = self.lookup_of(query) else { return Ok(None) };
         let table = self.routes().table(&lookup.table, deadline).await?;
         let Some(resolved) = lookup.resolve(&table.schema) else { return Ok(None) };
         if !snapshot.reads(&lookup.table, table.id) {
@@ -43,8 +41,7 @@ impl Frontend {
         read.sort_unstable();
         read.dedup();
         let place = |at: &usize| read.binary_search(at).expect("each column of the query is read");
-        let output = |(at, name): &(usize, String)| field(&columns[*at]).with_name(name);
-        let schema = Arc::new(ArrowSchema::new(resolved.outputs.iter().map(output).collect::<Vec<_>>()));
+        let schema = result_schema(&table.schema, &resolved.outputs);
         let predicate = |(at, value): &(usize, Value)| Predicate {
             column: columns[*at].name.clone(),
             condition: Condition::Eq(value.clone()),
@@ -79,6 +76,27 @@ impl Frontend {
         }
         Ok(Some((schema, result.into_batches())))
     }
+
+    /// The columns of `query`. The types of its parameters are noted in `types`. None: only a plan can tell them.
+    pub(super) async fn describe_lookup(
+        &self,
+        query: &ast::Query,
+        types: &mut ParameterTypes,
+        deadline: Deadline,
+    ) -> Result<Option<SchemaRef>> {
+        let Some(lookup) = self.lookup_of(query) else { return Ok(None) };
+        let table = self.routes().table(&lookup.table, deadline).await?;
+        Ok(lookup.describe(&table.schema, types).map(|outputs| result_schema(&table.schema, &outputs)))
+    }
+
+    fn lookup_of<'a>(&self, query: &'a ast::Query) -> Option<Lookup<'a>> {
+        Lookup::of(query).filter(|lookup| !self.planner().is_table_function(&lookup.table))
+    }
+}
+
+fn result_schema(table: &Schema, outputs: &[(usize, String)]) -> SchemaRef {
+    let output = |(at, name): &(usize, String)| field(&table.columns()[*at]).with_name(name);
+    Arc::new(ArrowSchema::new(outputs.iter().map(output).collect::<Vec<_>>()))
 }
 
 #[cfg(test)]
@@ -126,6 +144,9 @@ mod tests {
             "SELECT ts FROM m WHERE h = 'a' AND u = 1 LIMIT 1",
             "SELECT d FROM m WHERE h = 'a' AND u = 18446744073709551615 AND ts = '2024-02-29T12:00:00.12'",
             "SELECT u FROM m WHERE h = 'a' AND u = 1 AND ts = '2024-02-29' AND d = '2024-02-29'",
+            "SELECT n FROM t WHERE k = (-128)::INTEGER AND \"S\" = 'it''s'::VARCHAR",
+            "SELECT u FROM m WHERE h = 'a' AND u = 1 AND ts = CAST('2024-02-29 00:00:00.001' AS TIMESTAMP(6))",
+            "SELECT u FROM m WHERE h = 'a' AND u = 1 AND d = CAST('2024-02-29' AS DATE)",
         ];
         let planned = [
             "SELECT * FROM t WHERE k = 128",
@@ -146,6 +167,9 @@ mod tests {
             "SELECT u FROM m WHERE h = 'a' AND u = -1",
             "SELECT u FROM m WHERE h = 'a' AND u = 1 AND ts = '2024-02-29 00:00:00.0011'",
             "SELECT u FROM m WHERE h = 'a' AND u = 1 AND ts = '2024-02-30'",
+            "SELECT u FROM m WHERE h = 'a' AND u = 1 AND ts = CAST('2024-02-29 00:00:00.001' AS TIMESTAMP(0))",
+            "SELECT * FROM t WHERE k = 7 AND n = 70000::SMALLINT",
+            "SELECT * FROM t WHERE k = 7::TEXT",
         ];
         for sql in direct.into_iter().chain(planned) {
             let Statement::Query(query) = parse(sql).unwrap() else { panic!("{sql}") };
@@ -157,6 +181,38 @@ mod tests {
                 let expected = observed(&cluster, &session, &format!("({sql})")).await;
                 assert_eq!(observed(&cluster, &session, sql).await, expected, "{sql}");
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_prepared_select_by_key_is_described_as_the_planner_describes_it() {
+        let (session, within) = (Cluster::new().session(), Duration::from_secs(1));
+        session
+            .execute("CREATE TABLE t (k INT PRIMARY KEY, s STRING, d DECIMAL(9, 2), ts TIMESTAMP(6))")
+            .await
+            .unwrap();
+        let prepared = |sql: &str| crate::sql::parse_prepared(crate::sql::tokenize(sql).unwrap()).unwrap();
+        let query = |sql: &str| match prepared(sql) {
+            Statement::Query(query) => query,
+            other => panic!("{other:?}"),
+        };
+        for (sql, is_direct) in [
+            ("SELECT * FROM t WHERE k = $1", true),
+            ("SELECT s AS x, k FROM t WHERE $2 = d AND ts = ($1) AND k = $3::BIGINT", true),
+            ("SELECT k FROM t WHERE k = $1 + $2", false),
+            ("SELECT k + $2 FROM t WHERE k = $1", false),
+        ] {
+            let (mut types, deadline) = (ParameterTypes::default(), Deadline::after(within));
+            let described = session.frontend().describe_lookup(&query(sql), &mut types, deadline).await.unwrap();
+            assert_eq!(described.is_some(), is_direct, "{sql}");
+            let Some(columns) = described else { continue };
+            // In parentheses it is planned.
+            let planned = format!("({sql})");
+            let direct = session.parameter_types(&prepared(sql), within).await.unwrap();
+            let expected = session.parameter_types(&prepared(&planned), within).await.unwrap();
+            assert_eq!(format!("{direct:?}"), format!("{expected:?}"), "{sql}");
+            let without_parameters = query(&planned.replace("$1", "NULL").replace("$2", "NULL").replace("$3", "NULL"));
+            assert_eq!(columns, session.columns(&without_parameters, within).await.unwrap(), "{sql}");
         }
     }
 }

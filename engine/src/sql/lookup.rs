@@ -12,7 +12,9 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::cast::to_column;
+use super::parameters::ParameterTypes;
 use super::parser::fold;
+use super::types::column_type;
 use crate::catalog::columns::is_hidden;
 use crate::types::{Column, ColumnType, Schema, Value};
 
@@ -107,13 +109,32 @@ impl Lookup<'_> {
 
     /// None unless the query selects plain columns of `schema` and gives a value for each column of its PRIMARY KEY.
     pub fn resolve(&self, schema: &Schema) -> Option<Resolved> {
-        let mut equal = Vec::new();
-        self.equalities(self.condition, schema, &mut equal)?;
+        let (mut compared, mut equal) = (Vec::new(), Vec::new());
+        self.equalities(self.condition, schema, &mut compared)?;
+        for (at, other) in compared {
+            equal.push((at, literal(other, &schema.columns()[at])?));
+        }
         let mut key = schema.primary_key().iter().filter(|at| !is_hidden(&schema.columns()[**at].name)).peekable();
         key.peek()?;
         if !key.all(|key| equal.iter().any(|(at, _)| at == key)) {
             return None;
         }
+        Some(Resolved { outputs: self.outputs(schema)?, equal })
+    }
+
+    /// The columns of the result, if the query selects plain columns and compares columns with constants or parameters. Each such
+    /// parameter is noted in `types`.
+    pub fn describe(&self, schema: &Schema, types: &mut ParameterTypes) -> Option<Vec<(usize, String)>> {
+        let mut compared = Vec::new();
+        self.equalities(self.condition, schema, &mut compared)?;
+        let outputs = self.outputs(schema).filter(|_| compared.iter().all(|(_, other)| is_constant(other)))?;
+        for (at, other) in compared {
+            types.note(other, schema.columns()[at].column_type);
+        }
+        Some(outputs)
+    }
+
+    fn outputs(&self, schema: &Schema) -> Option<Vec<(usize, String)>> {
         let mut outputs: Vec<(usize, String)> = Vec::new();
         for item in self.projection {
             match item {
@@ -131,10 +152,11 @@ impl Lookup<'_> {
         let mut names: Vec<&str> = outputs.iter().map(|(_, name)| name.as_str()).collect();
         names.sort_unstable();
         let is_distinct = !names.is_empty() && names.windows(2).all(|pair| pair[0] != pair[1]);
-        is_distinct.then_some(Resolved { outputs, equal })
+        is_distinct.then_some(outputs)
     }
 
-    fn equalities(&self, expr: &Expr, schema: &Schema, equal: &mut Vec<(usize, Value)>) -> Option<()> {
+    /// Adds each column that `expr` compares to `equal`, with the other side of its comparison.
+    fn equalities<'e>(&self, expr: &'e Expr, schema: &Schema, equal: &mut Vec<(usize, &'e Expr)>) -> Option<()> {
         match expr {
             Expr::Nested(inner) => self.equalities(inner, schema, equal),
             Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
@@ -142,12 +164,12 @@ impl Lookup<'_> {
                 self.equalities(right, schema, equal)
             }
             Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => {
-                let ((at, column), other) = match self.column(left, schema) {
+                let ((at, _), other) = match self.column(left, schema) {
                     Some(column) => (column, right),
                     None => (self.column(right, schema)?, left),
                 };
-                let value = literal(other, column)?;
-                equal.iter().all(|(known, _)| *known != at).then(|| equal.push((at, value)))
+                let other: &'e Expr = other;
+                equal.iter().all(|(known, _)| *known != at).then(|| equal.push((at, other)))
             }
             _ => None,
         }
@@ -196,6 +218,7 @@ fn only_table(from: &[ast::TableWithJoins]) -> Option<(String, String)> {
 /// The cell of `column` that equals the literal `expr`. None if that takes more than reading the literal.
 fn literal(expr: &Expr, column: &Column) -> Option<Value> {
     use ColumnType::*;
+    let expr = without_casts(expr, column.column_type)?;
     let written = if let Expr::Value(value) = expr { Some(&value.value) } else { None };
     let value = match (column.column_type, written) {
         (Int8 | Int16 | Int32 | Int64, _) => Value::Int(integer(expr)?.try_into().ok()?),
@@ -211,6 +234,37 @@ fn literal(expr: &Expr, column: &Column) -> Option<Value> {
         _ => return None,
     };
     value.fits(column.column_type).then_some(value)
+}
+
+/// What is inside the casts that drivers put around a parameter. None if a cast could change the comparison with a column of type `of`.
+fn without_casts(expr: &Expr, of: ColumnType) -> Option<&Expr> {
+    use ast::DataType as Sql;
+    let (inner, to) = match expr {
+        Expr::Nested(inner) => return without_casts(inner, of),
+        Expr::Cast { kind: _, expr: inner, data_type, array: false, format: None } => (inner, data_type),
+        _ => return Some(expr),
+    };
+    let inner = without_casts(inner, of)?;
+    let is_exact = match (to, of) {
+        (Sql::SmallInt(None) | Sql::Int(None) | Sql::Integer(None) | Sql::BigInt(None), _) => {
+            of.to_arrow().is_signed_integer()
+                && Value::Int(i64::try_from(integer(inner)?).ok()?).fits(column_type(to).ok()?)
+        }
+        (Sql::Text | Sql::Varchar(None), ColumnType::String) | (Sql::Date, ColumnType::Date) => true,
+        (Sql::Timestamp(..), ColumnType::Timestamp(unit)) => {
+            matches!(column_type(to), Ok(ColumnType::Timestamp(finer)) if finer.per_second() >= unit.per_second())
+        }
+        _ => false,
+    };
+    is_exact.then_some(inner)
+}
+
+/// Whether `expr` is a literal or a parameter, perhaps with casts.
+fn is_constant(expr: &Expr) -> bool {
+    match expr {
+        Expr::Nested(inner) | Expr::Cast { expr: inner, .. } => is_constant(inner),
+        _ => matches!(expr, Expr::Value(_)),
+    }
 }
 
 fn integer(expr: &Expr) -> Option<i128> {
