@@ -489,12 +489,11 @@ impl Handler for Shared {
         let needed = match request {
             // The user's session checks a statement.
             Request::Sql { .. } | Request::Ping | Request::Metrics => None,
-            Request::Ingest { .. } | Request::Load(_) => Some(Role::ReadWrite),
-            _ => Some(Role::Admin),
+            Request::Ingest { .. } | Request::Load(_) => Some((Role::ReadWrite, "ingest")),
+            _ => Some((Role::Admin, "a backup, a restore or another direct request")),
         };
-        if let Some(role) = needed {
-            let action = format!("the request {}", request.kind().name());
-            self.frontend.session_as(user).check_role(role, &action, until_answered(within)).await?;
+        if let Some((role, action)) = needed {
+            self.frontend.session_as(user).check_role(role, action, until_answered(within)).await?;
         }
         self.answer_within(Some(user), request, within).await
     }

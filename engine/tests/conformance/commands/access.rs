@@ -81,7 +81,7 @@ async fn a_certificate_has_the_rights_of_its_user() {
     for statement in [WRITE, "DROP TABLE t", "ADMIN FLUSH TABLE t", "ALTER USER reader ROLE admin"] {
         reader(&["sql", statement]).fails(&["[permission_denied]"]);
     }
-    reader(&["backup", "stolen"]).fails(&["[permission_denied]"]);
+    reader(&["backup", "stolen"]).fails(&["[permission_denied]", "a backup"]);
     local.run(&["backup", "--config", "seedbed-data/certs/user-root.toml", "copy"]).ok();
     let file = fs::read_dir(local.path("copy")).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
     reader(&["ingest", "--table", "t", file.to_str().unwrap()]).fails(&["[permission_denied]"]);
