@@ -5,16 +5,15 @@
 //! Events that occur for each log entry go through [`Events::detail`] and are not counted. Without another listener and
 //! with logging off, such an event costs one branch and is not built.
 
+mod emit;
 mod fields;
-
-use std::fmt;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::Serialize;
 
 use crate::types::{Incarnation, IndexId, LogId, NodeId, RegionId, ReplicaId, Sequence, Vote};
 
+pub use emit::{Events, Listen};
 pub use fields::Fields;
 
 macro_rules! events {
@@ -841,75 +840,6 @@ events! {
         peer: NodeId,
         /// Number of requests whose outcome is now unknown.
         unanswered: u64,
-    }
-}
-
-/// Receives the events of nodes.
-pub trait Listen: Send + Sync + 'static {
-    /// Called at the event, synchronously. Must not block, await or call back into the engine.
-    fn on_event(&self, node: NodeId, event: &Event);
-}
-
-/// Where a node's events go: to the log (level DEBUG) and to the listener.
-#[derive(Clone)]
-pub struct Events {
-    node: NodeId,
-    listener: Option<Arc<dyn Listen>>,
-    /// The node's own listener, which keeps the metrics.
-    counter: Option<Arc<dyn Listen>>,
-}
-
-impl Events {
-    /// Events of `node`, to the log only.
-    pub fn of(node: NodeId) -> Events {
-        Events { node, listener: None, counter: None }
-    }
-
-    /// Events of `node`, to the log and to `listener`.
-    pub fn heard_by(node: NodeId, listener: Arc<dyn Listen>) -> Events {
-        Events { node, listener: Some(listener), counter: None }
-    }
-
-    /// The same events, counted by `counter`.
-    pub fn counted_by(self, counter: Arc<dyn Listen>) -> Events {
-        Events { counter: Some(counter), ..self }
-    }
-
-    /// The node that emits the events.
-    pub fn node(&self) -> NodeId {
-        self.node
-    }
-
-    /// Emits an event. It is built only if a listener or the log takes it.
-    pub fn emit(&self, event: impl FnOnce() -> Event) {
-        self.tell(self.counter.as_deref(), event);
-    }
-
-    /// Emits an event that occurs for each log entry. The metrics do not count it.
-    pub fn detail(&self, event: impl FnOnce() -> Event) {
-        self.tell(None, event);
-    }
-
-    fn tell(&self, counter: Option<&dyn Listen>, event: impl FnOnce() -> Event) {
-        let logged = tracing::enabled!(tracing::Level::DEBUG);
-        let listener = self.listener.as_deref();
-        if listener.is_none() && counter.is_none() && !logged {
-            return;
-        }
-        let event = event();
-        if logged {
-            let told = Fields { event: &event, regions: None };
-            tracing::debug!(node = self.node.0, "{} {told}", event.name());
-        }
-        for who in [counter, listener].into_iter().flatten() {
-            who.on_event(self.node, &event);
-        }
-    }
-}
-
-impl fmt::Debug for Events {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Events").field("node", &self.node).finish_non_exhaustive()
     }
 }
 
