@@ -38,6 +38,16 @@ pub(super) enum Sums {
     Exact,
 }
 
+/// A query, and how it reads.
+#[derive(Clone, Copy)]
+struct Select<'a> {
+    query: &'a ast::Query,
+    sums: Sums,
+    snapshot: &'a Arc<Snapshot>,
+    staleness: Duration,
+    deadline: Deadline,
+}
+
 /// The rows that a query has returned so far. They count as its memory.
 pub(super) struct Collected<'a> {
     options: &'a Options,
@@ -109,7 +119,8 @@ impl Frontend {
         let mut pauses = self.options().pauses();
         loop {
             let left = deadline.left().max(Duration::from_millis(1));
-            let once = timeout(left, self.query_once(query, tables.clone(), sums, snapshot, staleness, deadline));
+            let once =
+                timeout(left, self.query_once(Select { query, sums, snapshot, staleness, deadline }, tables.clone()));
             match once.await.unwrap_or_else(|_| Err(late())) {
                 Err(Error::TooOld { .. }) if snapshot.try_begin_anew() && deadline.pause(&mut pauses).await => {}
                 Err(err @ Error::Invalid { code: Invalid::ViewNotReady, .. }) => {
@@ -133,21 +144,14 @@ impl Frontend {
         None
     }
 
-    async fn query_once(
-        &self,
-        query: &ast::Query,
-        tables: Tables,
-        sums: Sums,
-        snapshot: &Arc<Snapshot>,
-        staleness: Duration,
-        deadline: Deadline,
-    ) -> Result<(SchemaRef, Vec<RecordBatch>)> {
+    async fn query_once(&self, select: Select<'_>, tables: Tables) -> Result<(SchemaRef, Vec<RecordBatch>)> {
+        let Select { query, snapshot, staleness, deadline, .. } = select;
         if tables.is_empty()
             && let Some(result) = self.look_up(query, snapshot, staleness, deadline).await?
         {
             return Ok(result);
         }
-        let plan = self.plan_over(query, tables, sums, snapshot, staleness, deadline).await?;
+        let plan = self.plan_over(select, tables).await?;
         let (schema, mut result) = (plan.schema(), self.result());
         let mut rows = self.batches(plan, &result);
         while let Some(batch) = rows.next().await {
@@ -164,18 +168,11 @@ impl Frontend {
         staleness: Duration,
         deadline: Deadline,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.plan_over(query, Tables::new(), Sums::Rounded, snapshot, staleness, deadline).await
+        self.plan_over(Select { query, sums: Sums::Rounded, snapshot, staleness, deadline }, Tables::new()).await
     }
 
-    async fn plan_over(
-        &self,
-        query: &ast::Query,
-        tables: Tables,
-        sums: Sums,
-        snapshot: &Arc<Snapshot>,
-        staleness: Duration,
-        deadline: Deadline,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
+    async fn plan_over(&self, select: Select<'_>, tables: Tables) -> Result<Arc<dyn ExecutionPlan>> {
+        let Select { query, sums, snapshot, staleness, deadline } = select;
         let tables = self.tables(query, tables, snapshot, staleness, deadline).await?;
         let (mut state, budget) = (self.planner().at(snapshot.now()), deadline.budget());
         if sums == Sums::Exact {
