@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, StringArray};
 use crc32fast::Hasher;
 
+use super::pandas::{RangeIndex, is_unnamed_index};
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::{suggest, to_column};
@@ -69,6 +70,8 @@ pub(super) struct Mapping {
     pub read: Vec<(usize, Column)>,
     /// The columns that folders give, each with its one cell.
     pub constant: Vec<(Column, ArrayRef)>,
+    /// The column that the range index of a data frame gives.
+    pub counted: Option<(Column, RangeIndex)>,
     /// The names of the columns that the table lacks.
     pub skipped: Vec<String>,
     /// About how many bytes the node adds to each row, for the columns that the file lacks.
@@ -77,9 +80,15 @@ pub(super) struct Mapping {
 
 impl Mapping {
     /// For a file with columns of these `names`. An error does not name the file.
-    pub fn new(names: &[&str], folders: &[Folder], table: &TableDef, skips_unknown: bool) -> Result<Mapping> {
+    pub fn new(
+        names: &[&str],
+        folders: &[Folder],
+        range: Option<RangeIndex>,
+        table: &TableDef,
+        skips_unknown: bool,
+    ) -> Result<Mapping> {
         let (mut read, mut skipped) = (Vec::<(usize, Column)>::new(), Vec::new());
-        for (at, name) in names.iter().enumerate().filter(|(_, name)| !is_frame_index(name)) {
+        for (at, name) in names.iter().enumerate().filter(|(_, name)| !is_unnamed_index(name)) {
             // A column with the exact name wins over one in another case.
             let column =
                 find(name, table)?.filter(|column| column.name == *name || !names.contains(&column.name.as_str()));
@@ -96,7 +105,7 @@ impl Mapping {
             }
             read.push((at, column.clone()));
         }
-        let mut mapping = Mapping { read, constant: Vec::new(), skipped, added_bytes: 0 };
+        let mut mapping = Mapping { read, constant: Vec::new(), counted: None, skipped, added_bytes: 0 };
         // The file's own column wins over a folder, and an inner folder over an outer one.
         for folder in folders.iter().rev() {
             match find(&folder.column, table)? {
@@ -108,23 +117,33 @@ impl Mapping {
                 None => {}
             }
         }
+        if let Some(range) = range
+            && let Some(column) = find(&range.name, table)?.filter(|column| !mapping.has(column))
+        {
+            mapping.counted = Some((column.clone(), range));
+        }
         mapping.refuse_unknown(table, skips_unknown)?;
         mapping.added_bytes =
             table.schema.columns().iter().filter(|column| !mapping.has(column)).map(default_bytes).sum();
         Ok(mapping)
     }
 
-    /// The table's columns that get values: those of the file, then those of folders.
+    /// The table's columns that get values: those of the file, then those of folders, then that of a range index.
     pub fn columns(&self) -> impl Iterator<Item = &Column> {
-        self.read.iter().map(|(_, column)| column).chain(self.constant.iter().map(|(column, _)| column))
+        let read = self.read.iter().map(|(_, column)| column);
+        read.chain(self.constant.iter().map(|(column, _)| column)).chain(self.counted.iter().map(|(column, _)| column))
     }
 
     /// The checksum of a file whose own values have `checksum`.
-    pub fn with_folders(&self, checksum: u32) -> u32 {
+    pub fn whole_checksum(&self, checksum: u32) -> u32 {
         let mut hasher = Hasher::new_with_initial(checksum);
         for (column, cell) in &self.constant {
             let key = encode_key(&[Value::of_cell(cell, 0)], &[column.column_type]);
             hasher.update(&key.0);
+        }
+        if let Some((_, range)) = &self.counted {
+            hasher.update(&range.start.to_le_bytes());
+            hasher.update(&range.step.to_le_bytes());
         }
         hasher.finalize()
     }
@@ -154,12 +173,6 @@ impl Mapping {
         };
         Err(Error::invalid(Invalid::UnknownColumn, message))
     }
-}
-
-/// Whether pandas or Dask made the column of an index that has no name.
-fn is_frame_index(name: &str) -> bool {
-    let level = name.strip_prefix("__index_level_").and_then(|rest| rest.strip_suffix("__"));
-    level.is_some_and(|level| level.parse::<u32>().is_ok()) || name == "__null_dask_index__"
 }
 
 /// The table's column of that name, in any case.
@@ -212,7 +225,7 @@ mod tests {
         };
         let folders: Vec<Folder> =
             path.split('/').enumerate().filter_map(|(at, name)| Folder::parse(name, at > 0)).collect();
-        match Mapping::new(names, &folders, &table, skips_unknown) {
+        match Mapping::new(names, &folders, None, &table, skips_unknown) {
             Err(err) => err.to_string(),
             Ok(mapping) => {
                 let read = mapping.read.iter().map(|(at, column)| format!("{}<{}", column.name, names[*at]));

@@ -11,6 +11,7 @@
 //! Not here: finding files in folders, and the progress bar. Both are in the program `seedbed`.
 
 mod columns;
+mod pandas;
 mod resume;
 mod rows;
 mod serve;
@@ -161,7 +162,7 @@ impl<'a> Loader<'a> {
             LoadAnswer::Progress(regions) => regions,
             other => return Err(mismatch(&other)),
         };
-        let checksum = known_checksum(file, source.mapping.with_folders(values), values, &regions)?;
+        let checksum = known_checksum(file, source.mapping.whole_checksum(values), values, &regions)?;
         let pieces = resume::pieces(&regions, &ends);
         let first = pieces.first().map_or(total, |rows| rows.start);
         if first > 0 {

@@ -17,6 +17,7 @@ use parquet::file::reader::ChunkReader;
 
 use super::ParquetFile;
 use super::columns::Mapping;
+use super::pandas::RangeIndex;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::parquet_file::footer;
@@ -62,11 +63,27 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
     pub fn open(file: &'a ParquetFile<R>, table: &'a TableDef, skips_unknown: bool) -> Result<Source<'a, R>> {
         let footer = with_views(guarded(&file.name, || footer(&file.content))?);
         let names: Vec<&str> = footer.schema().fields().iter().map(|field| field.name().as_str()).collect();
-        let mapping = Mapping::new(&names, &file.folders, table, skips_unknown).map_err(|err| match err {
+        let range = RangeIndex::of(footer.metadata().file_metadata());
+        let mapping = Mapping::new(&names, &file.folders, range, table, skips_unknown).map_err(|err| match err {
             Error::Invalid { code, message } => Error::invalid(code, format!("file {:?}: {message}", file.name)),
             err => err,
         })?;
-        Ok(Source { file, table: &table.name, footer, mapping })
+        let source = Source { file, table: &table.name, footer, mapping };
+        // Each file of a partitioned data frame has the range of the whole frame.
+        if let Some((_, range)) = &source.mapping.counted
+            && range.rows() != source.rows()
+        {
+            let message = format!(
+                "file {:?} lacks the values of its pandas index {:?}: it has {} rows of a range of {}; write it again with \
+                 to_parquet(index=True)",
+                file.name,
+                range.name,
+                source.rows(),
+                range.rows()
+            );
+            return Err(Error::invalid(Invalid::Mismatch, message));
+        }
+        Ok(source)
     }
 
     /// The file's names of the columns that are read.
@@ -110,11 +127,13 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
         let given: Vec<ArrayRef> = decoded.columns().iter().map(plain).collect::<Result<_, _>>().map_err(broken)?;
         let mut columns = Vec::new();
         for (cells, (_, column)) in given.iter().zip(&self.mapping.read) {
-            let cast = to_column(cells, column, self.table);
-            columns.push(cast.map_err(|err| self.first_refusal(cells, column, first).unwrap_or(err))?);
+            columns.push(self.cast(cells, column, first)?);
         }
         for (_, cell) in &self.mapping.constant {
             columns.push(take(cell, &UInt32Array::from(vec![0; count]), None).map_err(broken)?);
+        }
+        if let Some((column, range)) = &self.mapping.counted {
+            columns.push(self.cast(&range.cells(first, count), column, first)?);
         }
         for (cells, column) in columns.iter().zip(self.mapping.columns()) {
             if !column.nullable && cells.null_count() > 0 {
@@ -131,6 +150,11 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
             return Err(self.in_row(first + row as u64, Invalid::OutOfRange, &what));
         }
         Ok(Converted { given: batch(self.names(), given).map_err(broken)?, rows, sizes })
+    }
+
+    /// `cells` as `column` stores them. The first is of the row `first`.
+    fn cast(&self, cells: &ArrayRef, column: &Column, first: u64) -> Result<ArrayRef> {
+        to_column(cells, column, self.table).map_err(|err| self.first_refusal(cells, column, first).unwrap_or(err))
     }
 
     /// The error for the first of `cells` that `column` cannot hold.

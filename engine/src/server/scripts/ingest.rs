@@ -5,6 +5,8 @@ use std::sync::Mutex;
 use arrow::array::{ArrayRef, DictionaryArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::Int32Type;
 use bytes::Bytes;
+use parquet::arrow::ArrowWriter;
+use parquet::file::metadata::KeyValue;
 
 use super::*;
 use crate::error::Error;
@@ -130,4 +132,27 @@ async fn a_file_that_was_ingested_whole_is_recognised() {
     world.node.frontend().session().ingest_parquet("t", "./a.parquet", rows.content.clone(), WITHIN).await.unwrap();
     assert_eq!(world.ingest(&ParquetFile { alias: "./a.parquet".into(), ..rows }, 1, None).await.0, Ok(3));
     assert_eq!(world.count().await, "3 | 6");
+}
+
+#[tokio::test]
+async fn a_range_index_of_pandas_gives_its_column() {
+    let frame = |stop: i64| {
+        let index = format!(r#"{{"kind": "range", "name": "K", "start": 100, "stop": {stop}, "step": 10}}"#);
+        let rows =
+            RecordBatch::try_from_iter([("v", Arc::new(Int64Array::from_iter_values(0..4)) as ArrayRef)]).unwrap();
+        let mut writer = ArrowWriter::try_new(Vec::new(), rows.schema(), None).unwrap();
+        writer.append_key_value_metadata(KeyValue::new(
+            "pandas".to_string(),
+            format!(r#"{{"index_columns": [{index}]}}"#),
+        ));
+        writer.write(&rows).unwrap();
+        ParquetFile::new("a.parquet", Bytes::from(writer.into_inner().unwrap()))
+    };
+    let world = with_table("(k INT, v BIGINT)").await;
+    let refused = world.ingest(&frame(200), 2, None).await.0.unwrap_err().to_string();
+    assert!(refused.contains(r#"pandas index "K": it has 4 rows of a range of 10"#), "{refused}");
+    // The second attempt resumes in the middle of the range.
+    assert!(world.ingest(&frame(140), 2, Some(0)).await.0.is_err());
+    assert_eq!(world.ingest(&frame(140), 2, None).await.0, Ok(4));
+    assert_eq!(world.count().await, "4 | 460");
 }
