@@ -71,7 +71,7 @@ impl Rows {
         let mut next = 0;
         (start..end).flat_map(move |at| {
             let key = &keys[at];
-            let start = next + self.keys[next..].partition_point(|found| found < key);
+            let start = next + less_than(&self.keys[next..], &key.0);
             next = start + self.keys[start..].iter().take_while(|found| *found == key).count();
             (start..next).map(move |row| (at, row))
         })
@@ -110,6 +110,16 @@ impl Rows {
             ops: kept(self.ops, mask),
         })
     }
+}
+
+/// How many of `keys`, which are ascending, are less than `key`. A small answer takes few comparisons.
+pub(crate) fn less_than(keys: &[Key], key: &[u8]) -> usize {
+    let is_less = |other: &Key| other.0[..] < *key;
+    let mut end = 1;
+    while keys.get(end - 1).is_some_and(is_less) {
+        end *= 2;
+    }
+    end / 2 + keys[end / 2..keys.len().min(end - 1)].partition_point(is_less)
 }
 
 /// The field of [`SEQUENCE_COLUMN`].

@@ -1,5 +1,6 @@
 //! Memtables, files and their merge against the simplest model: a map from key to versions.
 
+mod lookup;
 mod modes;
 mod overlap;
 mod schemas;

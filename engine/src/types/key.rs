@@ -113,21 +113,45 @@ pub fn encode_key(values: &[Value], types: &[ColumnType]) -> Key {
 /// # Panics
 /// If a key column is of a type that no [`ColumnType`] is stored as.
 pub fn encode_keys(batch: &RecordBatch, key: &[usize]) -> Vec<Key> {
-    let columns: Vec<Cells> = key.iter().map(|at| Cells::of(batch.column(*at))).collect();
-    let mut scratch = Vec::with_capacity(columns.iter().map(|column| column.bytes).sum());
-    let mut ends = Vec::with_capacity(batch.num_rows());
-    for row in 0..batch.num_rows() {
-        for column in &columns {
-            match column.nulls {
-                Some(nulls) if nulls.is_null(row) => scratch.push(NULL),
-                _ => (column.put)(&mut scratch, row),
+    let keys = FlatKeys::of(batch, key);
+    (0..batch.num_rows()).map(|row| keys.key(row)).collect()
+}
+
+/// The row keys of a batch in one buffer. Reading one takes no reference count, which a [`Key`] does.
+pub(crate) struct FlatKeys {
+    bytes: Bytes,
+    /// Where each key starts, and where the last one ends.
+    starts: Vec<usize>,
+}
+
+impl FlatKeys {
+    /// The arguments are those of [`encode_keys`].
+    pub(crate) fn of(batch: &RecordBatch, key: &[usize]) -> FlatKeys {
+        let columns: Vec<Cells> = key.iter().map(|at| Cells::of(batch.column(*at))).collect();
+        let mut bytes = Vec::with_capacity(columns.iter().map(|column| column.bytes).sum());
+        let mut starts = Vec::with_capacity(batch.num_rows() + 1);
+        starts.push(0);
+        for row in 0..batch.num_rows() {
+            for column in &columns {
+                match column.nulls {
+                    Some(nulls) if nulls.is_null(row) => bytes.push(NULL),
+                    _ => (column.put)(&mut bytes, row),
+                }
             }
+            starts.push(bytes.len());
         }
-        ends.push(scratch.len());
+        FlatKeys { bytes: bytes.into(), starts }
     }
-    let all = Bytes::from(scratch);
-    let mut start = 0;
-    ends.into_iter().map(|end| Key(all.slice(std::mem::replace(&mut start, end)..end))).collect()
+
+    /// The bytes of a row's key.
+    pub(crate) fn get(&self, row: usize) -> &[u8] {
+        &self.bytes[self.starts[row]..self.starts[row + 1]]
+    }
+
+    /// The key of a row. It shares the whole buffer.
+    pub(crate) fn key(&self, row: usize) -> Key {
+        Key(self.bytes.slice(self.starts[row]..self.starts[row + 1]))
+    }
 }
 
 /// Appends the cell of a row, which is not NULL.

@@ -15,7 +15,7 @@ use super::expression::cells;
 use super::group::{Calls, Change, Partial, Total};
 use super::packed::{Packed, Packer};
 use crate::sql::{Call, Function};
-use crate::types::{ColumnType, Key, encode_keys};
+use crate::types::{ColumnType, FlatKeys};
 
 /// Memory of a row in a view's memtable, without its cells.
 const ROW_BYTES: usize = 180;
@@ -275,7 +275,7 @@ impl List {
         let input = if self.has_one_zero { normalize_float_zero(input) } else { input.clone() };
         let values = keys(std::slice::from_ref(&input));
         page.each_value(&input, |row, group, sign| {
-            let value = &values[row].0;
+            let value = values.get(row);
             // The first byte only says that the value is not NULL.
             let start = u64::from_be_bytes(start(&value[1..]));
             self.entries.push(Entry { start, group: group as u32, at: self.ends.len() as u32 });
@@ -345,17 +345,18 @@ fn in_key_order(columns: &[ArrayRef]) -> Vec<u32> {
         return vec![0];
     }
     let keys = keys(columns);
-    let mut order: Vec<(u128, u32)> = keys.iter().map(|key| u128::from_be_bytes(start(&key.0))).zip(0..).collect();
+    let mut order: Vec<(u128, u32)> =
+        (0..columns[0].len()).map(|row| u128::from_be_bytes(start(keys.get(row)))).zip(0..).collect();
     order.sort_unstable_by_key(|(start, _)| *start);
     for alike in order.chunk_by_mut(|a, b| a.0 == b.0) {
-        alike.sort_unstable_by_key(|(_, row)| &keys[*row as usize]);
+        alike.sort_unstable_by_key(|(_, row)| keys.get(*row as usize));
     }
     order.into_iter().map(|(_, row)| row).collect()
 }
 
-fn keys(columns: &[ArrayRef]) -> Vec<Key> {
+fn keys(columns: &[ArrayRef]) -> FlatKeys {
     let rows = RecordBatch::try_from_iter_with_nullable(columns.iter().map(|column| ("", column.clone(), true)));
-    encode_keys(&rows.expect("columns of one length"), &(0..columns.len()).collect::<Vec<_>>())
+    FlatKeys::of(&rows.expect("columns of one length"), &(0..columns.len()).collect::<Vec<_>>())
 }
 
 /// The first `N` bytes, padded with zeros.

@@ -6,7 +6,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
+use arrow::compute::take_record_batch;
 use arrow::datatypes::{SchemaRef, UInt8Type, UInt64Type};
 use bytes::Bytes;
 use parquet::DecodeResult;
@@ -27,7 +28,7 @@ use crate::storage::merge::BATCH_BYTES;
 use crate::storage::rows::{self, OP_COLUMN, Rows, SEQUENCE_COLUMN};
 use crate::storage::scan::{Plan, Versions, project};
 use crate::storage::shape::{Shape, position};
-use crate::types::{ColumnType, Key, Op, Schema, Sequence, Value, encode_keys};
+use crate::types::{ColumnType, FlatKeys, Key, Op, Schema, Sequence, Value, encode_keys};
 
 /// Bytes that [`verify`] has in memory at once.
 const VERIFY_BYTES: usize = 1 << 20;
@@ -356,9 +357,35 @@ impl Content {
 
     /// The rows of `batch`, which has the columns at `columns` of the file and their versions, as `schema` has them.
     pub(super) fn with_keys(&self, batch: &RecordBatch, columns: &[usize], schema: &SchemaRef) -> Result<Rows> {
-        let (sequences, ops) = self.versions(batch)?;
+        self.rows(batch, encode_keys(batch, &self.key_in(columns)), columns, schema)
+    }
+
+    /// The same of the rows whose keys are among `only`, and of the last row, which shows how far the scan is.
+    fn among(&self, batch: &RecordBatch, only: &[Key], columns: &[usize], schema: &SchemaRef) -> Result<Rows> {
+        let (keys, count) = (FlatKeys::of(batch, &self.key_in(columns)), batch.num_rows());
+        let mut rest = only;
+        let is_wanted = |row: &usize| {
+            let key = keys.get(*row);
+            rest = &rest[rows::less_than(rest, key)..];
+            rest.first().is_some_and(|wanted| wanted.0[..] == *key) || row + 1 == count
+        };
+        let picked = UInt32Array::from_iter_values((0..count).filter(is_wanted).map(|row| row as u32));
+        let keys = picked.values().iter().map(|row| keys.key(*row as usize)).collect();
+        if picked.len() == count {
+            return self.rows(batch, keys, columns, schema);
+        }
+        let batch = take_record_batch(batch, &picked).map_err(|err| unreadable(&self.path, err))?;
+        self.rows(&batch, keys, columns, schema)
+    }
+
+    /// Where the key columns are among the file's `columns`.
+    fn key_in(&self, columns: &[usize]) -> Vec<usize> {
         let place = |at: &usize| columns.binary_search(at).expect("the key columns are read");
-        let keys = encode_keys(batch, &self.index.schema.key().iter().map(place).collect::<Vec<_>>());
+        self.index.schema.key().iter().map(place).collect()
+    }
+
+    fn rows(&self, batch: &RecordBatch, keys: Vec<Key>, columns: &[usize], schema: &SchemaRef) -> Result<Rows> {
+        let (sequences, ops) = self.versions(batch)?;
         let cells = batch.columns()[..columns.len()].to_vec();
         let batch = rows::batch(schema.clone(), cells, batch.num_rows()).map_err(|err| unreadable(&self.path, err))?;
         Ok(Rows { batch, keys, sequences, ops })
@@ -458,15 +485,20 @@ impl SstScan {
             *reading = Some((shape, source));
         }
         let (shape, source) = reading.as_mut().expect("it was made just now");
-        let rows = match source {
-            Reading::Blocks(blocks) => blocks.next(content).await?,
-            Reading::Decoder(decoder) => match content.decode(decoder).await? {
-                Some(batch) => Some(Arc::new(content.with_keys(&batch, &shape.read, &shape.read_schema)?)),
-                None => None,
-            },
+        let (looked, rows) = match source {
+            Reading::Blocks(blocks) => {
+                let Some(rows) = blocks.next(content).await? else { return Ok(None) };
+                (rows.len(), rows)
+            }
+            Reading::Decoder(decoder) => {
+                let Some(batch) = content.decode(decoder).await? else { return Ok(None) };
+                let rows = match &plan.only {
+                    Some(only) => content.among(&batch, only, &shape.read, &shape.read_schema)?,
+                    None => content.with_keys(&batch, &shape.read, &shape.read_schema)?,
+                };
+                (batch.num_rows(), Arc::new(rows))
+            }
         };
-        let Some(rows) = rows else { return Ok(None) };
-        let looked = rows.len();
         if let Some(last) = rows.keys.last().filter(|last| *last > reached) {
             *reached = last.clone();
         }
