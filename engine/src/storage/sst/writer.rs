@@ -11,6 +11,7 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::ColumnPath;
+use tokio::task::yield_now;
 
 use super::{FORMAT, FileMeta, Group, INDEX_KEY, Index, folder, path, unwritable};
 use crate::disk::{Disk, File, Open, remove_if_there};
@@ -29,6 +30,9 @@ const BLOCK_ROWS: usize = 2_048;
 
 /// A row group ends when it has so many bytes, about: whoever reads a row of it reads its columns whole.
 const GROUP_BYTES: usize = 32 << 20;
+
+/// After a batch of so many rows the writer lets other tasks run.
+const BUSY_ROWS: usize = 4_096;
 
 /// A column whose dictionary gets longer goes on without one.
 const DICTIONARY_BYTES: usize = 64 << 10;
@@ -106,6 +110,10 @@ async fn write_rows(
         }
         for piece in encoder.push(&now).map_err(|err| unwritable(path, err))? {
             offset = append(file, path, offset, piece).await?;
+        }
+        // Encoding a row group takes tens of milliseconds, during which the thread's other tasks would wait.
+        if now.len() >= BUSY_ROWS {
+            yield_now().await;
         }
         if !is_last {
             next = rows.next().await?;
