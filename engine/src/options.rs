@@ -77,8 +77,8 @@ pub struct Options {
     /// Maximum size in memory of one page of a fill.
     pub fill_chunk_bytes: u64,
     /// A fill combines pages into one batch if a page has at least this many groups and values of DISTINCT, MIN and
-    /// MAX. The view then updates each group less often. A view with its own `fill_chunk_rows` or a rate limit never
-    /// combines pages.
+    /// MAX, or at least 32768 rows. The view then updates each group less often. A view with its own `fill_chunk_rows`
+    /// or a rate limit never combines pages.
     pub fill_combine_entries: u64,
     /// Memory for the batches that all fills of a node read and have in flight. One batch takes at most half of it. 0
     /// means half of `write_buffer_bytes`, and at least 128 MiB.

@@ -5,7 +5,8 @@
 //! gets rows.
 //!
 //! A batch is usually one page. But the view reads and writes every group of a batch, and with many groups each page has
-//! most of them. Such pages are *combined* into one batch, for as long as its memory reservation allows.
+//! most of them. Such pages are *combined* into one batch, for as long as its memory reservation allows. Large pages are
+//! combined even with few groups, because each batch leaves a version of every group that a read has to pass.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,6 +29,8 @@ use crate::view::{self, Combiner, Delta, Failure, Program};
 
 /// A batch takes no further page after this time, so that a pause takes effect soon and a failure loses little.
 const COMBINE_TIME: Duration = Duration::from_secs(1);
+/// A page of so many rows is combined with the next, however few groups it has.
+const LARGE_PAGE_ROWS: usize = 32_768;
 /// Memory that is reserved for each row of a page: its key, its cells, and its entry in the view's memtable.
 const PAGE_ROW_BYTES: usize = 256;
 /// Memory that is reserved for each row of a window when pages are combined.
@@ -50,9 +53,9 @@ pub(super) struct Batches<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Combining {
     Never,
-    /// Only if a page has many groups or values.
+    /// Only if a page is large, or has many groups or values.
     Possible,
-    /// A page had that many, so each batch reserves memory for several pages.
+    /// A page had many groups or values, so each batch reserves memory for several pages.
     Expected,
 }
 
@@ -162,10 +165,13 @@ impl<'a> Batches<'a> {
             combiner.add(&changes, &signs).map_err(failed)?;
             (next, rows, pages) = (end, rows + changes.num_rows() as u64, pages + 1);
             let size = combiner.size();
-            if next.is_none() || next.as_ref() == stop || (size.entries as u64) < options.fill_combine_entries {
+            let has_many = size.entries as u64 >= options.fill_combine_entries;
+            let is_worthwhile = has_many || changes.num_rows() >= LARGE_PAGE_ROWS;
+            if next.is_none() || next.as_ref() == stop || !is_worthwhile {
                 break;
             }
-            if std::mem::replace(&mut self.combining, Combining::Expected) == Combining::Possible
+            if has_many
+                && std::mem::replace(&mut self.combining, Combining::Expected) == Combining::Possible
                 && !self.reader.region.fill_buffer().try_grow(memory, self.memory_wanted())
             {
                 return Ok(None);
