@@ -73,6 +73,7 @@ impl Reader<'_> {
             self.group.deposed().await;
             Error::Stopped
         };
+        self.region.until_room_for_fill(within / 8).await;
         let _admitted = self.region.admit(chunk.entries.len(), within, deposed).await?;
         decode_outcome(&self.group.propose(Command::Backfill(chunk).encode()).await?)?;
         let takes = index.rate_limit.map_or(0.0, |rate| read as f64 / rate.max(1) as f64);

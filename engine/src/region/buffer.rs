@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::fill::memory::FillBuffer;
 use super::pressure::{Due, Limits, Pressure, Scope, Share, Ticket, Verdict};
@@ -21,6 +21,9 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use crate::options::Options;
 use crate::types::{RegionId, ReplicaId};
+
+/// How often a waiting fill looks at the memtables again.
+const FILL_POLL: Duration = Duration::from_millis(5);
 
 /// The node's. See the module.
 pub struct Buffer {
@@ -50,6 +53,8 @@ pub(super) struct Part {
     buffer: Arc<Buffer>,
     share: Share,
     owner: Owner,
+    /// Keeps the waiting batches of a fill in order.
+    fill_turn: tokio::sync::Mutex<()>,
 }
 
 /// A write that was let in, until it is over.
@@ -77,7 +82,7 @@ impl Buffer {
             inner.owners.insert(share, owner.clone());
             share
         });
-        Part { buffer: self.clone(), share, owner }
+        Part { buffer: self.clone(), share, owner, fill_turn: tokio::sync::Mutex::default() }
     }
 
     /// Makes a change, and does what follows from it.
@@ -114,6 +119,22 @@ impl Part {
     pub fn flushing(&self) -> Flushing<'_> {
         self.buffer.change(|inner| inner.pressure.flushing(self.share, true));
         Flushing(self)
+    }
+
+    /// Waits until the memtables leave room for a fill's batch. The view has `regions` regions. The wait ends after `within`, so
+    /// that writers cannot starve a fill.
+    pub async fn until_room_for_fill(&self, regions: usize, within: Duration) {
+        let is_crowded = || self.buffer.change(|inner| inner.pressure.holds_fill_back(self.share, regions));
+        if self.fill_turn.try_lock().is_ok() && !is_crowded() {
+            return;
+        }
+        let room = async {
+            let _turn = self.fill_turn.lock().await;
+            while is_crowded() {
+                sleep(FILL_POLL).await;
+            }
+        };
+        let _ = timeout(within, room).await;
     }
 
     /// A write of `bytes` comes: waits until there is room for it, at most `within`, and not when `ended` says why it must
@@ -219,6 +240,7 @@ impl Drop for Flushing<'_> {
 mod tests {
     use std::future::{pending, ready};
 
+    use futures::FutureExt;
     use tokio::task::JoinHandle;
 
     use super::*;
@@ -271,6 +293,29 @@ mod tests {
         let last = waits(&part, 46).await;
         places.pop();
         last.await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_fill_waits_for_a_flush_when_its_view_or_the_node_holds_too_much() {
+        let options = Options { write_buffer_bytes: 160 << 20, ..Options::default() };
+        // The view has two regions, so this one may hold 10 MiB. The node may hold 80 MiB.
+        for (crowded, most) in [(0, 10 << 20), (1, 80 << 20)] {
+            let (buffer, full) = (Buffer::new(&options, Events::of(NodeId(1))), Arc::new(Notify::new()));
+            let parts = [0, 1].map(|number| {
+                buffer.open(RegionId::new(TableId(1), number), ReplicaId(u64::from(number)), full.clone())
+            });
+            parts[crowded].holds(most, 0);
+            assert!(parts[0].until_room_for_fill(2, LONG).now_or_never().is_some());
+            parts[crowded].holds(most + 1, 0);
+            assert!(full.notified().now_or_never().is_none(), "only a fill needs this flush");
+            // Without the flush the fill continues after its time.
+            parts[0].until_room_for_fill(2, Duration::from_millis(1)).await;
+            assert!(full.notified().now_or_never().is_some());
+            let mut waiting = pin!(parts[0].until_room_for_fill(2, LONG));
+            assert!(timeout(4 * FILL_POLL, &mut waiting).await.is_err());
+            parts[crowded].holds(0, 0);
+            timeout(LONG / 2, waiting).await.unwrap();
+        }
     }
 
     #[tokio::test]

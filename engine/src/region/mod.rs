@@ -381,6 +381,14 @@ impl Region {
         Ok(Admitted { _memory: memory, _place: place })
     }
 
+    /// Waits, for at most `within`, until the node's memtables leave room for the batch of a fill.
+    pub(crate) async fn until_room_for_fill(&self, within: Duration) {
+        let table = self.state.lock().expect("no panic holds the lock").table.clone();
+        // The memtables of a table also hold its users' writes, so an index does not divide the room among the regions.
+        let regions = if table.view.is_some() { table.partition.regions() as usize } else { 1 };
+        self.part.until_room_for_fill(regions, within).await;
+    }
+
     /// For a fill that is to catch up, by way of the leg that reads here.
     pub fn slow_writes(&self, leg: LegId) -> Slow<'_> {
         Slow { region: self, leg }

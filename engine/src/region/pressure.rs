@@ -9,6 +9,8 @@
 //! * Whenever something changes *all* who wait are looked at again, in the order in which they came.
 //! * Only writes of clients ask. What is committed is applied whatever it takes: a replica that got that as a follower may hold
 //!   more than any limit, and then writes wait, or are refused, when it leads.
+//! * A fill's batch waits while the node's memtables hold half of the write buffer, or those of its view an eighth. The rest is
+//!   for the batches in flight.
 //! * A write of any size gets in once nothing else is there: it counts as half of a limit at most.
 //!
 //! Not here: waiting, waking, flushing (`buffer`), and what a region flushes by itself (`flush`: its memtable is full).
@@ -18,6 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::options::Options;
+
+/// A fill never waits for memtables that hold less than this. Flushing them would only make tiny files.
+const LEAST_FILL_LIMIT: Each = Each { region: 8 << 20, node: 16 << 20 };
 
 /// Bounds in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,8 +100,10 @@ pub struct Pressure {
     writes: BTreeMap<Ticket, Write>,
     /// Those of the writes that wait.
     queue: BTreeSet<Ticket>,
-    /// The last write was refused at this limit. It needs a flush as a waiting one does, or each retry is refused too.
+    /// The last write or batch was refused at this limit. It needs a flush as a waiting one does, or each retry is refused too.
     refused: Option<(Share, Scope)>,
+    /// A fill was told to wait. It needs a flush too.
+    is_fill_waiting: bool,
     next_share: u64,
     next_ticket: u64,
 }
@@ -161,6 +168,7 @@ impl Pressure {
             writes: BTreeMap::new(),
             queue: BTreeSet::new(),
             refused: None,
+            is_fill_waiting: false,
             next_share: 1,
             next_ticket: 1,
         }
@@ -232,6 +240,18 @@ impl Pressure {
         Some(Verdict::Stalled(ticket, scope))
     }
 
+    /// Whether a fill should wait before its next batch for `share`, which is one of the view's `regions`. If so,
+    /// [`Pressure::due`] names the memtables that make room.
+    pub fn holds_fill_back(&mut self, share: Share, regions: usize) -> bool {
+        let most = (self.limits.flush / 8 / regions.max(1) as u64).max(LEAST_FILL_LIMIT.region);
+        let is_full = self.shares.get(&share).is_some_and(|sizes| sizes.sums.held > most);
+        if is_full {
+            self.refused = Some((share, Scope::Region));
+        }
+        self.is_fill_waiting = self.node.held > (self.limits.flush / 2).max(LEAST_FILL_LIMIT.node);
+        is_full || self.is_fill_waiting
+    }
+
     /// The write is over, whatever came of it: applied, failed, or given up while it waited.
     pub fn over(&mut self, ticket: Ticket) {
         let Some(Write { share, bytes }) = self.writes.remove(&ticket) else { return };
@@ -271,7 +291,7 @@ impl Pressure {
     /// The memtables that are to be flushed and are not.
     pub fn due(&mut self) -> Vec<Due> {
         let mut due = BTreeMap::new();
-        let mut node_waits = false;
+        let mut node_waits = std::mem::take(&mut self.is_fill_waiting);
         let refused = self.refused.take().filter(|(share, _)| self.shares.contains_key(share));
         let waiting = self.queue.iter().map(|ticket| self.writes[ticket]);
         for (share, scope) in waiting.filter_map(|write| Some((write.share, self.blocked(write)?))).chain(refused) {

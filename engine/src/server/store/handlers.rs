@@ -99,6 +99,9 @@ impl Store {
             replica.group.deposed().await;
             Error::NotLeader { region: id, hint: replica.group.standing().leader }
         };
+        if region.is_filling() {
+            region.until_room_for_fill(within / 8).await;
+        }
         let bytes = batch.rows.len() + batch.ops.len();
         let _admitted = region.admit(bytes, within / 2, deposed).await?;
         region.slow_down(within).await;
