@@ -84,11 +84,11 @@ fn a_row_group_of_wide_rows_is_short() {
         let text = format!("{number}{}", "x".repeat(1 << 20));
         (Op::Put, vec![Value::Int(number), Value::Timestamp(number), Value::String("a".into()), Value::String(text)])
     };
-    put(&memtable, &(0..70).map(wide).collect::<Vec<_>>(), Sequence(1));
+    put(&memtable, &(0..20).map(wide).collect::<Vec<_>>(), Sequence(1));
     let options = Options { scan_batch_rows: 2, ..Options::default() };
     let sst = open(&disk, &flush(&disk, 1, &[memtable], &options).unwrap());
     let groups: Vec<u32> = sst.content().unwrap().index.groups.iter().map(|group| group.rows).collect();
-    assert_eq!(groups, [32, 32, 6]);
+    assert_eq!(groups, [8, 8, 4]);
 }
 
 #[test]

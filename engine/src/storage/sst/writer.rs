@@ -29,7 +29,7 @@ const ZSTD_LEVEL: i32 = 1;
 const BLOCK_ROWS: usize = 2_048;
 
 /// A row group ends when it has so many bytes, about: whoever reads a row of it reads its columns whole.
-const GROUP_BYTES: usize = 32 << 20;
+const GROUP_BYTES: usize = 8 << 20;
 
 /// After a batch of so many rows the writer lets other tasks run.
 const BUSY_ROWS: usize = 4_096;
