@@ -123,14 +123,20 @@ impl Memtable {
         let number = u32::try_from(content.batches.len()).expect("a memtable is flushed long before 2^32 writes");
         content.batches.push(Arc::new(batch));
         content.firsts.push(first);
-        let is_large = keys.len() >= BULK_ROWS && keys.len() >= content.index.len() / 2;
+        let count = keys.len();
         let entries = keys.into_iter().zip(ops).zip(sequences).zip(0..).map(|(((key, op), sequence), row)| {
             (InternalKey::new(key, *sequence), Slot { op: *op, batch: number, row })
         });
-        match is_large {
+        if count < BULK_ROWS {
+            content.index.extend(entries);
+        } else if count >= content.index.len() / 2 {
             // Builds the tree again from two sorted sequences, without a search for each key.
-            true => content.index.append(&mut entries.collect()),
-            false => content.index.extend(entries),
+            content.index.append(&mut entries.collect());
+        } else {
+            // In key order, each search finds most of its path in the processor's cache.
+            let mut entries: Vec<(InternalKey, Slot)> = entries.collect();
+            entries.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+            content.index.extend(entries);
         }
     }
 

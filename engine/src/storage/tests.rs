@@ -809,3 +809,19 @@ fn a_file_is_as_long_as_it_may_be_before_there_is_another_one() {
     assert!(files.len() > 1, "{files:?}: more than one file was to be tried");
     assert!(files[..files.len() - 1].iter().all(|bytes| *bytes >= limit), "{files:?}");
 }
+
+#[test]
+fn large_unsorted_writes_come_out_of_a_memtable_in_order() {
+    let memtable = Arc::new(Memtable::new(schema()));
+    let row =
+        |at: i64| vec![Value::Int(at), Value::Timestamp(at * 7_919 % 20_011), Value::String("a".into()), Value::Null];
+    // The first write rebuilds the tree. The second is too small for that, and is sorted first.
+    for rows in [0..9_000, 9_000..13_200] {
+        let first = Sequence(rows.start as u64 + 1);
+        write(&memtable, &rows.map(|at| (Op::Put, row(at))).collect::<Vec<_>>(), first);
+    }
+    let found = collect(Merge::all_versions(&rules(&schema()), [memtable], [], 1_000));
+    assert_eq!(found.len(), 13_200);
+    assert!(found.is_sorted_by(|a, b| a.0 < b.0));
+    assert!(found.iter().all(|(_, sequence, _, cells)| *cells == row(sequence.0 as i64 - 1)));
+}
