@@ -58,10 +58,15 @@ impl Version {
     pub async fn columns(&self, scan: &Scan, order: ReadOrder, batch_rows: usize, limit: Limit) -> Result<ColumnPage> {
         // Before the first key.
         let start = Position { key: Key::default(), sequence: Sequence(u64::MAX) };
-        let whole = Plan::new(&Scan { after: None, ..scan.clone() }, &self.rules, batch_rows)?;
+        let slice_from = |first: i64| -> Result<(i64, i64)> {
+            if self.schema().time_index().is_none() {
+                return Ok((first, i64::MAX));
+            }
+            Ok(self.slice(first, &Plan::new(&Scan { after: None, ..scan.clone() }, &self.rules, batch_rows)?))
+        };
         let mut slice = match order {
             ReadOrder::Keys => (i64::MIN, i64::MAX),
-            ReadOrder::Slices => self.slice(i64::MIN, &whole),
+            ReadOrder::Slices => slice_from(i64::MIN)?,
             ReadOrder::Within(first, last) => (first, last),
         };
         let mut paper = Paper { page: ColumnPage::default(), left: limit };
@@ -72,7 +77,7 @@ impl Version {
             let scan = Scan { predicates, after, include_deleted: false, ..scan.clone() };
             self.read_slice(&mut paper, scan, batch_rows, limit).await?;
             if paper.page.next.is_none() && slice.1 < i64::MAX {
-                slice = self.slice(slice.1 + 1, &whole);
+                slice = slice_from(slice.1 + 1)?;
                 paper.page.next = Some(start.clone());
                 if paper.has_room(limit) {
                     after = Some(start.clone());
@@ -241,7 +246,7 @@ impl Version {
                 break;
             }
             (begin, stretch, passed) = (None, Stretch::new(sst.clone()), passed + block.rows);
-            if passed >= limit.taken {
+            if passed >= limit.taken || !plan.range.meets(block.first, block.last) {
                 break;
             }
         }
