@@ -20,13 +20,11 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Float64Type};
 use engine::event::Events;
 use engine::options::Options;
-use nix::sys::resource::{UsageWho, getrusage};
-use nix::sys::time::TimeValLike;
 use serde::{Deserialize, Serialize};
 
 use super::files::datafusion_over;
 use super::memory::memory;
-use super::{grouped, note, quantile, say};
+use super::{cpu, grouped, note, quantile, say};
 use crate::one::{NODE, One};
 
 /// Set for a process that is measured. It holds a [`Step`] as JSON.
@@ -156,14 +154,13 @@ fn load(one: &One, rows: u64) -> Cost {
         making += cpu() - before;
         one.load("t", &batch);
     }
-    settle(one, "t");
-    Cost { settled: cpu() - started - making, ..Cost::default() }
+    Cost { settled: settle(one, "t") - started - making, ..Cost::default() }
 }
 
 fn view(one: &One, query: &str) -> Cost {
     let files = one.files();
     let cost = fill(one, &format!("CREATE MATERIALIZED VIEW v WITH (regions = {}) AS {query}", regions()), "v");
-    let context = datafusion_over("t", files);
+    let context = datafusion_over("t", files.clone());
     let theirs = |sql: &str| one.wait(async { context.sql(sql).await.unwrap().collect().await.unwrap() });
     let totals = |from: &str| format!("SELECT count(*), sum(k), sum(a), sum(b) FROM {from}");
     let (found, expected) = (one.sql(&totals("v")), theirs(&totals(&format!("({query})"))));
@@ -174,6 +171,9 @@ fn view(one: &One, query: &str) -> Cost {
     let read = median_cpu(|| drop(one.sql("SELECT * FROM v")));
     let written = numbers(&one.sql("SELECT sum(sequence) FROM sys.regions WHERE table_name = 'v'")[0]).next();
     one.sql("DROP MATERIALIZED VIEW v");
+    // The next process takes all files for the table's.
+    until_idle();
+    assert_eq!(one.files(), files, "the view's files were not removed");
     Cost { datafusion: Some(datafusion), read: Some(read), written, ..cost }
 }
 
@@ -181,24 +181,33 @@ fn view(one: &One, query: &str) -> Cost {
 fn fill(one: &One, create: &str, table: &str) -> Cost {
     // The first query elects the table's leaders and sets the planner up.
     one.sql("SELECT * FROM t WHERE id IN (0, 1, 2)");
+    until_idle();
+    // Resets the peak, so that it is not that of replaying the log (proc(5)).
+    std::fs::write("/proc/self/clear_refs", "5").unwrap();
     let started = cpu();
     one.sql(create);
     let waited = if table == "v" { "MATERIALIZED VIEW v" } else { "INDEX i ON t" };
     let within = Duration::from_secs(3_600);
     one.wait(one.session.execute_within(&format!("WAIT FOR {waited} TIMEOUT '1h'"), within)).unwrap();
     let ready = cpu() - started;
-    settle(one, table);
-    Cost { ready, settled: cpu() - started, peak: memory("VmHWM"), ..Cost::default() }
+    Cost { ready, settled: settle(one, table) - started, peak: memory("VmHWM"), ..Cost::default() }
 }
 
-/// Flushes `table`, and waits until the node is idle.
-fn settle(one: &One, table: &str) {
+/// Flushes `table`, then as [`until_idle`].
+fn settle(one: &One, table: &str) -> f64 {
     one.sql(&format!("ADMIN FLUSH TABLE {table}"));
+    until_idle()
+}
+
+/// Waits until the node is idle. Returns the CPU seconds at which it became so.
+fn until_idle() -> f64 {
+    // The raft timers of each region run in an idle node too.
+    let idle = 0.01 + 0.003 * regions() as f64;
     loop {
         let before = cpu();
         std::thread::sleep(Duration::from_millis(500));
-        if cpu() - before < 0.01 {
-            return;
+        if cpu() - before < idle {
+            return before;
         }
     }
 }
@@ -242,12 +251,6 @@ fn median_cpu(work: impl Fn()) -> f64 {
         cpu() - started
     };
     quantile(&(0..3).map(once).collect::<Vec<_>>(), 0.5)
-}
-
-/// CPU seconds of this process so far.
-fn cpu() -> f64 {
-    let usage = getrusage(UsageWho::RUSAGE_SELF).unwrap();
-    (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6
 }
 
 fn options() -> Options {

@@ -17,6 +17,9 @@ use std::fmt::{Arguments, Display};
 use std::io::Write;
 use std::time::Duration;
 
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
+
 /// Pairs of turns that count.
 const PAIRS: usize = 7;
 
@@ -97,6 +100,19 @@ impl Turns {
 fn rate(amount: impl TryInto<u32>, took: Duration) -> f64 {
     let amount = amount.try_into().unwrap_or_else(|_| panic!("no more than u32 is measured"));
     f64::from(amount) / took.as_secs_f64()
+}
+
+/// How much `work` does in a CPU second of this process, if it does `amount`. Other processes change that little.
+fn cpu_rate(amount: usize, work: impl FnOnce()) -> f64 {
+    let started = cpu();
+    work();
+    amount as f64 / (cpu() - started)
+}
+
+/// CPU seconds of this process so far.
+fn cpu() -> f64 {
+    let usage = getrusage(UsageWho::RUSAGE_SELF).unwrap();
+    (usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6
 }
 
 fn quantile(values: &[f64], at: f64) -> f64 {

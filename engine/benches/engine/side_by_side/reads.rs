@@ -13,7 +13,7 @@ use engine::types::{Condition, NodeId, Predicate, RegionId, Value, decode_batch}
 
 use super::ingest::{BATCH, rows};
 use super::pairs::{self, Store};
-use super::{Turns, note, rate};
+use super::{Turns, cpu_rate, note, rate};
 use crate::one::{NODE, One, WITHIN, one_file};
 
 /// In the table.
@@ -25,65 +25,81 @@ const MORE_KEYS: usize = 20 * KEYS;
 
 pub fn point() {
     let both = Both::load();
-    note(format_args!("{ROWS} rows in one file; each read is of one row, drawn anew"));
+    note(format_args!("{ROWS} rows in one file; each read is of one random row; rates are per CPU second"));
     let (mut ids, mut more_ids, mut other_ids) = (Ids(1), Ids(2), Ids(3));
     let mut theirs = || {
-        let begun = Instant::now();
-        for _ in 0..MORE_KEYS {
-            let id = more_ids.draw();
-            assert_eq!(both.store.get(id), Some(value(id)));
-        }
-        rate(MORE_KEYS, begun.elapsed())
+        cpu_rate(MORE_KEYS, || {
+            for _ in 0..MORE_KEYS {
+                let id = more_ids.draw();
+                assert_eq!(both.store.get(id), Some(value(id)));
+            }
+        })
     };
     let mut request = || {
-        let begun = Instant::now();
-        for _ in 0..KEYS {
-            let id = ids.draw();
-            let only = Predicate { column: "id".into(), condition: Condition::Eq(Value::Int(id)) };
-            assert_eq!(both.scan(vec![only], 1), (1, value(id)));
-        }
-        rate(KEYS, begun.elapsed())
+        cpu_rate(KEYS, || {
+            for _ in 0..KEYS {
+                let id = ids.draw();
+                let only = Predicate { column: "id".into(), condition: Condition::Eq(Value::Int(id)) };
+                assert_eq!(both.scan(vec![only], 1), (1, value(id)));
+            }
+        })
     };
     Turns::of(&mut request, &mut theirs).print("rows", "request for a row", "fjall: get", None);
     let mut select = || {
-        let begun = Instant::now();
-        for _ in 0..KEYS {
-            let id = other_ids.draw();
-            let found = both.one.sql(&format!("SELECT value FROM t WHERE id = {id}"));
-            assert_eq!(found[0].column(0).as_primitive::<Float64Type>().value(0), value(id));
-        }
-        rate(KEYS, begun.elapsed())
+        cpu_rate(KEYS, || {
+            for _ in 0..KEYS {
+                let id = other_ids.draw();
+                let found = both.one.sql(&format!("SELECT value FROM t WHERE id = {id}"));
+                assert_eq!(found[0].column(0).as_primitive::<Float64Type>().value(0), value(id));
+            }
+        })
     };
     Turns::of(&mut select, theirs).print("rows", "SELECT of a row", "fjall: get", None);
-    Turns::of(select, request).print("rows", "SELECT of a row", "request for a row", Some(0.5));
+    Turns::of(&mut select, &mut request).print("rows", "SELECT of a row", "request for a row", Some(0.5));
+    note("the same in wall time, which includes waiting for the raft task");
+    Turns::of(|| in_wall_time(&mut select), || in_wall_time(&mut request)).print(
+        "rows",
+        "SELECT of a row",
+        "request for a row",
+        Some(0.5),
+    );
+}
+
+/// The rate of a turn of [`KEYS`] reads.
+fn in_wall_time(turn: impl FnOnce() -> f64) -> f64 {
+    let begun = Instant::now();
+    turn();
+    rate(KEYS, begun.elapsed())
 }
 
 pub fn ordered() {
     let both = Both::load();
     for most in [ROWS, 1_000] {
-        note(format_args!("{ROWS} rows in one file; {most} of them in the order of their keys, a column summed up"));
+        note(format_args!(
+            "{ROWS} rows in one file; {most} of them in the order of their keys, a column summed up; per CPU second"
+        ));
         let (mut ids, mut more_ids) = (Ids(1), Ids(1));
         let scans = (ROWS / most).min(20);
         let first = |ids: &mut Ids| if most == ROWS { 0 } else { ids.draw().min((ROWS - most) as i64) };
         let ours = || {
-            let begun = Instant::now();
-            for _ in 0..scans {
-                let first = first(&mut ids);
-                let from = Predicate { column: "id".into(), condition: Condition::GtEq(Value::Int(first)) };
-                let (read, sum) = both.scan(vec![from], most);
-                assert_eq!(read, most);
-                black_box(sum);
-            }
-            rate(scans * most, begun.elapsed())
+            cpu_rate(scans * most, || {
+                for _ in 0..scans {
+                    let first = first(&mut ids);
+                    let from = Predicate { column: "id".into(), condition: Condition::GtEq(Value::Int(first)) };
+                    let (read, sum) = both.scan(vec![from], most);
+                    assert_eq!(read, most);
+                    black_box(sum);
+                }
+            })
         };
         let theirs = || {
-            let begun = Instant::now();
-            for _ in 0..scans {
-                let (read, sum) = both.store.sum(first(&mut more_ids), most);
-                assert_eq!(read, most);
-                black_box(sum);
-            }
-            rate(scans * most, begun.elapsed())
+            cpu_rate(scans * most, || {
+                for _ in 0..scans {
+                    let (read, sum) = both.store.sum(first(&mut more_ids), most);
+                    assert_eq!(read, most);
+                    black_box(sum);
+                }
+            })
         };
         Turns::of(ours, theirs).print("rows", "pages of the region", "fjall: range", None);
     }

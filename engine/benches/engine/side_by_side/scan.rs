@@ -1,7 +1,6 @@
 //! All rows of a table, filtered and summed up, against DataFusion over the table's files.
 
 use std::ops::Range;
-use std::time::Instant;
 
 use arrow::array::RecordBatch;
 use arrow::compute::{DatePart, date_part, partition};
@@ -10,7 +9,7 @@ use engine::event::Events;
 use engine::options::Options;
 
 use super::files::datafusion_over;
-use super::{Turns, note, rate};
+use super::{Turns, cpu_rate, note};
 use crate::flights;
 use crate::one::{NODE, One, one_file};
 
@@ -20,6 +19,7 @@ const QUERY: &str =
 
 pub fn run() {
     let year = flights::year();
+    note("rates are per CPU second");
     for regions in [1, 2] {
         let one = One::start(one_file(), Events::of(NODE));
         one.sql(&flights::create("flights", regions));
@@ -70,14 +70,14 @@ fn compare(one: &One, rows: usize) {
     let show = |batches| pretty_format_batches(batches).unwrap().to_string();
     assert_eq!(show(&one.sql(QUERY)), show(&theirs()));
     let ours = || {
-        let begun = Instant::now();
-        one.sql(QUERY);
-        rate(rows, begun.elapsed())
+        cpu_rate(rows, || {
+            one.sql(QUERY);
+        })
     };
     let theirs = || {
-        let begun = Instant::now();
-        theirs();
-        rate(rows, begun.elapsed())
+        cpu_rate(rows, || {
+            theirs();
+        })
     };
-    Turns::of(ours, theirs).print("rows", "SELECT", "DataFusion over the files", Some(0.5));
+    Turns::of(ours, theirs).print("rows", "SELECT", "DataFusion over the files", Some(0.4));
 }
