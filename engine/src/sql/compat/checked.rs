@@ -3,8 +3,8 @@
 //! DataFusion's integer `+`, `-` and `*` wrap around. An UPDATE would store the wrong result, a DELETE would select
 //! rows by it, and a view would keep it. Here overflow is an error in conditions, projections, group keys, the
 //! arguments of aggregates, and everywhere in a view. Constants are checked during planning. In the same places `0.0 /
-//! 0.0` is greater than all numbers, like a stored NaN, and a DECIMAL cannot exceed 38 digits. Not checked: the sums
-//! themselves, and the keys of sorts, joins and window functions.
+//! 0.0` is greater than all numbers, like a stored NaN, and a DECIMAL cannot exceed 38 digits. A NaN that an aggregate
+//! returns is greatest too. Not checked: the sums themselves, and the keys of sorts, joins and window functions.
 //!
 //! DataFusion also usually evaluates both sides of `b <> 0 AND a / b > 1` for all rows, and rewrites a CASE to such an
 //! AND. Here the right side is evaluated only for the rows that need it.
@@ -22,7 +22,8 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::error::Result;
 use datafusion::logical_expr::{ColumnarValue, Operator};
-use datafusion::physical_expr::expressions::{BinaryExpr, CastExpr, Literal, NegativeExpr};
+use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
+use datafusion::physical_expr::expressions::{BinaryExpr, CastExpr, Column, Literal, NegativeExpr};
 use datafusion::physical_expr::projection::ProjectionExpr;
 use datafusion::physical_expr::utils::{conjunction, split_conjunction};
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
@@ -49,7 +50,8 @@ impl PhysicalOptimizerRule for CheckedArithmetic {
             } else if let Some(filter) = plan.downcast_ref::<FilterExec>() {
                 self::filter(filter)?
             } else if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
-                self::aggregate(aggregate)?
+                let checked = self::aggregate(aggregate)?;
+                with_settled_results(aggregate, checked.as_ref().unwrap_or(&plan))?.or(checked)
             } else {
                 None
             };
@@ -130,6 +132,32 @@ fn aggregate(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>>
     let (input, schema) = (aggregate.input().clone(), aggregate.input_schema());
     let checked = AggregateExec::try_new(*aggregate.mode(), groups, calls, filters, input, schema)?;
     Ok(Some(Arc::new(checked.with_new_limit_options(aggregate.limit_options()))))
+}
+
+/// Settles the floats that `aggregate` computes, above `plan`. The sum of both infinities is a NaN with a sign, which would be less
+/// than all numbers. None: it has no such result.
+fn with_settled_results(
+    aggregate: &AggregateExec,
+    plan: &Arc<dyn ExecutionPlan>,
+) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    use AggregateMode::{Final, FinalPartitioned, Single, SinglePartitioned};
+    let (schema, calls) = (plan.schema(), aggregate.aggr_expr());
+    let computes = |call: &Arc<AggregateFunctionExpr>| {
+        call.field().data_type().is_floating() && !matches!(call.fun().name(), "min" | "max")
+    };
+    if !matches!(aggregate.mode(), Final | FinalPartitioned | Single | SinglePartitioned) || !calls.iter().any(computes)
+    {
+        return Ok(None);
+    }
+    let keys = schema.fields().len() - calls.len();
+    let exprs = schema.fields().iter().enumerate().map(|(at, field)| {
+        let mut expr: Arc<dyn PhysicalExpr> = Arc::new(Column::new(field.name(), at));
+        if at >= keys && computes(&calls[at - keys]) {
+            expr = Arc::new(Settled { of: expr });
+        }
+        ProjectionExpr { expr, alias: field.name().clone() }
+    });
+    Ok(Some(Arc::new(ProjectionExec::try_new(exprs, plan.clone())?)))
 }
 
 /// Checks the expressions of one node of a plan.
