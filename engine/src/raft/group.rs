@@ -11,6 +11,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::error::{ClientWriteError, Fatal, ForwardToLeader, InitializeError, LinearizableReadError, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, Precondition, VoteRequest, VoteResponse};
 use openraft::{ChangeMembers, Instant as _, Raft, ReadPolicy, SnapshotPolicy};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::feeding::Feeding;
@@ -62,6 +63,7 @@ pub struct Group {
     heartbeats: Heartbeats,
     guard: Arc<VoteGuard>,
     stands: Mutex<Stands>,
+    is_stopped: watch::Sender<bool>,
     disk: Arc<dyn Disk>,
     events: Events,
     /// A log that is behind by no more than that is as good as caught up.
@@ -140,7 +142,8 @@ impl Group {
             guard: guard.clone(),
             reversions: Arc::new(Reversions::new(region, events.clone())),
         };
-        let driver = Driver::new(machine.clone(), refusal.clone());
+        let is_stopped = watch::Sender::new(false);
+        let driver = Driver::new(machine.clone(), refusal.clone(), is_stopped.subscribe());
         let raft = Raft::new(replica.0, Arc::new(config), network, store, driver).await;
         let raft = raft.map_err(|err| refusal.take().unwrap_or_else(|| fatal(err)))?;
         guard.start(raft.metrics());
@@ -158,6 +161,7 @@ impl Group {
             heartbeats,
             guard,
             stands,
+            is_stopped,
             disk,
             events,
             batch,
@@ -597,6 +601,7 @@ impl Group {
         if let Err(err) = self.raft.shutdown().await {
             tracing::warn!(replica = %self.replica, %err, "a replica did not stop cleanly");
         }
+        self.is_stopped.send_replace(true);
     }
 
     fn not_leader(&self, to: &ForwardToLeader<Types>) -> Error {

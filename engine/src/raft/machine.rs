@@ -11,6 +11,7 @@ use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use super::refusal::Refusal;
 use super::types::{
@@ -89,12 +90,14 @@ pub struct Driver {
     applied: Option<LogId>,
     membership: Membership,
     refusal: Refusal,
+    is_stopped: watch::Receiver<bool>,
 }
 
 impl Driver {
-    pub fn new(machine: Arc<dyn Machine>, refusal: Refusal) -> Driver {
+    /// Once `is_stopped` is set, no apply starts or continues. openraft's shutdown does not wait for the task that applies.
+    pub fn new(machine: Arc<dyn Machine>, refusal: Refusal, is_stopped: watch::Receiver<bool>) -> Driver {
         let (applied, membership) = machine.flushed();
-        Driver { machine, applied, membership, refusal }
+        Driver { machine, applied, membership, refusal, is_stopped }
     }
 }
 
@@ -121,7 +124,12 @@ impl RaftStateMachine<Types> for Driver {
                     Change::Membership(self.membership.clone())
                 }
             };
-            let outcome = self.machine.apply(id, change).await.map_err(|err| self.refusal.pass(err))?;
+            let outcome = tokio::select! {
+                biased;
+                true = async { self.is_stopped.wait_for(|is_stopped| *is_stopped).await.is_ok() } => Err(Error::Stopped),
+                outcome = self.machine.apply(id, change) => outcome,
+            };
+            let outcome = outcome.map_err(|err| self.refusal.pass(err))?;
             self.applied = Some(id);
             if let Some(responder) = responder {
                 responder.send(Outcome(outcome));
