@@ -333,6 +333,17 @@ mod tests {
     }
 
     #[test]
+    fn a_refused_row_is_excused_only_by_a_statement_that_was_not_refused() {
+        let (region, key, row) = (RegionId::META, Key(vec![1].into()), Row::default());
+        let mut oracle = ClientOracle::default();
+        oracle.sent(region, &key, Some(&row));
+        oracle.refused.push((region.table(), key.clone(), row.clone()));
+        assert!(!oracle.has_another_sender(region.table(), &key, &row));
+        oracle.sent(region, &key, Some(&row));
+        assert!(oracle.has_another_sender(region.table(), &key, &row));
+    }
+
+    #[test]
     fn a_row_that_comes_twice_is_seen() {
         let row = |key: u8| (Key(vec![key].into()), Row::default());
         let rows = [row(1), row(2), row(1)];

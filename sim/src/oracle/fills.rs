@@ -7,7 +7,7 @@
 //! most a window of batches for each time that a leader said hello; a view is READY only when every leg is live, in every region of every
 //! feeder, and has what a feeder that is a view had when it became READY; what a client is told of a fill's progress is no more
 //! than it is, and 100 % if and only if the view is READY. At calm: each region has the legs of the views
-//! that are there and no other, as its log says and as its leader says.
+//! that are there and no other, as its log says and as its leader says. They are paused and limited as their jobs are.
 //!
 //! Does not check: what the rows come to (the oracle of views does), and whether what a leg pins can be read (the scans do).
 
@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use engine::event::Event;
 use engine::meta::catalog::TableDef;
+use engine::meta::view::View;
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::leg::LegStep;
 use engine::region::request::{Absorb, LegStatus, Taken, ViewChange};
@@ -159,6 +160,11 @@ impl FillOracle {
         FillOracle { window, ..FillOracle::default() }
     }
 
+    /// A node starts with this `fill_window`. The largest one so far counts, as batches outlive their sender.
+    pub fn allow_window(&mut self, window: u64) {
+        self.window = self.window.max(window);
+    }
+
     /// Follows the logs. `model`: what the regions hold, as of this event.
     pub fn on_event(&mut self, model: &Model, event: &Event) -> Result<(), Violation> {
         match event {
@@ -282,6 +288,21 @@ impl FillOracle {
             }
         }
         Ok(())
+    }
+
+    /// At calm: those of `legs` that feed the view are paused and limited as the catalog says.
+    pub fn check_controls(table: &TableDef, view: &View, legs: &[LegStatus]) -> Result<(), Violation> {
+        let wanted = (view.is_paused, view.rate_limit);
+        let differs = |leg: &&LegStatus| leg.leg.view == table.id && (leg.is_paused, leg.rate_limit) != wanted;
+        let Some(leg) = legs.iter().find(differs) else { return Ok(()) };
+        let text = |is_paused: bool, limit: Option<u64>| {
+            format!("{}, rate limit {}", if is_paused { "paused" } else { "running" }, super::or_nothing(limit))
+        };
+        let evidence = vec![
+            format!("view {} in the catalog: {}", table.name, text(view.is_paused, view.rate_limit)),
+            format!("its fill from {}: {}", leg.feeder, text(leg.is_paused, leg.rate_limit)),
+        ];
+        Err(violation("a fill is not paused or limited as its job is", evidence))
     }
 
     /// What a client was told of the fills (SHOW JOBS): no more than there is in the views by now, and all of it if and only if they

@@ -276,9 +276,15 @@ impl RaftOracle {
         let replica = self.replica(node, id);
         let cut = replica.log.split_off(&from);
         replica.durable = replica.durable.min(last);
+        let known = replica.committed.map(|committed| committed.index);
         let group = self.group(id);
+        // Before it installs a snapshot that conflicts with its log, a replica drops all that it does not know to be committed. That
+        // is safe: the quorum for the conflicting entry has everything before it, and this replica is not part of that quorum.
+        let conflicts =
+            |(index, stored): (&u64, &Stored)| group.committed.get(index).is_some_and(|term| *term != stored.term);
+        let is_outvoted = cut.iter().any(conflicts);
         for (index, stored) in cut {
-            if group.committed.get(&index) == Some(&stored.term) {
+            if group.committed.get(&index) == Some(&stored.term) && (!is_outvoted || Some(index) <= known) {
                 return violation(
                     "a committed entry was truncated",
                     vec![
@@ -636,6 +642,22 @@ mod tests {
         fn append(&mut self, replica: ReplicaId, entry: LogId) -> Result<(), String> {
             self.hear(Event::Appended { replica, entries: vec![(entry, entry.index * 7)] })
         }
+    }
+
+    #[test]
+    fn a_replica_that_a_quorum_has_overruled_may_drop_what_it_does_not_know_to_be_committed() {
+        let truncate = |last| {
+            let mut watched = Watched::formed();
+            watched.commit(&[A, C], id(1, 1)).unwrap();
+            watched.fine(Event::Committed { replica: C, upto: id(1, 1) });
+            watched.commit(&[A, C], id(1, 2)).unwrap();
+            watched.append(C, id(1, 3)).unwrap();
+            [id(1, 1), id(1, 2)].into_iter().for_each(|entry| watched.append(B, entry).unwrap());
+            watched.commit(&[A, B], id(2, 3)).unwrap();
+            watched.hear(Event::Truncated { replica: C, last: Some(last) })
+        };
+        assert_eq!(truncate(id(1, 1)), Ok(()));
+        assert_eq!(truncate(id(0, 0)).unwrap_err(), "a committed entry was truncated");
     }
 
     #[test]

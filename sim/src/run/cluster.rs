@@ -352,6 +352,7 @@ impl Cluster {
     pub fn boot(&self, node: NodeId) -> bool {
         let machine = self.machine(node);
         let config = self.config(node);
+        self.0.hub.state().fills.allow_window(config.options.fill_window);
         let mut state = machine.state();
         if state.up {
             return false;

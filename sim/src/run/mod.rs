@@ -20,6 +20,7 @@ pub mod marks;
 pub mod message;
 pub mod probes;
 mod refusal;
+mod scans;
 pub mod script;
 mod self_test;
 mod simulate;

@@ -64,6 +64,26 @@ pub async fn status(cluster: &Cluster, node: NodeId, region: RegionId) -> Option
 /// that are pinned, and once versions were dropped at those that can still be read, or at some of them. A replica that
 /// cannot answer now is not judged.
 pub async fn compare(cluster: &Cluster, hub: &Hub, node: NodeId, region: RegionId) {
+    compare_versions(cluster, hub, node, region, Versions::All).await;
+}
+
+/// How many of a replica's older versions a comparison reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Versions {
+    All,
+    /// One, and the changes since then. It is another one each time.
+    One,
+}
+
+impl Versions {
+    /// For a scenario with this `scan_percent`.
+    pub(super) fn within(scan_percent: Option<u64>) -> Versions {
+        if scan_percent.is_some() { Versions::One } else { Versions::All }
+    }
+}
+
+/// As [`compare`], with a choice of the older versions.
+pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId, region: RegionId, versions: Versions) {
     if !hub.state().knows_history() {
         return;
     }
@@ -91,6 +111,10 @@ pub async fn compare(cluster: &Cluster, hub: &Hub, node: NodeId, region: RegionI
             true => others.extend((oldest..newest).map(Sequence)),
             false => others.extend([oldest, oldest.midpoint(newest)].map(Sequence)),
         }
+    }
+    if versions == Versions::One && !others.is_empty() {
+        let at = hub.trace().events() as usize % others.len();
+        others = others.into_iter().skip(at).take(1).collect();
     }
     if let Some(first) = others.first().copied().filter(|first| *first <= status.sequence) {
         compare_at(cluster, hub, node, &table, &status, status.sequence, Some(first)).await;

@@ -153,6 +153,8 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         happened,
         exempt: Vec::new(),
         may_idle: false,
+        scan_percent: None,
+        image_percent: None,
         fills: None,
         outcome: Outcome::Pass,
     };

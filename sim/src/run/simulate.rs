@@ -19,7 +19,7 @@ use super::live::Live;
 use super::refusal::Before;
 use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, check};
-use super::{fills, probes, workload};
+use super::{fills, probes, scans, workload};
 use crate::draw::Draws;
 use crate::oracle::{LIVENESS, ViewOracle, Violation};
 use crate::outcome::Outcome;
@@ -30,13 +30,6 @@ use crate::scenario::Held;
 use crate::scenario::period::Period;
 use crate::text::without_numbers;
 use crate::trace::{self, Trace};
-
-/// A look at a replica with more events than these is followed by a pause of [`READ`] for each: reads take no virtual time, and one with
-/// a page for each row that is read whole after every flush would leave none for anything else.
-const LARGE_LOOK: u64 = 1_000;
-
-/// What a disk takes for a read.
-const READ: Duration = Duration::from_micros(50);
 
 /// Runs it, and in the middle of it the misbehaviour of a `trial`. The caller's thread must be fresh.
 pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport {
@@ -164,7 +157,7 @@ impl Run {
         plan: &Plan,
         directory: &std::path::Path,
         fired: mpsc::UnboundedReceiver<Strike>,
-        mut swapped: mpsc::UnboundedReceiver<(NodeId, RegionId)>,
+        swapped: mpsc::UnboundedReceiver<(NodeId, RegionId)>,
     ) -> Result<bool, Failed> {
         let hub = self.hub.clone();
         let draws = hub.draws().clone();
@@ -185,6 +178,7 @@ impl Run {
         hub.state().under_way.remove(&start);
         let clients = Clients::new(cluster.clone(), hub.clone(), directory.to_path_buf(), plan);
         let injector = Injector::new(cluster.clone(), clients.clone(), &listener, self.records.branches.clone());
+        plan.expect.image_percent.into_iter().for_each(|percent| injector.sample_disks(percent));
         self.records.first_step.get_or_init(now);
         self.parts = Some(Parts {
             cluster: cluster.clone(),
@@ -195,26 +189,7 @@ impl Run {
 
         madsim::task::spawn(sweep());
         madsim::task::spawn(injector.clone().serve_rules(fired));
-        let (watched, seen) = (cluster.clone(), hub.clone());
-        madsim::task::spawn(async move {
-            while let Some(first) = swapped.recv().await {
-                // What piled up behind a node that did not answer is looked at once, as it is now.
-                let mut due = vec![first];
-                while let Ok(next) = swapped.try_recv() {
-                    if !due.contains(&next) {
-                        due.push(next);
-                    }
-                }
-                for (node, region) in due {
-                    let before = seen.trace().events();
-                    probes::compare(&watched, &seen, node, region).await;
-                    let took = seen.trace().events() - before;
-                    if took > LARGE_LOOK {
-                        madsim::time::sleep(took as u32 * READ).await;
-                    }
-                }
-            }
-        });
+        madsim::task::spawn(scans::after_swaps(cluster.clone(), hub.clone(), swapped, plan.expect.scan_percent));
         for fault in plan.faults.clone() {
             madsim::task::spawn(injector.clone().inject_planned(fault));
         }
@@ -314,10 +289,11 @@ impl Run {
         }
         let judged = self.hub.state().images.judge_given_up(|node| injector.has_damaged(node));
         clients.fail_on(judged);
+        let versions = probes::Versions::within(plan.expect.scan_percent);
         for region in &everything() {
             let replicas = self.hub.state().replicas_of(*region);
             for (node, _) in replicas {
-                probes::compare(cluster, &self.hub, node, *region).await;
+                probes::compare_versions(cluster, &self.hub, node, *region, versions).await;
             }
             probes::look_at_pins(cluster, &self.hub, *region).await;
         }

@@ -206,7 +206,7 @@ pub struct SlowLink {
     pub lasts: Option<Period>,
 }
 
-/// A fault of messages, whoever sends them.
+/// A fault of messages from any sender.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MessageFault {

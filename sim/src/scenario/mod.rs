@@ -487,6 +487,12 @@ pub struct Expect {
     pub exempt: Vec<Exempt>,
     /// Faults that meet nothing do not make it vacuous: who draws a scenario cannot know.
     pub may_idle: bool,
+    /// The share of the run's events that the scans after flushes, compactions and restarts may cause. None: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scan_percent: Option<u64>,
+    /// The chance that a copy of the disk is checked before the first fsync of each kind. None: no copy is taken then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_percent: Option<u64>,
     /// Asks for a fill snapshot with this detail. A rule with `progress` asks for one too, and the detail is then inferred.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fills: Option<FillDetail>,

@@ -329,6 +329,8 @@ pub(super) struct Expect {
     pub exempt: Vec<Spanned<Exempt>>,
     #[serde(default)]
     pub may_idle: bool,
+    pub scan_percent: Number,
+    pub image_percent: Number,
     pub fills: Text,
     pub outcome: Text,
 }

@@ -466,6 +466,10 @@ fn expect() -> Value {
                 })) },
             "may_idle": { "type": "boolean", "description":
                 "A fault without an effect does not make the run `vacuous`. Default: false." },
+            "scan_percent": percent(100, "Limits the scans of `replicas_scan` before the end of the run to this share of its events. \
+                 Each scan then reads one older sequence. Default: no limit."),
+            "image_percent": percent(100, "Has `disk_images` check a copy of the disk before some fsyncs. The n-th fsync of a kind \
+                 gets this chance divided by n. Default: none."),
             "fills": { "enum": super::progress::FillDetail::WORDS, "description":
                 "Asks for a fill snapshot, with rows and keys (exact) or without (bounds). A rule with `progress` asks for one too; \
                  it is exact unless a write may race with a fill." },

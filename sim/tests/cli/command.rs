@@ -403,6 +403,15 @@ fn no_connection_is_forgotten_once_all_is_calm() {
 }
 
 #[test]
+fn a_rule_that_meets_an_event_of_a_client_has_no_target() {
+    let project = Project::new();
+    let rule = "[[on]]\nevent = \"RouteRefreshed\"\nat_once = true\ndo = { crash = \"it\", restart_after = \"1s\" }\n";
+    let scenario = SCENARIO.replace("[expect]\n", &format!("{rule}[expect]\nmay_idle = true\n"));
+    project.write("scenarios/client.toml", &scenario);
+    project.json("run client --seeds 1..1 --allow vacuous", 0);
+}
+
+#[test]
 fn a_reviewed_snapshot_decides_and_a_missing_one_is_named() {
     let project = Project::new();
     let run = |code| project.json("run one --seeds 3..3", code);

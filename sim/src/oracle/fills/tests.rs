@@ -256,7 +256,8 @@ fn more_batches_astray_than_a_window_for_each_hello_are_seen() {
     assert_eq!(signature, "more is sent again than a window for each hello");
     // One that overtook another is taken in the end.
     let mut log = Log::begun(1);
-    log.oracle.window = 2;
+    log.oracle.allow_window(2);
+    log.oracle.allow_window(1);
     log.batch(1, at(0), within(3, "a"), taken(within(3, "a"))).unwrap();
     for [a, b, c] in [["a", "b", "c"], ["c", "d", "e"], ["e", "f", "g"]] {
         log.batch(1, within(3, b), within(3, c), taken(within(3, a))).unwrap();

@@ -37,6 +37,8 @@ pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -
         });
     }
     draft.expect.exempt = plan.expect.exempt.clone();
+    draft.expect.scan_percent = plan.expect.scan_percent;
+    draft.expect.image_percent = plan.expect.image_percent;
     draft.expect.holds = plan.expect.holds.iter().filter(|held| Some(held.line) == goal.line).cloned().collect();
     // Without such a claim a view that fails is a finding.
     let failures = plan.expect.happened.iter().filter(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::event::Event;
-use engine::meta::view::ViewState;
+use engine::meta::catalog::TableDef;
+use engine::meta::view::{View, ViewState};
 use engine::region::request::LegStatus;
 use engine::types::{NodeId, RegionId};
 
 use super::{State, now};
 use crate::oracle::model::Model;
-use crate::oracle::{Contents, Context, NEED_HISTORY, Oracle, Violation};
+use crate::oracle::{Contents, Context, FillOracle, NEED_HISTORY, Oracle, Violation};
 use crate::outcome::report::Exempted;
 
 /// For this long after the faults, a view must reach the newest rows of its feeders. Afterwards it must reach the rows that were
@@ -116,6 +117,9 @@ impl State {
         let (since, mut due) = self.due.take().unwrap_or_else(|| (now(), BTreeMap::new()));
         let is_patient = now() < since + UP_TO_DATE;
         let mut views = self.views();
+        if let Some(frozen) = reads_a_failed_view(&views) {
+            return Some(frozen);
+        }
         views.retain(|(_, view)| !view.is_paused && !matches!(view.state, ViewState::Failed(_)));
         // A view that another one reads is the older one: what is due of it is known when it has what is due itself.
         views.sort_unstable_by_key(|(table, _)| table.id);
@@ -156,6 +160,22 @@ impl State {
     /// At calm: `region` has the legs that the catalog says, as its log and its leader know them.
     pub fn judge_residue(&mut self, region: RegionId, leader: &[LegStatus]) -> Result<(), Violation> {
         let views = self.meta.views().filter(|(_, view)| !matches!(view.state, ViewState::Failed(_)));
-        self.fills.judge_residue(&self.model, views.map(|(table, _)| table), region, leader)
+        self.fills.judge_residue(&self.model, views.map(|(table, _)| table), region, leader)?;
+        // A procedure that waits for a lost node may not have reached the region.
+        if self.meta.procedures().next().is_some() {
+            return Ok(());
+        }
+        self.meta.views().try_for_each(|(table, view)| FillOracle::check_controls(table, view, leader))
     }
+}
+
+/// Names a view that has not failed with its feeder. It would answer with frozen rows.
+fn reads_a_failed_view(views: &[(TableDef, View)]) -> Option<String> {
+    let (failed, sound): (Vec<_>, Vec<_>) =
+        views.iter().partition(|(_, view)| matches!(view.state, ViewState::Failed(_)));
+    sound.iter().find_map(|(table, _)| {
+        let mut legs = table.view.iter().flat_map(|view| &view.legs);
+        let leg = legs.find(|leg| failed.iter().any(|(feeder, _)| feeder.id == leg.feeder))?;
+        Some(format!("view {} has not failed, although it reads the failed view {}", table.name, leg.name))
+    })
 }

@@ -11,6 +11,7 @@ use engine::event::{Event, Listen};
 use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
 
+use super::images::DiskCopy;
 use super::{History, Injection, Injector, rule_label};
 use crate::disk::{Class, Fate, Moment, Op, Site};
 use crate::net::{Frame, FrameFate};
@@ -31,6 +32,7 @@ pub struct Listener {
 pub(super) enum Deferred {
     Kill(Doomed),
     Inject(Box<Injection>),
+    Check(Box<DiskCopy>),
 }
 
 /// A node that a hook has stopped.
@@ -107,6 +109,7 @@ impl Injector {
         while let Some(deferred) = pending.recv().await {
             match deferred {
                 Deferred::Kill(doomed) => self.working_on(doomed.injection).kill_doomed(doomed).await,
+                Deferred::Check(copy) => drop(madsim::task::spawn(self.clone().check_copy(*copy))),
                 Deferred::Inject(injection) => {
                     let injector = self.clone();
                     madsim::task::spawn(async move { injector.inject(&injection).await });
@@ -150,13 +153,14 @@ impl Injector {
     }
 
     /// Installs the hook on the node's disk.
-    fn watch(&self, node: NodeId) {
+    pub(super) fn watch(&self, node: NodeId) {
         let injector = self.clone();
         self.cluster.disk(node).on_op(Arc::new(move |site| injector.at_operation(node, site)));
     }
 
     /// Decides whether the node dies at this operation of its disk.
     fn at_operation(&self, node: NodeId, site: &Site<'_>) -> Fate {
+        self.sample_disk(node, site);
         let hit: Vec<Aim> = {
             let mut shared = self.shared();
             let aims = shared.aims.entry(node).or_default();

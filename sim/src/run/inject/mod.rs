@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `schedule`, `hooks` | when a fault is injected: by a step, a rule or a storm, or at an exact point |
+//! | `images` | power losses of copies of a disk, which the cluster does not notice |
 //! | `targets` | which nodes it hits |
 //! | `apply` | what each kind does, with `processes`, `links`, `disks` and `wipes` |
 //! | `accounts`, `history` | what it did, for the report |
@@ -13,6 +14,7 @@ mod apply;
 mod disks;
 mod history;
 mod hooks;
+mod images;
 mod links;
 mod log_end;
 mod messages;
@@ -66,6 +68,8 @@ struct Shared {
     last_obstacle: u64,
     cuts: Vec<Cut>,
     aims: BTreeMap<NodeId, Vec<Aim>>,
+    /// Set if the scenario has `image_percent`.
+    sampler: Option<images::Sampler>,
     /// How often each name was drawn for.
     draws: BTreeMap<String, u64>,
     /// The power losses of each node so far, muted ones included. The number names the draws of what a loss tears.
@@ -162,6 +166,12 @@ impl Injector {
         madsim::task::spawn(injector.clone().run_deferred(pending));
         madsim::task::spawn(injector.clone().supervise());
         injector
+    }
+
+    /// From now on, checks copies of the disks before some of their fsyncs. `percent` is the scenario's `image_percent`.
+    pub fn sample_disks(&self, percent: u64) {
+        self.shared().sampler = Some(images::Sampler::new(percent, self.hub.draws().seed()));
+        self.cluster.ids().into_iter().for_each(|node| self.watch(node));
     }
 
     async fn inject(&self, injection: &Injection) -> Injected {

@@ -119,7 +119,8 @@ impl Injector {
                 self.draw(name, "follower", &nodes).into_iter().collect()
             }
             Target::OldLeader => self.shared().old_leaders.get(name).copied().into_iter().collect(),
-            Target::It => it.node.into_iter().collect(),
+            // A client emits events too, and is no target.
+            Target::It => self.cluster.ids().into_iter().filter(|node| Some(*node) == it.node).collect(),
         }
     }
 

@@ -71,7 +71,19 @@ impl Decoder<'_> {
             holds.push(Held { line: self.source.line(query.span().start), sql: query.into_inner() });
         }
         let fills = self.parsed(&raw.fills);
-        Some(Expect { result, holds, happened, exempt, may_idle: raw.may_idle, fills, outcome })
+        let scan_percent = self.number(&raw.scan_percent, 1, 100);
+        let image_percent = self.number(&raw.image_percent, 1, 100);
+        Some(Expect {
+            result,
+            holds,
+            happened,
+            exempt,
+            may_idle: raw.may_idle,
+            scan_percent,
+            image_percent,
+            fills,
+            outcome,
+        })
     }
 }
 
