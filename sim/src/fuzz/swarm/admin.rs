@@ -44,7 +44,7 @@ impl Walk {
         true
     }
 
-    fn flush_of(&mut self, relation: &Relation) {
+    pub(super) fn flush_of(&mut self, relation: &Relation) {
         let statement = self.admin(&topics::FLUSH, relation, format!("ADMIN FLUSH TABLE {}", relation.name));
         self.send(statement);
     }
@@ -121,7 +121,15 @@ impl Walk {
             self.send_write(&relation.name, write);
         }
         self.sleep(self.dice.spread(10, 3_000));
-        self.push(Statement::new(format!("ADMIN OPEN {replicas}")).or(ELSEWHERE));
+        let open = Statement::new(format!("ADMIN OPEN {replicas}")).or(ELSEWHERE);
+        if self.faults.are_injected() {
+            // A failed disk operation fails the statement. The faults that last end within three seconds.
+            for ms in [100, 500, 3_000] {
+                self.push(open.clone().or(REPLICA_FAILED));
+                self.sleep(ms);
+            }
+        }
+        self.push(open);
         true
     }
 

@@ -81,7 +81,7 @@ pub(super) struct Relation {
     pub has_workload: bool,
     /// The row that was last inserted under each row number. It is a source of near duplicates, not a prediction.
     pub rows: BTreeMap<i64, Row>,
-    /// Columns that were dropped and may come back under their names.
+    /// Columns that were dropped or renamed, and may come back under their names.
     pub dropped: Vec<Column>,
     /// The last `load` step, as long as it fits the columns.
     pub last_load: Option<String>,

@@ -28,6 +28,8 @@ pub(super) struct Clients {
     background_percent: u64,
     at_node_percent: u64,
     stale_percent: u64,
+    /// How old the rows of a stale read may be.
+    pub staleness_ms: u64,
     used: BTreeSet<u64>,
     has_stale_client: bool,
     pub postgres: Postgres,
@@ -46,6 +48,7 @@ impl Clients {
             background_percent: dice.pick(&[0, 10, 30, 70]),
             at_node_percent: dice.pick(&[0, 0, 0, 0, 30]),
             stale_percent: dice.pick(&[0, 0, 0, 50]),
+            staleness_ms: dice.pick(&[1, 30, 200, 700, 2_000, 5_000]),
             used: BTreeSet::new(),
             has_stale_client: false,
             postgres: Postgres::draw(dice),
@@ -103,10 +106,15 @@ impl Walk {
             let statement = self.maybe_at_node(statement);
             return self.send(statement);
         }
+        self.send_stale(relation, statement);
+    }
+
+    /// Sends a query that any replica may answer.
+    pub(super) fn send_stale(&mut self, relation: &Relation, statement: Statement) {
         let client = Some(STALE.to_string());
         if !self.clients.has_stale_client {
             self.clients.has_stale_client = true;
-            let sql = format!("SET read_staleness = '{}ms'", self.dice.spread(1, 5_000));
+            let sql = format!("SET read_staleness = '{}ms'", self.clients.staleness_ms);
             self.push(Statement { client: client.clone(), ..Statement::new(sql) });
             self.note("client", "stale reads");
         }

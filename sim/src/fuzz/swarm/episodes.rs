@@ -14,11 +14,16 @@ impl Walk {
         };
         self.control(Job { is_paused: true, ..job.clone() }, "PAUSE", "");
         let source = self.relation(Relation::is_writable);
-        if let Some(source) = source.filter(|_| self.dice.percent(50)) {
+        let has_caught_up = self.dice.percent(40) && self.catch_up();
+        if let Some(source) = source.filter(|_| !has_caught_up && self.dice.percent(50)) {
             self.disturb(&source.name);
         }
         for _ in 0..self.dice.range(2, 4) {
             self.act(true);
+        }
+        if self.data.has_expiry {
+            self.sleep(self.dice.range(1_000, 3_000));
+            self.near_duplicates();
         }
         if self.dice.percent(60) {
             self.sleep(self.dice.spread(50, 4_000));
@@ -26,6 +31,119 @@ impl Walk {
         }
         self.aim(&topics::LIVE_VIEW, job.relation());
         self.control(job, "RESUME", "");
+        true
+    }
+
+    /// One node falls behind while the others write and flush, and may be asked for stale rows. It then catches up, often by a
+    /// snapshot, and leads: only a leader shows what a replica has lost on the way.
+    pub(super) fn catch_up(&mut self) -> bool {
+        let Some(table) = self.relation(|table| table.is_writable() && table.replicas > 2) else { return false };
+        if !self.faults.are_injected() {
+            return false;
+        }
+        let (is_isolated, ms) = (self.dice.percent(60), 2 * self.settings.most("election_max_ms"));
+        let mut node = format!("n{}", self.node());
+        if !is_isolated {
+            // A client sends its stale reads to the first replica, which starts as the leader.
+            self.step(format!("transfer_leader = \"{}/0\"", table.name));
+            self.sleep(100);
+            node = format!("follower of {}/0", table.name);
+        }
+        let stall = format!("files = \"log\", op = \"write\", effect = \"stall\", for = \"{ms}ms\"");
+        match is_isolated {
+            true if self.dice.percent(50) => self.strand_writes(&table, &node, ms),
+            true => self.steps.push(Step::Keys(vec![format!("isolate = \"{node}\""), format!("for = \"{ms}ms\"")])),
+            false => self.step(format!("disk = {{ node = \"{node}\", {stall} }}")),
+        }
+        self.note("history", "replica catches up");
+        let write = Statement::new(self.certain_write(&table));
+        self.push(write.or_if(self.settings.forget_writes(), FORGOTTEN));
+        if self.dice.percent(if is_isolated { 25 } else { 80 }) {
+            self.sleep(self.clients.staleness_ms + 20);
+            for _ in 0..2 * table.replicas {
+                let read = Statement::new(format!("SELECT * FROM {}", table.name));
+                self.send_stale(&table, read.within(self.clients.staleness_ms.clamp(20, 1_000) / 3));
+            }
+        }
+        for _ in 0..self.dice.range(1, 3) {
+            self.act(true);
+        }
+        self.flush_of(&table);
+        match is_isolated {
+            true => self.step("heal = true".to_string()),
+            false => self.sleep(ms),
+        }
+        self.sleep(self.dice.range(1, 3) * self.settings.most("heartbeat_ms"));
+        if self.dice.percent(50) {
+            self.sleep(self.dice.spread(50, 3_000));
+            let compact = self.admin(&topics::COMPACTION, &table, format!("ADMIN COMPACT TABLE {}", table.name));
+            self.send(compact);
+        }
+        for relation in self.catalog.relations.clone() {
+            for region in 0..relation.regions {
+                let keys = [format!("transfer_leader = \"{}/{region}\"", relation.name), format!("to = \"{node}\"")];
+                self.steps.push(Step::Keys(keys.to_vec()));
+            }
+        }
+        true
+    }
+
+    /// Cuts `node` off from its peers while it leads. It logs writes that its successor will truncate.
+    fn strand_writes(&mut self, table: &Relation, node: &str, ms: u64) {
+        self.lead_from(table, node);
+        for number in 0..3 {
+            let write = Statement::new(self.certain_write(table)).or_if(self.settings.forget_writes(), FORGOTTEN);
+            let start = (number > 0).then(|| self.name("s"));
+            self.push(Statement { start, ..write.within(self.dice.range(30, 300)) });
+            if number == 0 {
+                self.part_from_peers(node, ms);
+            }
+        }
+    }
+
+    /// Makes `node` the leader of the table's first region, if it has a replica of it.
+    fn lead_from(&mut self, table: &Relation, node: &str) {
+        self.steps
+            .push(Step::Keys(vec![format!("transfer_leader = \"{}/0\"", table.name), format!("to = \"{node}\"")]));
+        self.sleep(100);
+    }
+
+    /// Clients still reach the node.
+    fn part_from_peers(&mut self, node: &str, ms: u64) {
+        let others: Vec<String> = (1..=self.nodes).map(|n| format!("n{n}")).filter(|n| n != node).collect();
+        self.steps
+            .push(Step::Keys(vec![format!("partition = [[\"{node}\"], {others:?}]"), format!("for = \"{ms}ms\"")]));
+    }
+
+    /// Holds up a TRUNCATE on its way to the regions, and changes the catalog meanwhile.
+    pub(super) fn overtake(&mut self) -> bool {
+        let is_possible = self.nodes > 1 && self.faults.are_injected() && !self.settings.forget_results();
+        let Some(table) = self.relation(Relation::is_writable).filter(|_| is_possible) else { return false };
+        self.step(format!("cut = {{ kind = \"truncate\", side = \"request\", times = {} }}", self.dice.range(2, 6)));
+        let start = Some(self.name("s"));
+        let truncate = self.by_client(1, Statement::new(format!("TRUNCATE TABLE {}", table.name)));
+        self.push(Statement { start, ..truncate });
+        self.sleep(self.dice.range(5, 20));
+        self.dice.pick(&[Walk::alter, Walk::alter, Walk::create_index, Walk::create_view, Walk::drop_fill])(self);
+        true
+    }
+
+    /// A write is applied and its answer is lost. Then its leader is lost too, so the retries meet other errors until the deadline.
+    pub(super) fn lose_an_answer(&mut self) -> bool {
+        let table = self.relation(Relation::is_writable).filter(|_| self.faults.are_injected());
+        let Some(table) = table else { return false };
+        self.join_all();
+        self.step("cut = { kind = \"write\", side = \"answer\", times = 1 }".to_string());
+        let write = Statement::new(self.certain_write(&table)).or_if(self.settings.forget_writes(), FORGOTTEN);
+        let write = if self.dice.percent(75) { write.within(self.deadline_ms().max(300)) } else { write };
+        let (write, start) = (self.by_client(1, write), Some(self.name("s")));
+        self.push(Statement { start, ..write });
+        self.sleep(self.dice.range(20, 60));
+        let (verb, ms) = (self.dice.pick(&["crash", "power_loss"]), self.outage_ms());
+        let keys = [format!("{verb} = \"leader of {}/0\"", table.name), format!("restart_after = \"{ms}ms\"")];
+        self.steps.push(Step::Keys(keys.to_vec()));
+        self.note("history", "lost answer");
+        self.join_all();
         true
     }
 
@@ -56,14 +174,23 @@ impl Walk {
     /// Cuts a leader off, writes through its successor, and has every client read. Some still have the old leader in their cache.
     /// It may be reachable again by then, and not know yet that it was deposed.
     pub(super) fn depose(&mut self, table: &Relation) {
+        let ms = 3 * self.settings.most("election_max_ms");
+        let verb = self.dice.weighted(&[("isolate", 3), ("pause", 1), ("partition", 4 * u64::from(self.nodes > 2))]);
+        let node = format!("n{}", self.node());
+        if verb == "partition" {
+            self.lead_from(table, &node);
+        }
         self.read_by_all(table);
-        let (leader, ms) = (format!("leader of {}/0", table.name), 3 * self.settings.most("election_max_ms"));
-        let verb = self.dice.pick(&["isolate", "isolate", "isolate", "pause"]);
-        let keys = vec![format!("{verb} = \"{leader}\""), format!("for = \"{ms}ms\"")];
+        match verb {
+            "partition" => self.part_from_peers(&node, ms),
+            _ => self.steps.push(Step::Keys(vec![
+                format!("{verb} = \"leader of {}/0\"", table.name),
+                format!("for = \"{ms}ms\""),
+            ])),
+        }
         self.note("fault", verb);
         self.note("history", "deposed leader");
         self.faults.caused_an_election(&table.name);
-        self.steps.push(Step::Keys(keys));
         let write = Statement::new(self.certain_write(table));
         self.push(write.or_if(self.settings.forget_writes(), FORGOTTEN));
         if self.dice.percent(40) {
@@ -76,8 +203,13 @@ impl Walk {
     fn read_by_all(&mut self, table: &Relation) {
         let clients = if self.clients.have_frontends { self.clients.count } else { 1 };
         for client in 1..=clients {
-            let all = Statement::new(format!("SELECT * FROM {}", table.name));
-            let read = if self.dice.percent(70) { all } else { self.any_read(table) };
+            let all = format!("SELECT * FROM {}", table.name);
+            let read = match self.dice.range(0, 9) {
+                0..=3 => Statement::new(all),
+                // Several scans of a statement agree on one moment first.
+                4..=7 => Statement::new(format!("{all} UNION ALL {all}")),
+                _ => self.any_read(table),
+            };
             let (read, start) = (self.by_client(client, read.within(1_000)), Some(self.name("s")));
             self.push(Statement { start, ..read });
         }

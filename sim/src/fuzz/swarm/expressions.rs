@@ -16,6 +16,14 @@ impl Walk {
             return self.row_number().to_string();
         }
         let is_extreme = term.has_extremes && self.dice.percent(50);
+        match term.of.family {
+            _ if is_extreme || !term.is_wide => {}
+            Family::Signed | Family::Unsigned | Family::Decimal => return self.dice.range(0, 60).to_string(),
+            Family::Float => return format!("{}.5", self.dice.range(0, 60)),
+            Family::Text => return format!("'a{}'", self.dice.range(0, 60)),
+            Family::Time => return format!("'2013-02-01 00:00:0{}'", self.dice.spread(0, 9)),
+            Family::Boolean | Family::Binary | Family::Date => {}
+        }
         let values = if is_extreme { term.of.extremes } else { term.of.ordinary() };
         let used = if is_extreme { values.len() } else { values.len().min(self.data.values) };
         self.dice.pick(&values[..used]).to_string()
@@ -122,11 +130,13 @@ impl Walk {
             if self.dice.percent(20) { format!(" FILTER (WHERE {})", self.condition(terms, 1)) } else { String::new() };
         let call = |name: &str| format!("{name}({distinct}{sql}){filter}");
         match (self.dice.range(0, 11), sum) {
+            // MIN and MAX keep every value, so they have the most to do with many.
+            _ if term.is_wide && self.dice.percent(50) => term.spelled(call(self.dice.pick(&["min", "max"]))),
             (0, _) => Term::computed(format!("count(*){filter}"), "BIGINT", true),
             (1 | 10, _) => Term::computed(call("count"), "BIGINT", true),
             (2..=5, Some(of)) => Term::computed(call("sum"), of, term.is_small || term.of.is_integer()),
-            (6, Some(DECIMAL_38)) => Term::computed(call("avg"), DECIMAL_38, false),
-            (6, Some(_)) => Term::computed(call("avg"), "DOUBLE", false),
+            (6 | 7, Some(DECIMAL_38)) => Term::computed(call("avg"), DECIMAL_38, false),
+            (6 | 7, Some(_)) => Term::computed(call("avg"), "DOUBLE", false),
             (11, _) => {
                 let name = self.dice.pick(&["bool_and", "bool_or"]);
                 Term::computed(format!("{name}({}){filter}", self.condition(terms, 0)), "BOOLEAN", true)

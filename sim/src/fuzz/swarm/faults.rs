@@ -1,6 +1,6 @@
 //! The faults of a run: a few kinds, injected a few times, before, during and after the statements that they can disturb.
 //!
-//! Every fault ends by itself. At most one destroys data, and only in a run whose regions all have three replicas or more.
+//! Every fault ends by itself. At most one at a time destroys data, and only in a run whose regions all have three replicas or more.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,7 @@ use super::dice::Dice;
 use super::focus::Focus;
 use super::options::Settings;
 use super::script::Step;
+use super::stutter::Stutter;
 use super::topics::{self, Topic};
 use super::walk::Walk;
 use crate::scenario::fault::{Direction, MessageEffect, Side};
@@ -48,6 +49,7 @@ pub(super) struct Faults {
     pub has_had_a_view: bool,
     /// A storm does the run's damage, so no step may.
     pub storm_damages: bool,
+    pub stutter: Option<Stutter>,
     /// The percentage of actions that get a fault.
     percent: u64,
     /// How many more faults the steps may inject.
@@ -77,11 +79,13 @@ impl Faults {
         let count = dice.weighted(&[(0, 1), (1, 6), (2, 10), (3, 5)]);
         classes.extend((classes.len()..count).map(|_| dice.weighted(&weights)));
         classes.truncate(count);
+        let stutter = (count > 0 && dice.percent(focus.stutter_percent)).then(|| Stutter::draw(dice, is_single));
         Faults {
             classes,
+            stutter,
             storm_damages: dice.percent(30),
             percent: dice.pick(&[10, 20, 35]),
-            left: dice.range(2, 8),
+            left: if stutter.is_some() || focus.is_view_logic() { dice.range(0, 3) } else { dice.range(2, 8) },
             groups: 1,
             replicas: nodes,
             ..Faults::default()
@@ -240,10 +244,12 @@ impl Walk {
     /// Each request of these kinds arrives several times more. A receiver that accepts a copy only in some states is then met in one.
     fn echo(&mut self, kinds: &[&str]) {
         let first = self.dice.range(8, 30);
-        for delay in [first, 2 * first, 3 * first, 6 * first, 30 * first, self.lateness()] {
-            self.step(format!(
-                "messages = {{ effect = \"repeat\", kinds = {kinds:?}, times = 40, delay = \"{delay}ms\" }}"
-            ));
+        // The last copies arrive at the calm.
+        for delay in [first, 2 * first, 3 * first, 6 * first, 30 * first, self.lateness(), 600_000] {
+            // If all requests came again, the copy of a later one would undo the harm of an earlier one's.
+            let percent = if delay > 3 * first { 50 } else { 100 };
+            let copies = format!("kinds = {kinds:?}, percent = {percent}, times = 40, delay = \"{delay}ms\"");
+            self.step(format!("messages = {{ effect = \"repeat\", {copies} }}"));
         }
         self.note("fault", "messages");
     }
@@ -272,6 +278,8 @@ impl Walk {
     /// The end of the steps: rules and a storm for what the run does, and often a restart of all nodes.
     pub(super) fn last_faults(&mut self) {
         self.add_rules();
+        self.stutter_in_fills();
+        self.redraw_limits();
         self.add_storm();
         self.faults.left = 0;
         self.faults.interrupts = None;
@@ -295,7 +303,7 @@ impl Walk {
     }
 
     /// Shorter than an election timeout, or long enough for another leader.
-    fn outage_ms(&self) -> u64 {
+    pub(super) fn outage_ms(&self) -> u64 {
         let election = self.settings.most("election_max_ms");
         if self.dice.percent(50) {
             self.dice.range(10, election / 4)
@@ -461,6 +469,22 @@ impl Walk {
             ms: 0,
             recovery: &topics::REPAIR,
         }
+    }
+
+    /// One node loses data, is repaired, and loses data again. The second repair meets what the first has left.
+    pub(super) fn wipe_twice(&mut self) -> bool {
+        if !self.faults.destroy_data() || self.faults.has_damaged || self.faults.storm_damages {
+            return false;
+        }
+        self.faults.has_damaged = true;
+        let node = self.node();
+        for _ in 0..2 {
+            let verb = self.dice.pick(&["wipe", "wipe", "wipe_log", "wipe_replica"]);
+            self.steps.push(Step::Keys(vec![format!("{verb} = \"n{node}\""), "restart_after = \"100ms\"".to_string()]));
+            self.step("wait = { converged = \"*\", within = \"4m\" }".to_string());
+            self.act(true);
+        }
+        true
     }
 
     /// Destroys data on one node. The end of a log is spared, because damage there looks like a torn write.

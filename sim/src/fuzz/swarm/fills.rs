@@ -15,35 +15,69 @@ const INDEXES_MAX: usize = 2;
 impl Walk {
     pub(super) fn create_view(&mut self) -> bool {
         let views = self.catalog.relations.iter().filter(|relation| relation.is_view()).count();
-        if views >= VIEWS_MAX || (views > 0 && self.catalog.groups() >= GROUPS_MAX) {
+        let (views_max, groups_max) =
+            if self.focus.is_view_logic() { (VIEWS_MAX + 2, 2 * GROUPS_MAX) } else { (VIEWS_MAX, GROUPS_MAX) };
+        if views >= views_max || (views > 0 && self.catalog.groups() >= groups_max) {
             return false;
         }
-        let Some(feeder) = self.relation(|_| true) else { return false };
+        let table = self.relation(|table| !table.is_view()).filter(|_| self.dice.percent(50));
+        let Some(feeder) = table.or_else(|| self.relation(|_| true)) else { return false };
         self.shape_history(&feeder);
         let name = self.name("v");
         let failing = self.failing_query(&feeder).filter(|_| self.dice.percent(15));
         let may_fail = failing.is_some();
         let query = failing.unwrap_or_else(|| self.query(&feeder, true));
         self.aim_at_progress(&name, &feeder);
-        self.create_view_of(name, query, may_fail);
+        self.create_view_of(name.clone(), query, may_fail);
+        // CREATE returns before the fill has started.
+        let job = self.catalog.jobs.iter().find(|job| job.name == name).cloned();
+        if let Some(job) = job.filter(|_| self.dice.percent(15)) {
+            self.change_job(job);
+        }
+        true
+    }
+
+    /// Once in a run: three views, each on the one before. Then the first lags or fails, and the last must notice.
+    pub(super) fn chain_views(&mut self) -> bool {
+        let table = self.relation(|table| table.is_writable() && !table.is_keyless);
+        let Some(table) = table.filter(|_| !self.features.contains("action:chain")) else { return false };
+        let (poison, fails) = (self.data.first + self.data.rows as i64 + 9, self.dice.percent(40));
+        let mut names = Vec::new();
+        for _ in 0..self.dice.range(if fails { 2 } else { 3 }, 3) {
+            let feeder = names.last().and_then(|name: &String| self.catalog.get(name)).unwrap_or(&table).clone();
+            let is_failing = fails && names.is_empty();
+            let query = match is_failing {
+                true => dividing(&table, format!("12 / (CAST({} AS BIGINT) - {poison})", table.number()), ""),
+                false => self.query(&feeder, true),
+            };
+            let name = self.name("v");
+            self.create_view_of(name.clone(), query, is_failing);
+            names.push(name);
+        }
+        let job = |walk: &Walk, name: &String| walk.catalog.jobs.iter().find(|job| job.name == *name).cloned();
+        let (Some(last), true) = (names.last().and_then(|name| job(self, name)), self.dice.percent(80)) else {
+            return true;
+        };
+        self.wait_for(&last);
+        if fails {
+            self.insert_number(&table.name, poison);
+        } else if let Some(first) = job(self, &names[0]) {
+            self.control(Job { is_paused: true, ..first.clone() }, "PAUSE", "");
+            self.insert_range();
+            self.flush_view(&last.name);
+            self.control(first, "RESUME", "");
+        }
         true
     }
 
     /// A view that fails when a row has a zero, or when the result of a group is zero.
     fn failing_query(&self, feeder: &Relation) -> Option<Query> {
         let is_number = |term: &Term| term.of.family == Family::Signed && term.has_room();
-        let (divisor, name) = (self.dice.any(feeder.terms().into_iter().filter(is_number))?.sql, &feeder.name);
+        let divisor = self.dice.any(feeder.terms().into_iter().filter(is_number))?.sql;
         let (key, aggregate) = (self.dice.pick(&feeder.terms()).sql, self.dice.pick(&["sum", "min", "max"]));
-        let sql = match self.dice.percent(30) {
-            true => format!("SELECT 12 / {divisor} AS q1 FROM {name}"),
-            false => format!("SELECT 12 / {aggregate}({divisor}) AS q1 FROM {name} GROUP BY {key}"),
-        };
-        Some(Query {
-            sql,
-            columns: vec![Term::computed("q1".to_string(), "BIGINT", true)],
-            feeders: [feeder.name.clone()].into(),
-            has_one_row: false,
-            shapes: vec!["may fail"],
+        Some(match self.dice.percent(30) {
+            true => dividing(feeder, format!("12 / {divisor}"), ""),
+            false => dividing(feeder, format!("12 / {aggregate}({divisor})"), &format!(" GROUP BY {key}")),
         })
     }
 
@@ -51,8 +85,10 @@ impl Walk {
     fn shape_history(&mut self, table: &Relation) {
         match self.dice.range(0, 9) {
             _ if !table.is_writable() || table.merge == Merge::Append => {}
-            0..=3 => self.bury_versions(table),
-            4 | 5 => _ = self.delete_run(table),
+            0..=2 if !self.focus.is_view_logic() => self.bury_keys(table),
+            3 if self.focus.is_on(&topics::INDEX_FILL) => self.bury_keys(table),
+            4 => self.bury_versions(table),
+            5 | 6 => _ = self.delete_run(table),
             _ => {}
         }
     }
@@ -210,6 +246,11 @@ impl Walk {
 
     pub(super) fn control_job(&mut self) -> bool {
         let Some(job) = self.job() else { return false };
+        self.change_job(job);
+        true
+    }
+
+    fn change_job(&mut self, job: Job) {
         self.aim(if job.index.is_some() { &topics::ALTER } else { &topics::JOB }, job.relation());
         match self.dice.range(0, 9) {
             _ if job.is_paused && self.dice.percent(70) => self.control(Job { is_paused: false, ..job }, "RESUME", ""),
@@ -222,11 +263,10 @@ impl Walk {
                 self.push(cancel);
                 self.drop_job(&job);
             }
-            1 | 2 => self.limit(job),
-            3 => self.control(Job { is_limited: false, ..job }, "ALTER", " UNSET rate_limit"),
+            1..=3 => self.limit(job),
+            4 => self.control(Job { is_limited: false, ..job }, "ALTER", " UNSET rate_limit"),
             _ => self.control(Job { is_paused: true, ..job }, "PAUSE", ""),
         }
-        true
     }
 
     fn limit(&mut self, job: Job) {
@@ -265,15 +305,22 @@ impl Walk {
     pub(super) fn flush_views(&mut self) -> bool {
         let Some(view) = self.relation(Relation::is_view) else { return false };
         self.insert_some();
-        let statement = match self.dice.percent(25) {
-            true => self.reading(&view.name, Statement::new(format!("FLUSH MATERIALIZED VIEW {}", view.name))),
-            false => Statement::new("FLUSH".to_string()),
-        };
         self.aim(&topics::FLUSH_VIEWS, view.feeders.first().unwrap_or(&view.name));
-        // A view may be paused, or may be created and fail, before the statement ends.
-        let may_pause = self.has_action("job") || self.has_action("check");
-        self.send(statement.or_if(may_pause, &["view_not_ready"]).or(&["view_failed"]));
+        match self.dice.percent(40) {
+            true => self.flush_view(&view.name),
+            false => self.send_flush(Statement::new("FLUSH".to_string())),
+        }
         true
+    }
+
+    fn flush_view(&mut self, name: &str) {
+        self.send_flush(self.reading(name, Statement::new(format!("FLUSH MATERIALIZED VIEW {name}"))));
+    }
+
+    fn send_flush(&mut self, statement: Statement) {
+        // A view may be paused, or may be created and fail, before the statement ends.
+        let may_pause = ["job", "check", "lag", "chain"].iter().any(|action| self.has_action(action));
+        self.send(statement.or_if(may_pause, &["view_not_ready"]).or(&["view_failed"]));
     }
 
     /// Has the engine compare a view with its query, or an index with its rows.
@@ -284,5 +331,16 @@ impl Walk {
         let check = Statement::new(format!("ADMIN CHECK {}", job.object()));
         self.push(if job.index.is_some() { check } else { check.without_rows() });
         true
+    }
+}
+
+/// The query of a view that fails when `quotient` divides by zero.
+fn dividing(feeder: &Relation, quotient: String, tail: &str) -> Query {
+    Query {
+        sql: format!("SELECT {quotient} AS q1 FROM {}{tail}", feeder.name),
+        columns: vec![Term::computed("q1".to_string(), "BIGINT", true)],
+        feeders: [feeder.name.clone()].into(),
+        has_one_row: false,
+        shapes: vec!["may fail"],
     }
 }

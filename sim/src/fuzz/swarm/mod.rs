@@ -13,7 +13,7 @@
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
 //! | `tables`, `writes`, `fills`, `sources`, `admin`, `postgres`, `episodes` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
-//! | `faults`, `rules`, `topics` | which faults are injected, and when |
+//! | `faults`, `rules`, `stutter`, `topics` | which faults are injected, and when |
 
 mod admin;
 mod catalog;
@@ -30,6 +30,7 @@ mod queries;
 mod rules;
 mod script;
 mod sources;
+mod stutter;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -73,7 +74,8 @@ pub fn text(seed: u64) -> String {
     // A claim about failed views tells the `views` oracle that they may fail.
     let may_fail = walk.settings.fail_views() || walk.features.contains("view:may fail");
     let failures = if may_fail { ", \"ViewFailed at most 10000 times\"" } else { "" };
-    parts.push(format!("[expect]\nmay_idle = true\nhappened = [\"Applied\"{failures}]\n"));
+    let checks = format!("scan_percent = {}\nimage_percent = {}", walk.focus.scan_percent, walk.focus.image_percent);
+    parts.push(format!("[expect]\nmay_idle = true\n{checks}\nhappened = [\"Applied\"{failures}]\n"));
     parts.retain(|part| !part.is_empty());
     parts.join("\n")
 }
@@ -104,8 +106,10 @@ fn cluster(walk: &Walk) -> String {
         disks.push(format!("sector_bytes = {}", walk.dice.pick(&[8, 64, 4_096])));
     }
     // Reads take no virtual time by default, so nothing could happen in the middle of a scan or a compaction.
-    if walk.dice.percent(35) {
-        disks.push(format!("read_page = \"{}ms\"", walk.dice.pick(&[1, 1, 4])));
+    // A page of rows can take a thousand reads, and a request that outlasts its timeout never succeeds.
+    let read_ms = walk.dice.pick(&[1, 1, 4]);
+    if walk.dice.percent(40) && walk.settings.least("rpc_timeout_ms") >= 1_000 * read_ms {
+        disks.push(format!("read_page = \"{read_ms}ms\""));
     }
     if walk.dice.percent(10) {
         disks.push("bytes_per_second = 200000".to_string());

@@ -6,6 +6,7 @@ use engine::options::Options;
 use toml::{Table, Value};
 
 use super::dice::Dice;
+use super::focus::Focus;
 use crate::fuzz::options::put_in_order;
 use crate::scenario::default_options;
 
@@ -122,6 +123,20 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
 /// Options that a restart does not change: they are fixed at bootstrap, or the log may hold larger entries.
 const FIXED_AT_BOOTSTRAP: &[&str] = &["meta_results", "table_regions", "rpc_frame_bytes"];
 
+/// Options that cut work into pieces. No legal error depends on them, so each start of a node may have others.
+const SIZES: &[&str] = &[
+    "fill_chunk_rows",
+    "fill_chunk_bytes",
+    "fill_combine_entries",
+    "fill_silent_pages",
+    "fill_live_rows",
+    "scan_batch_rows",
+    "sst_row_group_rows",
+    "snapshot_chunk_bytes",
+    "manifest_checkpoint_edits",
+    "log_segment_bytes",
+];
+
 /// The options at the start of a run, and after a restart with other options.
 #[derive(Debug)]
 pub(super) struct Settings {
@@ -131,14 +146,20 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// `certain`: the groups that are drawn in any case.
-    pub(super) fn draw(dice: &Dice, certain: &[Group]) -> Settings {
-        let are_server_defaults = dice.percent(4);
-        let first = if are_server_defaults {
+    /// `has_expiry`: rows expire while the run works on them.
+    pub(super) fn draw(dice: &Dice, focus: &Focus, has_expiry: bool) -> Settings {
+        let (certain, are_server_defaults) = (focus.groups, dice.percent(4));
+        // Tiny batches never reach the code for large ones.
+        let has_large_batches = dice.percent(if focus.is_view_logic() { 55 } else { 5 });
+        let mut first = if are_server_defaults {
             as_table(Options::default())
         } else {
-            drawn(dice, &usual(), certain, |_, _| true)
+            drawn(dice, &usual(), certain, |_, group| !has_large_batches || group != Group::Fill)
         };
+        if has_expiry && !are_server_defaults {
+            first.insert("expire_interval_ms".to_string(), Value::Integer(dice.range(300, 900) as i64));
+            first.insert("expire_step_ms".to_string(), Value::Integer(1 << 42));
+        }
         let keeps_timing = dice.percent(80);
         let can_change = |name: &str, group: Group| {
             !FIXED_AT_BOOTSTRAP.contains(&name)
@@ -147,6 +168,11 @@ impl Settings {
         };
         let second = if dice.percent(45) { drawn(dice, &first, certain, can_change) } else { first.clone() };
         Settings { first, second, are_server_defaults }
+    }
+
+    /// The first options, with other values for [`SIZES`].
+    pub(super) fn with_other_sizes(&self, dice: &Dice) -> Table {
+        drawn(dice, &self.first, &[Group::Fill, Group::Files, Group::Log], |name, _| SIZES.contains(&name))
     }
 
     /// The least value that the option has during the run.

@@ -26,7 +26,7 @@ impl Walk {
     pub(super) fn query(&self, relation: &Relation, is_view: bool) -> Query {
         let mut query = Query { feeders: BTreeSet::from([relation.name.clone()]), ..Query::default() };
         let shape = self.dice.weighted(&[
-            ("rows", 5),
+            ("rows", if self.focus.is_on(&topics::VIEW_FILL) { 8 } else { 5 }),
             ("groups", 11),
             ("total", 3),
             ("distinct", 2),

@@ -81,6 +81,7 @@ impl Walk {
             return;
         }
         self.interrupt_requests();
+        self.interrupt_moves();
         for _ in 0..self.dice.pick(&[0, 1, 1, 2, 2, 3]) {
             // Each topic is as likely as another, however often it occurs.
             let mut distinct: Vec<&'static topics::Topic> = Vec::new();
@@ -109,6 +110,19 @@ impl Walk {
              do = {{ crash = \"it\", restart_after = \"{ms}ms\" }}\n"
         ));
         self.note("trigger", &format!("sending {kind}"));
+    }
+
+    /// May kill a node just as it changes the members of a group. A move has several such steps, and each is short.
+    fn interrupt_moves(&mut self) {
+        let moves = self.faults.causes.iter().filter(|cause| cause.topic == &topics::MOVE);
+        let Some(cause) = self.dice.any(moves).filter(|_| self.dice.percent(60)).cloned() else { return };
+        let nth = cause.replicas + self.dice.range(1, if self.is_single { 7 } else { 14 });
+        let (verb, ms) = (self.dice.pick(&["crash", "power_loss"]), self.outage_ms());
+        self.sections.push(format!(
+            "[[on]]\nevent = \"MembershipEffective\"\nnth = {nth}\nafter = \"{}ms\"\n\
+             do = {{ {verb} = \"it\", restart_after = \"{ms}ms\" }}\n",
+            self.dice.range(1, 6)
+        ));
     }
 
     /// `count`: how often the run causes the topic.

@@ -84,7 +84,14 @@ impl Walk {
     fn create_source(&mut self, source: &mut Source) {
         let column = |id: u64, name: &str, of: &str| {
             let (of, is_key) = (Type::named(of), id == 0);
-            let term = Term { sql: name.to_string(), of, has_extremes: false, is_small: true, is_row_number: is_key };
+            let term = Term {
+                sql: name.to_string(),
+                of,
+                has_extremes: false,
+                is_wide: false,
+                is_small: true,
+                is_row_number: is_key,
+            };
             Column { id, term, role: if is_key { Role::Key } else { Role::Field }, is_nullable: !is_key, default: None }
         };
         let columns =

@@ -23,9 +23,13 @@ const TABLE_OPTIONS: &[(&str, &[&str])] = &[
 impl Walk {
     pub(super) fn regions(&self, is_view: bool) -> u64 {
         // The regions of a view get each batch at different times, so a fault leaves them at different positions.
-        let alone = if is_view && self.focus.is_on(&topics::VIEW_FILL) { 4 } else { 12 };
+        let (alone, many) = match (self.focus.is_on(&topics::VIEW_FILL), is_view) {
+            (true, true) => (3, 5),
+            (true, false) => (24, 2),
+            (false, _) => (12, 2),
+        };
         let room = if self.is_single { 2 * GROUPS_MAX } else { GROUPS_MAX }.saturating_sub(self.catalog.groups());
-        self.dice.weighted(&[(1_u64, alone), (2, 6), (3, 2), (4, 1)]).min(room).max(1)
+        self.dice.weighted(&[(1_u64, alone), (2, 6), (3, many), (4, 1)]).min(room).max(1)
     }
 
     pub(super) fn replicas(&self) -> u64 {
@@ -58,8 +62,13 @@ impl Walk {
             Role::TimeIndex => "ts",
             Role::Field => "f",
         };
-        let term =
-            Term { sql: format!("{prefix}{id}"), of, has_extremes, is_small: !has_extremes, is_row_number: false };
+        let is_wide = match role {
+            Role::Key => false,
+            Role::TimeIndex => self.data.has_expiry,
+            Role::Field => self.dice.percent(self.data.wide_percent),
+        };
+        let sql = format!("{prefix}{id}");
+        let term = Term { sql, of, has_extremes, is_wide, is_small: !has_extremes, is_row_number: false };
         let is_nullable = role == Role::Field && self.dice.percent(85);
         let default = (role == Role::Field && self.dice.percent(25)).then(|| self.literal(&term));
         self.note("type", of.sql);
@@ -69,14 +78,14 @@ impl Walk {
     fn columns(&mut self) -> Vec<Column> {
         let numbers = if self.data.first < 0 { "SMALLINT" } else { "INT UNSIGNED" };
         let of = Type::named(self.dice.pick(&["INT", "INT", "BIGINT", numbers]));
-        let term = Term { sql: "k".to_string(), of, has_extremes: false, is_small: true, is_row_number: true };
+        let term = Term { is_row_number: true, ..Term::computed("k".to_string(), of.sql, true) };
         let mut columns = vec![Column { id: 0, term, role: Role::Key, is_nullable: false, default: None }];
         if self.dice.percent(35) {
             let of = self.any_type();
             let column = self.column(Role::Key, of);
             columns.insert(usize::from(self.dice.percent(30)), column);
         }
-        if self.dice.percent(35) {
+        if self.data.has_expiry || self.dice.percent(25) {
             let of = self.dice.any(TYPES.iter().filter(|of| of.family == Family::Time)).expect("there are time types");
             columns.push(self.column(Role::TimeIndex, of));
         }
@@ -125,8 +134,12 @@ impl Walk {
             options.push(format!("regions = {regions}"));
         }
         for (option, values) in TABLE_OPTIONS {
-            let percent = if *option == "ttl" { 60 * u64::from(table.has_time_index()) } else { 10 };
-            if self.dice.percent(percent) {
+            let (percent, values) = match *option {
+                "ttl" if self.data.has_expiry => (100, &values[..3]),
+                "ttl" => (40, *values),
+                _ => (10, *values),
+            };
+            if self.dice.percent(percent) && (*option != "ttl" || table.has_time_index()) {
                 options.push(format!("{option} = {}", self.dice.pick(values)));
                 self.note("table option", option);
             }
@@ -175,11 +188,22 @@ impl Walk {
         }
         table.last_load = None;
         self.maybe_keep_busy(&table.name);
-        let sql = format!("ALTER TABLE {} {}", table.name, changes.join(", "));
-        self.aim(&topics::ALTER, &table.name);
-        self.catalog.put(table);
-        self.define(Statement::new(sql));
+        self.send_alter(&table, &changes.join(", "));
+        // The rows of a column that has just gone are still stored.
+        let table = self.catalog.get(&table.name).filter(|table| !table.dropped.is_empty()).cloned();
+        if let Some(mut table) = table.filter(|_| self.dice.percent(50)) {
+            let neighbour = table.number().to_string();
+            let change = self.add_column(&mut table, &neighbour);
+            self.send_alter(&table, &change);
+        }
         true
+    }
+
+    /// `table` has the changes already.
+    fn send_alter(&mut self, table: &Relation, changes: &str) {
+        self.aim(&topics::ALTER, &table.name);
+        self.catalog.put(table.clone());
+        self.define(Statement::new(format!("ALTER TABLE {} {changes}", table.name)));
     }
 
     /// Applies one change to `table` and returns its text. `None`: the engine would refuse the change that was drawn.
@@ -192,7 +216,7 @@ impl Walk {
             ("default", 2),
             ("set", 2),
             ("unset", 1),
-            ("append", 1),
+            ("append", 4),
         ];
         let kind = self.dice.weighted(&kinds);
         let at = self.dice.range(0, table.columns.len() as u64 - 1) as usize;
@@ -208,6 +232,7 @@ impl Walk {
                 format!("DROP COLUMN {}{name}", self.dice.pick(&["", "IF EXISTS "]))
             }
             "rename" if !is_read => {
+                table.dropped.extend(is_field.then(|| column.clone()));
                 table.columns[at].term.sql = self.name("r");
                 format!("RENAME COLUMN {name} TO {}", table.columns[at].name())
             }
@@ -292,7 +317,7 @@ impl Walk {
         };
         self.join_all();
         self.push(Statement { start: Some(start), ..Statement::new(format!("CREATE {create}")) }.or(RACED));
-        self.short_sleep();
+        self.sleep(self.dice.spread(1, 30));
         self.is_racing = true;
         if self.dice.percent(50) {
             self.replace_table(table);
@@ -300,7 +325,10 @@ impl Walk {
             let drop = format!("ALTER TABLE {name} DROP COLUMN IF EXISTS {column}");
             self.define(Statement::new(drop.clone()).or(&["has_dependants"]));
             self.join_all();
-            self.short_sleep();
+            // If both succeeded, the fill would never end.
+            let wait = format!("WAIT FOR {} TIMEOUT '8m'", object.replace("IF EXISTS ", ""));
+            let wait = Statement::new(wait).or(&["unknown_table", "unknown_index"]);
+            self.push(wait.or_if(self.settings.fail_views(), &["view_failed"]));
             self.define(Statement::new(format!("DROP {object}")));
             self.define(Statement::new(drop));
             table.columns.retain(|other| other.id != field.id);

@@ -121,6 +121,8 @@ pub(super) struct Term {
     pub of: &'static Type,
     /// The extremes of its type are written to it and compared with it.
     pub has_extremes: bool,
+    /// It has dozens of values, so that a group has many different ones.
+    pub is_wide: bool,
     /// Its values are far from overflow, and their sum does not depend on the order.
     pub is_small: bool,
     /// It holds the numbers that tell the rows of a table apart.
@@ -129,7 +131,7 @@ pub(super) struct Term {
 
 impl Term {
     pub(super) fn computed(sql: String, of: &str, is_small: bool) -> Term {
-        Term { sql, of: Type::named(of), has_extremes: false, is_small, is_row_number: false }
+        Term { sql, of: Type::named(of), has_extremes: false, is_wide: false, is_small, is_row_number: false }
     }
 
     /// The same values under another name.

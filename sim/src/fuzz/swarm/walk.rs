@@ -13,6 +13,7 @@ use super::focus::Focus;
 use super::options::Settings;
 use super::script::{RACED, Statement, Step};
 use super::sources::{SOURCE, Source};
+use super::topics;
 
 /// Appends its steps and returns true, or returns false if the catalog has nothing that it applies to.
 type Action = fn(&mut Walk) -> bool;
@@ -28,6 +29,8 @@ const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
     ("swap", Walk::swap_rows, 35, 2, true),
     ("update", Walk::update, 60, 3, true),
     ("updates that cancel", Walk::updates_that_cancel, 25, 2, true),
+    ("flip edges", Walk::flip_edges, 30, 2, true),
+    ("take turns", Walk::take_turns, 5, 1, true),
     ("delete", Walk::delete, 50, 2, true),
     ("insert select", Walk::insert_select, 25, 2, true),
     ("ingest", Walk::ingest, 25, 3, false),
@@ -52,6 +55,11 @@ const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
     ("job", Walk::control_job, 40, 3, false),
     ("lag", Walk::lag, 35, 2, false),
     ("depose", Walk::depose_leader, 15, 1, false),
+    ("catch up", Walk::catch_up, 25, 2, false),
+    ("lose an answer", Walk::lose_an_answer, 20, 1, false),
+    ("overtake", Walk::overtake, 10, 1, false),
+    ("wipe twice", Walk::wipe_twice, 60, 4, false),
+    ("chain", Walk::chain_views, 10, 1, false),
     ("wait", Walk::wait_for_fill, 60, 2, false),
     ("check", Walk::check_fill, 15, 1, false),
     ("race", Walk::race_definitions, 12, 1, false),
@@ -77,6 +85,10 @@ pub(super) struct Data {
     pub rows: u64,
     /// How many of each type's values are used.
     pub values: usize,
+    /// The percentage of fields whose values seldom collide.
+    pub wide_percent: u64,
+    /// Tables have a short TTL, and their rows expire during the run.
+    pub has_expiry: bool,
     pub null_percent: u64,
     /// The percentage of columns with extreme values.
     pub extreme_percent: u64,
@@ -102,6 +114,8 @@ pub(super) struct Walk {
     pub is_racing: bool,
     /// The actions of this run with their weights, as indexes into [`ACTIONS`].
     actions: Vec<(usize, u64)>,
+    /// The action that the run takes in any case, until it has.
+    episode: Option<usize>,
     /// The percentage of catalog changes that other statements overlap.
     overlap_percent: u64,
     /// The indexes of the steps that were started and not joined.
@@ -121,16 +135,28 @@ impl Walk {
 
     fn new(dice: Dice) -> Walk {
         let focus = Focus::draw(&dice);
-        let (nodes, settings) = (dice.weighted(focus.nodes), Settings::draw(&dice, focus.groups));
+        let has_expiry = dice.percent(12);
+        let (nodes, settings) = (dice.weighted(focus.nodes), Settings::draw(&dice, focus, has_expiry));
         let is_single = nodes == 1 || dice.percent(focus.single_percent);
+        let is_wide = dice.percent(if focus.is_view_logic() { 40 } else { 8 });
         let data = Data {
             first: dice.pick(&[0, 0, -3, 250]),
-            rows: dice.pick(&[3, 6, 8, 8, 12, 12, 16, 24, 32]),
+            rows: dice.pick(match is_wide {
+                true => &[16, 24, 32, 48],
+                // A fill can be interrupted only if it has several pages.
+                false if focus.is_on(&topics::VIEW_FILL) => &[6, 12, 16, 24, 32],
+                false => &[3, 6, 8, 8, 12, 12, 16, 24, 32],
+            }),
+            wide_percent: if is_wide { 65 } else { 0 },
+            has_expiry,
             values: dice.pick(&[1, 2, 2, 3, 4, 8]),
             null_percent: dice.pick(&[0, 15, 30, 50]),
             extreme_percent: dice.pick(&[0, 0, 30, 80]),
         };
+        let episode = dice.any(focus.episodes.iter().copied()).filter(|_| dice.percent(65));
+        let episode = ACTIONS.iter().position(|(name, ..)| Some(*name) == episode);
         let mut actions = vec![(0, 1)];
+        actions.extend(episode.map(|at| (at, 1)));
         for (at, (name, _, percent, weight, _)) in ACTIONS.iter().enumerate() {
             let (percent, weight) = match focus.actions {
                 [] => (*percent, *weight),
@@ -159,6 +185,7 @@ impl Walk {
             features: BTreeSet::new(),
             is_racing: false,
             actions,
+            episode,
             started: Vec::new(),
             names: 0,
         }
@@ -179,7 +206,8 @@ impl Walk {
     }
 
     fn wander(&mut self) {
-        let length = self.steps.len() + self.dice.range(STEPS.0, STEPS.1) as usize;
+        let more = if self.focus.is_view_logic() { 20 } else { 0 };
+        let mut length = self.steps.len() + (more + self.dice.range(STEPS.0, STEPS.1)) as usize;
         // Most runs have a fill, after some history and with steps left to overlap it.
         let mut fills: Vec<(usize, Action)> = Vec::new();
         let (views, indexes) = self.focus.fill_percents;
@@ -188,12 +216,23 @@ impl Walk {
                 fills.push((self.dice.range(0, length as u64 / 2) as usize, action));
             }
         }
+        if self.focus.is_view_logic() {
+            fills.extend([(0, Walk::create_view as Action); 2]);
+        }
+        let episode_at = self.dice.range(0, 3 * length as u64 / 4) as usize;
         while self.steps.len() < length || !fills.is_empty() {
             match fills.iter().position(|(at, _)| *at <= self.steps.len()) {
                 Some(due) => _ = (fills.remove(due).1)(self),
+                None if self.steps.len() >= episode_at && self.take_episode() => {}
                 None => self.act(false),
             }
             self.between_actions();
+            if self.data.has_expiry && self.dice.percent(30) {
+                self.sleep(self.dice.range(200, 1_200));
+            }
+            let before = self.steps.len();
+            self.stutter();
+            length += self.steps.len() - before;
             if self.started.len() > STARTED_MAX || self.dice.percent(30) {
                 self.join_all();
             }
@@ -209,22 +248,42 @@ impl Walk {
             self.wait_for(&job);
         }
         self.join_all();
+        let feeder = self.relation(|table| table.is_writable() && !self.catalog.readers(&table.name).is_empty());
+        if let Some(feeder) = feeder.filter(|_| self.dice.percent(if self.focus.is_view_logic() { 85 } else { 40 })) {
+            self.drain(&feeder);
+            self.join_all();
+        }
     }
 
     /// Takes one action of this run. With `keeps_catalog`, one that changes no definition.
     pub(super) fn act(&mut self, keeps_catalog: bool) {
         for _ in 0..20 {
-            let (name, action, _, _, is_plain) = ACTIONS[self.dice.weighted(&self.actions)];
-            let is_filling = self.is_filling();
-            if (is_plain || !keeps_catalog) && action(self) {
-                self.note("action", name);
-                if is_filling {
-                    self.note("during fill", name);
-                }
+            let at = self.dice.weighted(&self.actions);
+            let (.., is_plain) = ACTIONS[at];
+            if (is_plain || !keeps_catalog) && self.take(at) {
                 return;
             }
         }
         self.idle();
+    }
+
+    /// Takes the run's episode, if it has not yet and the catalog allows it now.
+    fn take_episode(&mut self) -> bool {
+        let is_taken = self.episode.is_some_and(|at| self.take(at));
+        self.episode = self.episode.filter(|_| !is_taken);
+        is_taken
+    }
+
+    fn take(&mut self, at: usize) -> bool {
+        let ((name, action, ..), is_filling) = (ACTIONS[at], self.is_filling());
+        if !action(self) {
+            return false;
+        }
+        self.note("action", name);
+        if is_filling {
+            self.note("during fill", name);
+        }
+        true
     }
 
     /// Whether this run may take the action of that name.

@@ -117,6 +117,13 @@ impl Walk {
         true
     }
 
+    /// Inserts the row of one number.
+    pub(super) fn insert_number(&mut self, table: &str, number: i64) {
+        let Some(table) = self.catalog.get(table).cloned() else { return };
+        let sql = self.insert_sql(&table, &self.rows(&table, [number]));
+        self.send_write(&table.name, Statement::new(sql));
+    }
+
     pub(super) fn insert_range(&mut self) -> bool {
         let Some(mut table) = self.writable() else { return false };
         let (from, to) = self.run_of_rows();
@@ -163,6 +170,48 @@ impl Walk {
         self.send_write(&table.name, Statement::new(self.insert_sql(table, &versions)));
         self.note("history", "many dead versions");
         self.delete_between(table, (from, to));
+    }
+
+    /// Writes more new keys than a fill reads in many chunks, and deletes all but the last few.
+    pub(super) fn bury_keys(&mut self, table: &Relation) {
+        let count = (self.settings.least("fill_chunk_rows") * table.regions * self.dice.range(10, 24)).min(160) as i64;
+        let (from, row) = (self.data.first + self.data.rows as i64 + 20, self.row(table, self.row_number()));
+        let copy = |number: i64| {
+            let mut row = row.clone();
+            let id = table.columns.iter().find(|column| column.term.is_row_number).map(|column| column.id);
+            row.extend(id.map(|id| (id, number.to_string())));
+            (number, row)
+        };
+        let rows: Vec<(i64, Row)> = (from..from + count + 4).map(copy).collect();
+        let delete = format!("DELETE FROM {} WHERE {} BETWEEN {from} AND {}", table.name, table.number(), from + count);
+        for sql in [self.insert_sql(table, &rows), delete] {
+            self.push(Statement::new(sql).or_if(self.settings.forget_writes(), FORGOTTEN));
+        }
+        self.note("history", "many dead keys");
+    }
+
+    /// Removes all rows in a few steps, and writes some again. A view then retracts all that it has, which shows errors in its hidden state.
+    pub(super) fn drain(&mut self, table: &Relation) {
+        let middle = self.row_number();
+        let steps = match table.merge {
+            Merge::Append => vec![format!("TRUNCATE TABLE {}", table.name)],
+            _ => [format!(" WHERE {} < {middle}", table.number()), String::new()]
+                .map(|rows| format!("DELETE FROM {}{rows}", table.name))
+                .to_vec(),
+        };
+        for sql in steps {
+            self.sleep(150);
+            self.push(Statement::new(sql).or_if(self.settings.forget_writes(), FORGOTTEN));
+        }
+        self.insert_some();
+        self.note("history", "drained");
+    }
+
+    /// Many clients write in a drawn order, so that a region forgets their sessions in another order than they were opened in.
+    pub(super) fn take_turns(&mut self) -> bool {
+        let is_written = (0..self.dice.range(6, 14)).all(|_| self.insert_some());
+        self.join_all();
+        is_written
     }
 
     /// Deletes a run of rows, and returns it.
@@ -250,6 +299,21 @@ impl Walk {
         true
     }
 
+    /// Turns NULL into zero or its like, and back. Neither changes a sum, and both change a count.
+    pub(super) fn flip_edges(&mut self) -> bool {
+        let Some(table) = self.changeable() else { return false };
+        let fields: Vec<&Column> = table.fields().filter(|field| field.is_nullable).collect();
+        for field in fields.iter().take(3) {
+            let (name, zero) = (field.name(), field.term.of.cast(field.term.of.ordinary()[0]));
+            for function in &["coalesce", "nullif"][..self.dice.range(1, 2) as usize] {
+                let update = Statement::new(format!("UPDATE {} SET {name} = {function}({name}, {zero})", table.name));
+                let is_refused = table.merge == Merge::LastNonNull;
+                self.send_write(&table.name, update.or_if(is_refused, &["unsupported", "partial"]));
+            }
+        }
+        !fields.is_empty()
+    }
+
     pub(super) fn delete(&mut self) -> bool {
         let Some(table) = self.changeable() else { return false };
         let sql = format!("DELETE FROM {}{}", table.name, self.selection(&table));
@@ -294,7 +358,10 @@ impl Walk {
         });
         table.last_load = Some(load.clone());
         // A file in pieces is refused after a TRUNCATE has removed some of them, or if a region has forgotten some.
-        let is_kept = !self.has_action("truncate") && !table.is_frozen && self.settings.least("ingested_files") > 100;
+        let is_kept = !self.has_action("truncate")
+            && !self.has_action("overtake")
+            && !table.is_frozen
+            && self.settings.least("ingested_files") > 100;
         if is_kept && self.dice.percent(60) {
             load = format!("{}, pieces = true }}", load.trim_end_matches(" }"));
             self.note("load", "pieces");
