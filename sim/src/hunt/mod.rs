@@ -30,7 +30,9 @@ use crate::sweep::worker::{WALL_LIMIT, stood_still};
 
 /// One run may take this part of the hunt's time,
 const RUN_PART: u32 = 10;
-/// and at least this long.
+/// or a short generated run this part. Such a run is seldom slow unless it is stuck, and it fails only at its virtual time limit.
+const SHORT_RUN_PART: u32 = 3;
+/// Each run may take at least this long.
 const RUN_MIN: Duration = Duration::from_secs(10);
 /// The time that the last runs get after the hunt's time is over.
 const GRACE: Duration = Duration::from_secs(3);
@@ -156,7 +158,8 @@ impl<'a> Hunt<'a> {
             }
         };
         let (trial, class) = trial.unzip();
-        let (own_time, wall) = ((self.settings.time / RUN_PART).max(RUN_MIN), self.sweep.workers.wall);
+        let part = if ticket.source == Source::Swarm { SHORT_RUN_PART } else { RUN_PART };
+        let (own_time, wall) = ((self.settings.time / part).max(RUN_MIN), self.sweep.workers.wall);
         let limit = own_time.min(self.left().saturating_add(GRACE)).min(wall);
         let (sweep, began) = (self.sweep.with_wall(limit), Instant::now());
         let (mut report, points) = match lists_points {

@@ -65,9 +65,9 @@ impl Source {
     /// The least share of the time. Coverage saturates long before bugs do, so the floors take most of it.
     fn floor(self) -> f64 {
         match self {
-            Source::Swarm => 0.70,
-            Source::Scenarios => 0.12,
-            Source::Explore => 0.05,
+            Source::Swarm => 0.80,
+            Source::Scenarios => 0.08,
+            Source::Explore => 0.03,
             Source::Fuzz => 0.01,
         }
     }
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn the_source_that_finds_new_coverage_gets_all_time_above_the_floors() {
-        assert_eq!(percents(3_600_000, |source, _| (500, u64::from(source == Source::Explore))), [70, 12, 17, 1]);
+        assert_eq!(percents(3_600_000, |source, _| (500, u64::from(source == Source::Explore))), [80, 8, 11, 1]);
     }
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
             Source::Fuzz => (4_000, 10),
             _ => (500, 0),
         };
-        assert_eq!(percents(3_600_000, run), [80, 12, 5, 3]);
+        assert_eq!(percents(3_600_000, run), [86, 8, 3, 3]);
     }
 
     #[test]
@@ -190,7 +190,7 @@ mod tests {
         let run =
             |source, now| (500, u64::from(source == if now < 300_000 { Source::Fuzz } else { Source::Scenarios }));
         let [_, scenarios, _, fuzz] = percents(6_000_000, run);
-        assert!(scenarios >= 22 && fuzz <= 3, "{scenarios} {fuzz}");
+        assert!(scenarios >= 14 && fuzz <= 3, "{scenarios} {fuzz}");
     }
 
     #[test]
