@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions};
@@ -317,8 +317,7 @@ pub(super) struct RegionScan {
     /// Positions of the regions that can have matching rows.
     regions: Vec<usize>,
     limit: Option<usize>,
-    /// Made on first use. A read by key has no plan.
-    properties: OnceLock<Arc<PlanProperties>>,
+    properties: Arc<PlanProperties>,
 }
 
 impl RegionScan {
@@ -343,11 +342,17 @@ impl RegionScan {
             let sequence = asked.remove(at);
             asked.push(sequence);
         }
+        let properties = PlanProperties::new(
+            EquivalenceProperties::new(schema.clone()),
+            Partitioning::UnknownPartitioning(1),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        );
         let asked = Arc::new(ArrowSchema::new(asked));
         // What was kept may be of before it was complete.
         let index = (!source.snapshot.is_kept()).then(|| choose(&source.table, &predicates)).flatten();
         let index = index.map(|index| (index.id, index.name.clone()));
-        RegionScan { source, schema, asked, predicates, index, regions, limit, properties: OnceLock::new() }
+        RegionScan { source, schema, asked, predicates, index, regions, limit, properties: Arc::new(properties) }
     }
 
     /// One line for each region of the table: what is asked of it.
@@ -473,14 +478,7 @@ impl ExecutionPlan for RegionScan {
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {
-        self.properties.get_or_init(|| {
-            Arc::new(PlanProperties::new(
-                EquivalenceProperties::new(self.schema.clone()),
-                Partitioning::UnknownPartitioning(1),
-                EmissionType::Incremental,
-                Boundedness::Bounded,
-            ))
-        })
+        &self.properties
     }
 
     fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
