@@ -31,6 +31,8 @@ pub(super) struct Clients {
     /// How old the rows of a stale read may be.
     pub staleness_ms: u64,
     used: BTreeSet<u64>,
+    /// The clients `o0`, `o1`, .. have frontends of their own and seldom read, so their routes are old.
+    observers: BTreeSet<usize>,
     has_stale_client: bool,
     pub postgres: Postgres,
 }
@@ -50,6 +52,7 @@ impl Clients {
             stale_percent: dice.pick(&[0, 0, 0, 50]),
             staleness_ms: dice.pick(&[1, 30, 200, 700, 2_000, 5_000]),
             used: BTreeSet::new(),
+            observers: BTreeSet::new(),
             has_stale_client: false,
             postgres: Postgres::draw(dice),
         }
@@ -62,8 +65,9 @@ impl Clients {
             let sessions = self.session_statements.map(|count| format!(" session_statements = {count}"));
             format!("c{client} = {{{} }}\n", beside.into_iter().chain(sessions).collect::<Vec<_>>().join(","))
         };
-        let lines =
-            self.used.iter().filter(|_| self.have_frontends).map(line).collect::<String>() + &self.postgres.lines();
+        let named = self.used.iter().filter(|_| self.have_frontends).map(line);
+        let observers = self.observers.iter().map(|observer| format!("o{observer} = {{}}\n"));
+        let lines = named.chain(observers).collect::<String>() + &self.postgres.lines();
         if lines.is_empty() { lines } else { format!("[cluster.clients]\n{lines}") }
     }
 }
@@ -131,6 +135,11 @@ impl Walk {
     pub(super) fn by_client(&mut self, client: u64, statement: Statement) -> Statement {
         self.clients.used.insert(client);
         Statement { client: Some(format!("c{client}")), ..statement }
+    }
+
+    pub(super) fn by_observer(&mut self, observer: usize, statement: Statement) -> Statement {
+        self.clients.observers.insert(observer);
+        Statement { client: Some(format!("o{observer}")), ..statement }
     }
 
     fn maybe_at_node(&mut self, statement: Statement) -> Statement {

@@ -171,7 +171,7 @@ impl Walk {
         true
     }
 
-    /// Cuts a leader off, writes through its successor, and has every client read. Some still have the old leader in their cache.
+    /// Cuts a leader off, writes through its successor, and has clients read that still have the old leader in their cache.
     /// It may be reachable again by then, and not know yet that it was deposed.
     pub(super) fn depose(&mut self, table: &Relation) {
         let ms = 3 * self.settings.most("election_max_ms");
@@ -180,7 +180,7 @@ impl Walk {
         if verb == "partition" {
             self.lead_from(table, &node);
         }
-        self.read_by_all(table);
+        self.observe(table);
         match verb {
             "partition" => self.part_from_peers(&node, ms),
             _ => self.steps.push(Step::Keys(vec![
@@ -196,21 +196,16 @@ impl Walk {
         if self.dice.percent(40) {
             self.step(if verb == "pause" { "resume = \"every node\"" } else { "heal = true" }.to_string());
         }
-        self.read_by_all(table);
+        self.observe(table);
     }
 
-    /// The clients read at the same time, so that none waits until the cluster has recovered. Most read all rows.
-    fn read_by_all(&mut self, table: &Relation) {
-        let clients = if self.clients.have_frontends { self.clients.count } else { 1 };
-        for client in 1..=clients {
-            let all = format!("SELECT * FROM {}", table.name);
-            let read = match self.dice.range(0, 9) {
-                0..=3 => Statement::new(all),
-                // Several scans of a statement agree on one moment first.
-                4..=7 => Statement::new(format!("{all} UNION ALL {all}")),
-                _ => self.any_read(table),
-            };
-            let (read, start) = (self.by_client(client, read.within(1_000)), Some(self.name("s")));
+    /// The observers read at the same time, so that none waits until the cluster has recovered. Each kind of read takes its own path.
+    fn observe(&mut self, table: &Relation) {
+        let all = format!("SELECT * FROM {}", table.name);
+        // Several scans of a statement agree on one moment first.
+        let twice = Statement::new(format!("{all} UNION ALL {all}"));
+        for (observer, read) in [Statement::new(all), twice, self.any_read(table)].into_iter().enumerate() {
+            let (read, start) = (self.by_observer(observer, read.within(1_000)), Some(self.name("s")));
             self.push(Statement { start, ..read });
         }
         self.join_all();

@@ -113,18 +113,16 @@ impl Walk {
         if self.dice.percent(percent) { format!(" WHERE {}", self.condition(terms, 2)) } else { String::new() }
     }
 
-    /// An aggregate. A view adds floats exactly; a query's sum of large floats depends on the order of the rows.
+    /// An aggregate of one of `terms`, or of an expression over them.
     pub(super) fn aggregate(&self, terms: &[Term], is_in_view: bool) -> Term {
         let fields: Vec<Term> = terms.iter().filter(|term| !term.is_row_number).cloned().collect();
         let term = self.expression(if fields.is_empty() || self.dice.percent(15) { terms } else { &fields }, 1);
-        let sql = &term.sql;
-        let sum = match term.of.family {
-            Family::Signed if term.has_room() => Some("BIGINT"),
-            Family::Unsigned if term.has_room() => Some("BIGINT UNSIGNED"),
-            Family::Decimal if term.has_room() => Some(DECIMAL_38),
-            Family::Float if term.is_small || is_in_view => Some("DOUBLE"),
-            _ => None,
-        };
+        self.aggregate_of(&term, terms, is_in_view)
+    }
+
+    /// An aggregate of `term`. Its conditions are over `terms`.
+    pub(super) fn aggregate_of(&self, term: &Term, terms: &[Term], is_in_view: bool) -> Term {
+        let (sql, sum) = (&term.sql, sum_type(term, is_in_view));
         let distinct = if self.dice.percent(25) { "DISTINCT " } else { "" };
         let filter =
             if self.dice.percent(20) { format!(" FILTER (WHERE {})", self.condition(terms, 1)) } else { String::new() };
@@ -143,5 +141,17 @@ impl Walk {
             }
             _ => term.spelled(call(self.dice.pick(&["min", "max"]))),
         }
+    }
+}
+
+/// The type of the term's sum, if no sum of it overflows. A view adds floats exactly; a query's sum of large floats depends on the order
+/// of the rows.
+pub(super) fn sum_type(term: &Term, is_in_view: bool) -> Option<&'static str> {
+    match term.of.family {
+        Family::Signed if term.has_room() => Some("BIGINT"),
+        Family::Unsigned if term.has_room() => Some("BIGINT UNSIGNED"),
+        Family::Decimal if term.has_room() => Some(DECIMAL_38),
+        Family::Float if term.is_small || is_in_view => Some("DOUBLE"),
+        _ => None,
     }
 }

@@ -1,6 +1,7 @@
 //! Views, indexes and their jobs.
 
 use super::catalog::{Column, Job, Merge, Relation, Role};
+use super::expressions::sum_type;
 use super::queries::Query;
 use super::script::{JOB_FAILED, Statement, VIEW_FAILED};
 use super::tables::GROUPS_MAX;
@@ -67,6 +68,38 @@ impl Walk {
             self.flush_view(&last.name);
             self.control(first, "RESUME", "");
         }
+        true
+    }
+
+    /// Once in a run: views with one aggregate of one field each, and then the smallest changes of that field. A second aggregate
+    /// in a view would make each change look like one that matters.
+    pub(super) fn watch_a_field(&mut self) -> bool {
+        let table = self.relation(|table| table.is_writable() && table.merge != Merge::Append && !table.is_keyless);
+        let Some(table) = table.filter(|_| !self.features.contains("action:watch")) else { return false };
+        // The more aggregates a field has, the more can go wrong.
+        let fields = self.dice.shuffled(table.fields().cloned().collect());
+        let Some(field) = fields.into_iter().max_by_key(|field| sum_type(&field.term, true).is_some()) else {
+            return false;
+        };
+        let mut jobs = Vec::new();
+        for _ in 0..self.dice.range(2, 3) {
+            let (name, aggregate) = (self.name("v"), self.aggregate_of(&field.term, &table.terms(), true));
+            let has_one_row = self.dice.percent(40);
+            let tail = if has_one_row { String::new() } else { format!(" GROUP BY {}", table.number()) };
+            let query = Query {
+                sql: format!("SELECT {} AS c1 FROM {}{tail}", aggregate.sql, table.name),
+                columns: vec![aggregate.spelled("c1".to_string())],
+                feeders: [table.name.clone()].into(),
+                has_one_row,
+                shapes: vec!["one aggregate"],
+            };
+            self.create_view_of(name.clone(), query, false);
+            jobs.extend(self.catalog.jobs.iter().find(|job| job.name == name).cloned());
+        }
+        if self.dice.percent(80) {
+            jobs.iter().for_each(|job| self.wait_for(job));
+        }
+        self.step_through_edges(&table, &field);
         true
     }
 

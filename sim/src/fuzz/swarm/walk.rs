@@ -60,6 +60,7 @@ const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
     ("overtake", Walk::overtake, 10, 1, false),
     ("wipe twice", Walk::wipe_twice, 60, 4, false),
     ("chain", Walk::chain_views, 10, 1, false),
+    ("watch", Walk::watch_a_field, 5, 1, false),
     ("wait", Walk::wait_for_fill, 60, 2, false),
     ("check", Walk::check_fill, 15, 1, false),
     ("race", Walk::race_definitions, 12, 1, false),

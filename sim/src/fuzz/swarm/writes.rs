@@ -207,11 +207,29 @@ impl Walk {
         self.note("history", "drained");
     }
 
-    /// Many clients write in a drawn order, so that a region forgets their sessions in another order than they were opened in.
+    /// Old and new clients write one row in a drawn order, so that its region forgets their sessions in another order than they were
+    /// opened in. Copies of their requests arrive meanwhile.
     pub(super) fn take_turns(&mut self) -> bool {
-        let is_written = (0..self.dice.range(6, 14)).all(|_| self.insert_some());
+        let Some(mut table) = self.writable() else { return false };
+        let (number, turns, mut clients) = (self.row_number(), self.dice.range(6, 14), Vec::new());
+        for _ in 0..turns {
+            if self.faults.are_injected() && self.dice.percent(50) {
+                let delay = self.dice.range(10, 150);
+                self.step(format!(
+                    "messages = {{ effect = \"repeat\", kinds = [\"write\"], times = 1, delay = \"{delay}ms\" }}"
+                ));
+            }
+            let known = self.dice.any(clients.iter().cloned()).filter(|_| self.dice.percent(50));
+            let client = known.unwrap_or_else(|| self.name("d"));
+            clients.push(client.clone());
+            let rows = vec![(number, self.near_duplicate(&table, number))];
+            let write = Statement { client: Some(client), ..Statement::new(self.insert_sql(&table, &rows)) };
+            table.rows.extend(rows);
+            self.send(write.or_if(self.settings.forget_writes(), FORGOTTEN));
+        }
+        self.catalog.put(table);
         self.join_all();
-        is_written
+        true
     }
 
     /// Deletes a run of rows, and returns it.
@@ -312,6 +330,22 @@ impl Walk {
             }
         }
         !fields.is_empty()
+    }
+
+    /// Takes one cell through NULL and its first values, one write at a time. No other change of a batch then hides a wrong one.
+    pub(super) fn step_through_edges(&mut self, table: &Relation, field: &Column) {
+        let (number, ordinary) = (self.row_number(), field.term.of.ordinary());
+        let mut values: Vec<&str> = ordinary.iter().copied().take(2).collect();
+        values.extend(field.is_nullable.then_some("NULL"));
+        let mut row = self.near_duplicate(table, number);
+        // Each value follows each other one.
+        let order = self.dice.shuffled(values);
+        for value in order.iter().chain(&order[..1]).chain(order.iter().rev()) {
+            row.insert(field.id, (*value).to_string());
+            let write = Statement::new(self.insert_sql(table, &[(number, row.clone())]));
+            self.push(write.or_if(self.settings.forget_writes(), FORGOTTEN));
+            self.sleep(self.dice.range(10, 60));
+        }
     }
 
     pub(super) fn delete(&mut self) -> bool {
