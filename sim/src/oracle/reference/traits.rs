@@ -195,6 +195,8 @@ fn is_portable(expr: &Expr, schema: &DFSchema) -> bool {
                 matches!(&*like.pattern, Expr::Literal(ScalarValue::Utf8(Some(text)), _) if !text.contains('\\'));
             is_simple && like.escape_char.is_none()
         }
+        // DataFusion's NULLIF tells -0.0 from 0.0, as its IN does.
+        Expr::ScalarFunction(call) if call.func.name() == "nullif" => operands(&|of| is_common(of) && *of != Float64),
         Expr::ScalarFunction(call) => PORTABLE_FUNCTIONS.contains(&call.func.name()) && operands(&is_common),
         // DataFusion counts -0.0 and 0.0 as two values.
         Expr::AggregateFunction(call) if call.params.distinct && !operands(&|of| !of.is_floating()) => false,
