@@ -8,7 +8,7 @@
 //! | `refused` | syntax that the parser accepts and the planner silently ignores |
 //! | `exact` | type coercion that changes the meaning of a comparison or a constant |
 //! | `subquery` | subqueries that give wrong rows once they are rewritten to joins |
-//! | `optimizer` | two logical optimizer rules that change results |
+//! | `optimizer` | logical optimizer rules that change results |
 //! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit |
 //! | `aggregates` | aggregates that lose precision or mishandle NaN |
 //! | `buckets` | `date_trunc` and `date_bin` outside the years 1677 to 2262 |

@@ -72,7 +72,8 @@ impl Faults {
             (Class::DiskError, 7),
             (Class::Delay, 3),
             (Class::Clock, 1),
-            (Class::Damage, if nodes > 2 && !is_single { 3 } else { 0 }),
+            // A wiped node joins in a new session. Meta may then forget that of a statement which has to succeed.
+            (Class::Damage, if nodes > 2 && !is_single && !settings.forget_results() { 3 } else { 0 }),
         ];
         let is_possible = |class: &Class| weights.iter().any(|(known, weight)| known == class && *weight > 0);
         let mut classes = Vec::from_iter(dice.any(focus.classes.iter().copied().filter(is_possible)));
