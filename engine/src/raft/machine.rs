@@ -135,7 +135,8 @@ impl RaftStateMachine<Types> for Driver {
                 responder.send(Outcome(outcome));
             }
         }
-        Ok(())
+        // The log of a stopped replica may be gone, and the entries then end early.
+        if *self.is_stopped.borrow() { Err(io::Error::other(Error::Stopped)) } else { Ok(()) }
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -175,5 +176,23 @@ impl RaftSnapshotBuilder<Types> for Builder {
             last_membership: raft_membership(&snapshot.membership),
         };
         Ok(openraft::Snapshot { meta, snapshot })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::super::tests::Nothing;
+    use super::*;
+
+    #[test]
+    fn a_stopped_replica_does_not_report_missing_entries_as_applied() {
+        let is_stopped = watch::Sender::new(false);
+        let mut driver = Driver::new(Arc::new(Nothing::default()), Refusal::default(), is_stopped.subscribe());
+        let mut succeeds = || driver.apply(futures::stream::empty()).now_or_never().unwrap().is_ok();
+        assert!(succeeds());
+        is_stopped.send_replace(true);
+        assert!(!succeeds());
     }
 }

@@ -151,9 +151,9 @@ const LIBRARIES: &[(&str, &[&str], &str)] = &[
         "tokio",
         &[
             "disk", "net", "tls", "log", "rpc", "raft", "region", "meta", "frontend", "pg", "fill", "kafka", "source",
-            "server",
+            "server", "storage",
         ],
-        "the other modules are pure, or wait only for the disk",
+        "the other modules are pure; storage waits only for the disk, and yields between row groups",
     ),
 ];
 

@@ -80,6 +80,14 @@ impl ParquetFile<bytes::Bytes> {
         writer.write(rows).unwrap();
         ParquetFile::new(name, writer.into_inner().unwrap().into())
     }
+
+    /// A file of `rows` as pandas writes it, with `metadata` as its JSON.
+    pub(crate) fn of_frame(name: &str, rows: &RecordBatch, metadata: String) -> ParquetFile<bytes::Bytes> {
+        let mut writer = parquet::arrow::ArrowWriter::try_new(Vec::new(), rows.schema(), None).unwrap();
+        writer.append_key_value_metadata(parquet::file::metadata::KeyValue::new("pandas".to_string(), metadata));
+        writer.write(rows).unwrap();
+        ParquetFile::new(name, writer.into_inner().unwrap().into())
+    }
 }
 
 /// What a [`Loader`] reports about a file, in this order. Each pair is a number of rows, and that of all rows of the file.

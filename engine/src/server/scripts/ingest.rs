@@ -5,8 +5,6 @@ use std::sync::Mutex;
 use arrow::array::{ArrayRef, DictionaryArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::Int32Type;
 use bytes::Bytes;
-use parquet::arrow::ArrowWriter;
-use parquet::file::metadata::KeyValue;
 
 use super::*;
 use crate::error::Error;
@@ -140,13 +138,7 @@ async fn a_range_index_of_pandas_gives_its_column() {
         let index = format!(r#"{{"kind": "range", "name": "K", "start": 100, "stop": {stop}, "step": 10}}"#);
         let rows =
             RecordBatch::try_from_iter([("v", Arc::new(Int64Array::from_iter_values(0..4)) as ArrayRef)]).unwrap();
-        let mut writer = ArrowWriter::try_new(Vec::new(), rows.schema(), None).unwrap();
-        writer.append_key_value_metadata(KeyValue::new(
-            "pandas".to_string(),
-            format!(r#"{{"index_columns": [{index}]}}"#),
-        ));
-        writer.write(&rows).unwrap();
-        ParquetFile::new("a.parquet", Bytes::from(writer.into_inner().unwrap()))
+        ParquetFile::of_frame("a.parquet", &rows, format!(r#"{{"index_columns": [{index}]}}"#))
     };
     let world = with_table("(k INT, v BIGINT)").await;
     let refused = world.ingest(&frame(200), 2, None).await.0.unwrap_err().to_string();
