@@ -100,6 +100,8 @@ impl Session {
         F: Future<Output = Result<T>>,
     {
         let mut pauses = self.frontend.options().pauses();
+        // The cache was compared with meta's definitions since the statement began.
+        let mut was_checked = false;
         loop {
             let changes = self.frontend.routes().changes();
             let err = match attempt().await {
@@ -110,19 +112,21 @@ impl Session {
                 // What a subquery read was truncated before the first row was written.
                 Err(err @ Error::TooOld { .. }) => err,
                 Err(err @ Error::Invalid { code, .. }) => {
-                    // Another statement may have found that out meanwhile. What fails by its values does not for that.
-                    let by_values = matches!(code, Invalid::Evaluation | Invalid::OutOfRange | Invalid::QueryTooLarge);
                     let is_changed = match self.frontend.routes().forget_changed(deadline).await {
-                        // The statement may be valid under definitions that this frontend has not seen.
-                        Err(Error::Deadline { .. }) if !by_values => {
+                        // The statement may be valid under definitions that this frontend has not seen, such as a wider type.
+                        Err(Error::Deadline { .. }) if code != Invalid::QueryTooLarge => {
                             let waiting_for = format!("the current table definitions (with the cached ones: {err})");
                             return Err(Error::Deadline { waiting_for });
                         }
                         checked => checked.unwrap_or(false),
                     };
-                    if !is_changed && (by_values || self.frontend.routes().changes() == changes) {
+                    // Another statement may have renewed the cache meanwhile. That repeats a statement only once if its values
+                    // fail, because it may be costly.
+                    let by_values = matches!(code, Invalid::Evaluation | Invalid::OutOfRange | Invalid::QueryTooLarge);
+                    if !is_changed && (by_values && was_checked || self.frontend.routes().changes() == changes) {
                         return Err(err);
                     }
+                    was_checked = true;
                     err
                 }
                 result => return result,
