@@ -69,6 +69,10 @@ impl Statement {
         Statement { within_ms: Some(ms), ..self }.or(GAVE_UP)
     }
 
+    pub(super) fn is_write(&self) -> bool {
+        ["INSERT", "UPDATE", "DELETE"].iter().any(|verb| self.sql.starts_with(verb))
+    }
+
     pub(super) fn without_rows(self) -> Statement {
         Statement { is_empty: true, ..self }
     }

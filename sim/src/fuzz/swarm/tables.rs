@@ -168,7 +168,8 @@ impl Walk {
         self.aim(&topics::DROP, &table.name);
         self.catalog.remove(&table.name);
         self.define(Statement::new(format!("DROP TABLE {}{cascade}", table.name)));
-        let name = if self.dice.percent(70) { table.name } else { self.name("t") };
+        let name = if self.dice.percent(70) { table.name.clone() } else { self.name("t") };
+        self.has_reused_a_name |= name == table.name;
         let columns = if self.dice.percent(50) { table.columns } else { self.columns() };
         self.create(name, columns);
         self.first_rows();

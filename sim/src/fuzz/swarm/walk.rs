@@ -11,7 +11,7 @@ use super::dice::Dice;
 use super::faults::Faults;
 use super::focus::Focus;
 use super::options::Settings;
-use super::script::{RACED, Statement, Step};
+use super::script::{FORGOTTEN, RACED, Statement, Step};
 use super::sources::{SOURCE, Source};
 use super::topics;
 
@@ -113,6 +113,8 @@ pub(super) struct Walk {
     pub features: BTreeSet<String>,
     /// A change of the catalog runs in the background.
     pub is_racing: bool,
+    /// A table has taken the name of a dropped one.
+    pub has_reused_a_name: bool,
     /// The actions of this run with their weights, as indexes into [`ACTIONS`].
     actions: Vec<(usize, u64)>,
     /// The action that the run takes in any case, until it has.
@@ -185,6 +187,7 @@ impl Walk {
             sections: Vec::new(),
             features: BTreeSet::new(),
             is_racing: false,
+            has_reused_a_name: false,
             actions,
             episode,
             started: Vec::new(),
@@ -334,7 +337,10 @@ impl Walk {
     }
 
     /// Appends the statement as it is. A fault that was aimed at it is injected while it runs.
-    pub(super) fn push(&mut self, mut statement: Statement) {
+    pub(super) fn push(&mut self, statement: Statement) {
+        // Another frontend may still write to the dropped table. If its connection breaks, it cannot learn what became of that write.
+        let may_be_misled = self.has_reused_a_name && statement.client.is_some() && statement.is_write();
+        let mut statement = statement.or_if(may_be_misled, FORGOTTEN);
         let Some(relation) = self.faults.interrupts.take() else {
             self.started.extend(statement.start.is_some().then_some(self.steps.len()));
             return self.steps.push(Step::Statement(statement));
