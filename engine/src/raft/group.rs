@@ -64,6 +64,7 @@ pub struct Group {
     guard: Arc<VoteGuard>,
     stands: Mutex<Stands>,
     is_stopped: watch::Sender<bool>,
+    dropped: watch::Sender<Option<ReplicaId>>,
     disk: Arc<dyn Disk>,
     events: Events,
     /// A log that is behind by no more than that is as good as caught up.
@@ -132,6 +133,7 @@ impl Group {
         let (heartbeats, guard) = (Heartbeats::new(log.clone()), VoteGuard::new(log.clone(), around));
         let (refusal, feeding) = (Refusal::default(), Feeding::default());
         let store = Store::new(log, region, around, stall.clone(), refusal.clone());
+        let dropped = watch::Sender::new(None);
         let network = Network {
             region,
             replica,
@@ -141,6 +143,7 @@ impl Group {
             stall: stall.clone(),
             guard: guard.clone(),
             reversions: Arc::new(Reversions::new(region, events.clone())),
+            dropped: dropped.clone(),
         };
         let is_stopped = watch::Sender::new(false);
         let driver = Driver::new(machine.clone(), refusal.clone(), is_stopped.subscribe());
@@ -162,6 +165,7 @@ impl Group {
             guard,
             stands,
             is_stopped,
+            dropped,
             disk,
             events,
             batch,
@@ -278,6 +282,20 @@ impl Group {
     /// `Mismatch` if the other voters are none of this change.
     pub async fn remove_learner(&self, change: &Replacement) -> Result<()> {
         self.change(change, |membership, _| members::to_nothing(membership, change)).await
+    }
+
+    /// Removes each learner whose node has dropped it. A late request can add the learner of a move that was given up, and meta does
+    /// not know of it. Runs until it is dropped.
+    pub async fn remove_dropped_learners(&self) {
+        let mut dropped = self.dropped.subscribe();
+        while dropped.changed().await.is_ok() {
+            let (peer, seen) = (*dropped.borrow_and_update(), self.standing().membership);
+            let Some(learner) = peer.filter(|peer| members::is_learner(&seen, *peer)) else { continue };
+            let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: seen.log_id.map(raft_log_id) };
+            // After a failure, the leader's next message to the learner starts another attempt.
+            let remove = ChangeMembers::RemoveNodes([learner.0].into());
+            let _ = self.raft.change_membership_if(remove, false, [unchanged]).await;
+        }
     }
 
     /// Takes the step that `decide` makes of the membership as it is.

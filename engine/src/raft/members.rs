@@ -101,6 +101,12 @@ pub fn to_nothing(membership: &Membership, change: &Replacement) -> Step {
     }
 }
 
+/// Whether `replica` is a member without a vote, while the voters do not change.
+pub fn is_learner(membership: &Membership, replica: ReplicaId) -> bool {
+    let has_no_vote = matches!(&membership.voters[..], [voters] if !voters.contains(&replica));
+    has_no_vote && membership.replicas.contains_key(&replica)
+}
+
 /// Whether a log that the leader knows to agree with its own up to `matched` is close behind its end: one message is enough.
 pub fn is_close(matched: Option<LogId>, last: Option<u64>, added: Option<LogId>, batch: u64) -> bool {
     let (Some(matched), Some(last)) = (matched, last) else { return false };
@@ -161,6 +167,15 @@ mod tests {
             assert_eq!(to_voter(&membership, &change(), true), voter, "{membership:?}");
             assert_eq!(to_nothing(&membership, &change()), nothing, "{membership:?}");
         }
+    }
+
+    #[test]
+    fn a_learner_is_a_member_without_a_vote_outside_of_a_joint_membership() {
+        let (old, new) = (ids([1, 2, 3]), ids([1, 2, 7]));
+        let plain = membership(std::slice::from_ref(&old), ids([1, 2, 3, 6]));
+        assert_eq!([6, 3, 7].map(|id| is_learner(&plain, ReplicaId(id))), [true, false, false]);
+        let joint = membership(&[old, new], ids([1, 2, 3, 6, 7]));
+        assert_eq!([6, 3, 7].map(|id| is_learner(&joint, ReplicaId(id))), [false; 3]);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::feeding::Feeding;
@@ -43,6 +44,8 @@ pub struct Network {
     pub stall: Arc<Stall>,
     pub guard: Arc<VoteGuard>,
     pub reversions: Arc<Reversions>,
+    /// The last peer whose node answered that it has dropped it.
+    pub dropped: watch::Sender<Option<ReplicaId>>,
 }
 
 /// A transfer fails when this many attempts in a row make no progress.
@@ -99,7 +102,12 @@ impl Link {
     }
 
     async fn send(&self, verb: RaftVerb, message: Bytes, within: Duration) -> Result<Response> {
-        self.from.around.router.call(self.node, Request::Raft { to: self.to, verb, message }, within).await
+        let request = Request::Raft { to: self.to, verb, message };
+        let response = self.from.around.router.call(self.node, request, within).await;
+        if let Err(Error::RegionNotFound { .. }) = response {
+            self.from.dropped.send_replace(Some(self.to));
+        }
+        response
     }
 
     /// Asks for a vote. The grant is void if this replica's own log is below the floor of its [`VoteGuard`].

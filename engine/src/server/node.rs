@@ -512,7 +512,7 @@ impl Shared {
     async fn answer(&self, user: Option<&str>, request: Request, within: Duration) -> Result<Response> {
         match request {
             Request::Raft { to, verb, message } => {
-                Ok(Response::Raft(self.store()?.replica(to)?.group.answer(verb, &message).await?))
+                Ok(Response::Raft(self.store()?.addressee(to)?.group.answer(verb, &message).await?))
             }
             Request::Write { region, write } => self.store()?.write(region, write, within).await.map(Response::Write),
             Request::ReadIndex { region } => self.store()?.read_index(region).await.map(Response::ReadIndex),

@@ -184,6 +184,13 @@ impl Store {
         open.ok_or_else(|| Error::Busy { what: format!("replica {id} is not on this node (yet)") })
     }
 
+    /// The open replica that a raft message is for. `RegionNotFound` tells the sender that it was dropped for good.
+    pub(in crate::server) fn addressee(&self, id: ReplicaId) -> Result<Arc<Replica>> {
+        let is_dropped = self.replicas().is_dropped(id);
+        // A tombstone does not name its region.
+        if is_dropped { Err(Error::RegionNotFound { region: RegionId::default() }) } else { self.replica(id) }
+    }
+
     /// A copy of the list of open replicas, so that the caller does not hold the lock while it uses them.
     fn all(&self) -> Vec<Arc<Replica>> {
         self.replicas().open()

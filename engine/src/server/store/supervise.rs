@@ -39,7 +39,13 @@ impl Store {
         let purging =
             tokio::spawn(async move { while flushed.changed().await.is_ok() && group.flushed().await.is_ok() {} });
         let group = replica.group.clone();
-        let yielding = tokio::spawn(async move { group.hand_over_when_stalled().await });
+        let yielding = tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = group.hand_over_when_stalled() => {}
+                () = group.remove_dropped_learners() => {}
+            }
+        });
         let (deaths, hosted) = (self.deaths.clone(), replica.clone());
         let watching = tokio::spawn(async move {
             let reason = hosted.group.died().await;
