@@ -88,10 +88,15 @@ impl Walk {
         true
     }
 
-    /// Tries the pairs of nodes that share one end. At most one attempt moves a replica, and the others are refused.
     pub(super) fn move_replica(&mut self) -> bool {
         let Some(relation) = self.relation(|relation| relation.replicas < self.nodes) else { return false };
-        let (name, region, fixed) = (&relation.name, self.region(&relation), self.node());
+        self.move_replica_of(&relation);
+        true
+    }
+
+    /// Tries the pairs of nodes that share one end. At most one attempt moves a replica, and the others are refused.
+    pub(super) fn move_replica_of(&mut self, relation: &Relation) {
+        let (name, region, fixed) = (&relation.name, self.region(relation), self.node());
         let is_source = 2 * relation.replicas >= self.nodes;
         let others = self.dice.shuffled((1..=self.nodes).filter(|node| *node != fixed).collect());
         self.aim(&topics::MOVE, name);
@@ -102,7 +107,6 @@ impl Walk {
             let statement = Statement::new(sql).or(ELSEWHERE).or(&["request"]);
             self.send_procedure(statement.or_if(relation.is_fragile, VIEW_FAILED).or_if(self.is_racing, RACED));
         }
-        true
     }
 
     /// Closes the replicas of one node and opens them again. A region that keeps its majority is written meanwhile.

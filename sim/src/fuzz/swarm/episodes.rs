@@ -56,8 +56,7 @@ impl Walk {
             false => self.step(format!("disk = {{ node = \"{node}\", {stall} }}")),
         }
         self.note("history", "replica catches up");
-        let write = Statement::new(self.certain_write(&table));
-        self.push(write.or_if(self.settings.forget_writes(), FORGOTTEN));
+        self.write_certainly(&table);
         if self.dice.percent(if is_isolated { 25 } else { 80 }) {
             self.sleep(self.clients.staleness_ms + 20);
             for _ in 0..2 * table.replicas {
@@ -115,6 +114,55 @@ impl Walk {
             .push(Step::Keys(vec![format!("partition = [[\"{node}\"], {others:?}]"), format!("for = \"{ms}ms\"")]));
     }
 
+    /// Moves a replica that holds more than its newest rows: a pin, or versions that a paused view needs. The copy is then compacted.
+    pub(super) fn carry_versions(&mut self) -> bool {
+        let table = self.relation(|table| table.is_writable() && table.replicas < self.nodes);
+        let Some(table) = table else { return false };
+        let reader = self.dice.any(self.catalog.readers(&table.name)).and_then(|view| self.job_of(&view.name));
+        let job = reader.filter(|job| !job.is_paused && self.dice.percent(60));
+        match &job {
+            Some(job) => self.control(Job { is_paused: true, ..job.clone() }, "PAUSE", ""),
+            None => self.push(Statement::new(format!("ADMIN PIN TABLE {} AS p", table.name))),
+        }
+        for _ in 0..2 {
+            self.write_certainly(&table);
+            self.flush_of(&table);
+        }
+        self.join_all();
+        self.move_replica_of(&table);
+        self.join_all();
+        self.sleep(self.settings.most("version_keep_ms").min(2_000) + 20);
+        let compact = self.admin(&topics::COMPACTION, &table, format!("ADMIN COMPACT TABLE {}", table.name));
+        self.push(compact);
+        if let Some(job) = job {
+            self.control(job, "RESUME", "");
+        }
+        true
+    }
+
+    /// Changes the catalog while one node is cut off from its peers. Clients with the old definitions still reach that node.
+    pub(super) fn define_apart(&mut self) -> bool {
+        let table = self.relation(|table| table.is_writable() && table.is_alterable());
+        let Some(table) = table.filter(|_| self.nodes > 2 && self.faults.are_injected()) else { return false };
+        self.join_all();
+        self.observe(&table);
+        self.part_from_peers(&format!("n{}", self.node()), 3 * self.settings.most("election_max_ms"));
+        match self.dice.range(0, 3) {
+            0 | 1 => self.replace_table(table.clone()),
+            2 => _ = self.alter(),
+            _ => _ = self.create_index(),
+        }
+        let Some(table) = self.catalog.get(&table.name).cloned() else { return true };
+        for observer in 0..3 {
+            let read = format!("SELECT * FROM {} WHERE {} = {}", table.name, table.number(), self.row_number());
+            let statement = Statement::new(if observer == 0 { self.certain_write(&table) } else { read });
+            let (statement, start) = (self.by_observer(observer, statement.within(1_000)), Some(self.name("s")));
+            self.push(Statement { start, ..statement });
+        }
+        self.join_all();
+        true
+    }
+
     /// Holds up a TRUNCATE on its way to the regions, and changes the catalog meanwhile.
     pub(super) fn overtake(&mut self) -> bool {
         let is_possible = self.nodes > 1 && self.faults.are_injected() && !self.settings.forget_results();
@@ -150,9 +198,13 @@ impl Walk {
     /// Starts a flush or a compaction on a slow disk, so that the next statement changes `table` in the middle of it.
     pub(super) fn maybe_keep_busy(&mut self, table: &str) {
         let table = self.catalog.get(table).filter(|table| table.is_writable() && !self.is_racing).cloned();
-        let Some(table) = table.filter(|_| self.dice.percent(40)) else { return };
-        let write = Statement::new(self.certain_write(&table));
-        self.push(write.or_if(self.settings.forget_writes(), FORGOTTEN));
+        let percent = if self.focus.is_on(&topics::FLUSH) { 70 } else { 40 };
+        let Some(table) = table.filter(|_| self.dice.percent(percent)) else { return };
+        // The change then meets an older file too.
+        if self.dice.percent(60) {
+            self.flush_of(&table);
+        }
+        self.write_certainly(&table);
         let (files, ms) = (self.dice.pick(&["sst", "sst", "manifest"]), self.dice.range(20, 60));
         self.step(format!(
             "disk = {{ node = \"every node\", files = \"{files}\", op = \"fsync\", effect = \"slow\", delay = \"{ms}ms\", times = 4 }}"
@@ -162,6 +214,30 @@ impl Walk {
         self.push(Statement { start, ..work });
         self.sleep(self.dice.range(3, 15));
         self.note("history", "change during a flush");
+    }
+
+    /// A few flushes and compactions in a row, each with an I/O error at another of its durable steps.
+    pub(super) fn break_commits(&mut self) -> bool {
+        let table = self.relation(Relation::is_writable).filter(|_| self.faults.are_injected());
+        let Some(table) = table else { return false };
+        let steps =
+            [("manifest", "fsync", 1), ("manifest", "fsync", 2), ("manifest", "rename", 1), ("sst", "fsync", 1)];
+        for (files, op, nth) in self.dice.shuffled(steps.to_vec()).into_iter().skip(1) {
+            self.write_certainly(&table);
+            let verb = self.dice.pick(&["COMPACT", "COMPACT", "FLUSH"]);
+            if verb == "COMPACT" {
+                self.flush_of(&table);
+                self.join_all();
+            }
+            let (node, operation) = (format!("leader of {}/0", table.name), format!("op = \"{op}\", nth = {nth}"));
+            self.step(format!(
+                "disk = {{ node = \"{node}\", files = \"{files}\", {operation}, effect = \"eio\", times = 1 }}"
+            ));
+            let work = self.admin(&topics::COMPACTION, &table, format!("ADMIN {verb} TABLE {}", table.name));
+            self.push(work);
+        }
+        self.note("fault", "disk");
+        true
     }
 
     pub(super) fn depose_leader(&mut self) -> bool {
@@ -191,8 +267,7 @@ impl Walk {
         self.note("fault", verb);
         self.note("history", "deposed leader");
         self.faults.caused_an_election(&table.name);
-        let write = Statement::new(self.certain_write(table));
-        self.push(write.or_if(self.settings.forget_writes(), FORGOTTEN));
+        self.write_certainly(table);
         if self.dice.percent(40) {
             self.step(if verb == "pause" { "resume = \"every node\"" } else { "heal = true" }.to_string());
         }

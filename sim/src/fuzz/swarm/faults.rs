@@ -97,6 +97,11 @@ impl Faults {
         !self.classes.is_empty()
     }
 
+    /// Whether a disk may refuse to read a file.
+    pub(super) fn fail_reads(&self) -> bool {
+        self.classes.contains(&Class::DiskError)
+    }
+
     pub(super) fn destroy_data(&self) -> bool {
         self.classes.contains(&Class::Damage)
     }

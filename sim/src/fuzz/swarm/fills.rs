@@ -1,7 +1,6 @@
 //! Views, indexes and their jobs.
 
 use super::catalog::{Column, Job, Merge, Relation, Role};
-use super::expressions::sum_type;
 use super::queries::Query;
 use super::script::{JOB_FAILED, Statement, VIEW_FAILED};
 use super::tables::GROUPS_MAX;
@@ -31,80 +30,14 @@ impl Walk {
         self.aim_at_progress(&name, &feeder);
         self.create_view_of(name.clone(), query, may_fail);
         // CREATE returns before the fill has started.
-        let job = self.catalog.jobs.iter().find(|job| job.name == name).cloned();
-        if let Some(job) = job.filter(|_| self.dice.percent(15)) {
+        if let Some(job) = self.job_of(&name).filter(|_| self.dice.percent(15)) {
             self.change_job(job);
         }
         true
     }
 
-    /// Once in a run: three views, each on the one before. Then the first lags or fails, and the last must notice.
-    pub(super) fn chain_views(&mut self) -> bool {
-        let table = self.relation(|table| table.is_writable() && !table.is_keyless);
-        let Some(table) = table.filter(|_| !self.features.contains("action:chain")) else { return false };
-        let (poison, fails) = (self.data.first + self.data.rows as i64 + 9, self.dice.percent(40));
-        let mut names = Vec::new();
-        for _ in 0..self.dice.range(if fails { 2 } else { 3 }, 3) {
-            let feeder = names.last().and_then(|name: &String| self.catalog.get(name)).unwrap_or(&table).clone();
-            let is_failing = fails && names.is_empty();
-            let query = match is_failing {
-                true => dividing(&table, format!("12 / (CAST({} AS BIGINT) - {poison})", table.number()), ""),
-                false => self.query(&feeder, true),
-            };
-            let name = self.name("v");
-            self.create_view_of(name.clone(), query, is_failing);
-            names.push(name);
-        }
-        let job = |walk: &Walk, name: &String| walk.catalog.jobs.iter().find(|job| job.name == *name).cloned();
-        let (Some(last), true) = (names.last().and_then(|name| job(self, name)), self.dice.percent(80)) else {
-            return true;
-        };
-        self.wait_for(&last);
-        if fails {
-            self.insert_number(&table.name, poison);
-        } else if let Some(first) = job(self, &names[0]) {
-            self.control(Job { is_paused: true, ..first.clone() }, "PAUSE", "");
-            self.insert_range();
-            self.flush_view(&last.name);
-            self.control(first, "RESUME", "");
-        }
-        true
-    }
-
-    /// Once in a run: views with one aggregate of one field each, and then the smallest changes of that field. A second aggregate
-    /// in a view would make each change look like one that matters.
-    pub(super) fn watch_a_field(&mut self) -> bool {
-        let table = self.relation(|table| table.is_writable() && table.merge != Merge::Append && !table.is_keyless);
-        let Some(table) = table.filter(|_| !self.features.contains("action:watch")) else { return false };
-        // The more aggregates a field has, the more can go wrong.
-        let fields = self.dice.shuffled(table.fields().cloned().collect());
-        let Some(field) = fields.into_iter().max_by_key(|field| sum_type(&field.term, true).is_some()) else {
-            return false;
-        };
-        let mut jobs = Vec::new();
-        for _ in 0..self.dice.range(2, 3) {
-            let (name, aggregate) = (self.name("v"), self.aggregate_of(&field.term, &table.terms(), true));
-            let has_one_row = self.dice.percent(40);
-            let tail = if has_one_row { String::new() } else { format!(" GROUP BY {}", table.number()) };
-            let query = Query {
-                sql: format!("SELECT {} AS c1 FROM {}{tail}", aggregate.sql, table.name),
-                columns: vec![aggregate.spelled("c1".to_string())],
-                feeders: [table.name.clone()].into(),
-                has_one_row,
-                shapes: vec!["one aggregate"],
-            };
-            self.create_view_of(name.clone(), query, false);
-            jobs.extend(self.catalog.jobs.iter().find(|job| job.name == name).cloned());
-        }
-        if self.dice.percent(80) {
-            jobs.iter().for_each(|job| self.wait_for(job));
-        }
-        self.step_through_edges(&table, &field);
-        true
-    }
-
     /// A view that fails when a row has a zero, or when the result of a group is zero.
-    fn failing_query(&self, feeder: &Relation) -> Option<Query> {
+    pub(super) fn failing_query(&self, feeder: &Relation) -> Option<Query> {
         let is_number = |term: &Term| term.of.family == Family::Signed && term.has_room();
         let divisor = self.dice.any(feeder.terms().into_iter().filter(is_number))?.sql;
         let (key, aggregate) = (self.dice.pick(&feeder.terms()).sql, self.dice.pick(&["sum", "min", "max"]));
@@ -126,7 +59,13 @@ impl Walk {
         }
     }
 
-    fn create_view_of(&mut self, name: String, query: Query, may_fail: bool) {
+    pub(super) fn create_view_of(&mut self, name: String, query: Query, may_fail: bool) {
+        let rate = self.dice.percent(45).then(|| self.rate());
+        self.create_view_at(name, query, may_fail, rate);
+    }
+
+    /// `rate` limits the fill, in rows a second.
+    pub(super) fn create_view_at(&mut self, name: String, query: Query, may_fail: bool, rate: Option<u64>) {
         let (regions, replicas) = (if query.has_one_row { 1 } else { self.regions(true) }, self.replicas());
         let mut options = vec![format!("replicas = {replicas}")];
         let number = query.columns.iter().find(|term| term.is_row_number && term.sql == "k");
@@ -143,10 +82,7 @@ impl Walk {
         if self.dice.percent(25) {
             options.push(format!("fill_chunk_rows = {}", self.dice.spread(1, 8)));
         }
-        let is_limited = self.dice.percent(45);
-        if is_limited {
-            options.push(format!("fill_rate_limit = {}", self.rate()));
-        }
+        options.extend(rate.map(|rate| format!("fill_rate_limit = {rate}")));
         let feeders: Vec<Relation> = query.feeders.iter().filter_map(|name| self.catalog.get(name).cloned()).collect();
         let has_fragile_feeder = feeders.iter().any(|feeder| feeder.is_fragile);
         for shape in query.shapes.iter().chain(feeders.iter().any(Relation::is_view).then_some(&"of a view")) {
@@ -176,7 +112,7 @@ impl Walk {
         self.faults.has_had_a_view = true;
         let is_fragile = view.is_fragile;
         self.catalog.put(view);
-        self.catalog.put_job(Job { name, is_limited, since: self.steps.len(), ..Job::default() });
+        self.catalog.put_job(Job { name, is_limited: rate.is_some(), since: self.steps.len(), ..Job::default() });
         self.define(Statement::new(sql).or_if(is_fragile, VIEW_FAILED));
     }
 
@@ -232,6 +168,10 @@ impl Walk {
         self.dice.any(self.catalog.jobs.iter()).cloned()
     }
 
+    pub(super) fn job_of(&self, name: &str) -> Option<Job> {
+        self.catalog.jobs.iter().find(|job| job.name == name).cloned()
+    }
+
     fn is_fragile(&self, job: &Job) -> bool {
         self.catalog.get(&job.name).is_some_and(|view| view.is_fragile)
     }
@@ -267,7 +207,7 @@ impl Walk {
     pub(super) fn refill(&mut self) -> bool {
         let view = self.relation(|view| view.is_view() && self.catalog.readers(&view.name).is_empty());
         let Some(view) = view else { return false };
-        let Some(job) = self.catalog.jobs.iter().find(|job| job.name == view.name).cloned() else { return false };
+        let Some(job) = self.job_of(&view.name) else { return false };
         self.aim(&topics::VIEW_FILL, &view.name);
         self.faults.created(&view);
         self.catalog.put_job(Job { is_ready: false, since: self.steps.len(), ..job });
@@ -346,13 +286,13 @@ impl Walk {
         true
     }
 
-    fn flush_view(&mut self, name: &str) {
+    pub(super) fn flush_view(&mut self, name: &str) {
         self.send_flush(self.reading(name, Statement::new(format!("FLUSH MATERIALIZED VIEW {name}"))));
     }
 
     fn send_flush(&mut self, statement: Statement) {
         // A view may be paused, or may be created and fail, before the statement ends.
-        let may_pause = ["job", "check", "lag", "chain"].iter().any(|action| self.has_action(action));
+        let may_pause = ["job", "check", "lag", "chain", "carry"].iter().any(|action| self.has_action(action));
         self.send(statement.or_if(may_pause, &["view_not_ready"]).or(&["view_failed"]));
     }
 
@@ -368,7 +308,7 @@ impl Walk {
 }
 
 /// The query of a view that fails when `quotient` divides by zero.
-fn dividing(feeder: &Relation, quotient: String, tail: &str) -> Query {
+pub(super) fn dividing(feeder: &Relation, quotient: String, tail: &str) -> Query {
     Query {
         sql: format!("SELECT {quotient} AS q1 FROM {}{tail}", feeder.name),
         columns: vec![Term::computed("q1".to_string(), "BIGINT", true)],

@@ -27,7 +27,7 @@ pub(super) struct Focus {
     pub stutter_percent: u64,
     /// Actions that most runs have, and take more often.
     pub actions: &'static [&'static str],
-    /// Most runs take one of these actions in any case. Among all others, an action of many steps would be rare.
+    /// Most runs take some of these actions in any case. Among all others, an action of many steps would be rare.
     pub episodes: &'static [&'static str],
     /// Options that every run draws.
     pub groups: &'static [Group],
@@ -61,7 +61,7 @@ const ALL: &[Focus] = &[
             "job",
             "lag",
         ],
-        episodes: &["lag", "lag", "move", "watch"],
+        episodes: &["lag", "lag", "move", "watch", "undo", "carry"],
         groups: &[Group::Fill],
         classes: &[Class::Death, Class::Death, Class::Messages, Class::Messages, Class::Leadership, Class::Network],
         topics: &[&topics::VIEW_FILL, &topics::VIEW_FILL, &topics::LIVE_VIEW],
@@ -86,7 +86,7 @@ const ALL: &[Focus] = &[
             "chain",
             "lag",
         ],
-        episodes: &["chain", "lag", "flip edges", "watch", "watch"],
+        episodes: &["chain", "lag", "flip edges", "watch", "watch", "slide", "undo"],
         groups: &[],
         classes: &[Class::Death],
         topics: &[&topics::LIVE_VIEW],
@@ -116,7 +116,7 @@ const ALL: &[Focus] = &[
         image_percent: 20,
         stutter_percent: 35,
         actions: &["near duplicates", "hot key", "tombstones", "delete and insert", "flush", "compact", "pin", "alter"],
-        episodes: &["alter", "alter", "pin", "truncate", "close"],
+        episodes: &["alter", "alter", "pin", "truncate", "truncate", "close", "break commits", "break commits"],
         groups: &[Group::Flush, Group::Files, Group::Log],
         classes: &[Class::DiskError, Class::DiskError, Class::Death],
         topics: &[&topics::FLUSH, &topics::COMPACTION, &topics::COMPACTION, &topics::WRITE],
@@ -146,14 +146,14 @@ const ALL: &[Focus] = &[
         image_percent: 8,
         stutter_percent: 20,
         actions: &["move", "alter", "truncate", "job", "refill", "drop fill", "create view", "create index", "race"],
-        episodes: &["race", "move", "move", "move", "overtake", "alter", "lag", "refill"],
-        groups: &[Group::Meta],
+        episodes: &["race", "move", "move", "carry", "overtake", "alter", "lag", "refill", "define apart"],
+        groups: &[Group::Meta, Group::Log],
         classes: &[Class::Death, Class::Messages, Class::Network],
         topics: &[&topics::MOVE, &topics::ALTER, &topics::CREATE, &topics::DROP, &topics::TRUNCATE, &topics::JOB],
     },
     Focus {
         name: "retries",
-        weight: 11,
+        weight: 14,
         nodes: &[(1, 50), (3, 50)],
         single_percent: 20,
         fill_percents: (15, 5),
@@ -205,6 +205,11 @@ impl Focus {
 
     pub(super) fn is_view_logic(&self) -> bool {
         self.name == VIEW_LOGIC
+    }
+
+    /// How many episodes a run takes. Those of view logic cost the least.
+    pub(super) fn episode_count(&self, dice: &Dice) -> usize {
+        dice.weighted(&[(0, 2), (1, 4), (2, 4)]) + usize::from(self.is_view_logic())
     }
 
     pub(super) fn is_on(&self, topic: &Topic) -> bool {

@@ -11,7 +11,7 @@
 //! | `walk` | draws the actions of a run and takes them |
 //! | `catalog`, `script` | the state of the walk, and its steps |
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
-//! | `tables`, `writes`, `fills`, `sources`, `admin`, `postgres`, `episodes` | the actions |
+//! | `tables`, `writes`, `fills`, `sources`, `admin`, `postgres`, `episodes`, `view_episodes` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
 //! | `faults`, `rules`, `stutter`, `topics` | which faults are injected, and when |
 
@@ -36,6 +36,7 @@ mod tables;
 mod tests;
 mod topics;
 mod values;
+mod view_episodes;
 mod walk;
 mod writes;
 

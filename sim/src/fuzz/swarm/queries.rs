@@ -94,6 +94,10 @@ impl Walk {
         let other =
             other.filter(|other| !other.is_fragile && self.dice.percent(50)).unwrap_or_else(|| relation.clone());
         query.feeders.insert(other.name.clone());
+        self.union_of(relation, &other, prefix)
+    }
+
+    pub(super) fn union_of(&self, relation: &Relation, other: &Relation, prefix: &str) -> (String, Vec<Term>) {
         let (terms, others) = (relation.terms(), other.terms());
         let mut left = self.projection(&terms);
         let mut right = Vec::new();

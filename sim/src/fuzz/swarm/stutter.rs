@@ -14,12 +14,14 @@ pub(super) struct Stutter {
     verb: &'static str,
     /// The percentage of actions that it follows.
     percent: u64,
+    /// In a fill, all nodes die together. That leaves the regions of a view at different positions.
+    is_everywhere: bool,
 }
 
 impl Stutter {
     pub(super) fn draw(dice: &Dice, is_single: bool) -> Stutter {
         let verb = if is_single { dice.pick(&["crash", "power_loss"]) } else { "transfer_leader" };
-        Stutter { verb, percent: dice.pick(&[25, 50, 80]) }
+        Stutter { verb, percent: dice.pick(&[25, 50, 80]), is_everywhere: dice.percent(35) }
     }
 
     fn keys(self, dice: &Dice, node: &str, region: &str) -> Vec<String> {
@@ -54,7 +56,8 @@ impl Walk {
             let (stride, mut nth) = (self.dice.pick(&[3, 5, 9]), 0);
             for _ in 0..self.dice.range(3, 8) {
                 nth += self.dice.range(2, stride);
-                let (after, fault) = (self.dice.spread(1, 12), stutter.keys(&self.dice, "it", "it").join(", "));
+                let node = if stutter.is_everywhere { "every node" } else { "it" };
+                let (after, fault) = (self.dice.spread(1, 12), stutter.keys(&self.dice, node, "it").join(", "));
                 self.sections.push(format!(
                     "[[on]]\nevent = \"{event}\"\nnth = {nth}\nafter = \"{after}ms\"\ndo = {{ {fault} }}\n"
                 ));

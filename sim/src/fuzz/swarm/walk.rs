@@ -61,6 +61,11 @@ const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
     ("wipe twice", Walk::wipe_twice, 60, 4, false),
     ("chain", Walk::chain_views, 10, 1, false),
     ("watch", Walk::watch_a_field, 5, 1, false),
+    ("slide", Walk::slide, 3, 1, false),
+    ("undo", Walk::undo_a_fill, 5, 1, false),
+    ("carry", Walk::carry_versions, 10, 1, false),
+    ("define apart", Walk::define_apart, 8, 1, false),
+    ("break commits", Walk::break_commits, 5, 1, false),
     ("wait", Walk::wait_for_fill, 60, 2, false),
     ("check", Walk::check_fill, 15, 1, false),
     ("race", Walk::race_definitions, 12, 1, false),
@@ -117,8 +122,8 @@ pub(super) struct Walk {
     pub has_reused_a_name: bool,
     /// The actions of this run with their weights, as indexes into [`ACTIONS`].
     actions: Vec<(usize, u64)>,
-    /// The action that the run takes in any case, until it has.
-    episode: Option<usize>,
+    /// The actions that the run takes in any case, until it has.
+    episodes: Vec<usize>,
     /// The percentage of catalog changes that other statements overlap.
     overlap_percent: u64,
     /// The indexes of the steps that were started and not joined.
@@ -156,10 +161,11 @@ impl Walk {
             null_percent: dice.pick(&[0, 15, 30, 50]),
             extreme_percent: dice.pick(&[0, 0, 30, 80]),
         };
-        let episode = dice.any(focus.episodes.iter().copied()).filter(|_| dice.percent(65));
-        let episode = ACTIONS.iter().position(|(name, ..)| Some(*name) == episode);
+        let episodes = dice.shuffled(focus.episodes.to_vec()).into_iter().take(focus.episode_count(&dice));
+        let episodes: Vec<usize> =
+            episodes.filter_map(|episode| ACTIONS.iter().position(|(name, ..)| *name == episode)).collect();
         let mut actions = vec![(0, 1)];
-        actions.extend(episode.map(|at| (at, 1)));
+        actions.extend(episodes.iter().map(|at| (*at, 1)));
         for (at, (name, _, percent, weight, _)) in ACTIONS.iter().enumerate() {
             let (percent, weight) = match focus.actions {
                 [] => (*percent, *weight),
@@ -189,7 +195,7 @@ impl Walk {
             is_racing: false,
             has_reused_a_name: false,
             actions,
-            episode,
+            episodes,
             started: Vec::new(),
             names: 0,
         }
@@ -223,7 +229,7 @@ impl Walk {
         if self.focus.is_view_logic() {
             fills.extend([(0, Walk::create_view as Action); 2]);
         }
-        let episode_at = self.dice.range(0, 3 * length as u64 / 4) as usize;
+        let episode_at = self.dice.range(0, 3 * length as u64 / 4 / self.episodes.len().max(1) as u64) as usize;
         while self.steps.len() < length || !fills.is_empty() {
             match fills.iter().position(|(at, _)| *at <= self.steps.len()) {
                 Some(due) => _ = (fills.remove(due).1)(self),
@@ -252,6 +258,9 @@ impl Walk {
             self.wait_for(&job);
         }
         self.join_all();
+        if self.dice.percent(5) {
+            self.check_fill();
+        }
         let feeder = self.relation(|table| table.is_writable() && !self.catalog.readers(&table.name).is_empty());
         if let Some(feeder) = feeder.filter(|_| self.dice.percent(if self.focus.is_view_logic() { 85 } else { 40 })) {
             self.drain(&feeder);
@@ -271,11 +280,10 @@ impl Walk {
         self.idle();
     }
 
-    /// Takes the run's episode, if it has not yet and the catalog allows it now.
+    /// Takes one of the run's remaining episodes, if the catalog allows one now.
     fn take_episode(&mut self) -> bool {
-        let is_taken = self.episode.is_some_and(|at| self.take(at));
-        self.episode = self.episode.filter(|_| !is_taken);
-        is_taken
+        let taken = self.episodes.clone().into_iter().position(|at| self.take(at));
+        taken.map(|at| self.episodes.remove(at)).is_some()
     }
 
     fn take(&mut self, at: usize) -> bool {
@@ -340,7 +348,9 @@ impl Walk {
     pub(super) fn push(&mut self, statement: Statement) {
         // Another frontend may still write to the dropped table. If its connection breaks, it cannot learn what became of that write.
         let may_be_misled = self.has_reused_a_name && statement.client.is_some() && statement.is_write();
-        let mut statement = statement.or_if(may_be_misled, FORGOTTEN);
+        // A write that must read a file is refused by the region that cannot, and applied by the others.
+        let may_be_split = self.faults.fail_reads() && statement.is_write();
+        let mut statement = statement.or_if(may_be_misled, FORGOTTEN).or_if(may_be_split, &["partial"]);
         let Some(relation) = self.faults.interrupts.take() else {
             self.started.extend(statement.start.is_some().then_some(self.steps.len()));
             return self.steps.push(Step::Statement(statement));

@@ -108,6 +108,12 @@ impl Walk {
         }
     }
 
+    /// Sends a [`Walk::certain_write`] and waits for it.
+    pub(super) fn write_certainly(&mut self, table: &Relation) {
+        let write = Statement::new(self.certain_write(table));
+        self.push(write.or_if(self.settings.forget_writes(), FORGOTTEN));
+    }
+
     /// A few rows. One statement may have a row key twice.
     pub(super) fn insert_some(&mut self) -> bool {
         let Some(mut table) = self.writable() else { return false };
@@ -117,10 +123,10 @@ impl Walk {
         true
     }
 
-    /// Inserts the row of one number.
-    pub(super) fn insert_number(&mut self, table: &str, number: i64) {
+    /// Inserts the rows of these numbers, which need not be among those of the run.
+    pub(super) fn insert_numbers(&mut self, table: &str, numbers: impl IntoIterator<Item = i64>) {
         let Some(table) = self.catalog.get(table).cloned() else { return };
-        let sql = self.insert_sql(&table, &self.rows(&table, [number]));
+        let sql = self.insert_sql(&table, &self.rows(&table, numbers));
         self.send_write(&table.name, Statement::new(sql));
     }
 
@@ -211,9 +217,9 @@ impl Walk {
     /// opened in. Copies of their requests arrive meanwhile.
     pub(super) fn take_turns(&mut self) -> bool {
         let Some(mut table) = self.writable() else { return false };
-        let (number, turns, mut clients) = (self.row_number(), self.dice.range(6, 14), Vec::new());
+        let (number, turns, mut clients) = (self.row_number(), self.dice.range(10, 24), Vec::new());
         for _ in 0..turns {
-            if self.faults.are_injected() && self.dice.percent(50) {
+            if self.faults.are_injected() && self.dice.percent(70) {
                 let delay = self.dice.range(10, 150);
                 self.step(format!(
                     "messages = {{ effect = \"repeat\", kinds = [\"write\"], times = 1, delay = \"{delay}ms\" }}"
