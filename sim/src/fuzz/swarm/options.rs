@@ -170,6 +170,15 @@ impl Settings {
         Settings { first, second, are_server_defaults }
     }
 
+    /// Makes regions forget sessions. With a window of one, they could forget them in only one order.
+    pub(super) fn keep_few_sessions(&mut self, dice: &Dice) {
+        if !self.are_server_defaults {
+            let window = Value::Integer(dice.range(2, 3) as i64);
+            self.first.insert("session_window".to_string(), window.clone());
+            self.second.insert("session_window".to_string(), window);
+        }
+    }
+
     /// The first options, with other values for [`SIZES`].
     pub(super) fn with_other_sizes(&self, dice: &Dice) -> Table {
         drawn(dice, &self.first, &[Group::Fill, Group::Files, Group::Log], |name, _| SIZES.contains(&name))

@@ -144,7 +144,7 @@ impl Walk {
     fn new(dice: Dice) -> Walk {
         let focus = Focus::draw(&dice);
         let has_expiry = dice.percent(12);
-        let (nodes, settings) = (dice.weighted(focus.nodes), Settings::draw(&dice, focus, has_expiry));
+        let (nodes, mut settings) = (dice.weighted(focus.nodes), Settings::draw(&dice, focus, has_expiry));
         let is_single = nodes == 1 || dice.percent(focus.single_percent);
         let is_wide = dice.percent(if focus.is_view_logic() { 40 } else { 8 });
         let data = Data {
@@ -164,6 +164,9 @@ impl Walk {
         let episodes = dice.shuffled(focus.episodes.to_vec()).into_iter().take(focus.episode_count(&dice));
         let episodes: Vec<usize> =
             episodes.filter_map(|episode| ACTIONS.iter().position(|(name, ..)| *name == episode)).collect();
+        if episodes.iter().any(|at| ACTIONS[*at].0 == "take turns") {
+            settings.keep_few_sessions(&dice);
+        }
         let mut actions = vec![(0, 1)];
         actions.extend(episodes.iter().map(|at| (*at, 1)));
         for (at, (name, _, percent, weight, _)) in ACTIONS.iter().enumerate() {
