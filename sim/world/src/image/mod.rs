@@ -90,7 +90,8 @@ impl Image {
         Ok(())
     }
 
-    /// Has the effect of a failed sync on Linux: the pending changes stay readable, but no later sync makes them durable.
+    /// Has the effect of a failed sync on Linux: the pending writes stay readable, but no later sync makes them durable.
+    /// A pending [`Image::set_len`] stays pending.
     pub fn fail_sync(&mut self, path: &str) -> io::Result<()> {
         let file = self.0.file(path)?;
         let (mark, _) = self.0.begin_sync(file);
@@ -245,6 +246,20 @@ mod tests {
         assert_eq!(image.read("d/g", 0, 9)?, b"new\0");
         assert_eq!(image.power_loss(Keep::Nothing, &Draws::new(1), "loss").entries, 1);
         assert_eq!((image.list("d")?, image.read("d/f", 0, 9)?), (vec!["f".to_string()], b"old\0".to_vec()));
+        Ok(())
+    }
+
+    #[test]
+    fn the_next_sync_makes_a_truncation_durable_that_a_failed_one_did_not() -> io::Result<()> {
+        let mut image = with_file(b"good, torn")?;
+        image.set_len("d/f", 4)?;
+        image.fail_sync("d/f")?;
+        let mut unsynced = image.clone();
+        unsynced.power_loss(Keep::Nothing, &Draws::new(1), "loss");
+        assert_eq!(unsynced.read("d/f", 0, 99)?, b"good, torn");
+        image.sync("d/f")?;
+        image.power_loss(Keep::Nothing, &Draws::new(1), "loss");
+        assert_eq!(image.read("d/f", 0, 99)?, b"good");
         Ok(())
     }
 

@@ -50,12 +50,10 @@ impl Store {
     }
 
     /// A failed sync on Linux: the pages count as clean, so no later sync writes them. The process still reads the new
-    /// content, but a power loss discards it.
+    /// content, but a power loss discards it. A `set_len` changes the inode and no page, so it waits for the next sync.
     pub(crate) fn fail_sync(&mut self, id: Id, mark: u64) {
         let file = self.files.get_mut(&id).expect("it is open");
-        while file.pending.front().is_some_and(|pending| pending.number < mark) {
-            file.pending.pop_front();
-        }
+        file.pending.retain(|pending| pending.number >= mark || matches!(pending.change, Change::SetLen(_)));
     }
 
     // Damage.
