@@ -94,14 +94,13 @@ impl Walk {
         true
     }
 
-    /// Tries the pairs of nodes that share one end. At most one attempt moves a replica, and the others are refused.
+    /// Tries a move from each node to the next one in a ring. The walk does not know where the replicas are, but some node has one
+    /// and its successor has none. A node gives before it gets, so most of the other attempts are refused.
     pub(super) fn move_replica_of(&mut self, relation: &Relation) {
-        let (name, region, fixed) = (&relation.name, self.region(relation), self.node());
-        let is_source = 2 * relation.replicas >= self.nodes;
-        let others = self.dice.shuffled((1..=self.nodes).filter(|node| *node != fixed).collect());
+        let (name, region) = (&relation.name, self.region(relation));
+        let ring: Vec<u64> = self.dice.shuffled((1..=self.nodes).collect());
         self.aim(&topics::MOVE, name);
-        for other in others {
-            let (from, to) = if is_source { (fixed, other) } else { (other, fixed) };
+        for (to, from) in ring.iter().zip(ring.iter().cycle().skip(1)) {
             let sql = format!("ADMIN MOVE REPLICA OF TABLE {name} REGION {region} FROM NODE {from} TO NODE {to}");
             // Meta aborts a move with `request` when the new replica makes no progress.
             let statement = Statement::new(sql).or(ELSEWHERE).or(&["request"]);

@@ -4,15 +4,19 @@ use std::cell::Cell;
 
 use crate::draw::Draws;
 
+/// 0.618.. of 2^64.
+const GOLDEN_SECTION: u64 = 0x9E37_79B9_7F4A_7C15;
+
 /// Each call takes the next draw. The walk is stateful, so names would not keep its later choices stable anyway.
 pub(super) struct Dice {
+    seed: u64,
     draws: Draws,
     drawn: Cell<u64>,
 }
 
 impl Dice {
     pub(super) fn new(seed: u64) -> Dice {
-        Dice { draws: Draws::new(seed), drawn: Cell::new(0) }
+        Dice { seed, draws: Draws::new(seed), drawn: Cell::new(0) }
     }
 
     /// Uniform from `least` to `most`, both included. Returns `least` if `most` is smaller.
@@ -45,14 +49,14 @@ impl Dice {
 
     /// One of `items` by its weight. At least one weight must be positive.
     pub(super) fn weighted<T: Clone>(&self, items: &[(T, u64)]) -> T {
-        let mut rest = self.range(1, items.iter().map(|(_, weight)| weight).sum());
-        for (item, weight) in items {
-            if rest <= *weight {
-                return item.clone();
-            }
-            rest -= weight;
-        }
-        unreachable!("the draw is at most the sum of the weights")
+        at_place(items, self.range(0, total(items) - 1))
+    }
+
+    /// Like [`Dice::weighted`], but the seed alone decides. Each seed is a golden section further than the one before, so a few
+    /// consecutive seeds already get each item in its proportion. Independent draws would skip some for a long time.
+    pub(super) fn dealt<T: Clone>(&self, items: &[(T, u64)]) -> T {
+        let fraction = self.seed.wrapping_mul(GOLDEN_SECTION);
+        at_place(items, ((u128::from(fraction) * u128::from(total(items))) >> u64::BITS) as u64)
     }
 
     pub(super) fn shuffled<T>(&self, mut items: Vec<T>) -> Vec<T> {
@@ -61,4 +65,19 @@ impl Dice {
         }
         items
     }
+}
+
+fn total<T>(items: &[(T, u64)]) -> u64 {
+    items.iter().map(|(_, weight)| weight).sum()
+}
+
+/// The item at `place`, if each takes as many places as its weight.
+fn at_place<T: Clone>(items: &[(T, u64)], mut place: u64) -> T {
+    for (item, weight) in items {
+        if place < *weight {
+            return item.clone();
+        }
+        place -= weight;
+    }
+    unreachable!("the place is below the sum of the weights")
 }

@@ -23,7 +23,7 @@ impl Walk {
         }
         if self.data.has_expiry {
             self.sleep(self.dice.range(1_000, 3_000));
-            self.near_duplicates();
+            self.insert_range();
         }
         if self.dice.percent(60) {
             self.sleep(self.dice.spread(50, 4_000));
@@ -34,35 +34,65 @@ impl Walk {
         true
     }
 
-    /// One node falls behind while the others write and flush, and may be asked for stale rows. It then catches up, often by a
-    /// snapshot, and leads: only a leader shows what a replica has lost on the way.
+    /// A [`Walk::lag`] while rows expire. One window then has both writes and an expiry.
+    pub(super) fn lag_behind_expiry(&mut self) -> bool {
+        self.data.has_expiry && self.lag()
+    }
+
+    /// A follower hears its leader but cannot write its log. It is asked for stale rows when it lacks a write that is too old for them.
+    pub(super) fn read_behind(&mut self) -> bool {
+        let table = self.relation(|table| table.is_writable() && table.replicas > 2);
+        // A read needs time to ask the leader, and a snapshot would end the lag.
+        let staleness = self.clients.staleness_ms;
+        let is_possible =
+            self.faults.are_injected() && staleness >= 200 && self.settings.least("raft_keep_entries") >= 8;
+        let Some(table) = table.filter(|_| is_possible) else { return false };
+        self.stall_a_follower(&table, 2 * staleness + 1_000);
+        // The follower still applies the entry whose write stalls.
+        for _ in 0..3 {
+            self.write_certainly(&table);
+        }
+        self.insert_range();
+        self.join_all();
+        self.sleep(staleness + 20);
+        for _ in 0..4 {
+            let read = Statement::new(format!("SELECT * FROM {}", table.name));
+            self.send_stale(&table, read.within(staleness.min(1_000) / 3));
+            self.join_all();
+        }
+        true
+    }
+
+    /// Stalls the log of the node that a client sends its stale reads to. That is the first replica, which starts as the leader.
+    /// Returns the node as a target.
+    fn stall_a_follower(&mut self, table: &Relation, ms: u64) -> String {
+        self.step(format!("transfer_leader = \"{}/0\"", table.name));
+        self.sleep(100 + self.settings.most("heartbeat_ms"));
+        let node = format!("follower of {}/0", table.name);
+        self.step(format!(
+            "disk = {{ node = \"{node}\", files = \"log\", op = \"write\", effect = \"stall\", for = \"{ms}ms\" }}"
+        ));
+        node
+    }
+
+    /// One node falls behind while the others write and flush. It then catches up, often by a snapshot, and leads: only a leader
+    /// shows what a replica has lost on the way.
     pub(super) fn catch_up(&mut self) -> bool {
         let Some(table) = self.relation(|table| table.is_writable() && table.replicas > 2) else { return false };
         if !self.faults.are_injected() {
             return false;
         }
-        let (is_isolated, ms) = (self.dice.percent(60), 2 * self.settings.most("election_max_ms"));
+        let (is_isolated, ms) = (self.dice.percent(80), 2 * self.settings.most("election_max_ms"));
         let mut node = format!("n{}", self.node());
-        if !is_isolated {
-            // A client sends its stale reads to the first replica, which starts as the leader.
-            self.step(format!("transfer_leader = \"{}/0\"", table.name));
-            self.sleep(100);
-            node = format!("follower of {}/0", table.name);
-        }
-        let stall = format!("files = \"log\", op = \"write\", effect = \"stall\", for = \"{ms}ms\"");
         match is_isolated {
-            true if self.dice.percent(50) => self.strand_writes(&table, &node, ms),
+            true if self.dice.percent(60) => self.strand_writes(&table, &node, ms),
             true => self.steps.push(Step::Keys(vec![format!("isolate = \"{node}\""), format!("for = \"{ms}ms\"")])),
-            false => self.step(format!("disk = {{ node = \"{node}\", {stall} }}")),
+            false => node = self.stall_a_follower(&table, ms),
         }
         self.note("history", "replica catches up");
         self.write_certainly(&table);
-        if self.dice.percent(if is_isolated { 25 } else { 80 }) {
-            self.sleep(self.clients.staleness_ms + 20);
-            for _ in 0..2 * table.replicas {
-                let read = Statement::new(format!("SELECT * FROM {}", table.name));
-                self.send_stale(&table, read.within(self.clients.staleness_ms.clamp(20, 1_000) / 3));
-            }
+        if self.dice.percent(25) {
+            self.send_stale(&table, Statement::new(format!("SELECT * FROM {}", table.name)).within(300));
         }
         for _ in 0..self.dice.range(1, 3) {
             self.act(true);
@@ -181,13 +211,16 @@ impl Walk {
         let table = self.relation(Relation::is_writable).filter(|_| self.faults.are_injected());
         let Some(table) = table else { return false };
         self.join_all();
-        self.step("cut = { kind = \"write\", side = \"answer\", times = 1 }".to_string());
+        // An early retry must not learn the outcome.
+        self.step(format!("cut = {{ kind = \"write\", side = \"answer\", times = {} }}", self.dice.pick(&[1, 3, 3])));
         let write = Statement::new(self.certain_write(&table)).or_if(self.settings.forget_writes(), FORGOTTEN);
-        let write = if self.dice.percent(75) { write.within(self.deadline_ms().max(300)) } else { write };
+        let deadline = self.deadline_ms().max(300);
+        let write = if self.dice.percent(75) { write.within(deadline) } else { write };
         let (write, start) = (self.by_client(1, write), Some(self.name("s")));
         self.push(Statement { start, ..write });
         self.sleep(self.dice.range(20, 60));
-        let (verb, ms) = (self.dice.pick(&["crash", "power_loss"]), self.outage_ms());
+        let verb = self.dice.pick(&["crash", "power_loss"]);
+        let ms = if self.dice.percent(60) { deadline + 100 } else { self.outage_ms() };
         let keys = [format!("{verb} = \"leader of {}/0\"", table.name), format!("restart_after = \"{ms}ms\"")];
         self.steps.push(Step::Keys(keys.to_vec()));
         self.note("history", "lost answer");
@@ -216,13 +249,13 @@ impl Walk {
         self.note("history", "change during a flush");
     }
 
-    /// A few flushes and compactions in a row, each with an I/O error at another of its durable steps.
+    /// Four flushes and compactions in a row, each with an I/O error at another of its durable steps.
     pub(super) fn break_commits(&mut self) -> bool {
         let table = self.relation(Relation::is_writable).filter(|_| self.faults.are_injected());
         let Some(table) = table else { return false };
         let steps =
             [("manifest", "fsync", 1), ("manifest", "fsync", 2), ("manifest", "rename", 1), ("sst", "fsync", 1)];
-        for (files, op, nth) in self.dice.shuffled(steps.to_vec()).into_iter().skip(1) {
+        for (files, op, nth) in self.dice.shuffled(steps.to_vec()) {
             self.write_certainly(&table);
             let verb = self.dice.pick(&["COMPACT", "COMPACT", "FLUSH"]);
             if verb == "COMPACT" {

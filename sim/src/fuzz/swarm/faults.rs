@@ -50,6 +50,8 @@ pub(super) struct Faults {
     /// A storm does the run's damage, so no step may.
     pub storm_damages: bool,
     pub stutter: Option<Stutter>,
+    /// The senders of batches die between two requests, again and again.
+    pub staggers: bool,
     /// The percentage of actions that get a fault.
     percent: u64,
     /// How many more faults the steps may inject.
@@ -285,6 +287,7 @@ impl Walk {
     pub(super) fn last_faults(&mut self) {
         self.add_rules();
         self.stutter_in_fills();
+        self.stagger_batches();
         self.redraw_limits();
         self.add_storm();
         self.faults.left = 0;

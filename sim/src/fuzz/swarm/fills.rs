@@ -12,6 +12,9 @@ use crate::fuzz::with;
 const VIEWS_MAX: usize = 3;
 const INDEXES_MAX: usize = 2;
 
+/// The shape of a view that needs enough regions for three different positions.
+pub(super) const STAGGERED: &str = "staggered";
+
 impl Walk {
     pub(super) fn create_view(&mut self) -> bool {
         let views = self.catalog.relations.iter().filter(|relation| relation.is_view()).count();
@@ -26,7 +29,8 @@ impl Walk {
         let name = self.name("v");
         let failing = self.failing_query(&feeder).filter(|_| self.dice.percent(15));
         let may_fail = failing.is_some();
-        let query = failing.unwrap_or_else(|| self.query(&feeder, true));
+        let counts = self.focus.is_on(&topics::VIEW_FILL) && feeder.is_writable() && self.dice.percent(25);
+        let query = failing.unwrap_or_else(|| if counts { self.counting(&feeder) } else { self.query(&feeder, true) });
         self.aim_at_progress(&name, &feeder);
         self.create_view_of(name.clone(), query, may_fail);
         // CREATE returns before the fill has started.
@@ -51,8 +55,11 @@ impl Walk {
     fn shape_history(&mut self, table: &Relation) {
         match self.dice.range(0, 9) {
             _ if !table.is_writable() || table.merge == Merge::Append => {}
+            _ if self.is_drill && self.focus.is_on(&topics::INDEX_FILL) && self.dice.percent(55) => {
+                self.bury_keys(table)
+            }
             0..=2 if !self.focus.is_view_logic() => self.bury_keys(table),
-            3 if self.focus.is_on(&topics::INDEX_FILL) => self.bury_keys(table),
+            3 | 7 if self.focus.is_on(&topics::INDEX_FILL) => self.bury_keys(table),
             4 => self.bury_versions(table),
             5 | 6 => _ = self.delete_run(table),
             _ => {}
@@ -66,7 +73,12 @@ impl Walk {
 
     /// `rate` limits the fill, in rows a second.
     pub(super) fn create_view_at(&mut self, name: String, query: Query, may_fail: bool, rate: Option<u64>) {
-        let (regions, replicas) = (if query.has_one_row { 1 } else { self.regions(true) }, self.replicas());
+        let regions = match query.has_one_row {
+            true => 1,
+            false if query.shapes.contains(&STAGGERED) => self.dice.range(3, 4),
+            false => self.regions(true),
+        };
+        let replicas = self.replicas();
         let mut options = vec![format!("replicas = {replicas}")];
         let number = query.columns.iter().find(|term| term.is_row_number && term.sql == "k");
         let is_keyless = |name: &String| self.catalog.get(name).is_some_and(|feeder| feeder.is_keyless);
@@ -292,7 +304,8 @@ impl Walk {
 
     fn send_flush(&mut self, statement: Statement) {
         // A view may be paused, or may be created and fail, before the statement ends.
-        let may_pause = ["job", "check", "lag", "chain", "carry"].iter().any(|action| self.has_action(action));
+        let may_pause =
+            ["job", "check", "lag", "expire", "chain", "carry"].iter().any(|action| self.has_action(action));
         self.send(statement.or_if(may_pause, &["view_not_ready"]).or(&["view_failed"]));
     }
 

@@ -12,11 +12,11 @@ use super::topics::{self, Topic};
 pub(super) struct Focus {
     pub name: &'static str,
     /// How often it is drawn, relative to the others.
-    weight: u64,
+    pub weight: u64,
     /// The sizes of the cluster, with their weights.
-    pub nodes: &'static [(u64, u64)],
+    nodes: &'static [(u64, u64)],
     /// The percentage of runs whose regions have one replica. They cost a third, and no peer hides a loss.
-    pub single_percent: u64,
+    single_percent: u64,
     /// The percentages of runs that create a view and an index in their first half.
     pub fill_percents: (u64, u64),
     /// The share of the events that the oracles' scans of replicas get. They find the bugs of storage.
@@ -37,13 +37,13 @@ pub(super) struct Focus {
     pub topics: &'static [&'static Topic],
 }
 
-/// Many writes under several views on one node, with few faults and often with large batches. Such a run is cheap.
+/// Many writes under several views on one node, with few faults and often with large batches.
 const VIEW_LOGIC: &str = "view logic";
 
-const ALL: &[Focus] = &[
+pub(super) const ALL: &[Focus] = &[
     Focus {
         name: "view fills",
-        weight: 27,
+        weight: 22,
         nodes: &[(1, 15), (2, 25), (3, 55), (4, 5)],
         single_percent: 60,
         fill_percents: (100, 5),
@@ -61,14 +61,14 @@ const ALL: &[Focus] = &[
             "job",
             "lag",
         ],
-        episodes: &["lag", "lag", "move", "watch", "undo", "carry"],
+        episodes: &["lag", "lag", "move", "stagger", "undo", "carry"],
         groups: &[Group::Fill],
         classes: &[Class::Death, Class::Death, Class::Messages, Class::Messages, Class::Leadership, Class::Network],
         topics: &[&topics::VIEW_FILL, &topics::VIEW_FILL, &topics::LIVE_VIEW],
     },
     Focus {
         name: VIEW_LOGIC,
-        weight: 13,
+        weight: 10,
         nodes: &[(1, 90), (2, 10)],
         single_percent: 100,
         fill_percents: (100, 0),
@@ -86,7 +86,7 @@ const ALL: &[Focus] = &[
             "chain",
             "lag",
         ],
-        episodes: &["chain", "lag", "flip edges", "watch", "watch", "slide", "undo"],
+        episodes: &["chain", "lag", "flip edges", "watch", "slide", "undo"],
         groups: &[],
         classes: &[Class::Death],
         topics: &[&topics::LIVE_VIEW],
@@ -209,17 +209,18 @@ const ALL: &[Focus] = &[
 ];
 
 impl Focus {
-    pub(super) fn draw(dice: &Dice) -> &'static Focus {
-        dice.weighted(&ALL.iter().map(|focus| (focus, focus.weight)).collect::<Vec<_>>())
+    pub(super) fn named(name: &str) -> &'static Focus {
+        ALL.iter().find(|focus| focus.name == name).expect("the generator names only the foci that it lists")
+    }
+
+    /// The number of nodes, and whether most regions have one replica.
+    pub(super) fn cluster(&self, dice: &Dice) -> (u64, bool) {
+        let nodes = dice.weighted(self.nodes);
+        (nodes, nodes == 1 || dice.percent(self.single_percent))
     }
 
     pub(super) fn is_view_logic(&self) -> bool {
         self.name == VIEW_LOGIC
-    }
-
-    /// How many episodes a run takes. Those of view logic cost the least.
-    pub(super) fn episode_count(&self, dice: &Dice) -> usize {
-        dice.weighted(&[(0, 2), (1, 4), (2, 4)]) + usize::from(self.is_view_logic())
     }
 
     pub(super) fn is_on(&self, topic: &Topic) -> bool {

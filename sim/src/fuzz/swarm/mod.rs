@@ -8,17 +8,20 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `walk` | draws the actions of a run and takes them |
+//! | `walk`, `actions` | draws the actions of a run and takes them |
+//! | `drills` | very short runs that repeat one action |
 //! | `catalog`, `script` | the state of the walk, and its steps |
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
 //! | `tables`, `writes`, `fills`, `sources`, `admin`, `postgres`, `episodes`, `view_episodes` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
 //! | `faults`, `rules`, `stutter`, `topics` | which faults are injected, and when |
 
+mod actions;
 mod admin;
 mod catalog;
 mod clients;
 mod dice;
+mod drills;
 mod episodes;
 mod expressions;
 mod faults;

@@ -120,6 +120,9 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
     ("fill_stale_ms", Group::Staleness, 500, 5_000, 600_000),
 ];
 
+/// Options that put work off. Their usual values leave more to a recovery than small ones do, so more runs keep them.
+const DEFERRALS: &[&str] = &["fill_advance_ms", "fill_silent_pages"];
+
 /// Options that a restart does not change: they are fixed at bootstrap, or the log may hold larger entries.
 const FIXED_AT_BOOTSTRAP: &[&str] = &["meta_results", "table_regions", "rpc_frame_bytes"];
 
@@ -230,6 +233,7 @@ fn drawn(dice: &Dice, base: &Table, certain: &[Group], can_change: impl Fn(&str,
     let mut options = base.clone();
     for (name, group, least, reached, most) in RANGES {
         let percent = if certain.contains(group) { 90 } else { 75 * u64::from(groups.contains(group)) };
+        let percent = if DEFERRALS.contains(name) { percent.min(55) } else { percent };
         if can_change(name, *group) && dice.percent(percent) {
             let value = match dice.range(0, 9) {
                 0 => dice.spread(*least, *most),

@@ -59,6 +59,23 @@ impl Walk {
         query
     }
 
+    /// A query with groups in all regions, which shows each row that is skipped or added twice.
+    pub(super) fn counting(&self, table: &Relation) -> Query {
+        let key = format!("CAST({} AS BIGINT) % {}", table.number(), self.dice.pick(&[5, 11, 100]));
+        let aggregate = self.aggregate(&table.terms(), true);
+        let number = |name: &str| Term::computed(name.to_string(), "BIGINT", true);
+        Query {
+            sql: format!(
+                "SELECT {key} AS c1, count(*) AS c2, {} AS c3 FROM {} GROUP BY {key}",
+                aggregate.sql, table.name
+            ),
+            columns: vec![number("c1"), number("c2"), aggregate.spelled("c3".to_string())],
+            feeders: [table.name.clone()].into(),
+            has_one_row: false,
+            shapes: vec!["counting"],
+        }
+    }
+
     /// What a query reads: its WITH clause, the item of its FROM clause, and the terms that the item offers.
     fn source(&self, relation: &Relation, query: &mut Query) -> (String, String, Vec<Term>) {
         let shape =

@@ -65,13 +65,34 @@ impl Walk {
         }
     }
 
+    /// Rules that kill a sender every few batches, just after a request. The regions on other nodes get it, and those on its own do not.
+    pub(super) fn stagger_batches(&mut self) {
+        if !self.faults.staggers || self.nodes == 1 {
+            return;
+        }
+        let mut nth = 0;
+        for _ in 0..self.dice.range(4, 7) {
+            nth += self.dice.range(1, 3);
+            self.sections.push(format!(
+                "[[on]]\nsending = {{ kind = \"absorb\", side = \"request\", when = \"after\" }}\nnth = {nth}\n\
+                 do = {{ power_loss = \"it\", restart_after = \"{}ms\" }}\n",
+                self.dice.range(5, 40)
+            ));
+        }
+    }
+
     /// Rules that give each restart other limits, so that resumed work meets pages, files and batches of another size.
     pub(super) fn redraw_limits(&mut self) {
-        if !self.faults.are_injected() || !self.dice.percent(if self.faults.stutter.is_some() { 80 } else { 40 }) {
+        let (percent, starts) = match (self.faults.staggers, self.faults.stutter) {
+            (true, _) => (100, 8..=12),
+            (false, Some(_)) => (80, 2..=12),
+            (false, None) => (40, 2..=4),
+        };
+        if !self.faults.are_injected() || !self.dice.percent(percent) {
             return;
         }
         let mut before = self.settings.first.clone();
-        for start in 0..self.dice.range(2, if self.faults.stutter.is_some() { 12 } else { 4 }) {
+        for start in 0..self.dice.range(*starts.start(), *starts.end()) {
             let next = self.settings.with_other_sizes(&self.dice);
             let changed = changes(&before, &next);
             if !changed.is_empty() {

@@ -26,6 +26,8 @@ impl Walk {
         let (alone, many) = match (self.focus.is_on(&topics::VIEW_FILL), is_view) {
             (true, true) => (3, 5),
             (true, false) => (24, 2),
+            // Only a drill that spreads its regions over nodes needs several.
+            (false, _) if self.is_drill && (self.nodes == 1 || !self.is_single) => (30, 1),
             (false, _) => (12, 2),
         };
         let room = if self.is_single { 2 * GROUPS_MAX } else { GROUPS_MAX }.saturating_sub(self.catalog.groups());

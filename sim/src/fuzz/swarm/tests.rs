@@ -136,7 +136,8 @@ kinds! {
 #[test]
 fn every_kind_of_statement_is_generated() {
     let mut missing: BTreeSet<&str> = KINDS.iter().copied().collect();
-    for step in (0..600).flat_map(|seed| Walk::of(seed).steps) {
+    let mut steps = (0..MANY).flat_map(|seed| Walk::of(seed).steps);
+    while let Some(step) = steps.next().filter(|_| !missing.is_empty()) {
         if let Step::Statement(step) = step {
             let parsed = engine::sql::parse(&job::with_id(&step.sql, |_| 1));
             missing.remove(kind_of(&parsed.unwrap_or_else(|err| panic!("{}: {err}", step.sql))));

@@ -5,80 +5,26 @@
 
 use std::collections::BTreeSet;
 
+use super::actions::{ACTIONS, Action, action_named};
 use super::catalog::{Catalog, Relation};
 use super::clients::Clients;
 use super::dice::Dice;
+use super::drills::{self, Drill};
 use super::faults::Faults;
 use super::focus::Focus;
 use super::options::Settings;
 use super::script::{FORGOTTEN, RACED, Statement, Step};
-use super::sources::{SOURCE, Source};
+use super::sources::Source;
 use super::topics;
-
-/// Appends its steps and returns true, or returns false if the catalog has nothing that it applies to.
-type Action = fn(&mut Walk) -> bool;
-
-/// An action, the percentage of runs that have it, its weight in them, and whether it leaves the catalog alone.
-const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
-    ("insert", Walk::insert_some, 85, 6, true),
-    ("near duplicates", Walk::near_duplicates, 75, 6, true),
-    ("hot key", Walk::hot_key, 45, 3, true),
-    ("range of rows", Walk::insert_range, 50, 2, true),
-    ("tombstones", Walk::tombstones, 60, 3, true),
-    ("delete and insert", Walk::delete_and_insert, 45, 3, true),
-    ("swap", Walk::swap_rows, 35, 2, true),
-    ("update", Walk::update, 60, 3, true),
-    ("updates that cancel", Walk::updates_that_cancel, 25, 2, true),
-    ("flip edges", Walk::flip_edges, 30, 2, true),
-    ("take turns", Walk::take_turns, 5, 1, true),
-    ("delete", Walk::delete, 50, 2, true),
-    ("insert select", Walk::insert_select, 25, 2, true),
-    ("ingest", Walk::ingest, 25, 3, false),
-    ("truncate", Walk::truncate, 30, 2, true),
-    ("read", Walk::read, 80, 5, true),
-    ("self check", Walk::self_check, 40, 2, true),
-    ("inspect", Walk::inspect, 30, 2, true),
-    ("flush", Walk::flush, 60, 4, true),
-    ("flush views", Walk::flush_views, 50, 3, true),
-    ("compact", Walk::compact, 50, 3, true),
-    ("pin", Walk::pin, 25, 3, true),
-    ("transfer", Walk::transfer, 35, 2, true),
-    ("move", Walk::move_replica, 60, 5, true),
-    ("close", Walk::close_replica, 15, 2, false),
-    ("create table", Walk::create_table, 25, 1, false),
-    ("alter", Walk::alter, 45, 4, false),
-    ("drop table", Walk::drop_table, 15, 1, false),
-    ("create view", Walk::create_view, 55, 2, false),
-    ("create index", Walk::create_index, 35, 2, false),
-    ("drop fill", Walk::drop_fill, 25, 1, false),
-    ("refill", Walk::refill, 25, 2, false),
-    ("job", Walk::control_job, 40, 3, false),
-    ("lag", Walk::lag, 35, 2, false),
-    ("depose", Walk::depose_leader, 15, 1, false),
-    ("catch up", Walk::catch_up, 25, 2, false),
-    ("lose an answer", Walk::lose_an_answer, 20, 1, false),
-    ("overtake", Walk::overtake, 10, 1, false),
-    ("wipe twice", Walk::wipe_twice, 60, 4, false),
-    ("chain", Walk::chain_views, 10, 1, false),
-    ("watch", Walk::watch_a_field, 5, 1, false),
-    ("slide", Walk::slide, 3, 1, false),
-    ("undo", Walk::undo_a_fill, 5, 1, false),
-    ("carry", Walk::carry_versions, 10, 1, false),
-    ("define apart", Walk::define_apart, 8, 1, false),
-    ("break commits", Walk::break_commits, 5, 1, false),
-    ("wait", Walk::wait_for_fill, 60, 2, false),
-    ("check", Walk::check_fill, 15, 1, false),
-    ("race", Walk::race_definitions, 12, 1, false),
-    ("refused", Walk::refused, 10, 1, false),
-    ("forbidden write", Walk::forbidden_write, 50, 1, false),
-    ("user", Walk::change_user, 50, 1, false),
-    ("other options", Walk::restart_with_other_options, 100, 2, false),
-    (SOURCE, Walk::use_source, 5, 6, false),
-    ("sleep", Walk::idle, 70, 3, true),
-];
 
 /// The walk stops when it has about this many steps.
 const STEPS: (u64, u64) = (14, 48);
+
+/// How many episodes an ordinary walk takes, with the weights.
+const EPISODES: &[(usize, u64)] = &[(0, 3), (1, 5), (2, 2)];
+
+/// A drill is drawn again until it can take its action. The most demanding one can in about a tenth of its draws.
+const DRILL_DRAWS: u64 = 1_000;
 
 /// Statements that run in the background at most.
 const STARTED_MAX: usize = 4;
@@ -103,6 +49,7 @@ pub(super) struct Data {
 pub(super) struct Walk {
     pub dice: Dice,
     pub focus: &'static Focus,
+    pub is_drill: bool,
     pub nodes: u64,
     /// Most regions have one replica.
     pub is_single: bool,
@@ -134,23 +81,36 @@ pub(super) struct Walk {
 impl Walk {
     /// The finished walk of a seed.
     pub(super) fn of(seed: u64) -> Walk {
-        let mut walk = Walk::new(Dice::new(seed));
-        walk.begin();
-        walk.wander();
-        walk.end();
-        walk
+        let mut dice = Dice::new(seed);
+        let (focus, drill) = drills::deal(&dice);
+        for _ in 0..DRILL_DRAWS {
+            let mut walk = Walk::new(dice, focus, drill);
+            walk.begin();
+            match drill {
+                None => walk.wander(),
+                // The table, the options or the faults do not allow the action. The next draws give other ones.
+                Some(drill) if !walk.run_drill(drill) => {
+                    dice = walk.dice;
+                    continue;
+                }
+                Some(_) => {}
+            }
+            walk.end();
+            return walk;
+        }
+        unreachable!("no run allows {drill:?}")
     }
 
-    fn new(dice: Dice) -> Walk {
-        let focus = Focus::draw(&dice);
+    fn new(dice: Dice, focus: &'static Focus, drill: Option<&Drill>) -> Walk {
         let has_expiry = dice.percent(12);
-        let (nodes, mut settings) = (dice.weighted(focus.nodes), Settings::draw(&dice, focus, has_expiry));
-        let is_single = nodes == 1 || dice.percent(focus.single_percent);
-        let is_wide = dice.percent(if focus.is_view_logic() { 40 } else { 8 });
+        let mut settings = Settings::draw(&dice, focus, has_expiry);
+        let (nodes, is_single) = drill.map_or_else(|| focus.cluster(&dice), |drill| drill.cluster(&dice));
+        let is_wide = dice.percent(if focus.is_view_logic() && drill.is_none() { 40 } else { 8 });
         let data = Data {
             first: dice.pick(&[0, 0, -3, 250]),
             rows: dice.pick(match is_wide {
                 true => &[16, 24, 32, 48],
+                false if drill.is_some() => &[3, 6, 6, 8, 12],
                 // A fill can be interrupted only if it has several pages.
                 false if focus.is_on(&topics::VIEW_FILL) => &[6, 12, 16, 24, 32],
                 false => &[3, 6, 8, 8, 12, 12, 16, 24, 32],
@@ -161,9 +121,11 @@ impl Walk {
             null_percent: dice.pick(&[0, 15, 30, 50]),
             extreme_percent: dice.pick(&[0, 0, 30, 80]),
         };
-        let episodes = dice.shuffled(focus.episodes.to_vec()).into_iter().take(focus.episode_count(&dice));
-        let episodes: Vec<usize> =
-            episodes.filter_map(|episode| ACTIONS.iter().position(|(name, ..)| *name == episode)).collect();
+        let episodes = match drill {
+            Some(drill) => vec![drill.action],
+            None => dice.shuffled(focus.episodes.to_vec()).into_iter().take(dice.weighted(EPISODES)).collect(),
+        };
+        let episodes: Vec<usize> = episodes.into_iter().map(action_named).collect();
         if episodes.iter().any(|at| ACTIONS[*at].0 == "take turns") {
             settings.keep_few_sessions(&dice);
         }
@@ -186,6 +148,7 @@ impl Walk {
             overlap_percent: if settings.forget_results() { 0 } else { dice.pick(&[0, 0, 30, 70]) },
             dice,
             focus,
+            is_drill: drill.is_some(),
             nodes,
             is_single,
             settings,
@@ -208,8 +171,10 @@ impl Walk {
         self.create_users();
         self.create_table();
         self.first_rows();
-        self.add_workload();
-        self.add_source();
+        if !self.is_drill {
+            self.add_workload();
+            self.add_source();
+        }
         self.lasting_faults();
         self.scattered_disk_errors();
         // Then the work that a crash interrupts is resumed under other limits.
@@ -219,7 +184,7 @@ impl Walk {
     }
 
     fn wander(&mut self) {
-        let more = if self.focus.is_view_logic() { 20 } else { 0 };
+        let more = if self.focus.is_view_logic() { 10 } else { 0 };
         let mut length = self.steps.len() + (more + self.dice.range(STEPS.0, STEPS.1)) as usize;
         // Most runs have a fill, after some history and with steps left to overlap it.
         let mut fills: Vec<(usize, Action)> = Vec::new();
@@ -239,17 +204,23 @@ impl Walk {
                 None if self.steps.len() >= episode_at && self.take_episode() => {}
                 None => self.act(false),
             }
-            self.between_actions();
-            if self.data.has_expiry && self.dice.percent(30) {
-                self.sleep(self.dice.range(200, 1_200));
-            }
-            let before = self.steps.len();
-            self.stutter();
-            length += self.steps.len() - before;
-            if self.started.len() > STARTED_MAX || self.dice.percent(30) {
-                self.join_all();
-            }
+            length += self.after_action();
         }
+    }
+
+    /// Injects the faults that follow an action, and lets rows expire. Returns how many steps the stutter took.
+    pub(super) fn after_action(&mut self) -> usize {
+        self.between_actions();
+        if self.data.has_expiry && self.dice.percent(30) {
+            self.sleep(self.dice.range(200, 1_200));
+        }
+        let before = self.steps.len();
+        self.stutter();
+        let stuttered = self.steps.len() - before;
+        if self.started.len() > STARTED_MAX || self.dice.percent(30) {
+            self.join_all();
+        }
+        stuttered
     }
 
     fn end(&mut self) {
@@ -289,6 +260,11 @@ impl Walk {
         taken.map(|at| self.episodes.remove(at)).is_some()
     }
 
+    /// Takes the action of that name, if the catalog allows it now.
+    pub(super) fn take_named(&mut self, name: &str) -> bool {
+        self.take(action_named(name))
+    }
+
     fn take(&mut self, at: usize) -> bool {
         let ((name, action, ..), is_filling) = (ACTIONS[at], self.is_filling());
         if !action(self) {
@@ -318,7 +294,7 @@ impl Walk {
         open.any(|job| job.is_paused || job.is_limited || self.steps.len() < job.since + 3)
     }
 
-    fn idle(&mut self) -> bool {
+    pub(super) fn idle(&mut self) -> bool {
         let ms = self.dice.pick(&[5, 30, 150, 600, 1_200, 3_000]);
         self.sleep(ms);
         true

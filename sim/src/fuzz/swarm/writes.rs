@@ -180,7 +180,16 @@ impl Walk {
 
     /// Writes more new keys than a fill reads in many chunks, and deletes all but the last few.
     pub(super) fn bury_keys(&mut self, table: &Relation) {
-        let count = (self.settings.least("fill_chunk_rows") * table.regions * self.dice.range(10, 24)).min(160) as i64;
+        let is_thorough = self.focus.is_on(&topics::INDEX_FILL);
+        let per_region = match is_thorough {
+            true => self.settings.most("fill_chunk_rows") * self.dice.range(18, 40),
+            false => self.settings.least("fill_chunk_rows") * self.dice.range(10, 24),
+        };
+        let count = (per_region * table.regions).min(160) as i64;
+        // Otherwise a compaction may remove the keys before the fill starts.
+        if is_thorough && self.dice.percent(85) {
+            self.push(Statement::new(format!("ADMIN PIN TABLE {} AS q", table.name)));
+        }
         let (from, row) = (self.data.first + self.data.rows as i64 + 20, self.row(table, self.row_number()));
         let copy = |number: i64| {
             let mut row = row.clone();
@@ -338,15 +347,20 @@ impl Walk {
         !fields.is_empty()
     }
 
-    /// Takes one cell through NULL and its first values, one write at a time. No other change of a batch then hides a wrong one.
+    /// Takes one nullable cell through NULL and its first values, one write at a time. No other change of a batch then hides a wrong one.
     pub(super) fn step_through_edges(&mut self, table: &Relation, field: &Column) {
         let (number, ordinary) = (self.row_number(), field.term.of.ordinary());
         let mut values: Vec<&str> = ordinary.iter().copied().take(2).collect();
-        values.extend(field.is_nullable.then_some("NULL"));
+        values.push("NULL");
         let mut row = self.near_duplicate(table, number);
         // Each value follows each other one.
         let order = self.dice.shuffled(values);
         for value in order.iter().chain(&order[..1]).chain(order.iter().rev()) {
+            // With last_non_null, only a new row gets a NULL.
+            if *value == "NULL" && table.merge == Merge::LastNonNull {
+                let delete = Statement::new(format!("DELETE FROM {} WHERE {} = {number}", table.name, table.number()));
+                self.push(delete.or_if(self.settings.forget_writes(), FORGOTTEN));
+            }
             row.insert(field.id, (*value).to_string());
             let write = Statement::new(self.insert_sql(table, &[(number, row.clone())]));
             self.push(write.or_if(self.settings.forget_writes(), FORGOTTEN));
