@@ -29,7 +29,7 @@ use goldenscript::{Block, Command, Context};
 
 use super::*;
 use crate::catalog::columns;
-use crate::types::{ColumnType, Key, Op, Sequence, Value, decode_batch, encode_batch, encode_key, encode_keys};
+use crate::types::{ColumnType, Key, Op, Schema, Sequence, Value, decode_batch, encode_batch, encode_key, encode_keys};
 use programs::{FEEDER, View, view};
 
 #[test]
@@ -91,7 +91,7 @@ impl View {
             match self.program.fold() {
                 None => self.write(&mut next, &rows, &ops),
                 Some(fold) => {
-                    let groups = Stored { view: self, store: &next };
+                    let groups = Stored { schema: &self.schema, store: &next };
                     let folded = block_on(fold.apply(&rows, &groups, next.on_failure())).unwrap()?;
                     self.put(&mut next, &folded);
                 }
@@ -145,10 +145,7 @@ impl View {
     }
 
     fn part(&self, row: &[Value]) -> u64 {
-        match self.schema.column(crate::catalog::columns::PART).map(|(at, _)| &row[at]) {
-            Some(Value::UInt(part)) => *part,
-            _ => 0,
-        }
+        part_of(&self.schema, row)
     }
 
     /// The rows that SELECT shows.
@@ -171,9 +168,16 @@ fn batch(rows: &[&[Value]], columns: &[String]) -> RecordBatch {
     RecordBatch::try_new_with_options(Arc::new(ArrowSchema::new(fields)), columns, &options).unwrap()
 }
 
+fn part_of(schema: &Schema, row: &[Value]) -> u64 {
+    match schema.column(columns::PART).map(|(at, _)| &row[at]) {
+        Some(Value::UInt(part)) => *part,
+        _ => 0,
+    }
+}
+
 /// A store as a fold reads it.
 struct Stored<'a> {
-    view: &'a View,
+    schema: &'a Schema,
     store: &'a Store,
 }
 
@@ -194,9 +198,9 @@ impl Groups for Stored<'_> {
         behind: Option<&[u8]>,
         most: usize,
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let rows = self.store.rows.values().filter(|row| self.view.part(row) == u64::from(part));
-        let mut key = self.view.schema.key();
-        key.retain(|at| self.view.schema.columns()[*at].name != columns::PART);
+        let rows = self.store.rows.values().filter(|row| part_of(self.schema, row) == u64::from(part));
+        let mut key = self.schema.key();
+        key.retain(|at| self.schema.columns()[*at].name != columns::PART);
         let rows = rows.filter(|row| key.iter().zip(group).all(|(at, cell)| row[*at] == *cell));
         let cells = rows.map(|row| match &row[row.len() - 2..] {
             [Value::Binary(value), Value::Binary(state)] => (value.clone(), state.clone()),
@@ -392,7 +396,7 @@ fn long_groups_with_many_values_are_written_in_parts() {
     let group = "x".repeat(1 << 20);
     let changes: Vec<Change> = (0..70).map(|number| change(1, &format!("k={number} i={number} g={group}"))).collect();
     let delta = view.delta(0, &changes).unwrap().rows;
-    let groups = Stored { view: &view, store: &store };
+    let groups = Stored { schema: &view.schema, store: &store };
     let folded = block_on(view.program.fold().unwrap().apply(&delta, &groups, Broken::Fails)).unwrap().unwrap();
     assert!(folded.writes.iter().all(|writes| writes.rows.num_rows() <= 33), "some 32 MiB each");
     view.put(&mut store, &folded);
@@ -425,7 +429,7 @@ fn long_values_are_written_in_parts() {
     let changes: Vec<Change> =
         (0..70).map(|number| change(1, &format!("k={number} i={number} g={}", "x".repeat(1 << 20)))).collect();
     let delta = view.delta(0, &changes).unwrap().rows;
-    let groups = Stored { view: &view, store: &store };
+    let groups = Stored { schema: &view.schema, store: &store };
     let folded = block_on(view.program.fold().unwrap().apply(&delta, &groups, Broken::Fails)).unwrap().unwrap();
     let rows: Vec<usize> = folded.writes.iter().map(|writes| writes.rows.num_rows()).collect();
     assert_eq!(rows, [96, 96, 18], "three of each group, 32 groups together");
@@ -438,7 +442,7 @@ fn what_is_no_delta_of_the_view_is_an_error() {
     let (count, global) = (view("count"), view("global"));
     let store = global.store().unwrap();
     let apply = |delta: &RecordBatch| {
-        let groups = Stored { view: &global, store: &store };
+        let groups = Stored { schema: &global.schema, store: &store };
         block_on(global.program.fold().unwrap().apply(delta, &groups, Broken::Fails))
             .map(|folded| folded.unwrap().writes[0].ops.len())
     };
@@ -462,7 +466,7 @@ fn a_state_that_cannot_be_decoded_is_of_another_format() {
     let state = store.rows.values_mut().find(|row| global.part(row) == 1).unwrap();
     *state.last_mut().unwrap() = Value::Binary(vec![1]);
     let delta = global.delta(0, &[change(1, "k=1 i=1")]).unwrap().rows;
-    let groups = Stored { view: &global, store: &store };
+    let groups = Stored { schema: &global.schema, store: &store };
     let err = block_on(global.program.fold().unwrap().apply(&delta, &groups, Broken::Fails)).unwrap_err();
     assert_eq!(err.code(), "mismatch");
 }

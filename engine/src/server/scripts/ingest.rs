@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use arrow::array::{ArrayRef, DictionaryArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::Int32Type;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
 use super::*;
 use crate::error::Error;
@@ -21,20 +22,28 @@ struct Client {
     loses: Option<u64>,
 }
 
-#[async_trait]
+// Without `#[async_trait]`, which makes the proof that this future is `Send` slow to compile.
 impl Destination for Client {
-    async fn send(&self, request: LoadRequest) -> Result<LoadAnswer> {
-        let piece = if let LoadRequest::Write { piece, rows, .. } = &request {
-            Some((piece.rows.start, rows.len()))
-        } else {
-            None
-        };
-        self.pieces.lock().unwrap().extend(piece);
-        match self.node.handle(NodeId(0), Request::Load(request), WITHIN).await? {
-            _ if piece.is_some_and(|(start, _)| Some(start) == self.loses) => Err(Error::Stopped),
-            Response::Load(answer) => Ok(answer),
-            other => panic!("{other:?}"),
-        }
+    fn send<'s: 'f, 'f>(&'s self, request: LoadRequest) -> BoxFuture<'f, Result<LoadAnswer>> {
+        self.forward(request)
+    }
+}
+
+impl Client {
+    fn forward(&self, request: LoadRequest) -> BoxFuture<'_, Result<LoadAnswer>> {
+        Box::pin(async move {
+            let piece = if let LoadRequest::Write { piece, rows, .. } = &request {
+                Some((piece.rows.start, rows.len()))
+            } else {
+                None
+            };
+            self.pieces.lock().unwrap().extend(piece);
+            match self.node.handle(NodeId(0), Request::Load(request), WITHIN).await? {
+                _ if piece.is_some_and(|(start, _)| Some(start) == self.loses) => Err(Error::Stopped),
+                Response::Load(answer) => Ok(answer),
+                other => panic!("{other:?}"),
+            }
+        })
     }
 }
 

@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
-use async_trait::async_trait;
 use bytes::Bytes;
 use engine::frontend::Output;
 use engine::frontend::ingest::{Destination, Loader, ParquetFile};
 use engine::meta::catalog::TableDef;
 use engine::protocol::load::{LoadAnswer, LoadRequest};
 use engine::{Error, Result};
+use futures::future::BoxFuture;
 use parquet::arrow::ArrowWriter;
 use parquet::errors::ParquetError;
 
@@ -28,20 +28,29 @@ struct Sender<'a> {
     was_interrupted: AtomicBool,
 }
 
-#[async_trait]
+// Without `#[async_trait]`, which makes the proof that this future is `Send` slow to compile.
 impl Destination for Sender<'_> {
-    async fn send(&self, request: LoadRequest) -> Result<LoadAnswer> {
-        let (session, left) = (self.clients.session(self.client), self.deadline.saturating_sub(now()));
-        let LoadRequest::Write { table: (table, _), piece, .. } = &request else {
-            return session.load(request, left).await;
-        };
-        let rows = piece.rows.end - piece.rows.start;
-        let interrupts = piece.rows.contains(&(piece.total / 2)) && !self.was_interrupted.swap(true, Ordering::Relaxed);
-        let followed = self.clients.hub.load(self.client, table, rows, true);
-        let within = if interrupts { left.min(INTERRUPTED_AFTER) } else { left };
-        let answer = followed.run(&session, session.load(request, within)).await;
-        followed.answered(answer.as_ref().map(|_| Output::Affected(rows)).as_ref().map_err(|err| *err));
-        if interrupts { Err(Error::Stopped) } else { answer }
+    fn send<'s: 'f, 'f>(&'s self, request: LoadRequest) -> BoxFuture<'f, Result<LoadAnswer>> {
+        self.forward(request)
+    }
+}
+
+impl Sender<'_> {
+    fn forward(&self, request: LoadRequest) -> BoxFuture<'_, Result<LoadAnswer>> {
+        Box::pin(async move {
+            let (session, left) = (self.clients.session(self.client), self.deadline.saturating_sub(now()));
+            let LoadRequest::Write { table: (table, _), piece, .. } = &request else {
+                return session.load(request, left).await;
+            };
+            let rows = piece.rows.end - piece.rows.start;
+            let interrupts =
+                piece.rows.contains(&(piece.total / 2)) && !self.was_interrupted.swap(true, Ordering::Relaxed);
+            let followed = self.clients.hub.load(self.client, table, rows, true);
+            let within = if interrupts { left.min(INTERRUPTED_AFTER) } else { left };
+            let answer = followed.run(&session, session.load(request, within)).await;
+            followed.answered(answer.as_ref().map(|_| Output::Affected(rows)).as_ref().map_err(|err| *err));
+            if interrupts { Err(Error::Stopped) } else { answer }
+        })
     }
 }
 
