@@ -78,6 +78,27 @@ fn every_kind_of_aggregate_is_generated_in_a_view() {
     assert!(is_found, "never generated: {wanted:?}");
 }
 
+#[test]
+fn a_flush_may_be_refused_while_a_job_is_paused() {
+    let mut flushes = 0;
+    for seed in 0..MANY {
+        let mut is_paused = false;
+        for step in Walk::of(seed).steps {
+            let Step::Statement(step) = step else { continue };
+            match step.sql.split(' ').next() {
+                Some("PAUSE") => is_paused |= step.sql.starts_with("PAUSE JOB"),
+                Some("RESUME" | "CANCEL" | "DROP" | "REFILL" | "TRUNCATE") => is_paused = false,
+                Some("FLUSH") if is_paused => {
+                    flushes += 1;
+                    assert!(step.errors.contains("view_not_ready"), "seed {seed}: {}", step.sql);
+                }
+                _ => {}
+            }
+        }
+    }
+    assert!(flushes > 0);
+}
+
 /// Defines `kind_of` and `KINDS` from one list. A new kind of statement does not compile until it is listed.
 macro_rules! kinds {
     ($($pattern:pat),* $(,)?) => {

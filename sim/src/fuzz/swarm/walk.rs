@@ -327,9 +327,10 @@ impl Walk {
     pub(super) fn push(&mut self, statement: Statement) {
         // Another frontend may still write to the dropped table. If its connection breaks, it cannot learn what became of that write.
         let may_be_misled = self.has_reused_a_name && statement.client.is_some() && statement.is_write();
-        // A write that must read a file is refused by the region that cannot, and applied by the others.
+        // A write that must read a file is refused by the region that cannot, and applied by the others. If the refusal follows an
+        // attempt without an answer, the outcome is unknown.
         let may_be_split = self.faults.fail_reads() && statement.is_write();
-        let mut statement = statement.or_if(may_be_misled, FORGOTTEN).or_if(may_be_split, &["partial"]);
+        let mut statement = statement.or_if(may_be_misled || may_be_split, FORGOTTEN);
         let Some(relation) = self.faults.interrupts.take() else {
             self.started.extend(statement.start.is_some().then_some(self.steps.len()));
             return self.steps.push(Step::Statement(statement));
