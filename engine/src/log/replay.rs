@@ -104,11 +104,12 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered> {
         files.push((number, file));
     }
     damaged.map_or(Ok(()), Err)?;
-    let end = replay.finish().map_err(|damage| damage.error(dir))?;
-    if let Some(Unread { err, .. }) = unread.filter(|unread| unread.end > end.place.offset) {
-        // Nobody can tell it from a write that was cut off, and it may have been acknowledged.
-        return Err(Error::io(&err, format!("read the end of {}", path(dir, end.place.segment))));
+    if let Some(Unread { err, .. }) = unread.filter(|unread| unread.end > replay.end) {
+        // An unread end looks like a torn write, but it may have been acknowledged. It may also hold the `Trim` or the `Purge`
+        // that explains a missing segment, so this comes before `finish`.
+        return Err(Error::io(&err, format!("read the end of {}", path(dir, replay.current))));
     }
+    let end = replay.finish().map_err(|damage| damage.error(dir))?;
     let torn_bytes = tail.len() as u64 - end.place.offset;
     let mut place = end.place;
     match files.last() {

@@ -397,6 +397,31 @@ async fn a_bad_sector_is_damage_of_what_stands_there_and_no_torn_end() {
     assert_eq!((replica.rotten(), replica.read(0..1, u64::MAX).await.unwrap()), (None, vec![entry(0)]));
 }
 
+/// Only the unread end says that the older segments were deleted on purpose.
+#[tokio::test]
+async fn an_unread_end_does_not_make_deleted_segments_missing() {
+    let disk = RoughDisk::default();
+    let log = open(&disk, &small_segments()).await.unwrap();
+    let replica = log.replica(ReplicaId(1));
+    for index in 0..20 {
+        replica.append(entries(1, index..index + 1)).await.unwrap();
+    }
+    replica.append(vec![Entry { id: id(1, 20), payload: vec![1; 10_000].into() }]).await.unwrap();
+    replica.append(vec![Entry { id: id(1, 21), payload: vec![2; 10_000].into() }]).await.unwrap();
+    log.close().await.unwrap();
+    // The purge and the trim follow the large entry in the last segment.
+    let log = open(&disk, &Options::default()).await.unwrap();
+    log.replica(ReplicaId(1)).purge(id(1, 20)).await.unwrap();
+    log.close().await.unwrap();
+    let [(_, last)] = &disk.files()[..] else { panic!("{:?}", segments(&disk)) };
+    let disk = disk.start();
+    disk.bad_sector(Some(last.len() as u64 - 1));
+    assert_eq!(open(&disk, &Options::default()).await.unwrap_err().code(), "io");
+    disk.bad_sector(None);
+    let log = open(&disk, &Options::default()).await.unwrap();
+    assert_eq!(log.replica(ReplicaId(1)).state().last, Some(id(1, 21)));
+}
+
 #[tokio::test]
 async fn a_damaged_entry_is_known_until_it_is_gone() {
     let disk = RoughDisk::default();
