@@ -9,6 +9,7 @@ use engine::sql;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
+use crate::scenario::clients::STEPS;
 use crate::scenario::fault::Fault;
 use crate::scenario::happened::Happened;
 use crate::scenario::kafka::BrokerEffect;
@@ -75,7 +76,12 @@ pub fn has_fill(plan: &Plan) -> bool {
 
 /// Makes the steps patient, and removes the claims that another fault may legally break.
 pub fn relax(plan: &mut Plan) {
-    let loses_answers = statements(&plan.steps).iter().any(|one| one.node.is_some() && one.unknown != Unknown::Ignore);
+    let clients = &plan.cluster.clients;
+    // A retry needs a request id and a free choice of the node. PostgreSQL's protocol has neither.
+    let can_retry = |one: &Statement| {
+        one.node.is_none() && clients.get(one.client.as_deref().unwrap_or(STEPS)).is_none_or(|it| it.protocol.is_none())
+    };
+    let loses_answers = statements(&plan.steps).iter().any(|one| !can_retry(one) && one.unknown != Unknown::Ignore);
     let has_ttl = statements(&plan.steps).iter().any(|one| words(&one.sql).contains("ttl"));
     plan.expect.holds.retain(|held| !loses_answers && !has_ttl && !reads_cluster_state(&held.sql));
     // Without such a claim, a view that fails is a finding.
@@ -83,7 +89,7 @@ pub fn relax(plan: &mut Plan) {
     plan.expect.happened = failures.filter_map(without_count).collect();
     plan.expect.may_idle = true;
     plan.budget.ms = plan.budget.ms.saturating_add(RUN_EXTRA_MS);
-    plan.steps.iter_mut().for_each(relax_step);
+    plan.steps.iter_mut().for_each(|step| relax_step(step, &can_retry));
 }
 
 /// Whether a run of a relaxed plan ended at something that another fault may legally break.
@@ -115,25 +121,25 @@ pub fn is_inconclusive(plan: &Plan, report: &SeedReport) -> bool {
         || steps[..at].iter().any(may_differ)
 }
 
-fn relax_step(step: &mut Step) {
+fn relax_step(step: &mut Step, can_retry: &impl Fn(&Statement) -> bool) {
     match &mut step.action {
-        Action::Sql(statement) => relax_statement(statement),
+        Action::Sql(statement) => relax_statement(statement, can_retry),
         Action::Load(load) if load.unknown != Unknown::Ignore => {
             (load.within, load.unknown) = (extended(load.within, load.unknown), Unknown::Retry);
         }
         Action::Check(sql) => {
             let mut statement =
                 Statement { sql: sql.clone(), client: Some("check".to_string()), ..Statement::default() };
-            relax_statement(&mut statement);
+            relax_statement(&mut statement, can_retry);
             step.action = Action::Sql(statement);
         }
         Action::Wait(wait) => wait.within.ms = wait.within.ms.saturating_add(STEP_EXTRA_MS),
-        Action::Repeat { steps, .. } => steps.iter_mut().for_each(relax_step),
+        Action::Repeat { steps, .. } => steps.iter_mut().for_each(|step| relax_step(step, can_retry)),
         _ => {}
     }
 }
 
-fn relax_statement(statement: &mut Statement) {
+fn relax_statement(statement: &mut Statement, can_retry: &impl Fn(&Statement) -> bool) {
     // The oracles check these answers against the model, which knows what the fault changed.
     (statement.rows, statement.returns) = (None, None);
     if statement.one_of.iter().all(|answer| answer.error.is_none()) {
@@ -143,8 +149,7 @@ fn relax_statement(statement: &mut Statement) {
     if times_out || statement.unknown == Unknown::Ignore {
         return;
     }
-    // Only a client that chooses the node can retry.
-    if statement.node.is_some() {
+    if !can_retry(statement) {
         statement.unknown = Unknown::Ignore;
         return;
     }
@@ -267,6 +272,15 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
         assert_eq!(plan.expect.holds.len(), 1);
         assert_eq!(plan.expect.happened, ["a view failed".parse().unwrap()]);
         assert_eq!(Plan::read(&plan.to_toml().unwrap(), "plan.toml").ok(), Some(plan));
+    }
+
+    #[test]
+    fn a_postgres_client_ignores_an_unknown_outcome_because_it_cannot_retry() {
+        let client = "[cluster.clients]\npg = { protocol = \"postgres\", user = \"u\", password = \"p\" }\n";
+        let plan = relaxed(&format!("{client}[[step]]\nsql = \"DROP TABLE u\"\nclient = \"pg\"\n"));
+        let all = statements(&plan.steps);
+        assert_eq!((all[4].unknown, all[5].unknown), (Unknown::Retry, Unknown::Ignore));
+        assert!(plan.expect.holds.is_empty(), "the statement may have been lost");
     }
 
     #[test]
