@@ -85,6 +85,8 @@ struct Leg {
 #[derive(Debug, Default)]
 struct Filled {
     stage: Stage,
+    /// The sequence at which it became READY. It stays when the view fails later.
+    ready_at: Option<Sequence>,
     sources: BTreeMap<Source, Progress>,
     /// The entry whose rows may be written.
     writes: Option<u64>,
@@ -94,7 +96,7 @@ struct Filled {
 enum Stage {
     #[default]
     Filling,
-    Ready(Sequence),
+    Ready,
     Failed,
 }
 
@@ -193,7 +195,7 @@ impl FillOracle {
 
     /// Whether it is a region of a view that is READY.
     pub fn is_ready(&self, region: RegionId) -> bool {
-        matches!(self.stage(region), Some(Stage::Ready(_)))
+        self.stage(region) == Some(Stage::Ready)
     }
 
     fn stage(&self, region: RegionId) -> Option<Stage> {
@@ -432,7 +434,7 @@ impl FillOracle {
                     }
                     Err(_) => return Ok(()),
                 }
-                filled.stage = Stage::Ready(sequence);
+                (filled.stage, filled.ready_at) = (Stage::Ready, Some(sequence));
                 self.judge_ready(model, id)
             }
             Command::View { change: ViewChange::Fail { .. }, .. } => {
@@ -567,12 +569,8 @@ impl FillOracle {
             let Some(known) = self.regions.get(&feeder).filter(|known| !known.ended.contains(&view.id)) else {
                 continue;
             };
-            // As late as a feeder that is a view became READY.
-            let needed = match known.filled.as_ref().map(|filled| filled.stage) {
-                None => Some(Sequence(0)),
-                Some(Stage::Ready(at)) => Some(at),
-                Some(Stage::Filling | Stage::Failed) => None,
-            };
+            // A source that is a view must be read up to where it became READY. It may fail while this entry is in flight.
+            let needed = known.filled.as_ref().map_or(Some(Sequence(0)), |filled| filled.ready_at);
             let there = known.legs.get(&leg);
             let is_level =
                 needed.is_some_and(|needed| there.is_some_and(|leg| leg.is_live && leg.done >= Some(needed)));
@@ -585,7 +583,7 @@ impl FillOracle {
                         super::or_nothing(there)
                     ),
                     match needed {
-                        None => "the source is a view that is not READY".to_string(),
+                        None => "the source is a view that was never READY".to_string(),
                         Some(Sequence(0)) => "the fill had to be live".to_string(),
                         Some(needed) => format!("the fill had to be live and finished up to {needed}"),
                     },

@@ -392,6 +392,21 @@ fn a_view_that_is_ready_before_it_is_filled_is_seen() {
 }
 
 #[test]
+fn a_source_may_fail_while_its_reader_becomes_ready_but_only_if_it_was_ready() {
+    for was_ready in [true, false] {
+        let (mut log, _) = live();
+        log.apply(FEEDER, &ViewChange::Begin.by(BY), done()).unwrap();
+        if was_ready {
+            log.apply(FEEDER, &ViewChange::Ready.by(BY), done()).unwrap();
+        }
+        let read = log.index;
+        log.advance(1, read, Some(read)).unwrap();
+        log.apply(FEEDER, &ViewChange::Fail { reason: "division by zero".into() }.by(BY), done()).unwrap();
+        assert_eq!(log.apply(PLACE, &ViewChange::Ready.by(BY), done()).is_ok(), was_ready);
+    }
+}
+
+#[test]
 fn a_batch_that_leaves_before_its_round_has_begun_is_seen() {
     let mut log = Log::attached();
     log.step(1, LegStep::Reign, leg(0, 0, 0)).unwrap();
