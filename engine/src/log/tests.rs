@@ -406,12 +406,12 @@ async fn an_unread_end_does_not_make_deleted_segments_missing() {
     for index in 0..20 {
         replica.append(entries(1, index..index + 1)).await.unwrap();
     }
-    replica.append(vec![Entry { id: id(1, 20), payload: vec![1; 10_000].into() }]).await.unwrap();
-    replica.append(vec![Entry { id: id(1, 21), payload: vec![2; 10_000].into() }]).await.unwrap();
     log.close().await.unwrap();
-    // The purge and the trim follow the large entry in the last segment.
+    // The purge and the trim follow a large entry in the last segment.
     let log = open(&disk, &Options::default()).await.unwrap();
-    log.replica(ReplicaId(1)).purge(id(1, 20)).await.unwrap();
+    let replica = log.replica(ReplicaId(1));
+    replica.append(vec![Entry { id: id(1, 20), payload: vec![1; 10_000].into() }]).await.unwrap();
+    replica.purge(id(1, 19)).await.unwrap();
     log.close().await.unwrap();
     let [(_, last)] = &disk.files()[..] else { panic!("{:?}", segments(&disk)) };
     let disk = disk.start();
@@ -419,7 +419,7 @@ async fn an_unread_end_does_not_make_deleted_segments_missing() {
     assert_eq!(open(&disk, &Options::default()).await.unwrap_err().code(), "io");
     disk.bad_sector(None);
     let log = open(&disk, &Options::default()).await.unwrap();
-    assert_eq!(log.replica(ReplicaId(1)).state().last, Some(id(1, 21)));
+    assert_eq!(log.replica(ReplicaId(1)).state().last, Some(id(1, 20)));
 }
 
 #[tokio::test]
