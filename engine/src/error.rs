@@ -206,7 +206,7 @@ impl Error {
     /// | `wrong_type` | a value has the wrong type and needs a CAST, or an ALTER names a type that cannot hold every value |
     /// | `out_of_range` | a value has the right type but does not fit, or a computation overflows |
     /// | `not_null` | a NOT NULL column would be NULL |
-    /// | `missing_key` | a row has no value for a key column, or a table has no key |
+    /// | `missing_key` | a row has no value for a key column, or a source has no PRIMARY KEY |
     /// | `partition_gap` | some rows would belong to no partition; the message has an example |
     /// | `partition_overlap` | some rows would belong to two partitions; the message has an example |
     /// | `partition_rule` | a partition expression has an unsupported form; the message lists the supported ones |

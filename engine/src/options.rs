@@ -1,4 +1,4 @@
-//! The tunable options of a node, as plain data. The engine keeps no tunable as a constant in its code.
+//! The tunable options of a node, as plain data.
 
 use std::time::Duration;
 
@@ -83,8 +83,8 @@ pub struct Options {
     /// Memory for the batches that all fills of a node read and have in flight. One batch takes at most half of it. 0
     /// means half of `write_buffer_bytes`, and at least 128 MiB.
     pub fill_buffer_bytes: u64,
-    /// Maximum number of unacknowledged batches that a source sends to one region of a view. It bounds how much is sent
-    /// twice after a failure.
+    /// Maximum number of unacknowledged batches from a feeder region to one region of a view. It bounds how much is
+    /// sent twice after a failure.
     pub fill_window: u64,
     /// A leg goes live when at most this many rows were written during its last round. It is also the number of new
     /// rows that a live leg sends at once, although a write is never split.

@@ -30,7 +30,7 @@ Examples:
   sim hunt --for 2m                                     # on your machine
   sim hunt --for 2m --seed git --format github          # in CI
   sim hunt --for 1h --seed 7 --shard 1/4 --out part-1   # on one of four machines; `merge` adds up the parts
-  sim hunt --sources swarm,explore --fail-fast          # some sources, until the first failure";
+  sim hunt --sources swarm,explore --fail-fast          # two strategies, until the first failure";
 
 /// With less time than this, shrinking one of several failures achieves little.
 const SHRINK_MIN: Duration = Duration::from_secs(30);
@@ -50,7 +50,7 @@ pub(super) struct Hunt {
     /// Run one part of the seeds, such as 1/4. `merge` adds up the parts.
     #[arg(long, value_name = "k/n", requires = "seed")]
     shard: Option<Shard>,
-    /// Where runs come from, separated by commas [default: all].
+    /// The strategies to use, separated by commas [default: all].
     #[arg(long, value_enum, value_name = "SOURCE", value_delimiter = ',')]
     sources: Vec<Source>,
     /// Start no run after the first failure.
