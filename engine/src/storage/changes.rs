@@ -1,11 +1,9 @@
-//! What changed between two sequences: of each row that is not the same at both, what it was and what it is.
+//! The changes between two sequences: the old and the new state of each changed row, in key order.
 //!
-//! In key order; in the order of the log by asking for a few sequences at a time, up to where an entry ended each time, as live views
-//! do ([`Region::next_end`](crate::region::Region::next_end)).
+//! Changes are the difference of two ordinary reads, so they respect tombstones, truncations, expiries and the merge
+//! mode. Only the keys that were written or that expired in between are read, unless the table was truncated.
 //!
-//! The difference of two reads, row by row: so it holds for whatever decides what is visible (versions, tombstones,
-//! truncations, expiries, the merge mode), and both sides are decoded alike. Unless all rows went at once, only the keys
-//! that were written in between, or have expired, are read: they are found first, in the sources that have such versions or times.
+//! To follow the order of the log, ask for short windows ([`Region::next_end`](crate::region::Region::next_end)).
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -23,25 +21,25 @@ use super::version::Version;
 use crate::error::{Error, Result};
 use crate::types::{Condition, Key, Position, Predicate, ReadOrder, Sequence, Value, row_bytes};
 
-/// Name of the column that says whether a row of an answer is what was (-1) or what is (1).
+/// Name of the column that marks a row as an old state (-1) or a new state (1).
 pub const SIGN_COLUMN: &str = "__sign";
 
-/// Some changes, and where to go on.
+/// A page of changes.
 #[derive(Debug)]
 pub struct ChangePage {
-    /// The columns of the scan, then [`SIGN_COLUMN`]; in key order, of each row what was before what is.
+    /// The scan's columns, then [`SIGN_COLUMN`]. Rows are in key order, with an old state before its new state.
     pub batch: RecordBatch,
-    /// The keys of the rows in it, unless it was read [without](Version::came).
+    /// The key of each row. [`Version::came`] leaves it empty.
     pub keys: Vec<Key>,
-    /// The versions of the rows in it, as the keys.
+    /// The sequence of each row. [`Version::came`] leaves it empty.
     pub sequences: Vec<Sequence>,
-    /// The next page is behind this; none: that was all.
+    /// The next page starts after this position. `None` on the last page.
     pub next: Option<Position>,
 }
 
 impl Version {
-    /// What `scan` returns at its `upto` and did not at `since`, and the other way round: at most about `limit`, never a part
-    /// of what became of one row. `since` must not be after `upto`, and both must be readable; none: before there was a row.
+    /// The difference between `scan` at `since` and at its `upto`. Both sequences must be readable. Without `since`,
+    /// all rows are new. A page may exceed `limit` to keep a row's old and new state together.
     pub async fn changes(
         &self,
         since: Option<Sequence>,
@@ -57,6 +55,7 @@ impl Version {
         if since >= scan.upto {
             return page.finish(None, empty);
         }
+
         loop {
             let scan = Scan { after: rest.clone(), ..scan.clone() };
             let most = limit.rows.max(1);
@@ -69,7 +68,7 @@ impl Version {
                     let expired = self.expired(since, before, &scan, most, written.next.as_ref()).await?;
                     Some(written.and(expired))
                 }
-                // All rows that there were went at once.
+                // A truncation may have changed any key.
                 Err(Truncated) => None,
             };
             let keys = written.as_ref().map(|written| written.keys.clone());
@@ -77,7 +76,8 @@ impl Version {
                 rest = None;
                 break;
             }
-            // Rows that were appended came, and that is all: those before are the same, however many they are.
+
+            // An append changes no earlier row, so the old state need not be read.
             let is_appended = is_unexpired && self.rules.appends(Sequence(since.0 + 1));
             let read = |upto, since| {
                 let scan = Scan { upto, only: keys.clone(), include_deleted: false, ..scan.clone() };
@@ -96,10 +96,11 @@ impl Version {
                 break;
             }
         }
+
         page.finish(rest, empty)
     }
 
-    /// Every row, as one that came.
+    /// Every row, as an insertion.
     async fn all(&self, scan: &Scan, limit: Limit, batch_rows: usize) -> Result<ChangePage> {
         let merge = self.scan(&Scan { include_deleted: false, ..scan.clone() }, batch_rows)?;
         let schema = merge.returned_schema();
@@ -113,7 +114,7 @@ impl Version {
         Ok(ChangePage { batch: signed(&rows, vec![1; page.rows])?, keys, sequences, next: page.next })
     }
 
-    /// The same without keys and versions, which takes a fraction of the time.
+    /// Every row as an insertion, without keys and sequences. This is much faster than [`Version::changes`].
     pub async fn came(&self, scan: &Scan, limit: Limit, batch_rows: usize) -> Result<ChangePage> {
         let page = self.columns(scan, ReadOrder::Keys, batch_rows, limit).await?;
         let schema = Plan::without_keys(scan, &self.rules, batch_rows)?.returned_schema();
@@ -122,9 +123,9 @@ impl Version {
         Ok(ChangePage { batch, keys: Vec::new(), sequences: Vec::new(), next: page.next })
     }
 
-    /// The first keys behind the scan's position that have versions behind `since`, up to its `upto`.
+    /// The next `most` keys of the scan that have a version in `(since, scan.upto]`.
     async fn written(&self, since: Sequence, scan: &Scan, most: usize) -> Result<Written> {
-        // There is a version for each sequence: a few are found in memory without looking at all keys there.
+        // Sequences are dense, so a short window has few versions. Find them without walking all keys.
         let is_short = scan.upto.0 - since.0 <= (most as u64).saturating_mul(4);
         if is_short && self.ssts.values().all(|sst| sst.meta().last_sequence <= since) {
             return Ok(self.written_in_memory(since, scan, most));
@@ -137,7 +138,7 @@ impl Version {
         Ok(Written { keys: rows.keys.into(), next })
     }
 
-    /// The first keys behind the scan's position, up to `end`, that rows of an earlier time had at `since`.
+    /// The next `most` keys of the scan, up to `end`, that were visible at `since` and have a time below `before`.
     async fn expired(
         &self,
         since: Sequence,
@@ -154,7 +155,7 @@ impl Version {
         let scan = Scan { columns: Vec::new(), predicates, upto: since, include_deleted: false, ..scan.clone() };
         let mut plan = Plan::new(&scan, &self.rules, most)?;
         if let Some(end) = end {
-            // The least key that is greater.
+            // Appending a zero byte gives the next possible key.
             plan.end_before(&Key([&end.key.0[..], &[0]].concat().into()));
         }
         let merge = Merge::new(plan, self.memtables().cloned(), self.ssts.values().cloned());
@@ -183,14 +184,13 @@ impl Version {
     }
 }
 
-/// Keys that were written.
 struct Written {
     keys: Arc<[Key]>,
     next: Option<Position>,
 }
 
 impl Written {
-    /// The keys of both, up to where one of them goes on.
+    /// The union of both key sets, cut where the first of them is incomplete.
     fn and(self, other: Written) -> Written {
         let next = [self.next, other.next].into_iter().flatten().min_by(|a, b| a.key.cmp(&b.key));
         let is_known = |key: &&Key| next.as_ref().is_none_or(|next| **key <= next.key);
@@ -199,7 +199,7 @@ impl Written {
     }
 }
 
-/// The conditions that all versions of a row meet or none: a row may come into a condition on a field, or leave it.
+/// The scan's conditions on key columns. A condition on a field would miss the rows that stop satisfying it.
 fn key_conditions(version: &Version, scan: &Scan) -> Vec<Predicate> {
     let schema = version.schema();
     let on_key = |name: &str| schema.column(name).is_some_and(|(at, _)| schema.is_key(at));
@@ -219,12 +219,12 @@ impl Stream {
         Stream { merge, rows: None, at: 0, has_ended: false }
     }
 
-    /// Whether the next row is still to be read, with those behind it.
+    /// Whether the next row needs a new batch.
     fn is_behind(&self) -> bool {
         !self.has_ended && self.rows.as_ref().is_none_or(|rows| self.at == rows.len())
     }
 
-    /// The row at hand, and what it is in; none: there are no more.
+    /// The current batch and row number. `None` at the end.
     async fn row(&mut self) -> Result<Option<(Arc<Rows>, usize)>> {
         if self.is_behind() {
             self.rows = self.merge.next().await?.map(Arc::new);
@@ -234,17 +234,17 @@ impl Stream {
     }
 }
 
-/// Changes on their way into a page.
+/// A [`ChangePage`] under construction.
 #[derive(Default)]
 struct Gathered {
-    /// With the memory of the cells of each row.
+    /// The input batches, with the size of each row in bytes.
     held: Vec<(Arc<Rows>, Vec<usize>)>,
     picked: Vec<(usize, usize)>,
     signs: Vec<i8>,
     keys: Vec<Key>,
     sequences: Vec<Sequence>,
     bytes: usize,
-    /// Versions that the reads before the one at hand looked at.
+    /// Versions examined for this page.
     taken: usize,
 }
 
@@ -257,7 +257,7 @@ impl Gathered {
         !self.picked.is_empty() && (self.picked.len() >= limit.rows || self.bytes >= limit.bytes)
     }
 
-    /// Walks both reads to their end, or until the page is full, and then says where.
+    /// Adds the differences of two reads. Returns the position to resume at if the page fills up first.
     async fn take(
         &mut self,
         mut was: Stream,
@@ -268,10 +268,11 @@ impl Gathered {
         let mut last: Option<Position> = None;
         let before = self.taken;
         loop {
-            // What has been read is made use of: the next page would read it again.
+            // Stop only at the end of a batch, or the next page would read the batch again.
             if self.taken >= limit.taken && last.is_some() && (was.is_behind() || is.is_behind()) {
                 return Ok(last);
             }
+
             let (old, new) = (was.row().await?, is.row().await?);
             self.taken = before + was.merge.taken() + is.merge.taken();
             let place = |row: &(Arc<Rows>, usize)| (row.0.keys[row.1].clone(), row.0.sequences[row.1]);
@@ -281,16 +282,19 @@ impl Gathered {
                 (None, Some(_)) => Ordering::Greater,
                 (Some((a, old)), Some((b, new))) => {
                     let (a, b) = (position(&a, old), position(&b, new));
-                    // Versions of a key stand newest first.
+                    // The versions of a key are sorted newest first.
                     a.key.cmp(&b.key).then(b.sequence.cmp(&a.sequence))
                 }
             };
+
             let least = if order == Ordering::Greater { new.as_ref() } else { old.as_ref() };
             let (key, sequence) = least.map(place).expect("one of them has a row");
             let here = position(&key, sequence);
             if self.is_full(limit) && last.as_ref().is_some_and(|last| *last != here) {
                 return Ok(last);
             }
+
+            // A version that both reads see is no change.
             let is_same = order == Ordering::Equal && old.as_ref().map(place) == new.as_ref().map(place);
             if order != Ordering::Greater {
                 was.at += 1;
@@ -320,7 +324,7 @@ impl Gathered {
         self.sequences.push(rows.sequences[at]);
     }
 
-    /// `empty` is a read without rows, for the columns of a page without changes.
+    /// `empty` supplies the schema if the page has no rows.
     fn finish(self, next: Option<Position>, empty: impl FnOnce() -> Result<Merge>) -> Result<ChangePage> {
         let schema = match self.held.first() {
             Some((rows, _)) => rows.batch.schema(),
@@ -336,7 +340,6 @@ impl Gathered {
     }
 }
 
-/// `rows` with [`SIGN_COLUMN`].
 fn signed(rows: &RecordBatch, signs: Vec<i8>) -> Result<RecordBatch> {
     let sign = Arc::new(Field::new(SIGN_COLUMN, DataType::Int8, false));
     let fields: Vec<_> = rows.schema().fields().iter().cloned().chain([sign]).collect();

@@ -1,10 +1,10 @@
-//! Pages of columns: what a query gets, which needs neither the keys of the rows nor their versions.
+//! Paged reads for queries, which need neither row keys nor sequences.
 //!
-//! Where a file has a stretch of rows for itself, of which each comes out as it is, only the columns are decoded
-//! ([`Stretch`]). What is between such stretches is [merged](Merge), or [replayed](replay) from an earlier merge.
+//! Where the rows of one file need no merge, only the selected columns are decoded ([`Stretch`]). The rows between such
+//! stretches are [merged](Merge), or [replayed](replay) from an earlier merge.
 //!
-//! Files of different times mostly have keys of the same hosts, say, and so none would have a stretch for itself. A reader that
-//! does not mind the [order](ReadOrder) gets the rows in slices of time, each of which has few files.
+//! Files of different times usually overlap in their keys, which would leave no stretches. So a reader that accepts any
+//! [order](ReadOrder) gets the rows in *slices* of time, each of which has few files.
 
 use std::sync::Arc;
 
@@ -19,42 +19,42 @@ use super::version::Version;
 use crate::error::Result;
 use crate::types::{Condition, Key, Position, Predicate, ReadOrder, Sequence, Value};
 
-/// Blocks that a stretch has at least, unless its file ends with it: to end one costs the other sources a new beginning.
+/// Minimum blocks of a stretch, except at the end of a file. After each stretch the other inputs must seek again.
 const LEAST_BLOCKS: usize = 4;
 
-/// Batches that overlapping files must fill, and a page must have room for, before the order of their merge is worth recording.
+/// A merge order is recorded only if the files fill this many batches and the page has room for them.
 const REPLAY_BATCHES: usize = 4;
 
-/// Some rows, and where to go on.
+/// A page of rows, without keys.
 #[derive(Debug, Default)]
 pub struct ColumnPage {
-    /// The columns that were asked for; possibly no rows although more follow.
+    /// The selected columns. A page can be empty although more follow.
     pub batches: Vec<RecordBatch>,
-    /// Rows in them.
+    /// Total rows in `batches`.
     pub rows: usize,
-    /// The next page is behind this; none: that was all.
+    /// The next page starts after this position. `None` on the last page.
     pub next: Option<Position>,
-    /// The order to ask the next page in.
+    /// The order to request the next page with.
     pub order: ReadOrder,
 }
 
-/// How to go on.
+/// How to read the next rows.
 enum Way {
-    /// These rows come next, as they are. `is_enough` for a page.
+    /// Read them without a merge. `is_enough` means that they fill a page.
     Stretch { stretch: Stretch, is_enough: bool },
-    /// Sources are merged, up to a key or, without one, as far as the page goes.
+    /// Merge the inputs up to this key, or else until the page is full.
     Merge(Option<Key>),
 }
 
-/// A page that is being made.
+/// A page under construction.
 struct Paper {
     page: ColumnPage,
-    /// What it still has room for.
+    /// The remaining room.
     left: Limit,
 }
 
 impl Version {
-    /// What `scan` asks for, up to `limit`, in batches of about `batch_rows`. There are no tombstones among the rows.
+    /// Reads one page of `scan`, in batches of about `batch_rows`. It never returns tombstones.
     pub async fn columns(&self, scan: &Scan, order: ReadOrder, batch_rows: usize, limit: Limit) -> Result<ColumnPage> {
         // Before the first key.
         let start = Position { key: Key::default(), sequence: Sequence(u64::MAX) };
@@ -69,6 +69,7 @@ impl Version {
             ReadOrder::Slices => slice_from(i64::MIN)?,
             ReadOrder::Within(first, last) => (first, last),
         };
+
         let mut paper = Paper { page: ColumnPage::default(), left: limit };
         let mut after = scan.after.clone();
         loop {
@@ -91,8 +92,8 @@ impl Version {
         }
     }
 
-    /// The times from `first` to one that no source has rows on both sides of. There is a batch of rows for `plan` in it, or more, if
-    /// there are so many: a slice has its price.
+    /// The time slice that starts at `first`. No input spans its end. Each slice has a fixed cost, so it grows until it
+    /// holds a batch of rows.
     fn slice(&self, first: i64, plan: &Plan) -> (i64, i64) {
         let ssts = self.ssts.values().filter(|sst| sst.is_wanted(plan));
         let in_files = ssts.map(|sst| (sst.meta().first_time, sst.meta().last_time, sst.rows_in(&plan.range)));
@@ -112,7 +113,7 @@ impl Version {
         (first, i64::MAX)
     }
 
-    /// The conditions that the times from `first` to `last` meet.
+    /// The predicates that select a time slice.
     fn on_time(&self, (first, last): (i64, i64)) -> impl Iterator<Item = Predicate> {
         let schema = self.schema();
         let name = schema.time_index().map(|at| schema.columns()[at].name.clone());
@@ -124,7 +125,7 @@ impl Version {
         })
     }
 
-    /// Adds what `rest` asks for to a page, which may have rows already, up to its `next`.
+    /// Adds the rows of `rest` to the page while they fit, and sets the page's `next`.
     async fn read_slice(&self, paper: &mut Paper, mut rest: Scan, batch_rows: usize, limit: Limit) -> Result<()> {
         loop {
             let mut plan = Plan::new(&rest, &self.rules, batch_rows)?;
@@ -144,12 +145,13 @@ impl Version {
                             return Ok(());
                         }
                         Some(_) => return Ok(()),
-                        // Not even the first rows fit: one by one some will.
+                        // Not even the first batch fits. A merge can add single rows.
                         None => None,
                     }
                 }
                 Way::Merge(below) => below,
             };
+
             below.iter().for_each(|key| plan.end_before(key));
             let memtables: Vec<_> = self.memtables().filter(|one| plan.can_be_in(one.times())).cloned().collect();
             if !self.replay_files(paper, &rest, &plan, &memtables).await? {
@@ -157,6 +159,7 @@ impl Version {
                 let merged = merge.rest_of_page(paper.left, paper.page.next.take()).await?;
                 paper.add(merged);
             }
+
             let is_through = paper.page.next.is_none();
             let Some(key) = below.filter(|_| is_through) else { return Ok(()) };
             paper.page.next = Some(Position { key, sequence: Sequence(u64::MAX) });
@@ -167,7 +170,7 @@ impl Version {
         }
     }
 
-    /// Adds what the merge for `plan` would add to the page, without a merge. False: nothing was added, and the merge is needed.
+    /// Adds rows in a recorded merge order. Returns false, and adds nothing, if they need a real merge.
     async fn replay_files(
         &self,
         paper: &mut Paper,
@@ -188,6 +191,7 @@ impl Version {
         {
             return Ok(false);
         }
+
         let mut without_keys = Plan::without_keys(scan, &self.rules, plan.batch_rows)?;
         without_keys.range = plan.range.clone();
         let Some(replayed) = replay(&ssts, &without_keys, most, paper.left.bytes).await? else { return Ok(false) };
@@ -196,6 +200,7 @@ impl Version {
         if bytes > paper.left.bytes {
             return Ok(false);
         }
+
         paper.take(rows, bytes, replayed.taken);
         paper.page.next = replayed.next.map(|key| Position { key, sequence: Sequence(u64::MAX) });
         paper.page.rows += rows;
@@ -203,13 +208,13 @@ impl Version {
         Ok(true)
     }
 
-    /// Whether no source has anything for `plan`, so that nobody needs to ask for an empty page.
+    /// Whether `plan` has no rows left. This saves the reader a request for an empty page.
     fn is_over(&self, plan: &Plan) -> bool {
         let is_behind = |memtable: &Arc<Memtable>| memtable.keys().is_none_or(|(_, last)| last < plan.range.from);
         !self.ssts.values().any(|sst| sst.is_wanted(plan)) && self.memtables().all(is_behind)
     }
 
-    /// How to read what `plan` asks for from its beginning on, if a page has `limit`.
+    /// Chooses how to read the first rows of `plan`.
     fn way(&self, plan: &Plan, limit: Limit) -> Result<Way> {
         let from = &plan.range.from;
         let ssts: Vec<&Arc<Sst>> = self.ssts.values().filter(|sst| sst.is_wanted(plan)).collect();
@@ -223,6 +228,8 @@ impl Version {
         let Some((sst, first)) = next.filter(|(_, first)| first.rows <= limit.rows) else {
             return Ok(Way::Merge(None));
         };
+
+        // In the file with the next block, find consecutive blocks that no other input overlaps.
         let memtables: Vec<_> = self.memtables().filter(|memtable| plan.can_be_in(memtable.times())).collect();
         let is_alone = |block: &Block| {
             !memtables.iter().any(|memtable| memtable.has_any(block.first, block.last))
@@ -231,7 +238,7 @@ impl Version {
         let mut stretch = Stretch::new(sst.clone());
         let (mut begin, mut is_enough, mut passed) = (None, false, 0);
         for block in sst.blocks(from)? {
-            // A row group that is read in two pages is begun twice.
+            // A row group that is split between two pages is fetched twice.
             let rows = if block.starts_group() { block.group_rows } else { block.rows };
             is_enough = stretch.rows > 0 && stretch.rows + rows > limit.taken;
             if is_enough {
@@ -250,8 +257,9 @@ impl Version {
                 break;
             }
         }
+
         let Some(begin) = begin else { return Ok(Way::Merge(None)) };
-        // Before it there may be other blocks, the end of one, or rows in memory.
+        // Other blocks, the rest of a block, or rows in memory may precede the stretch. Those are merged first.
         let is_next = *begin == *from
             || *begin == *first.first
                 && !ssts.iter().any(|sst| sst.meta().first_key < *from)
@@ -264,7 +272,7 @@ impl Version {
 }
 
 impl Paper {
-    /// Takes the rows of `stretch`; false: not all of them fit. Without a position behind it, it has none of them.
+    /// Adds the rows of `stretch`, and returns whether all fit. The page's `next` moves only past added rows.
     async fn read(&mut self, stretch: &Stretch, plan: &Plan) -> Result<bool> {
         let mut pieces = stretch.read(plan)?;
         while let Some(piece) = pieces.next().await? {
@@ -288,7 +296,7 @@ impl Paper {
         self.page.batches.extend(merged.batches.into_iter().map(|rows| rows.batch));
     }
 
-    /// Whether less than half of `limit` is used up: a block that does not fit any more is read in vain.
+    /// Whether over half of `limit` is left. With less, the next block might be decoded and then not fit.
     fn has_room(&self, limit: Limit) -> bool {
         let Limit { rows, bytes, taken } = self.left;
         rows > limit.rows / 2 && bytes > limit.bytes / 2 && taken > limit.taken / 2

@@ -1,15 +1,14 @@
-//! Which files to merge next: a pure function of what the manifest knows of them (time-window compaction, TWCS).
+//! Chooses the files to merge next (time-window compaction). This is a pure function of the files' metadata.
 //!
-//! Files belong to the *window* of their latest time. Within a window they are cut into *runs*: files of one run have
-//! disjoint key ranges, so a read looks into at most one file of each. A window with more runs than it may have is
-//! compacted, the window of the newest rows (the *active* one, into which flushes go) first; small files of one run that
-//! stand side by side are put together too. A file that overlaps no other one is written again alone when enough of its versions are
-//! dead.
+//! A file belongs to the *window* of its latest time. The newest window is *active*. A window's files form *runs* with
+//! disjoint key ranges, so a lookup reads at most one file of each run. Windows are checked newest first:
 //!
-//! Any choice is right: sequences are kept per row, and what may be dropped is decided row by row (see
-//! [`Retention`](super::scan::Retention)). The choice is about work only. The smallest runs are merged, and with them each
-//! further run that is no larger than all of those together. Without that rule the runs would grow equally large, and each flush
-//! would rewrite one of them.
+//! * If a window has too many runs, the smallest are merged. Each further run joins them if it is no larger than their
+//!   sum. Otherwise all runs would grow to the same size, and each flush would rewrite one.
+//! * Small adjacent files of a run are combined.
+//! * If no window needs either, a file that overlaps no other is rewritten once enough of its versions are dead.
+//!
+//! The choice affects only cost. [`Retention`](super::scan::Retention) decides row by row what may be dropped.
 
 use std::collections::BTreeMap;
 
@@ -17,24 +16,24 @@ use super::FileId;
 use super::sst::FileMeta;
 use crate::types::{Sequence, TimeUnit};
 
-/// What a window may look like, see the module.
+/// The thresholds of compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Strategy {
     /// Length of a window in units of the TIME INDEX.
     pub window: i64,
-    /// Split files that have rows of several windows, so that each has those of one.
+    /// Whether to split files that span several windows.
     pub is_strict: bool,
     /// Runs that the active window may have.
     pub active_runs: usize,
     /// Runs that any other window may have.
     pub inactive_runs: usize,
-    /// Adjacent files of a run are put together when there are this many that fit one output.
+    /// Adjacent files of a run are combined when this many fit in one output.
     pub small_files: usize,
     /// Files that one compaction merges at most.
     pub max_inputs: usize,
-    /// Size of the files that a compaction makes, about.
+    /// Target size of an output file.
     pub output_bytes: u64,
-    /// A file that no other one overlaps is written again where so many of a hundred of its versions are dead.
+    /// A file that overlaps no other is rewritten when this percentage of its versions is dead.
     pub dead_percent: u64,
 }
 
@@ -43,20 +42,20 @@ pub struct Strategy {
 pub struct Pick {
     /// Start of their window, in units of the TIME INDEX.
     pub window: i64,
-    /// At least two; one to split, or to be rid of its dead versions.
+    /// At least two files, or one that is split or loses its dead versions.
     pub inputs: Vec<FileId>,
     /// Whether the rows of each window go into files of their own.
     pub is_split: bool,
 }
 
-/// Spans that a window is inferred from, in seconds: a day, a week, a year, ten years. No less, whatever a flush has: windows are never
-/// put together, and whoever reads in the order of the keys has a file of each open.
+/// The window lengths that can be inferred, in seconds: a day, a week, a year, ten years. Shorter ones would be costly:
+/// windows are never merged, and a read in key order opens a file of each.
 const BUCKETS: [i64; 4] = [86_400, 604_800, 31_536_000, 315_360_000];
 
 /// Rewriting fewer bytes than this is cheap, and not worth avoiding.
 pub(crate) const COSTLY_BYTES: u64 = 1 << 20;
 
-/// What to merge next; none: every window is as it may be. `oldest`: the oldest sequence that is to be readable afterwards.
+/// The next compaction, if one is due. Reads at `oldest` and later must remain possible.
 pub fn pick<'a>(files: impl IntoIterator<Item = &'a FileMeta>, strategy: &Strategy, oldest: Sequence) -> Option<Pick> {
     let files: Vec<&FileMeta> = files.into_iter().collect();
     let length = strategy.window;
@@ -67,6 +66,7 @@ pub fn pick<'a>(files: impl IntoIterator<Item = &'a FileMeta>, strategy: &Strate
             return Some(Pick { window, inputs: vec![file.id], is_split: true });
         }
     }
+
     let mut windows: BTreeMap<i64, Vec<&FileMeta>> = BTreeMap::new();
     for file in &files {
         windows.entry(file.last_time.div_euclid(length)).or_default().push(file);
@@ -80,6 +80,7 @@ pub fn pick<'a>(files: impl IntoIterator<Item = &'a FileMeta>, strategy: &Strate
         let inputs = too_many_runs(&files, runs, strategy).or_else(|| small_files(&files, strategy))?;
         Some(Pick { window: window.saturating_mul(length), inputs, is_split: false })
     });
+
     merged.or_else(|| {
         let file = mostly_dead(&files, strategy, oldest)?;
         let window = file.last_time.div_euclid(length).saturating_mul(length);
@@ -87,14 +88,13 @@ pub fn pick<'a>(files: impl IntoIterator<Item = &'a FileMeta>, strategy: &Strate
     })
 }
 
-/// A file of which all dead versions go when it is written again: nobody reads one of them, and no other file has a row that a
-/// tombstone hides.
+/// A file whose dead versions can all be dropped: no read needs them, and its tombstones hide no row of another file.
 fn mostly_dead<'a>(files: &[&'a FileMeta], strategy: &Strategy, oldest: Sequence) -> Option<&'a FileMeta> {
     let is_dead = |file: &FileMeta| {
         let percent = u128::from(file.dead) * 100 >= u128::from(file.rows) * u128::from(strategy.dead_percent);
         file.dead > 0 && percent && file.last_sequence <= oldest
     };
-    // A row has one time, so that one of another window is another row, whatever keys lie between which.
+    // The time is part of the row key, so files with disjoint times share no row.
     let is_of_then = |one: &FileMeta, other: &FileMeta| {
         one.index.is_some() || one.first_time <= other.last_time && other.first_time <= one.last_time
     };
@@ -107,8 +107,8 @@ fn mostly_dead<'a>(files: &[&'a FileMeta], strategy: &Strategy, oldest: Sequence
     files.iter().copied().find(|file| is_dead(file) && !files.iter().any(|other| overlaps(file, other)))
 }
 
-/// How long a window is to be, in units of the TIME INDEX, where nobody says: the least bucket that holds the span of most flushed
-/// files, for a few late rows make one span much more; the whole time if none does.
+/// The default window length, in units of the TIME INDEX: the smallest bucket above the median time span of the flushed
+/// files, or else `i64::MAX`. The median ignores files that a few late rows have widened.
 pub fn inferred_window<'a>(files: impl IntoIterator<Item = &'a FileMeta>, unit: TimeUnit) -> i64 {
     let flushed = files.into_iter().filter(|file| file.level == 0);
     let mut spans: Vec<i64> = flushed.map(|file| file.last_time.saturating_sub(file.first_time)).collect();
@@ -118,7 +118,7 @@ pub fn inferred_window<'a>(files: impl IntoIterator<Item = &'a FileMeta>, unit: 
     buckets.into_iter().find(|bucket| *bucket > span).unwrap_or(i64::MAX)
 }
 
-/// The smallest runs, at least so many that one run in their place leaves `most`.
+/// If there are more than `most` runs, picks overlapping files from the smallest ones.
 fn too_many_runs(files: &[&FileMeta], most: usize, strategy: &Strategy) -> Option<Vec<FileId>> {
     let mut runs = runs(files);
     if runs.len() <= most.max(1) {
@@ -133,13 +133,13 @@ fn too_many_runs(files: &[&FileMeta], most: usize, strategy: &Strategy) -> Optio
     }
     let mut chosen: Vec<&FileMeta> = runs.into_iter().take(merged).flatten().collect();
     sort(&mut chosen);
-    // Files that overlap none of the others need not be written again, and would be picked again and again.
+    // Rewriting a file that overlaps no other removes no run, so it would be picked forever.
     let mut inputs = overlapping(&chosen)?;
     inputs.truncate(strategy.max_inputs.max(2));
     Some(inputs.iter().map(|file| file.id).collect())
 }
 
-/// The first files that overlap each other, directly or by others between them; each prefix of two or more does so too.
+/// The first chain of overlapping files. Each prefix of two or more files is a chain too.
 fn overlapping<'a>(sorted: &[&'a FileMeta]) -> Option<Vec<&'a FileMeta>> {
     let mut together: Vec<&FileMeta> = Vec::new();
     for file in sorted {
@@ -154,7 +154,7 @@ fn overlapping<'a>(sorted: &[&'a FileMeta]) -> Option<Vec<&'a FileMeta>> {
     Some(together).filter(|together| together.len() > 1)
 }
 
-/// Adjacent files of one run that fit one output, if they are enough to be worth it.
+/// At least `small_files` adjacent files of one run that fit in one output.
 fn small_files(files: &[&FileMeta], strategy: &Strategy) -> Option<Vec<FileId>> {
     let enough = strategy.small_files.max(2);
     for run in runs(files) {

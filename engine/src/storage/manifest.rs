@@ -1,18 +1,16 @@
-//! The durable list of a replica's files, and of everything that belongs to them.
+//! The durable list of a replica's SSTs, with the replicated metadata that belongs to them.
 //!
-//! A change is one numbered *delta* file; every so many of them a *checkpoint* holds the whole state, and `CURRENT` names
-//! it. Each file is written whole under a temporary name, synced, renamed, and the folder synced; each carries a checksum
-//! of its content. Rules:
+//! Each change is one numbered *delta* file. A periodic *checkpoint* holds the whole state, and `CURRENT` names it.
+//! Every file has a checksum and is written atomically: write a temporary file, sync, rename, sync the folder.
 //!
-//! * **One past.** All but the list of files is as of one log entry ([`Past`]) and changes together with it.
-//! * **Ambiguous writes.** After an error nobody knows whether the delta is there. The manifest is then *uncertain*: it
-//!   refuses everything until [`Manifest::settle`] has read the disk again, and files that the delta names must be kept.
-//! * **Believed is durable.** What is read at open was perhaps renamed by a process that was killed before it could sync
-//!   the folder. The folder is synced before it is read, else a later power loss could take back what was acted upon.
-//! * **Checkpoint order.** Checkpoint (durable), `CURRENT` (durable), only then older deltas and checkpoints go.
+//! # Invariants
 //!
-//! Not here: what the side state means, and when to flush. What alterations, truncations and expiries change is a part of
-//! [`Past`].
+//! * The metadata describes one log entry ([`Past`]). It changes in the same delta as the files.
+//! * After a write error the delta may or may not be durable. The manifest is then *uncertain*, and refuses changes
+//!   until [`Manifest::settle`] has reread the disk. The files that the delta names must be kept.
+//! * The folder is synced before it is read. A killed process may have renamed a file without a sync, and a later power
+//!   loss would undo state that was already acted on.
+//! * A checkpoint is durable before `CURRENT` names it. `CURRENT` is durable before older files are removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,10 +29,10 @@ use crate::format;
 use crate::options::Options;
 use crate::types::{LogId, RegionId, ReplicaId, Sequence};
 
-/// What a replica was at one entry of its log: all that its files do not say.
+/// A replica's state at one log entry, apart from its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Past {
-    /// The last entry of which everything is in files; none before the first flush.
+    /// The last entry whose effects are all in files. `None` before the first flush.
     pub flushed: Option<LogId>,
     /// Sequence of the newest row as of that entry.
     pub sequence: Sequence,
@@ -44,23 +42,22 @@ pub struct Past {
     pub side: Bytes,
 }
 
-/// What the manifest says.
+/// The content of a manifest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestState {
     /// The region that this is a replica of.
     pub region: RegionId,
     /// The replica.
     pub replica: ReplicaId,
-    /// What the files are together with.
+    /// The metadata as of the last flush.
     pub past: Past,
-    /// The files that have the rows.
+    /// The live SSTs.
     pub files: BTreeMap<FileId, FileMeta>,
-    /// Length of the windows that compaction sorts them into, in units of the TIME INDEX, once that was inferred: it stays, so that
-    /// a few late rows do not make one window of all.
+    /// The inferred compaction window, in units of the TIME INDEX. It is stored so that late rows cannot widen it.
     pub window: Option<i64>,
     /// Greater than every file that was ever in `files`.
     pub next_file: FileId,
-    /// The oldest sequence that can be read: what older reads would see is not in the files any more.
+    /// The oldest readable sequence. Compaction may have dropped the versions that older reads need.
     pub oldest: Sequence,
     /// Counts the changes; the state that a replica was created with is number 1.
     pub version: u64,
@@ -69,26 +66,26 @@ pub struct ManifestState {
 /// A change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Files come and go: a flush, a compaction, an installed snapshot.
+    /// The result of a flush, a compaction or a snapshot install.
     Edit(Edit),
 }
 
-/// Files that come and go, together with the past that they make durable.
+/// An atomic change of the files and their metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Edit {
-    /// Files to add, content and name durable.
+    /// Files to add. Their content and names must be durable.
     pub add: Vec<FileMeta>,
-    /// Files to take out. They may be deleted when the edit is durable and nobody reads them.
+    /// Files to remove. They may be deleted once the edit is durable and no read uses them.
     pub remove: Vec<FileId>,
-    /// What the files are together with from now on; none: as before.
+    /// The new metadata, if it changes.
     pub past: Option<Past>,
-    /// The oldest sequence that can be read from now on; none: as before.
+    /// The new oldest readable sequence, if it changes.
     pub oldest: Option<Sequence>,
-    /// See [`ManifestState::window`]; none: as before.
+    /// The new [`ManifestState::window`], if it changes.
     pub window: Option<i64>,
 }
 
-/// Why a change does not fit the state: files that are not there or are already, or a past that would go back.
+/// Why an edit is invalid: for example, it removes a missing file, adds a file twice or moves [`Past`] backwards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Misfit(String);
 
@@ -112,7 +109,7 @@ impl ManifestState {
         }
     }
 
-    /// The state after `action`. If that does not fit, nothing changes.
+    /// Applies `action`. An invalid action changes nothing.
     pub fn apply(&mut self, action: &Action) -> Result<(), Misfit> {
         let Action::Edit(edit) = action;
         let mut files = self.files.clone();
@@ -128,6 +125,7 @@ impl ManifestState {
             }
             next_file = next_file.max(FileId(file.id.0 + 1));
         }
+
         if let Some(past) = &edit.past {
             let index = |past: &Past| past.flushed.map(|flushed| flushed.index);
             if index(past) < index(&self.past) || past.sequence < self.past.sequence {
@@ -141,6 +139,7 @@ impl ManifestState {
         if let Some(oldest) = edit.oldest.filter(|oldest| *oldest > sequence) {
             return Err(Misfit(format!("the oldest sequence {oldest} is after the newest sequence {sequence}")));
         }
+
         self.past = edit.past.clone().unwrap_or_else(|| self.past.clone());
         self.oldest = edit.oldest.unwrap_or(self.oldest);
         self.window = edit.window.or(self.window);
@@ -156,7 +155,7 @@ impl ManifestState {
     }
 }
 
-/// The manifest of one replica, open.
+/// The open manifest of one replica.
 #[derive(Debug)]
 pub struct Manifest {
     disk: Arc<dyn Disk>,
@@ -171,8 +170,8 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// Makes the folders of a replica and its first state, durably. What an interrupted attempt left is replaced; a
-    /// manifest that is there is an error.
+    /// Durably creates a replica's folders and first state. It replaces the remains of an interrupted attempt, and
+    /// fails if a manifest exists.
     pub async fn create(
         disk: Arc<dyn Disk>,
         dir: &str,
@@ -217,18 +216,18 @@ impl Manifest {
         Ok(Some(manifest))
     }
 
-    /// What it says. While it is uncertain: what it said before the change of which nobody knows.
+    /// The current state. While the manifest is uncertain, this is the state before the unresolved change.
     pub fn state(&self) -> &ManifestState {
         &self.state
     }
 
-    /// Whether a change was begun of which nobody knows whether it is durable. See [`Manifest::settle`].
+    /// Whether the outcome of the last change is unknown. See [`Manifest::settle`].
     pub fn is_uncertain(&self) -> bool {
         self.uncertain
     }
 
-    /// Makes `action` durable. A misfit is [`Invalid::Mismatch`], and nothing changed. After any other error the manifest
-    /// is uncertain; so it is if the future is dropped before its end.
+    /// Makes `action` durable. An invalid action returns [`Invalid::Mismatch`] and changes nothing. Any other error
+    /// leaves the manifest uncertain, and so does dropping the future.
     pub async fn commit(&mut self, action: &Action) -> Result<()> {
         self.refuse_if_uncertain()?;
         let mut next = self.state.clone();
@@ -246,13 +245,13 @@ impl Manifest {
         if version - self.checkpointed >= self.checkpoint_edits
             && let Err(err) = self.checkpoint().await
         {
-            // The change is durable without it. The next one tries again.
+            // The delta is durable anyway. The next commit retries the checkpoint.
             tracing::warn!(node = self.events.node().0, %replica, version, %err, "cannot write a manifest checkpoint");
         }
         Ok(())
     }
 
-    /// Reads the disk again after a change whose outcome is unknown; afterwards [`Manifest::state`] tells it, durably.
+    /// Resolves an uncertain change by rereading the disk. Afterwards [`Manifest::state`] is durable.
     pub async fn settle(&mut self) -> Result<()> {
         let Some(read) = read(&*self.disk, &self.dir).await? else {
             return Err(damaged(&current_path(&self.dir), "it is missing"));
@@ -264,9 +263,8 @@ impl Manifest {
         Ok(())
     }
 
-    /// Removes SSTs that neither the manifest nor `needed` names; answers how many. To be called at open, and after
-    /// failures. `needed` is asked after the folder was read, so that a file that is begun meanwhile is none of those that
-    /// were found. Files that cannot be removed stay for the next time.
+    /// Removes the SSTs that neither the manifest nor `needed` names, and returns their number. Call it at open and
+    /// after failures. `needed` is called after the folder is listed, so a file created meanwhile is safe.
     pub async fn remove_orphans(&self, needed: impl FnOnce() -> BTreeSet<FileId>) -> Result<usize> {
         self.refuse_if_uncertain()?;
         let folder = sst::folder(&self.dir);
@@ -301,7 +299,7 @@ impl Manifest {
         Ok(())
     }
 
-    /// They are not read any more; what cannot be removed now is tried again at the next checkpoint or open.
+    /// A file that cannot be removed is tried again at the next checkpoint or open.
     async fn remove_leftovers(&self, names: &[String]) {
         for name in names {
             let path = format!("{}/{name}", folder(&self.dir));
@@ -317,11 +315,10 @@ pub fn folder(dir: &str) -> String {
     format!("{dir}/manifest")
 }
 
-/// What the disk has.
 struct Read {
     state: ManifestState,
     checkpointed: u64,
-    /// Names that are not needed.
+    /// Names of obsolete files.
     leftovers: Vec<String>,
 }
 
@@ -335,13 +332,14 @@ async fn read(disk: &dyn Disk, dir: &str) -> Result<Option<Read>> {
     let names = list_if_there(disk, &folder).await?;
     let current_path = current_path(dir);
     if !names.iter().any(|name| name == CURRENT_NAME) {
-        // The creation of the replica ends with CURRENT; before it there is at most the first checkpoint.
+        // Creation writes CURRENT last. Until then only the first checkpoint can exist.
         let only = format!("{FIRST:020}.checkpoint");
         return match names.iter().find(|name| !name.ends_with(".tmp") && **name != only) {
             None => Ok(None),
             Some(name) => Err(damaged(&current_path, format_args!("it is missing, but {name} exists"))),
         };
     }
+
     let current: Current = decode(CURRENT, &current_path, &read_file(disk, &current_path).await?)?;
     let path = checkpoint_path(dir, current.version);
     let bytes = read_file(disk, &path).await?;
@@ -353,6 +351,8 @@ async fn read(disk: &dyn Disk, dir: &str) -> Result<Option<Read>> {
     if state.version != current.version {
         return Err(damaged(&path, format_args!("it is the checkpoint of version {}", state.version)));
     }
+
+    // Apply the later deltas, which must have no gap.
     let mut deltas: Vec<u64> = names.iter().filter_map(|name| numbered(name, "delta")).collect();
     deltas.sort_unstable();
     for version in deltas.into_iter().filter(|version| *version > current.version) {
@@ -371,8 +371,7 @@ async fn read(disk: &dyn Disk, dir: &str) -> Result<Option<Read>> {
     Ok(Some(Read { state, checkpointed: current.version, leftovers }))
 }
 
-/// Of the names in the folder, those that are not read when `CURRENT` names the checkpoint `version`. Names that the
-/// manifest does not give are left alone.
+/// The manifest's files that are obsolete once `CURRENT` names the checkpoint `version`. Foreign files are ignored.
 fn leftovers(names: &[String], version: u64) -> Vec<String> {
     let is_leftover = |name: &&String| {
         let temporary = name.strip_suffix(".tmp").is_some_and(|name| {
@@ -405,25 +404,23 @@ fn numbered(name: &str, kind: &str) -> Option<u64> {
     (number.len() == 20).then(|| number.parse().ok())?
 }
 
-/// Content of `CURRENT`.
+/// Content of `CURRENT`, which identifies a checkpoint.
 #[derive(Debug, Serialize, Deserialize)]
 struct Current {
-    /// Of the checkpoint.
     version: u64,
     /// CRC-32 of the checkpoint's file.
     checksum: u32,
 }
 
-/// Content of a delta.
 #[derive(Debug, Serialize, Deserialize)]
 struct Delta {
-    /// The version that it leads to.
+    /// The manifest's version after this change.
     version: u64,
     action: Action,
 }
 
-/// Each file: what it is and its layout (4 bytes), CRC-32 of the rest (little endian), the rest in postcard form. The checksum
-/// does not cover the first 4 bytes: a higher digit in the last of them counts as a later layout, any other change as damage.
+/// A file's kind and layout. It is followed by the content's CRC-32 (little endian) and the content (postcard). The
+/// checksum omits the magic: a higher last digit means a later layout, and any other difference is damage.
 type Magic = [u8; 4];
 const CURRENT: Magic = *b"SBM2";
 const CHECKPOINT: Magic = *b"SBK4";

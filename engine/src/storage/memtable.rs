@@ -1,10 +1,7 @@
-//! Rows that are not in a file yet: the batches as they were written, and an index over their versions in key order.
+//! Unflushed rows: the batches as they were written, and an index of their versions in key order.
 //!
-//! One writer (apply) and any number of readers. A memtable only ever grows, and every new version has a greater sequence
-//! than those before: a reader that takes versions up to a sequence sees the same rows however long it reads. A frozen
-//! memtable is one that nobody writes to any more.
-//!
-//! Not here: when it is full, and which sequences readers may ask for; both are the region's.
+//! A memtable has one writer and any number of readers. It only grows, and each write has higher sequences than the
+//! last, so a read at a fixed sequence is stable. A *frozen* memtable takes no more writes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,11 +17,10 @@ use super::scan::Plan;
 use super::shape::Shape;
 use crate::types::{Key, Op, ROW_BYTES, Schema, Sequence, encode_keys};
 
-/// Where a version stands in the index: by its key, those of one key together, the newest first.
+/// Sorts versions by key, then newest first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct InternalKey {
-    /// How the key begins, zeros behind its end. Nearly all comparisons end here, and need not look at bytes that are elsewhere:
-    /// that was most of the time of writing to a memtable.
+    /// The key's first 16 bytes, padded with zeros. Most comparisons end here, without following a pointer.
     start: [u64; 2],
     key: Key,
     sequence: Reverse<Sequence>,
@@ -41,7 +37,7 @@ pub struct Memtable {
 struct Content {
     index: BTreeMap<InternalKey, Slot>,
     batches: Vec<Arc<RecordBatch>>,
-    /// Of each batch the sequence of its first row: the others follow.
+    /// The sequence of each batch's first row.
     firsts: Vec<Sequence>,
     bytes: usize,
     /// Least and greatest.
@@ -50,7 +46,7 @@ struct Content {
     times: Option<(i64, i64)>,
 }
 
-/// Where a version's row is.
+/// The location of a version's row.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     op: Op,
@@ -85,8 +81,8 @@ impl Memtable {
         &self.schema
     }
 
-    /// Adds one version for each row of `batch`; row `i` gets the sequence `first + i`. The batch is whole rows of the
-    /// table, of a tombstone the key columns only; `keys` are theirs.
+    /// Adds one version for each row of `batch`. Row `i` has the key `keys[i]` and gets the sequence `first + i`. The
+    /// batch has all columns of the table; a tombstone fills only the key columns.
     ///
     /// # Panics
     /// If `batch`, `keys` and `ops` differ in length, or `first` is not greater than every sequence in the memtable.
@@ -97,8 +93,8 @@ impl Memtable {
         self.add(batch, keys, ops, &sequences);
     }
 
-    /// Adds one version for each row of `batch`, each with its own sequence: entries of an index have those of the rows that
-    /// they stand for, also of rows that were written long ago. No key may get two versions of one sequence.
+    /// Adds versions with explicit sequences. An index entry has the sequence of its row, which may be old. A key must
+    /// not get the same sequence twice.
     ///
     /// # Panics
     /// If `batch`, `keys`, `ops` and `sequences` differ in length.
@@ -108,6 +104,7 @@ impl Memtable {
         let (Some(first), Some(last)) = (sequences.iter().min().copied(), sequences.iter().max().copied()) else {
             return;
         };
+
         let mut content = self.lock();
         content.sequences = Some(match content.sequences {
             Some((oldest, newest)) => (oldest.min(first), newest.max(last)),
@@ -123,6 +120,7 @@ impl Memtable {
         let number = u32::try_from(content.batches.len()).expect("a memtable is flushed long before 2^32 writes");
         content.batches.push(Arc::new(batch));
         content.firsts.push(first);
+
         let count = keys.len();
         let entries = keys.into_iter().zip(ops).zip(sequences).zip(0..).map(|(((key, op), sequence), row)| {
             (InternalKey::new(key, *sequence), Slot { op: *op, batch: number, row })
@@ -147,7 +145,7 @@ impl Memtable {
         (found.key == *key).then_some((found.sequence.0, slot.op))
     }
 
-    /// The keys of the versions behind `since`, up to `upto`, as they were written. Of rows that were [written](Memtable::write).
+    /// The keys of the versions in `(since, upto]`, in write order. Valid only for rows from [`Memtable::write`].
     pub fn written(&self, since: Sequence, upto: Sequence) -> Vec<Key> {
         let content = self.content();
         let from = content.firsts.partition_point(|first| *first <= since).saturating_sub(1);
@@ -163,7 +161,7 @@ impl Memtable {
         keys
     }
 
-    /// Versions in it.
+    /// The number of versions.
     pub fn rows(&self) -> usize {
         self.content().index.len()
     }
@@ -173,7 +171,7 @@ impl Memtable {
         self.rows() == 0
     }
 
-    /// Memory that it takes: cells, keys, index. What the batches' buffers hold beyond their own rows is not known here.
+    /// Memory of the cells, keys and index. It excludes the spare capacity of the batches' buffers.
     pub fn bytes(&self) -> usize {
         self.content().bytes
     }
@@ -203,8 +201,7 @@ impl Memtable {
         self.content().times
     }
 
-    /// The earliest time of a version that is not hidden; none: there is no such version, or no TIME INDEX. Of rows that were
-    /// [written](Memtable::write).
+    /// The earliest time of a version that is not hidden, if any. Valid only for rows from [`Memtable::write`].
     pub fn earliest(&self, hidden: &Hidden) -> Option<i64> {
         let (batches, firsts) = {
             let content = self.content();
@@ -234,7 +231,7 @@ impl Memtable {
 /// A write of fewer rows is always inserted key by key.
 const BULK_ROWS: usize = 4_096;
 
-/// An index entry: B-tree nodes are between half full and full.
+/// Average memory of an index entry. B-tree nodes are between half full and full.
 const ENTRY_BYTES: usize = (size_of::<InternalKey>() + size_of::<Slot>()) * 3 / 2;
 
 fn batch_bytes(batch: &RecordBatch) -> usize {
@@ -248,7 +245,6 @@ pub(crate) struct MemtableScan {
     memtable: Arc<Memtable>,
     plan: Arc<Plan>,
     shape: Shape,
-    /// What was written later is not seen.
     upto: Sequence,
     may_hide: bool,
     from: Bound<InternalKey>,
@@ -259,7 +255,7 @@ impl MemtableScan {
         let (oldest, newest) = memtable.sequences().unwrap_or_default();
         let may_hide = plan.hidden.hides(oldest, memtable.times().map(|(earliest, _)| earliest));
         let from = match &plan.behind {
-            // A row that was appended may have any number of others before it.
+            // In append mode a key can have any number of rows, so seek to the exact version.
             Some(behind) if behind.key == plan.range.from => {
                 Bound::Excluded(InternalKey::new(behind.key.clone(), behind.sequence))
             }
@@ -269,7 +265,7 @@ impl MemtableScan {
         MemtableScan { upto: plan.upto.min(newest), memtable, plan, shape, may_hide, from }
     }
 
-    /// Nothing that comes is less than this key.
+    /// A lower bound of the remaining keys.
     pub(crate) fn lower_bound(&self) -> Key {
         match &self.from {
             Bound::Included(from) | Bound::Excluded(from) => from.key.clone(),
@@ -277,7 +273,7 @@ impl MemtableScan {
         }
     }
 
-    /// What counts of the next versions, perhaps nothing, and how many these are; none: there are no more.
+    /// The next admitted versions, possibly none, and the number examined. `None` at the end.
     pub(crate) fn next(&mut self) -> Result<Option<(Rows, usize)>, ArrowError> {
         let Some(rows) = self.read()? else { return Ok(None) };
         let looked = rows.len();
@@ -298,13 +294,13 @@ impl MemtableScan {
         Ok(Some(Rows { batch, keys, sequences, ops }))
     }
 
-    /// Versions to read at once. A memtable of an index can have more than an Arrow array holds: a few writes meet many large rows.
+    /// Versions to read at once. An index's memtable can exceed the 2 GiB that an Arrow array holds.
     fn batch_rows(&self) -> usize {
         let array = i32::MAX as usize;
         if self.memtable.bytes() > array { self.plan.batch_rows.min(array / ROW_BYTES) } else { self.plan.batch_rows }
     }
 
-    /// The next versions of whatever keys there are.
+    /// The next versions in the key range.
     fn find_all(&self) -> Found {
         let batch_rows = self.batch_rows();
         let (content, mut found) = (self.memtable.content(), Found::default());
@@ -321,7 +317,7 @@ impl MemtableScan {
         found
     }
 
-    /// The key of which the last version was taken.
+    /// The key of the last version read.
     fn taken(&self) -> Option<&Key> {
         match &self.from {
             Bound::Excluded(from) => Some(&from.key),
@@ -329,7 +325,7 @@ impl MemtableScan {
         }
     }
 
-    /// Those of few keys: each is looked up.
+    /// The next versions of the keys in `only`, with one lookup for each key.
     fn find(&self, only: &[Key]) -> Found {
         let batch_rows = self.batch_rows();
         let (content, mut found) = (self.memtable.content(), Found::default());
@@ -338,8 +334,9 @@ impl MemtableScan {
             Bound::Excluded(from) => (only.partition_point(|one| *one < from.key), true),
             Bound::Unbounded => (0, false),
         };
+
         for (at, key) in only[from..].iter().enumerate() {
-            // A batch ends between keys, unless one has more versions than fit.
+            // A batch ends only between keys.
             if found.keys.len() >= batch_rows || self.is_behind_all(key) {
                 break;
             }
@@ -365,16 +362,15 @@ impl MemtableScan {
     }
 }
 
-/// Versions on their way into [`Rows`].
 #[derive(Default)]
 struct Found {
     keys: Vec<Key>,
     sequences: Vec<Sequence>,
     ops: Vec<Op>,
-    /// Of each where its row is: in which of `batches`, and there.
+    /// For each version: its batch in `batches`, and its row there.
     picked: Vec<(usize, usize)>,
     batches: Vec<Arc<RecordBatch>>,
-    /// Where a batch of the memtable stands in `batches`, by its number.
+    /// Maps the memtable's batch numbers to positions in `batches`.
     places: BTreeMap<u32, usize>,
 }
 

@@ -1,8 +1,7 @@
-//! The one merge of sorted sources: reads see what the versions of each row come to, a flush gets all of them.
+//! The k-way merge of memtables and SSTs, for reads, flushes and compactions.
 //!
-//! Sources are in the order (key ascending, sequence descending), and so is what comes out; the merge holds a batch of
-//! each source and gathers only the rows that it lets through. A source is not touched before the merge reaches the least
-//! key that it can have: a page of a region with many disjoint files reads one of them.
+//! Inputs and output are sorted by key, then newest first. The merge holds one batch of each input and copies only the
+//! rows that it returns. It reads an input only on reaching its least key, so a page over disjoint files reads few.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -22,10 +21,10 @@ use super::sst::{Sst, SstScan};
 use crate::error::{Error, IoKind, Result};
 use crate::types::{Key, Op, Position, Sequence};
 
-/// Memory of the cells of a batch, about: one of wide rows has fewer of them.
+/// Approximate limit of a batch's cells, in bytes.
 pub(super) const BATCH_BYTES: usize = 32 << 20;
 
-/// A merge of more files reads less of each at a time.
+/// A merge of more files than this reads smaller batches from each.
 const FILES: usize = 16;
 
 /// A stream of merged rows, see [`Merge::next`].
@@ -35,58 +34,56 @@ pub struct Merge {
     cursors: Vec<Cursor>,
     heads: BinaryHeap<Reverse<Head>>,
     current: Current,
-    /// What was decided last: where a reader that ends here goes on.
+    /// The position of the last resolved row. The next page resumes after it.
     reached: Option<Position>,
-    /// Versions that the sources have, at most.
+    /// Total versions in the inputs.
     most: u64,
-    /// Versions taken from the sources, those that they left out too.
+    /// Versions examined, including those that the inputs filtered out.
     taken: usize,
-    /// Versions that sources may have to look at before they come to what is asked for.
+    /// Versions that the inputs may have to examine before they reach the range.
     begins: usize,
-    /// After so many a page ends, though nothing was found.
+    /// A page ends after examining this many versions, even if it is empty.
     most_taken: usize,
-    /// Rows that were handed out and handed back.
+    /// See [`Merge::hand_back`].
     back: Option<Rows>,
-    /// Cleared while a batch is being made: what follows an error, or a call that was dropped half-way, would lack rows.
+    /// False while a batch is being built. After an error or a dropped future, further batches would lack rows.
     intact: bool,
 }
 
-/// The row whose versions are being taken, the newest first.
+/// The row whose versions are being merged, newest first.
 #[derive(Default)]
 struct Current {
-    /// Its key; none before the first.
     key: Option<Key>,
     /// The version that was taken last.
     sequence: Sequence,
     /// Whether older versions still count.
     is_open: bool,
-    /// Of a row whose versions are folded: the gathered columns, by their position there, that no version had a value for.
+    /// When versions are folded: the positions of the gathered columns that are still NULL.
     missing: Vec<usize>,
 }
 
-/// What becomes of a version.
+/// What the merge does with a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Taken {
-    /// It is left out.
     Skip,
-    /// A row is made of it.
+    /// It starts an output row.
     Row,
-    /// It fills what is NULL in the row that was made last.
+    /// It fills the NULLs of the last output row.
     Fold,
 }
 
 /// Versions that an output is gathered from.
 #[derive(Default)]
 struct Picked {
-    /// Which batch, which row of it.
+    /// Pairs of batch and row number.
     versions: Vec<(usize, usize)>,
     /// Where in `versions` each row begins.
     rows: Vec<usize>,
-    /// Memory of their cells, as the average of their batches has it.
+    /// Size of their cells, estimated from the average row of each batch.
     bytes: usize,
 }
 
-/// What a source may yield next.
+/// An input's next version, or a lower bound of it.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Head {
     key: Key,
@@ -96,10 +93,10 @@ struct Head {
 
 struct Cursor {
     source: Source,
-    /// The batch in hand; none before the first.
+    /// The current batch, if one is loaded.
     rows: Option<Arc<Rows>>,
     at: usize,
-    /// Where `rows` stands among the batches that the output is gathered from, and how much memory one of its rows takes.
+    /// The position of `rows` among the held batches, and its average row size.
     held: Option<(usize, usize)>,
 }
 
@@ -108,28 +105,27 @@ enum Source {
     Sst(Box<SstScan>),
 }
 
-/// Where a page ends at the latest. At least one row is on a page that has any to show.
+/// The limits of a page. The first row is returned even if it exceeds them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
-    /// Rows on it.
+    /// Maximum rows.
     pub rows: usize,
-    /// Memory of their cells. The encoded form has some more: leave room.
+    /// Maximum memory of the cells. Leave a margin, because the encoded form is larger.
     pub bytes: usize,
-    /// Versions looked at, so that a condition that seldom holds does not keep a reader waiting without an answer;
-    /// counted in whole batches.
+    /// Maximum versions examined, checked after each batch. It bounds the latency of a very selective scan.
     pub taken: usize,
 }
 
-/// Some rows, and where to go on.
+/// A page of merged rows.
 #[derive(Debug)]
 pub struct Page {
-    /// The rows in batches; possibly none although more follow.
+    /// The rows. A page can be empty although more follow.
     pub batches: Vec<Rows>,
-    /// Rows in them.
+    /// Total rows in `batches`.
     pub rows: usize,
-    /// Versions that were looked at.
+    /// Versions examined.
     pub taken: usize,
-    /// The next page is behind this; none: that was all.
+    /// The next page starts after this position. `None` on the last page.
     pub next: Option<Position>,
 }
 
@@ -145,7 +141,7 @@ impl Merge {
         Ok(Merge::new(Plan::new(scan, rules, batch_rows)?, memtables, ssts))
     }
 
-    /// The keys that have versions behind `since`, up to the scan's `upto`, each once, in batches of at most `batch_rows`.
+    /// The distinct keys that have a version in `(since, scan.upto]`.
     pub(super) fn written(
         rules: &Arc<Rules>,
         memtables: impl IntoIterator<Item = Arc<Memtable>>,
@@ -161,12 +157,11 @@ impl Merge {
         Ok(Merge::new(plan, memtables, ssts.into_iter().filter(|sst| is_newer(Some(sst.meta().last_sequence)))))
     }
 
-    /// The columns of what comes out.
     pub(super) fn returned_schema(&self) -> SchemaRef {
         self.plan.returned_schema()
     }
 
-    /// Every version of every row, whole: what a flush writes.
+    /// Every version with all columns, for a flush.
     pub fn all_versions(
         rules: &Arc<Rules>,
         memtables: impl IntoIterator<Item = Arc<Memtable>>,
@@ -185,8 +180,7 @@ impl Merge {
         Merge::new(plan, [], ssts)
     }
 
-    /// The versions that `retention` keeps, whole: what a compaction of `ssts` writes. `within`: only rows from the one time
-    /// to the other.
+    /// The versions that `retention` keeps, for a compaction. `within` limits the rows to an inclusive time range.
     pub fn retained(
         rules: &Arc<Rules>,
         ssts: impl IntoIterator<Item = Arc<Sst>>,
@@ -197,17 +191,17 @@ impl Merge {
         Merge::new(Plan::whole_rows(Versions::Retained(retention), rules, within, batch_rows), [], ssts)
     }
 
-    /// The rows that `plan` asks for.
     pub(super) fn new(
         mut plan: Plan,
         memtables: impl IntoIterator<Item = Arc<Memtable>>,
         ssts: impl IntoIterator<Item = Arc<Sst>>,
     ) -> Merge {
         let ssts: Vec<Arc<Sst>> = ssts.into_iter().collect();
-        // Any of them may have its next rows in memory at a time.
+        // Every file may hold a batch in memory at the same time.
         let files = ssts.iter().filter(|sst| sst.is_wanted(&plan)).count();
         plan.source_rows = plan.batch_rows / (files / FILES).max(1);
         let plan = Arc::new(plan);
+
         let mut most = 0;
         let memtables = memtables.into_iter().inspect(|memtable| most += memtable.rows() as u64);
         let memtables: Vec<_> =
@@ -216,6 +210,7 @@ impl Merge {
         let ssts = ssts.filter_map(|sst| SstScan::new(sst, plan.clone()));
         let sources = memtables.into_iter().chain(ssts.map(|scan| Source::Sst(Box::new(scan))));
         let cursors: Vec<_> = sources.map(|source| Cursor { source, rows: None, at: 0, held: None }).collect();
+
         let begins = cursors.iter().map(|cursor| 4 * cursor.source.at_once().max(plan.source_rows)).sum();
         let heads = cursors.iter().enumerate().map(|(at, cursor)| Reverse(cursor.head(at))).collect();
         let (current, reached) = (Current::default(), None);
@@ -235,8 +230,7 @@ impl Merge {
         }
     }
 
-    /// The next rows: some, or none when all were returned. After an error, or if the future was dropped before its end,
-    /// every further call fails.
+    /// The next non-empty batch, or `None` at the end. After an error or a dropped future, every later call fails.
     pub async fn next(&mut self) -> Result<Option<Rows>> {
         if let Some(rows) = self.back.take() {
             return Ok(Some(rows));
@@ -249,17 +243,16 @@ impl Merge {
         Ok(None)
     }
 
-    /// Takes back the end of what [`Merge::next`] gave: it comes next again.
+    /// Puts back the unused end of a batch, which [`Merge::next`] then returns again.
     pub(super) fn hand_back(&mut self, rows: Rows) {
         self.back = Some(rows).filter(|rows| !rows.is_empty());
     }
 
-    /// Versions that can come at most: those that the sources have.
     pub(super) fn most(&self) -> u64 {
         self.most
     }
 
-    /// Versions taken from the sources until now.
+    /// Versions examined so far.
     pub fn taken(&self) -> usize {
         self.taken
     }
@@ -269,28 +262,30 @@ impl Merge {
         self.rest_of_page(limit, None).await
     }
 
-    /// The same for a page that has rows already, up to `begun`: then it may be that no more fit.
+    /// Continues a page that already has rows up to `begun`. Such a page may have room for no more.
     pub(super) async fn rest_of_page(mut self, limit: Limit, begun: Option<Position>) -> Result<Page> {
         let mut page = Page { batches: Vec::new(), rows: 0, taken: 0, next: None };
         let mut bytes = 0;
-        // Pages that end before they have begun would never come to an end together.
+        // A page must get past the inputs' seeks, or paging would make no progress.
         self.most_taken = limit.taken.max(self.begins);
         loop {
             self.batch_rows = self.plan.batch_rows.min(limit.rows.max(1) - page.rows);
             let rows = self.next_merged().await?;
             page.taken = self.taken;
             let Some(rows) = rows else { return Ok(page) };
+
             let room = limit.bytes.saturating_sub(bytes);
             let is_first = page.rows == 0 && begun.is_none();
             let fitting = fitting(&rows, room).max(usize::from(is_first));
             if fitting < rows.len() {
-                // What does not fit is read again by the next page.
+                // The next page rereads the rows that do not fit.
                 page.rows += fitting;
                 page.batches.extend((fitting > 0).then(|| rows.slice(0, fitting)));
                 let last = page.batches.last().and_then(|rows: &Rows| rows.keys.last().zip(rows.sequences.last()));
                 page.next = last.map(|(key, sequence)| self.plan.rules.position(key, *sequence)).or(begun);
                 return Ok(page);
             }
+
             bytes += rows.bytes();
             page.rows += rows.len();
             page.batches.extend((!rows.is_empty()).then_some(rows));
@@ -304,19 +299,18 @@ impl Merge {
         }
     }
 
-    /// Where a reader goes on that ends here, and there is more: behind the row that was decided last. If there was none, before the
-    /// least that may come.
+    /// Where the next page resumes: after the last resolved row, or else before the least remaining key.
     fn next_position(&self) -> Option<Position> {
         let least = |Reverse(least): &Reverse<Head>| Position { key: least.key.clone(), sequence: Sequence(u64::MAX) };
         self.reached.clone().or_else(|| self.heads.peek().map(least))
     }
 
-    /// Whether a page that has found nothing ends before `head`: it has looked at enough, and the next one begins further on.
+    /// Whether an empty page ends before `head`: it has examined enough versions, and has made progress.
     fn is_in_vain(&self, picked: &Picked, head: &Head) -> bool {
         picked.rows.is_empty() && self.taken >= self.most_taken && head.key > self.plan.range.from
     }
 
-    /// A batch of merged rows after the conditions on fields: possibly an empty one. None: that was all.
+    /// The next merged and filtered batch, which may be empty. `None` at the end.
     async fn next_merged(&mut self) -> Result<Option<Rows>> {
         if !self.intact {
             let message = "a scan that failed was continued".to_string();
@@ -348,7 +342,8 @@ impl Merge {
                 }
                 return self.pass(rows).map(Some).map_err(uncomputable);
             }
-            // Follow this source for as long as it has the least row.
+
+            // Stay with this input while it has the least row.
             loop {
                 let cursor = &mut self.cursors[head.cursor];
                 if let Some(rows) = &cursor.rows {
@@ -382,6 +377,7 @@ impl Merge {
                 }
             }
         }
+
         if picked.rows.is_empty() {
             let none = || Rows {
                 batch: RecordBatch::new_empty(self.returned_schema()),
@@ -394,8 +390,8 @@ impl Merge {
         self.output(&held, &picked).map(Some).map_err(uncomputable)
     }
 
-    /// The batch that `head` begins, if it comes out as it is: no other source has anything among its rows, and each of them is the
-    /// only version of its row here, and counts. It is taken. Most batches of a compacted table are like that.
+    /// Takes the whole batch at `head` if it needs no merge: no other input overlaps it, and all its versions pass.
+    /// This is the usual case in a compacted table.
     fn whole(&mut self, head: &Head) -> Option<Arc<Rows>> {
         let cursor = &self.cursors[head.cursor];
         let rows = cursor.rows.as_ref().filter(|rows| cursor.at == 0 && rows.len() <= self.batch_rows)?;
@@ -406,7 +402,7 @@ impl Merge {
         }
         self.taken += rows.len();
         self.reached = Some(self.plan.rules.position(last, sequence));
-        // A row that was appended takes the place of none.
+        // An appended row hides no older version.
         let key = (!self.plan.rules.appends(sequence)).then(|| last.clone());
         self.current = Current { key, sequence, ..Current::default() };
         self.cursors[head.cursor].rows.take()
@@ -442,7 +438,7 @@ impl Merge {
         self.returned(rows)
     }
 
-    /// Merged rows of the gathered columns, after the conditions on fields, with the columns that are asked for.
+    /// Applies the conditions on fields and the final projection to merged rows.
     fn returned(&self, rows: Rows) -> Result<Rows, ArrowError> {
         let plan = &*self.plan;
         let mut rows = match plan.field_mask(&rows.batch, &rows.ops)? {
@@ -456,8 +452,7 @@ impl Merge {
 }
 
 impl Current {
-    /// A version was taken that may have values for columns that are NULL until now. With all of them the row is closed: it may have
-    /// been written any number of times before.
+    /// Notes the NULL columns that a version fills. Once all are filled, older versions are skipped.
     fn fill(&mut self, taken: Taken, batch: &RecordBatch, row: usize, gathered: &[usize]) {
         if taken == Taken::Row {
             self.missing = (0..gathered.len()).collect();
@@ -468,7 +463,7 @@ impl Current {
 }
 
 impl Cursor {
-    /// What comes next, or a lower bound of it where none is in hand.
+    /// The next version, or a lower bound of it if no batch is loaded.
     fn head(&self, cursor: usize) -> Head {
         match &self.rows {
             Some(rows) => Head { key: rows.keys[self.at].clone(), sequence: Reverse(rows.sequences[self.at]), cursor },
@@ -476,8 +471,8 @@ impl Cursor {
         }
     }
 
-    /// Takes the next batch in hand; false: there is none. If nothing of it counts there is none in hand, and more may follow. Adds
-    /// those that do not count to the versions `taken`.
+    /// Loads the next batch, and returns false at the end. Versions that were filtered out are added to `taken`. If all
+    /// were, `rows` stays `None`.
     async fn load(&mut self, taken: &mut usize) -> Result<bool> {
         (self.at, self.held, self.rows) = (0, None, None);
         let Some((rows, looked)) = self.source.next().await? else { return Ok(false) };
@@ -488,7 +483,7 @@ impl Cursor {
 }
 
 impl Source {
-    /// Versions that it looks at together.
+    /// Versions that the input decodes at once.
     fn at_once(&self) -> usize {
         match self {
             Source::Memtable(_) => 1,
@@ -511,7 +506,7 @@ impl Source {
     }
 }
 
-/// What becomes of the least version, `head`.
+/// Decides what to do with the least version, `head`.
 fn take(plan: &Plan, current: &mut Current, reached: &mut Option<Position>, head: &Head, op: Op) -> Taken {
     let (Head { key, sequence: Reverse(sequence), .. }, versions) = (head, &plan.versions);
     let upto = match versions {
@@ -529,6 +524,7 @@ fn take(plan: &Plan, current: &mut Current, reached: &mut Option<Position>, head
         *reached = Some(plan.rules.position(key, *sequence));
         return Taken::Row;
     }
+
     let is_first = current.key.as_ref() != Some(key);
     if !is_first && !current.is_open {
         return Taken::Skip;
@@ -539,6 +535,7 @@ fn take(plan: &Plan, current: &mut Current, reached: &mut Option<Position>, head
     }
     let newer = std::mem::replace(&mut current.sequence, *sequence);
     current.is_open = op == Op::Put && plan.folds();
+
     let is_row = match (op, versions) {
         (Op::Put, _) | (_, Versions::Written { .. }) if is_first => true,
         (Op::Put, Versions::Retained(retention)) => retention.has_between(key, *sequence, newer),
@@ -554,7 +551,7 @@ fn take(plan: &Plan, current: &mut Current, reached: &mut Option<Position>, head
     }
 }
 
-/// Of each column of each row the newest value that is not NULL.
+/// Builds each row from the newest non-NULL value of each column.
 fn fold(
     batches: &[&RecordBatch],
     picked: &Picked,
@@ -574,12 +571,12 @@ fn fold(
     batch(schema.clone(), folded.collect::<Result<_, _>>()?, rows.len())
 }
 
-/// How many of `rows` have cells of at most `room` bytes together.
+/// The number of leading rows that fit in `room` bytes.
 fn fitting(rows: &Rows, room: usize) -> usize {
     if rows.bytes() <= room {
         return rows.len();
     }
-    // Between `least`, which fits, and `most`, which does not.
+    // Binary search: `least` rows fit, and `most` do not.
     let (mut least, mut most) = (0, rows.len());
     while most - least > 1 {
         let middle = (least + most) / 2;
@@ -591,7 +588,7 @@ fn fitting(rows: &Rows, room: usize) -> usize {
     least
 }
 
-/// Arrow cannot make the batch: more than 2 GiB of strings in it, say.
+/// The error for a batch that Arrow cannot build, such as one with over 2 GiB of strings.
 pub(crate) fn uncomputable(err: ArrowError) -> Error {
     Error::Io { kind: IoKind::Other, message: format!("merge rows: {err}") }
 }

@@ -1,20 +1,23 @@
-//! The LSM tree of one replica: memtables, sorted files (SSTs) and the manifest that names them. No raft, no queue, no
-//! background work: `region/` decides when to write, freeze, flush and commit; here is how.
+//! The LSM tree of one replica: memtables, sorted files (SSTs) and the manifest that lists them.
 //!
-//! A row is found under its *internal key*: (row key ascending, sequence descending, op). Versions are never changed in
-//! place; the newest one at or below the sequence of a read counts. Rows are Arrow batches all the way: a write's batch
-//! is kept as it came, and only the rows that a reader gets are gathered out of it.
+//! A write adds *versions* of rows to a [`memtable`]. A flush turns memtables into [`sst`] files and commits them to
+//! the [`manifest`]. [`compaction`] chooses files to merge. A read takes the current set of inputs ([`version`]),
+//! resolves its [`scan`] against the [`rules`], and [`merge`]s the inputs. Queries read [`columns`]; fills read
+//! [`changes`].
 //!
-//! In reading order: [`rules`] what the versions of a row come to, [`range`] what hides many rows at once; [`rows`] what
-//! sources and the merge hand on; [`scan`] what is read, resolved against the rules;
-//! [`memtable`], [`sst`] the two kinds of sources; [`merge`] the one way to read several of them; [`version`] the set
-//! of sources that belong together; [`columns`] reads of it that need no keys; [`changes`] what became of rows between two sequences;
-//! [`manifest`] the durable list of files; [`compaction`] which of them to merge.
+//! # Invariants
 //!
-//! A replica's folder:
+//! * Versions are sorted by row key, then newest first. Neither a version nor an SST ever changes.
+//! * A read at a sequence depends only on the versions and [`range`] tombstones up to that sequence. Flushes and
+//!   compactions do not change its result while the sequence is readable.
+//! * An SST is durable before the manifest names it, and its bytes are verified before they are decoded.
+//!
+//! There is no raft and no background work here: [`region`](crate::region) decides when to write, flush and compact.
+//!
+//! # A replica's folder
 //!
 //! ```text
-//! manifest/CURRENT    names the checkpoint; there since the replica was created
+//! manifest/CURRENT    names the checkpoint
 //! manifest/00000000000000000007.checkpoint, 00000000000000000008.delta, ..
 //! sst/0000000003.parquet
 //! ```
@@ -44,8 +47,8 @@ use serde::{Deserialize, Serialize};
 use crate::disk::{self, Disk};
 use crate::error::{Error, Result};
 
-/// A file of a replica. Given out by the region in ascending order, never reused within a replica: not even that of a
-/// flush that failed, because its manifest edit may turn out to be durable after all.
+/// Identifies an SST within a replica. Ids ascend and are never reused, even after a failed flush: its manifest edit
+/// may still turn out to be durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FileId(pub u64);
 
@@ -55,7 +58,7 @@ impl fmt::Display for FileId {
     }
 }
 
-/// Makes the folder at `path` and its name durable, and those of the folders above it.
+/// Creates the folder at `path`, and syncs all its ancestors.
 async fn create_dir_durably(disk: &dyn Disk, path: &str) -> Result<()> {
     disk.create_dir(path).await.map_err(|err| Error::io(&err, format_args!("make folder {path}")))?;
     let mut folder = path;
@@ -66,7 +69,7 @@ async fn create_dir_durably(disk: &dyn Disk, path: &str) -> Result<()> {
     Ok(())
 }
 
-/// Names in the folder at `path`; none where there is no such folder.
+/// Lists a folder. A missing folder counts as empty.
 async fn list_if_there(disk: &dyn Disk, path: &str) -> Result<Vec<String>> {
     match disk.list(path).await {
         Ok(names) => Ok(names),

@@ -1,27 +1,25 @@
-//! Range tombstones: entries of the log that take out many rows at once.
+//! Range tombstones: a truncation removes all rows, and an expiry those whose time is before its watermark.
 //!
-//! A truncation takes out all rows, an expiry those whose time is before its watermark. Each has a sequence of its own: it
-//! hides what is older from reads at or behind that sequence, and nothing from reads before it. All versions of a row have
-//! the same time (it is part of the row key), so what a range tombstone hides of a row is its older versions, never a newer
-//! one alone: sources leave them out before versions are merged.
+//! Each has its own sequence, and hides older versions from reads at or after that sequence. All versions of a row have
+//! the same time, so hiding one also hides all older ones. Inputs can therefore drop hidden versions before the merge.
 //!
-//! The newest truncation and the newest expiry are kept for ever, whatever files still hold what they hide. Older ones are
-//! forgotten, and reads that would need them refused, except for those of pins.
+//! The newest truncation and the newest expiry are kept forever. Older ones are forgotten unless a pin needs them, and
+//! reads that would need them are refused.
 
 use serde::{Deserialize, Serialize};
 
 use super::sst::FileMeta;
 use crate::types::Sequence;
 
-/// How many older expiries are remembered, so that reads which began before them go on.
+/// Recent expiries to keep, so that reads that began before them can continue.
 const REMEMBERED: usize = 32;
 
-/// See the module. Replicated: a function of the log.
+/// The range tombstones of a region. They are a function of the log, and so equal on all replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeTombstones {
     /// Truncations, ascending.
     truncated: Vec<Sequence>,
-    /// Expiries: the sequence of each, and the time that rows are before, in the unit of the TIME INDEX. Both ascend.
+    /// The sequence and the watermark of each expiry, in the unit of the TIME INDEX. Both ascend.
     expired: Vec<(Sequence, i64)>,
     /// Reads at earlier sequences are refused.
     pub oldest: Sequence,
@@ -32,25 +30,25 @@ pub struct RangeTombstones {
 pub struct Hidden {
     /// Versions at or before this.
     truncated: Sequence,
-    /// Versions before the sequence whose time is before the other.
+    /// Versions that are before both this sequence and this time.
     expired: Option<(Sequence, i64)>,
 }
 
-/// Rows of any time may be gone.
+/// A truncation happened, so rows of any time may be gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Truncated;
 
 impl RangeTombstones {
-    /// All that is older than `at` goes. `pinned`: the oldest sequence that must stay readable.
+    /// Hides all versions older than `at`. `pinned` is the oldest sequence that must stay readable.
     pub fn truncate(&mut self, at: Sequence, pinned: Option<Sequence>) {
         self.truncated.push(at);
         self.forget(pinned.unwrap_or(at));
     }
 
-    /// What is older than `at`, and of a time before `before`, goes. `pinned`: the oldest sequence that must stay readable.
+    /// Hides the versions older than `at` whose time is below `before`. The sequence `pinned` stays readable.
     pub fn expire(&mut self, at: Sequence, before: i64, pinned: Option<Sequence>) {
         self.expired.push((at, before));
-        // Before the first expiry there was none: as long as all are remembered, every read goes on.
+        // While all expiries are remembered, reads from before the first one remain possible too.
         let remembered = match self.expired.len().saturating_sub(REMEMBERED) {
             0 => self.oldest,
             more => self.expired[more].0,
@@ -58,7 +56,7 @@ impl RangeTombstones {
         self.forget(pinned.map_or(remembered, |pinned| pinned.min(remembered)).max(self.oldest));
     }
 
-    /// Up to which time rows have expired.
+    /// The time before which rows have expired.
     pub fn watermark(&self) -> Option<i64> {
         self.expired.last().map(|(_, before)| *before)
     }
@@ -70,7 +68,7 @@ impl RangeTombstones {
         Hidden { truncated, expired }
     }
 
-    /// Reads before `oldest` are over.
+    /// Drops the tombstones that only reads before `oldest` need.
     fn forget(&mut self, oldest: Sequence) {
         self.oldest = self.oldest.max(oldest);
         let is_needed = |next: Option<&Sequence>| next.is_some_and(|next| *next > oldest);
@@ -90,7 +88,7 @@ impl Hidden {
         sequence <= self.truncated || self.expired.is_some_and(has_expired)
     }
 
-    /// The time before which rows have expired since `earlier`; 0 rows have if there is none. Error: rows were truncated since.
+    /// The new watermark, if there was an expiry since `earlier`. Fails if there was a truncation.
     pub fn expired_since(&self, earlier: &Hidden) -> Result<Option<i64>, Truncated> {
         match self.truncated == earlier.truncated {
             true => Ok(self.expired.filter(|expired| Some(*expired) != earlier.expired).map(|(_, before)| before)),

@@ -1,4 +1,4 @@
-//! Sorted rows with their versions: what memtables and SSTs yield, and what the merge of them yields.
+//! Sorted batches of row versions: the output of memtables, SSTs and the merge.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use arrow::error::ArrowError;
 
 use crate::types::{Key, Op, Sequence};
 
-/// Name of the column that holds a row's sequence, in files and in answers that ask for it.
+/// Name of the column that holds a row's sequence, in files and in replies.
 pub const SEQUENCE_COLUMN: &str = "__sequence";
-/// Name of the column that holds a row's op, in files and in answers that ask for it.
+/// Name of the column that holds a row's op, in files and in replies.
 pub const OP_COLUMN: &str = "__op";
 
 /// Rows in the order (key ascending, sequence descending). All parts have the same length.
@@ -27,7 +27,7 @@ pub struct Rows {
     pub keys: Vec<Key>,
     /// The version of each row.
     pub sequences: Vec<Sequence>,
-    /// What each version says. The fields of a tombstone are NULL.
+    /// Whether each version is a put or a tombstone. The fields of a tombstone are NULL.
     pub ops: Vec<Op>,
 }
 
@@ -42,7 +42,7 @@ impl Rows {
         self.keys.is_empty()
     }
 
-    /// The rows from `from`, `len` of them, sharing the columns.
+    /// `len` rows starting at `from`. The columns are not copied.
     pub fn slice(&self, from: usize, len: usize) -> Rows {
         Rows {
             batch: self.batch.slice(from, len),
@@ -64,7 +64,7 @@ impl Rows {
         })
     }
 
-    /// The rows of `keys`, which are ascending: of each where its key stands there and where it is here, in the order of both.
+    /// Finds the ascending `keys`. Yields ascending pairs of a position in `keys` and a matching row.
     pub(crate) fn of<'a>(&'a self, keys: &'a [Key]) -> impl Iterator<Item = (usize, usize)> + 'a {
         let start = self.keys.first().map_or(0, |first| keys.partition_point(|key| key < first));
         let end = self.keys.last().map_or(0, |last| keys.partition_point(|key| key <= last));
@@ -77,7 +77,7 @@ impl Rows {
         })
     }
 
-    /// Memory of the columns' cells, without what their buffers have beyond these rows.
+    /// Memory of the cells, without the buffers' spare capacity.
     pub fn bytes(&self) -> usize {
         cell_bytes(&self.batch)
     }
@@ -97,7 +97,6 @@ impl Rows {
         batch(Arc::new(ArrowSchema::new(fields)), columns, self.len()).expect("the columns have the length of the rows")
     }
 
-    /// The rows for which `mask` is set.
     pub(crate) fn filter(self, mask: &BooleanBuffer) -> Result<Rows, ArrowError> {
         assert_eq!(mask.len(), self.len());
         if mask.count_set_bits() == mask.len() {
@@ -112,7 +111,7 @@ impl Rows {
     }
 }
 
-/// How many of `keys`, which are ascending, are less than `key`. A small answer takes few comparisons.
+/// Counts the ascending `keys` that are less than `key`, by exponential search.
 pub(crate) fn less_than(keys: &[Key], key: &[u8]) -> usize {
     let is_less = |other: &Key| other.0[..] < *key;
     let mut end = 1;
@@ -122,23 +121,20 @@ pub(crate) fn less_than(keys: &[Key], key: &[u8]) -> usize {
     end / 2 + keys[end / 2..keys.len().min(end - 1)].partition_point(is_less)
 }
 
-/// The field of [`SEQUENCE_COLUMN`].
 pub(crate) fn sequence_field() -> Field {
     Field::new(SEQUENCE_COLUMN, DataType::UInt64, false)
 }
 
-/// The field of [`OP_COLUMN`].
 pub(crate) fn op_field() -> Field {
     Field::new(OP_COLUMN, DataType::UInt8, false)
 }
 
-/// A batch of `rows` rows, also where it has no columns.
+/// A batch with an explicit row count, so that it may have no columns.
 pub(crate) fn batch(schema: SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, ArrowError> {
     RecordBatch::try_new_with_options(schema, columns, &RecordBatchOptions::new().with_row_count(Some(rows)))
 }
 
-/// The rows at `picked` (which batch, which row of it), of the columns at `columns` (position in the batches for each
-/// field of `schema`).
+/// Collects the rows at `picked` (batch, row). `columns` gives the input column for each field of `schema`.
 pub(crate) fn gather(
     batches: &[&RecordBatch],
     picked: &[(usize, usize)],
@@ -147,7 +143,7 @@ pub(crate) fn gather(
 ) -> Result<RecordBatch, ArrowError> {
     let contiguous = picked.windows(2).all(|pair| pair[1] == (pair[0].0, pair[0].1 + 1));
     let gathered = columns.iter().map(|at| match picked.first() {
-        // Often one source has a long stretch for itself: nothing is copied then.
+        // Consecutive rows of one batch need no copy.
         Some((from, start)) if contiguous => Ok(batches[*from].column(*at).slice(*start, picked.len())),
         Some(_) => {
             let arrays: Vec<&dyn Array> = batches.iter().map(|batch| batch.column(*at).as_ref()).collect();
@@ -161,14 +157,11 @@ pub(crate) fn gather(
 /// Memory of the cells of `batch`. Buffers are often shared (a decoded batch is one allocation for all its columns), so
 /// their capacities cannot be summed up.
 pub(crate) fn cell_bytes(batch: &RecordBatch) -> usize {
-    // An error means an array kind that no column type is stored as.
+    // This fails only for kinds of arrays that no column type uses.
     batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or_default()).sum()
 }
 
-/// The counts in a TIMESTAMP column.
-///
-/// # Panics
-/// If it is of another type.
+/// The raw values of a TIMESTAMP column. Panics for another type.
 pub(crate) fn timestamps(column: &ArrayRef) -> &[i64] {
     match column.data_type() {
         DataType::Timestamp(TimeUnit::Second, _) => column.as_primitive::<TimestampSecondType>().values(),

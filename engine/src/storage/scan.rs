@@ -1,10 +1,8 @@
-//! What a scan reads, resolved once against the schema: columns, conditions, key range.
+//! Resolves a scan against the schema: columns, conditions and key range.
 //!
-//! Where a condition may be used is the heart of it. The versions of one row share their key, so a condition on a *key*
-//! column removes all of them or none: it may prune files, row groups and rows before versions are merged. A condition on
-//! a *field* may hold of an old version and not of the newest: used before the merge it would bring the old one back. It
-//! is used on merged rows only. Tombstones have no fields: a field condition does not hide them from a reader that asked
-//! for them.
+//! A condition on a *key* column holds for all versions of a row or for none, so it can prune before the merge. A
+//! condition on a *field* must wait until after the merge: removing the newest version would expose an older one.
+//! Tombstones have no fields, so conditions on fields never remove them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,11 +28,11 @@ use crate::types::{
 pub struct Scan {
     /// Names of the columns to return, in this order; may be none.
     pub columns: Vec<String>,
-    /// All hold of every row that is returned, except conditions on fields of a tombstone.
+    /// Every returned row satisfies all of these. Tombstones are exempt from conditions on fields.
     pub predicates: Vec<Predicate>,
-    /// As of this sequence: of each row what its versions up to there come to.
+    /// The sequence to read at.
     pub upto: Sequence,
-    /// Only what is behind this.
+    /// Start after this position.
     pub after: Option<Position>,
     /// Return the tombstones of deleted rows too.
     pub include_deleted: bool,
@@ -45,35 +43,35 @@ pub struct Scan {
 /// Which versions the merge lets through.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Versions {
-    /// All: what a flush writes.
+    /// All versions, for a flush.
     All,
-    /// Those that somebody may still read: what a compaction writes.
+    /// The versions that reads may still need, for a compaction.
     Retained(Retention),
-    /// What those of each row come to as of the plan's `upto`; of a deleted row its tombstone if asked for.
+    /// The state of each row at the plan's `upto`.
     Visible { include_deleted: bool },
-    /// Any one of each row that has some behind `since`, up to the plan's `upto`.
+    /// One version of each row that was written in `(since, upto]`.
     Written { since: Sequence },
 }
 
 /// Which versions of a row a compaction keeps.
 ///
-/// A version goes if a newer one of its row is at or below the horizon: no read at the horizon or later can see it. A
-/// tombstone at or below the horizon that has no such successor goes if, besides, no file that is left alone can hold an
-/// older version of its row, which would come back. Memtables hold newer versions only than any file does.
+/// A version is dropped if its row has a newer one at or below the horizon, because no read can see it. A tombstone at
+/// or below the horizon is dropped too, unless a file outside the compaction may hold an older version of its row.
+/// Memtables do not matter, since their versions are newer than those in files.
 ///
-/// Where the newest value of each column counts ([`MergeMode::LastNonNull`]), versions at or below the horizon are folded
-/// into one, as long as no file that is left alone can hold one between them.
+/// With [`MergeMode::LastNonNull`], versions at or below the horizon are folded into one, unless an outside file may
+/// hold a version between them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     /// The oldest sequence that can be read afterwards.
     pub horizon: Sequence,
     /// What is hidden from all reads at the horizon and later.
     pub hidden: Hidden,
-    /// The files that are left alone.
+    /// The files outside the compaction.
     pub left: Vec<Left>,
 }
 
-/// What a file that is left alone can hold.
+/// The bounds of a file outside the compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
     /// The least key.
@@ -84,12 +82,12 @@ pub struct Left {
     pub first_sequence: Sequence,
     /// The newest version.
     pub last_sequence: Sequence,
-    /// The earliest and the latest time; none: its keys have none.
+    /// The earliest and the latest time, if its keys have one.
     pub times: Option<(i64, i64)>,
 }
 
 impl Left {
-    /// What `file` can hold.
+    /// The bounds of `file`.
     pub fn of(file: &FileMeta) -> Left {
         Left {
             first_key: file.first_key.clone(),
@@ -102,14 +100,14 @@ impl Left {
 }
 
 impl Retention {
-    /// Whether a file that is left alone can hold a version of `key` that is older than `sequence`.
+    /// Whether an outside file may hold a version of `key` that is older than `sequence`.
     pub(crate) fn has_older(&self, key: &Key, sequence: Sequence) -> bool {
         self.has_between(key, Sequence(0), sequence)
     }
 
-    /// Whether a file that is left alone can hold a version of `key` between these two.
+    /// Whether an outside file may hold a version of `key` strictly between the two sequences.
     pub(crate) fn has_between(&self, key: &Key, older: Sequence, newer: Sequence) -> bool {
-        // Keys of now lie between those of any past time, too.
+        // Files of different times overlap in their key ranges, so compare the time too.
         let is_of_then = |left: &Left| match (left.times, key.time()) {
             (Some((first, last)), Some(time)) => first <= time && time <= last,
             _ => true,
@@ -124,31 +122,30 @@ impl Retention {
     }
 }
 
-/// A [`Scan`] as sources and merge need it. There are three sets of columns: those read of each source (of the table),
-/// those gathered of the merged rows (of the read ones) and those returned (of the gathered ones).
+/// A resolved [`Scan`]. It has three nested sets of columns: those *read* from each input, those *gathered* by the
+/// merge, and those *returned*.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    /// What it is resolved against.
     pub(crate) rules: Arc<Rules>,
     pub(crate) versions: Versions,
     pub(crate) upto: Sequence,
-    /// What sources leave out.
+    /// The versions that the inputs drop.
     pub(crate) hidden: Hidden,
     pub(crate) range: KeyRange,
-    /// Of the first key of the range, only versions older than this one.
+    /// For the first key of the range, only versions older than this one.
     pub(crate) behind: Option<Position>,
     /// Only versions that are newer than this one.
     pub(crate) since: Sequence,
     /// Only these keys, ascending.
     pub(crate) only: Option<Arc<[Key]>>,
-    /// The earliest and the latest time in them; none: they have none, or all keys are wanted.
+    /// The time range of the keys in `only`, if they have times.
     only_times: Option<(i64, i64)>,
-    /// Positions in the table, ascending: returned columns, columns with conditions, and the key columns unless only columns are read.
+    /// Ascending positions in the table: returned columns, columns with conditions, and usually the key columns.
     pub(crate) read: Vec<usize>,
     pub(crate) read_schema: SchemaRef,
     /// Position in `read` of the TIME INDEX, if it is read.
     time: Option<usize>,
-    /// Positions in `read` of the columns that are needed behind the merge.
+    /// Positions in `read` of the columns that are needed after the merge.
     pub(crate) gathered: Vec<usize>,
     pub(crate) gathered_schema: SchemaRef,
     /// Positions in `gathered` of the columns to return.
@@ -158,7 +155,7 @@ pub(crate) struct Plan {
     /// Conditions on fields; positions are those in `gathered`.
     pub(crate) field_filters: Vec<Filter>,
     pub(crate) batch_rows: usize,
-    /// Rows that are decoded together of each file.
+    /// Rows to decode at once from each file.
     pub(crate) source_rows: usize,
     /// Whether a short read or a lookup uses the block cache.
     pub(crate) is_cached: bool,
@@ -170,7 +167,7 @@ impl Plan {
         Plan::of(scan, rules, batch_rows, &rules.schema.key())
     }
 
-    /// The same, for [stretches](super::sst::Stretch) only: the keys are not read.
+    /// A plan that reads no keys, for rows that need no merge.
     pub(crate) fn without_keys(scan: &Scan, rules: &Arc<Rules>, batch_rows: usize) -> Result<Plan> {
         Plan::of(scan, rules, batch_rows, &[])
     }
@@ -186,6 +183,7 @@ impl Plan {
         for predicate in &scan.predicates {
             conditions.push((position(&predicate.column)?, &predicate.condition));
         }
+
         let on_fields = || conditions.iter().filter(|(at, _)| !schema.is_key(*at));
         let gathered = sorted(returned.iter().copied().chain(on_fields().map(|(at, _)| *at)));
         let read = sorted(gathered.iter().chain(key).copied().chain(conditions.iter().map(|(at, _)| *at)));
@@ -198,6 +196,7 @@ impl Plan {
         let on_keys = conditions.iter().filter(|(at, _)| schema.is_key(*at));
         let key_filters = on_keys.map(|(at, condition)| filter(&read, *at, condition)).collect();
         let field_filters = on_fields().map(|(at, condition)| filter(&gathered, *at, condition)).collect();
+
         Ok(Plan {
             rules: rules.clone(),
             versions: Versions::Visible { include_deleted: scan.include_deleted },
@@ -228,7 +227,7 @@ impl Plan {
         })
     }
 
-    /// Whole rows, of each the `versions`. `within`: only those from the one time to the other.
+    /// A plan for all columns. `within` limits the rows to an inclusive time range.
     pub(crate) fn whole_rows(
         versions: Versions,
         rules: &Arc<Rules>,
@@ -249,8 +248,8 @@ impl Plan {
         Plan { versions, hidden, ..plan }
     }
 
-    /// The versions of a source, `rows` (of the read columns), that may go into the merge: those that satisfy the
-    /// conditions on key columns, are behind the position, and are not hidden. `may_hide`: some of the source can be.
+    /// Filters an input's versions before the merge: by key conditions, position, `since` and range tombstones.
+    /// `may_hide` is false if no range tombstone affects the input.
     pub(crate) fn admitted(&self, rows: Rows, may_hide: bool) -> Result<Rows, ArrowError> {
         let mut all = mask(&self.key_filters, &rows.batch)?;
         let mut and = |one: BooleanBuffer| all = Some(all.take().map_or(one.clone(), |all| &all & &one));
@@ -275,22 +274,21 @@ impl Plan {
         }
     }
 
-    /// The columns of what comes out.
     pub(crate) fn returned_schema(&self) -> SchemaRef {
         let fields = self.returned.iter().map(|at| self.gathered_schema.fields()[*at].clone());
         Arc::new(ArrowSchema::new(fields.collect::<Vec<_>>()))
     }
 
-    /// Only keys that are less than `key` from now on.
+    /// Narrows the range to keys below `key`.
     pub(crate) fn end_before(&mut self, key: &Key) {
         let range = std::mem::take(&mut self.range);
         self.range = range.and(KeyRange { from: Key::default(), below: Some(key.clone()) });
     }
 
-    /// Whether its conditions can hold of a row of a time from the one to the other; none: nothing is known.
+    /// Whether an input with this time range can have a matching row. True if the range is unknown.
     pub(crate) fn can_be_in(&self, times: Option<(i64, i64)>) -> bool {
         let Some((first, last)) = times else { return true };
-        // Keys of now lie between those of any past time, too.
+        // Files of different times overlap in their key ranges, so compare the time too.
         if self.only_times.is_some_and(|(earliest, latest)| latest < first || last < earliest) {
             return false;
         }
@@ -301,7 +299,7 @@ impl Plan {
         })
     }
 
-    /// Whether it wants all rows with keys from `first` to `last`, both included, that satisfy its conditions.
+    /// Whether the plan includes every key in `first..=last`.
     pub(crate) fn covers(&self, first: &Key, last: &Key) -> bool {
         self.only.is_none()
             && self.range.from <= *first
@@ -309,8 +307,7 @@ impl Plan {
             && self.behind.as_ref().is_none_or(|behind| behind.key < *first)
     }
 
-    /// Of rows that are visible as they are, `read` (the read columns), those that satisfy all conditions, with the columns that are
-    /// asked for.
+    /// Filters and projects rows that need no merge.
     pub(crate) fn shown(&self, read: &RecordBatch) -> Result<RecordBatch, ArrowError> {
         match self.with_mask(read)? {
             (returned, Some(mask)) => filter_record_batch(&returned, &mask.into()),
@@ -318,7 +315,7 @@ impl Plan {
         }
     }
 
-    /// The columns that are asked for of all rows of `read`, and which rows satisfy all conditions. None: all do.
+    /// Projects `read`, and returns the mask of its matching rows. `None` means that all match.
     pub(crate) fn with_mask(&self, read: &RecordBatch) -> Result<(RecordBatch, Option<BooleanBuffer>), ArrowError> {
         let gathered = read.project(&self.gathered)?;
         let on_keys = mask(&self.key_filters, read)?;
@@ -330,7 +327,7 @@ impl Plan {
         Ok((gathered.project(&self.returned)?, all))
     }
 
-    /// Whether all of `rows`, which no other source has versions of, come out of the merge as they are.
+    /// Whether the merge would return `rows` unchanged, given that no other input overlaps them.
     pub(crate) fn passes(&self, rows: &Rows) -> bool {
         if self.versions == Versions::All {
             return rows.bytes() <= super::merge::BATCH_BYTES;
@@ -342,7 +339,7 @@ impl Plan {
             && rows.keys.windows(2).all(|pair| pair[0] != pair[1])
     }
 
-    /// Whether the newest version of each key is all that counts: whatever hides that one hides the older ones too.
+    /// Whether only the newest version of each key matters. If that one is hidden, so are the older ones.
     pub(crate) fn wants_newest(&self) -> bool {
         matches!(self.versions, Versions::Visible { .. }) && self.rules.mode() == MergeMode::LastRow
     }
@@ -353,7 +350,7 @@ impl Plan {
         folded && self.rules.mode() == MergeMode::LastNonNull
     }
 
-    /// Which merged rows (of the gathered columns) satisfy the conditions on fields; none: all do.
+    /// The mask of the merged rows that satisfy the conditions on fields. `None` means that all do.
     pub(crate) fn field_mask(&self, batch: &RecordBatch, ops: &[Op]) -> Result<Option<BooleanBuffer>, ArrowError> {
         let Some(mask) = mask(&self.field_filters, batch)? else { return Ok(None) };
         if !ops.contains(&Op::Delete) {
@@ -375,7 +372,7 @@ pub(crate) struct Filter {
     pub(crate) condition: Condition,
 }
 
-/// So many values are compared with a column one after the other.
+/// An IN list up to this length takes one vectorized comparison for each value.
 const FEW: usize = 32;
 
 impl Filter {
@@ -395,7 +392,7 @@ impl Filter {
             Condition::LtEq(value) => against(value).map(|value| cmp::lt_eq(column, &value)),
             Condition::Gt(value) => against(value).map(|value| cmp::gt(column, &value)),
             Condition::GtEq(value) => against(value).map(|value| cmp::gt_eq(column, &value)),
-            // As many comparisons of the whole column would take longer than to look each cell up. (Floats have equals of their own.)
+            // For a long list, a set is faster. Floats are left out, because their equality differs.
             Condition::In(values)
                 if values.len() > FEW && !matches!(self.column_type, ColumnType::Float32 | ColumnType::Float64) =>
             {
@@ -411,9 +408,10 @@ impl Filter {
                 return Ok(any);
             }
         };
+
         match compared {
             Some(compared) => Ok(holding(compared?)),
-            // A constant that the column cannot hold: by the order of values, which is defined for all of them.
+            // The constant does not fit the column's type. Fall back to the total order of values.
             None => Ok((0..column.len()).map(|row| self.condition.holds(&Value::of_cell(column, row))).collect()),
         }
     }
@@ -439,7 +437,7 @@ fn constant(value: &Value, column_type: ColumnType) -> Option<ArrayRef> {
     value.fits(column_type).then(|| Value::to_array(std::slice::from_ref(value), column_type))
 }
 
-/// Keys that a scan can meet: from `from` (inclusive) to `below` (exclusive; none = no end).
+/// The keys from `from` (inclusive) to `below` (exclusive, or unbounded).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyRange {
     pub(crate) from: Key,
@@ -480,6 +478,8 @@ impl KeyRange {
                 };
                 range = range.and(narrower);
             }
+
+            // Only an equality lets the next key column narrow the range further.
             let equal = mine().find_map(|condition| match condition {
                 Condition::Eq(value) if value.fits(column_type) => Some(value),
                 Condition::IsNull => Some(&Value::Null),
@@ -493,10 +493,10 @@ impl KeyRange {
         range
     }
 
-    /// Only keys of what is behind `position`.
+    /// Narrows the range to the rows after `position`.
     fn after(self, position: Option<&Position>) -> KeyRange {
         match position {
-            // The least key that is greater.
+            // Appending a zero byte gives the next possible key.
             Some(Position { key, sequence: Sequence(0) }) => {
                 self.and(KeyRange { from: Key([&key.0[..], &[0]].concat().into()), below: None })
             }
@@ -505,7 +505,7 @@ impl KeyRange {
         }
     }
 
-    /// Only from the first to the last of `keys`, which are ascending.
+    /// Narrows the range to the span of the ascending `keys`.
     fn over(self, keys: Option<&[Key]>) -> KeyRange {
         match keys {
             None => self,
@@ -525,7 +525,7 @@ impl KeyRange {
         KeyRange { from: self.from.max(other.from), below }
     }
 
-    /// Whether a key from `first` to `last` (inclusive) can be in it.
+    /// Whether the range overlaps `first..=last`.
     pub(crate) fn meets(&self, first: &Key, last: &Key) -> bool {
         *last >= self.from && self.below.as_ref().is_none_or(|below| first < below)
     }
@@ -553,12 +553,11 @@ fn sorted(columns: impl Iterator<Item = usize>) -> Vec<usize> {
     columns
 }
 
-/// Where `column` stands in `columns`, which are ascending and have it.
+/// The position of `column` in the ascending `columns`.
 fn place(columns: &[usize], column: usize) -> usize {
     columns.binary_search(&column).expect("every column in use is read")
 }
 
-/// The columns at `columns`, as a batch has them.
 pub(crate) fn project(schema: &Schema, columns: &[usize]) -> SchemaRef {
     let all = schema.to_arrow();
     Arc::new(ArrowSchema::new(columns.iter().map(|at| all.fields()[*at].clone()).collect::<Vec<_>>()))
@@ -602,7 +601,7 @@ mod tests {
             (vec![(ts, Lt(time(1))), (host, Eq(text("a")))], None, 3, 4),
             (vec![(host, Eq(text("a"))), (ts, Eq(time(1)))], None, 4, 5),
             (vec![(host, Eq(text("a"))), (ts, In(vec![time(2), time(1)]))], None, 4, 6),
-            // Without the column before it a condition says nothing of where keys stand.
+            // Without an equality on the previous column, a condition does not narrow the range.
             (vec![(ts, Eq(time(1)))], None, 0, 12),
             (vec![(host, Gt(text(""))), (ts, Eq(time(1)))], None, 3, 12),
             (vec![(host, In(vec![text("b"), text("a")]))], None, 3, 12),
@@ -613,7 +612,7 @@ mod tests {
             (vec![(host, GtEq(text("a"))), (host, LtEq(text("a")))], None, 3, 6),
             (vec![(host, Eq(text("a"))), (host, Eq(text("b")))], None, 9, 9),
             (vec![(host, NotEq(text("a")))], None, 0, 12),
-            // No text: compared by the order of values, not by that of keys.
+            // A constant of another type is compared as a value, not as a key.
             (vec![(host, Lt(time(1)))], None, 0, 12),
             (vec![(host, LtEq(text("a")))], Some(4), 5, 6),
             (vec![(host, Eq(text("b")))], Some(4), 9, 12),

@@ -1,7 +1,7 @@
-//! Rows of an older schema as those of the schema that a scan reads by.
+//! Converts rows of an older schema to the schema of a scan.
 //!
-//! Columns are matched by id. One that the source does not have reads its default at the time when it was added; one whose
-//! type was widened since is cast, which cannot fail. The row key never changes, but its columns may stand elsewhere.
+//! Columns are matched by id. A missing column gets the default that it had when it was added. A widened column is
+//! cast, which cannot fail. The row key never changes, but its columns may move.
 
 use std::sync::Arc;
 
@@ -14,14 +14,13 @@ use super::rows::batch;
 use super::scan::Plan;
 use crate::types::{ColumnType, Op, Schema, Value};
 
-/// How the columns that a plan reads come out of a source.
+/// How to get a plan's columns from one memtable or SST.
 #[derive(Debug)]
 pub(crate) struct Shape {
-    /// Positions in the source's schema of what is read of it, ascending.
+    /// Ascending positions of the columns to read, in the input's schema.
     pub(crate) read: Vec<usize>,
-    /// The same as a batch has it.
     pub(crate) read_schema: SchemaRef,
-    /// One for each column that the plan reads; none: they are the source's own.
+    /// One for each column that the plan reads. `None` if the schemas are equal.
     made: Option<Vec<Made>>,
 }
 
@@ -29,14 +28,14 @@ pub(crate) struct Shape {
 enum Made {
     /// Position in `read`.
     Read(usize),
-    /// Position in `read`; the type that it has now.
+    /// Position in `read`, and the current type.
     Cast(usize, DataType),
-    /// No row has it.
+    /// The input lacks the column, so every row gets this value.
     Absent(Value, ColumnType),
 }
 
 impl Shape {
-    /// For rows of `source`, read by `plan` of `target`.
+    /// The conversion from `source` to `target`, which is the schema of `plan`.
     pub(crate) fn of(source: &Schema, target: &Schema, plan: &Plan) -> Shape {
         if source.version == target.version {
             return Shape { read: plan.read.clone(), read_schema: plan.read_schema.clone(), made: None };
@@ -59,8 +58,7 @@ impl Shape {
         Shape { read, read_schema: Arc::new(ArrowSchema::new(fields)), made }
     }
 
-    /// The rows of `read` (columns of `read_schema`), as the plan has them. A tombstone has no fields: its cells of absent
-    /// columns are NULL too.
+    /// Converts a batch of `read_schema`. A tombstone gets NULL for a missing column.
     pub(crate) fn make(&self, read: RecordBatch, ops: &[Op], plan: &Plan) -> Result<RecordBatch, ArrowError> {
         let Some(made) = &self.made else { return Ok(read) };
         let rows = read.num_rows();
@@ -79,7 +77,7 @@ impl Shape {
     }
 }
 
-/// Where the column at `at` of `target` stands in `source`; none: it is not there.
+/// The position in `source` of the column `at` of `target`, if it exists there.
 pub(crate) fn position(source: &Schema, target: &Schema, at: usize) -> Option<usize> {
     let id = target.columns()[at].id;
     source.columns().iter().position(|column| column.id == id)

@@ -1,8 +1,7 @@
-//! The set of memtables and SSTs that reads see. Immutable: a change makes a new one, which the region puts in the place
-//! of the old one at once; readers keep the one that they began with.
+//! The immutable set of memtables and SSTs that reads see.
 //!
-//! The mutable memtable is shared between versions and grows; what a reader sees of it is bounded by the sequence that it
-//! reads at.
+//! Each change builds a new [`Version`], which the region swaps in atomically. Readers keep the one that they began
+//! with. The mutable memtable is shared and keeps growing, but a reader sees it only up to its own sequence.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,44 +16,41 @@ use super::sst::Sst;
 use crate::error::Result;
 use crate::types::{IndexDef, IndexId, Key, LogId, Op, Schema, Sequence};
 
-/// What a replica's rows are in, as of one moment.
+/// A replica's memtables and SSTs at one moment.
 #[derive(Clone, Debug)]
 pub struct Version {
-    /// What reads go by, and rows to come.
+    /// The rules for reads and new writes.
     pub rules: Arc<Rules>,
     /// Takes the writes.
     pub mutable: Arc<Memtable>,
-    /// Full ones, oldest first; a flush is writing them or is to.
+    /// Memtables that await a flush or are being flushed, oldest first.
     pub frozen: Vec<Arc<Memtable>>,
     /// Files, see [`FileMeta::level`](super::sst::FileMeta::level).
     pub ssts: BTreeMap<FileId, Arc<Sst>>,
-    /// What the manifest says.
+    /// The state that the manifest records.
     pub flushed: Flushed,
     /// The oldest sequence whose versions are all here.
     pub oldest: Sequence,
-    /// Grows when the rows are replaced as a whole (a snapshot, a truncation): work that was begun on another generation
-    /// publishes nothing.
+    /// Grows when all rows are replaced, as by a snapshot. Work that began in an earlier generation is discarded.
     pub generation: u64,
-    /// A tree for each index, whose entries are its rows. They have the sequences of the rows that they stand for, and go when
-    /// those do: what hides rows hides them.
+    /// One tree for each index. An entry has the sequence of its row, so range tombstones hide both together.
     pub indexes: BTreeMap<IndexId, Version>,
 }
 
-/// What is durable in files, as of the last entry of which everything is.
+/// The state as of the last flushed log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flushed {
     /// That entry; none before the first flush.
     pub log_id: Option<LogId>,
     /// Sequence of the newest row.
     pub sequence: Sequence,
-    /// The rules as of that entry: a compaction goes by them, so that no file knows of a change that is not durable yet.
+    /// The rules as of that entry. Compaction uses them, so that no file reflects an unflushed change.
     pub rules: Arc<Rules>,
     /// The oldest sequence that is pinned as of that entry.
     pub pinned: Option<Sequence>,
 }
 
 impl Flushed {
-    /// The same of an index.
     fn of(&self, index: &IndexDef) -> Flushed {
         self.with(self.rules.of_index(index))
     }
@@ -65,10 +61,10 @@ impl Flushed {
 }
 
 impl Version {
-    /// The files that a manifest names, and nothing in memory.
+    /// A version with the manifest's files and empty memtables.
     ///
     /// # Panics
-    /// If one of them is of an index that is not there.
+    /// If a file belongs to an unknown index.
     pub fn new(flushed: Flushed, ssts: impl IntoIterator<Item = Sst>, oldest: Sequence, generation: u64) -> Version {
         let mut version = Version::empty(flushed, oldest, generation);
         let indexes = version.schema().indexes().to_vec();
@@ -101,7 +97,7 @@ impl Version {
         }
     }
 
-    /// The tree of the rows, or of an index, if that is there.
+    /// The tree of `index`, if it exists. `None` selects the table's rows.
     pub fn tree(&self, index: Option<IndexId>) -> Option<&Version> {
         match index {
             None => Some(self),
@@ -119,12 +115,12 @@ impl Version {
         self.indexes.values_mut().for_each(change);
     }
 
-    /// All files, of the indexes too.
+    /// All files, including those of indexes.
     pub fn files(&self) -> impl Iterator<Item = &Arc<Sst>> {
         self.trees().flat_map(|(_, tree)| tree.ssts.values())
     }
 
-    /// About how many bytes in memory and in files were written behind `sequence`: of a file that has older versions too a part.
+    /// Estimates the bytes written after `sequence`. A file or memtable that spans it counts in proportion.
     pub fn bytes_since(&self, sequence: Sequence) -> u64 {
         let part = |(first, last): (Sequence, Sequence), bytes: u64| {
             let before = first.0.saturating_sub(1);
@@ -138,7 +134,7 @@ impl Version {
         self.files().map(of_file).chain(in_memory).sum()
     }
 
-    /// The columns of rows to come, their key and options.
+    /// The current schema.
     pub fn schema(&self) -> &Arc<Schema> {
         &self.rules.schema
     }
@@ -148,7 +144,7 @@ impl Version {
         self.oldest.max(self.rules.ranges.oldest)
     }
 
-    /// The mutable memtable, if it has rows, is frozen and another one takes the writes.
+    /// Freezes each mutable memtable that has rows, and starts a new one.
     pub fn with_frozen(&self) -> Version {
         let mut next = self.clone();
         next.trees_mut(Version::freeze);
@@ -162,8 +158,7 @@ impl Version {
         }
     }
 
-    /// Reads and rows to come go by `rules`; rows that are there stay as they were written. An index that is new begins empty;
-    /// one that is not there any more goes, with its files.
+    /// Switches to `rules`, without rewriting rows. A new index starts empty, and a dropped one loses its files.
     pub fn with_rules(&self, rules: Rules) -> Version {
         let mut next = self.clone();
         next.indexes.retain(|id, _| rules.schema.indexes().iter().any(|index| index.id == *id));
@@ -181,8 +176,8 @@ impl Version {
         next
     }
 
-    /// The rows of `written` are in the files `added`. None if one of the memtables is not frozen here: the flush was
-    /// begun on another past and must not be published.
+    /// Replaces the memtables `written` with the files `added`. Returns `None` if one of them is not frozen here: the
+    /// flush is then stale and must not be published.
     pub fn with_flushed(
         &self,
         written: &[Arc<Memtable>],
@@ -197,7 +192,7 @@ impl Version {
         let mut next = self.clone();
         next.trees_mut(|tree| tree.frozen.retain(|memtable| !is_written(memtable)));
         next.add(added);
-        // One that was not there then has no files to go by it.
+        // An index that was created after the flush began has no files yet.
         for index in flushed.rules.schema.indexes() {
             if let Some(tree) = next.indexes.get_mut(&index.id) {
                 tree.flushed = flushed.of(index);
@@ -207,8 +202,8 @@ impl Version {
         Some(next)
     }
 
-    /// What the files `inputs` had that can be read at `oldest` or later is in the files `outputs`. None if one of the
-    /// inputs is not here: the compaction was begun on another past and must not be published.
+    /// Replaces `inputs` with `outputs`, which support reads from `oldest` on. Returns `None` if an input is missing:
+    /// the compaction is then stale and must not be published.
     pub fn with_compacted(
         &self,
         inputs: &[FileId],
@@ -239,17 +234,17 @@ impl Version {
         Ok(Merge::new(plan, self.memtables().cloned(), self.ssts.values().cloned()))
     }
 
-    /// For each of `keys`, in any order, the newest version that is not newer than `upto`, a tombstone too. What is hidden
-    /// is not there.
+    /// The newest version or tombstone of each key at `upto`, unless it is hidden. `keys` may be in any order.
     pub async fn newest(&self, keys: &[Key], upto: Sequence) -> Result<Vec<Option<(Sequence, Op)>>> {
         let mut found: BTreeMap<&Key, Option<(Sequence, Op)>> = BTreeMap::new();
         for key in keys {
             let versions = self.memtables().filter_map(|memtable| memtable.newest(key, upto));
             found.insert(key, versions.max());
         }
+
         for sst in self.ssts.values() {
             let meta = sst.meta();
-            // A key of now lies between the keys of all files of the past, too.
+            // Files of different times overlap in their key ranges, so compare the time too.
             let is_of_then = |time: i64| meta.first_time <= time && time <= meta.last_time;
             let open = |key: &Key, known: &Option<(Sequence, Op)>| {
                 *key >= meta.first_key
@@ -267,6 +262,7 @@ impl Version {
                 *known = (*known).max(version);
             }
         }
+
         let hidden = self.rules.ranges.upto(upto);
         let is_hidden = |key: &Key, sequence| hidden != Hidden::default() && hidden.hides(sequence, self.time_of(key));
         Ok(keys.iter().map(|key| found[key].filter(|(sequence, _)| !is_hidden(key, *sequence))).collect())
@@ -282,17 +278,17 @@ impl Version {
         self.memtables().map(|memtable| memtable.rows()).sum()
     }
 
-    /// Memory of the memtables, of the indexes too.
+    /// Memory of the memtables, including those of indexes.
     pub fn memtable_bytes(&self) -> usize {
         self.trees().flat_map(|(_, tree)| tree.memtables()).map(|memtable| memtable.bytes()).sum()
     }
 
-    /// Memory of the memtables that take the writes, of the indexes too.
+    /// Memory of the mutable memtables, including those of indexes.
     pub fn mutable_bytes(&self) -> usize {
         self.trees().map(|(_, tree)| tree.mutable.bytes()).sum()
     }
 
-    /// Bytes of the files, of the indexes too.
+    /// Size of the files, including those of indexes.
     pub fn sst_bytes(&self) -> u64 {
         self.files().map(|sst| sst.meta().bytes).sum()
     }

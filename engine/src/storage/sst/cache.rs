@@ -1,12 +1,7 @@
-//! Blocks of files as they were decoded, for reads of few rows: to decode a block takes a hundred times as long as to find a row in
-//! it.
+//! A node's cache of decoded blocks. Decoding a block costs far more than finding a row in it.
 //!
-//! A node has one cache for all its files. Only reads of certain keys and of few blocks use it: whoever reads a table from one end
-//! to the other would push out what others need, and find nothing himself.
-//!
-//! A sixteenth of the cache keeps the [order](super::overlap) in which overlapping files merge.
-//!
-//! Blocks of a file that is gone stay until others need their room.
+//! Only key lookups and short reads use it, because a full scan would evict everything and get no hits. The blocks of a
+//! deleted file stay until they are evicted. A sixteenth of the cache holds [merge orders](super::overlap).
 
 use std::fmt;
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -20,15 +15,15 @@ use super::overlap::{MergeOrder, OrderId};
 use crate::storage::rows::Rows;
 use crate::types::Key;
 
-/// What a block takes, about: the cache is laid out for so many.
+/// Typical size of a block, to estimate the number of entries.
 const BLOCK_BYTES: u64 = 64 << 10;
 
-/// Parts of the cache that are locked each for itself. A constant: what is pushed out must not depend on the machine.
+/// A constant, because eviction must not depend on the machine.
 const SHARDS: usize = 8;
 
 /// Decoded blocks of a node's files.
 pub struct BlockCache {
-    // The hasher has no seed, for the same reason.
+    // The hasher has no seed, so eviction is deterministic.
     blocks: Cache<BlockId, Arc<Rows>, Bytes, BuildHasherDefault<DefaultHasher>>,
     orders: Cache<OrderId, Arc<MergeOrder>, Bytes, BuildHasherDefault<DefaultHasher>>,
     /// How many files were opened.
@@ -38,7 +33,7 @@ pub struct BlockCache {
 /// Names some columns of a block.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BlockId {
-    /// As [`BlockCache::file`] gave it.
+    /// From [`BlockCache::file`].
     pub(super) file: u64,
     pub(super) group: usize,
     pub(super) block: usize,
@@ -46,7 +41,7 @@ pub(super) struct BlockId {
     pub(super) columns: Arc<[usize]>,
 }
 
-/// How much memory blocks take.
+/// Weighs entries by their memory.
 #[derive(Clone)]
 struct Bytes;
 
@@ -64,7 +59,7 @@ impl Weighter<OrderId, Arc<MergeOrder>> for Bytes {
 }
 
 impl BlockCache {
-    /// A cache for so many bytes of decoded rows; 0: it keeps nothing.
+    /// A cache with a capacity of `bytes`. With 0 it keeps nothing.
     pub fn new(bytes: u64) -> Arc<BlockCache> {
         let options = |bytes: u64, shards: usize| {
             OptionsBuilder::new()
@@ -80,7 +75,7 @@ impl BlockCache {
         Arc::new(BlockCache { blocks, orders, files: AtomicU64::default() })
     }
 
-    /// A number that no other file has here.
+    /// Allocates a file number that is unique in this cache.
     pub(super) fn file(&self) -> u64 {
         self.files.fetch_add(1, Ordering::Relaxed)
     }

@@ -1,14 +1,12 @@
-//! Sorted files: one Parquet file each, never changed once written.
+//! SSTs: immutable, sorted Parquet files that any Parquet reader can open.
 //!
-//! Columns are those of the table, then `__sequence` (UINT64) and `__op` (UINT8); rows stand in the order (key ascending,
-//! sequence descending). Any Parquet reader can read them. Under the key [`INDEX_KEY`] of the file's metadata stands what
-//! makes them an SST (see [`Index`]): the schema, the first key of every block of rows, sequences and checksums.
+//! The columns are the table's, then `__sequence` (UINT64) and `__op` (UINT8). Rows are sorted by key, then newest
+//! first. The footer holds an [`Index`] with the schema, the first key of each block, sequences and checksums.
 //!
-//! Every byte that is used was verified: the manifest holds the checksum of the file's footer, the footer those of all
-//! column chunks, which are the unit of reading; [`verify`] checks a whole file. (Parquet's own page checksums are not
-//! written by the library.) A file that fails is [`Error::Damaged`] with its name.
+//! Every byte is verified before use. The manifest has the footer's checksum, and the footer has that of each column
+//! chunk, the unit of reading. (The Parquet library writes no page checksums.) A mismatch is [`Error::Damaged`].
 //!
-//! A file does not know its own id or its replica, so that a snapshot sends it as it is.
+//! A file contains neither its id nor its replica's, so a raft snapshot can send it unchanged.
 
 mod cache;
 mod overlap;
@@ -32,12 +30,12 @@ use super::{FileId, damaged};
 use crate::error::{Error, IoKind};
 use crate::types::{IndexId, Key, Schema, Sequence};
 
-/// What the manifest knows of a file.
+/// The manifest's record of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileMeta {
     /// Its name within the replica.
     pub id: FileId,
-    /// What is in it: entries of this index; none: the rows of the table.
+    /// The index whose entries it holds. `None` for the table's rows.
     pub index: Option<IndexId>,
     /// The least row key in it.
     pub first_key: Key,
@@ -51,13 +49,13 @@ pub struct FileMeta {
     pub first_sequence: Sequence,
     /// The newest version in it.
     pub last_sequence: Sequence,
-    /// Versions in it.
+    /// The number of versions.
     pub rows: u64,
-    /// Those of them that are of no use once only newer sequences are read: a newer one in it replaces them, or they are tombstones.
+    /// The number of tombstones, and of versions that a newer one in this file replaces.
     pub dead: u64,
     /// Its length.
     pub bytes: u64,
-    /// 0: flushed; compaction gives others.
+    /// 0 for the output of a flush, and higher for that of a compaction.
     pub level: u8,
     /// CRC-32 of all its bytes.
     pub checksum: u32,
@@ -83,15 +81,13 @@ pub const INDEX_KEY: &str = "seedbed.index";
 /// The version of the layout that is written, and the only one that is read.
 const FORMAT: u16 = 4;
 
-/// What an SST has beyond Parquet.
+/// The engine's own metadata in the footer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Index {
     format: u16,
-    /// The schema of the rows.
     schema: Schema,
     /// Rows of a block; the last one of a row group may be shorter.
     block_rows: u32,
-    /// One a row group.
     groups: Vec<Group>,
 }
 
@@ -123,25 +119,24 @@ fn name(id: FileId) -> String {
     format!("{:010}.parquet", id.0)
 }
 
-/// The file that is called `name`; none for a name that no SST has.
+/// Parses the name of an SST.
 fn id_of(name: &str) -> Option<FileId> {
     let id = FileId(name.strip_suffix(".parquet")?.parse().ok()?);
     (self::name(id) == name).then_some(id)
 }
 
-/// Which of the names in the folder of SSTs are neither referenced nor being written: left over from a crash, or their
-/// removal failed. Names that the engine does not give are left alone.
+/// The SSTs among `names` that are neither referenced nor being written. Foreign files are ignored.
 pub fn orphans(names: &[String], referenced: &BTreeSet<FileId>, writing: &BTreeSet<FileId>) -> Vec<String> {
     let orphan = |name: &&String| id_of(name).is_some_and(|id| !referenced.contains(&id) && !writing.contains(&id));
     names.iter().filter(orphan).cloned().collect()
 }
 
-/// The bytes were verified, so they are what was written: the library cannot read its own file.
+/// The error for bytes that passed their checksum but cannot be decoded.
 fn unreadable(path: &str, err: impl Into<ParquetError>) -> Error {
     damaged(path, err.into())
 }
 
-/// The rows cannot be encoded (an offset overflows, say): nothing of it is the disk's fault.
+/// The error for rows that cannot be encoded, as when an offset overflows. The disk is not at fault.
 fn unwritable(path: &str, err: impl Into<ParquetError>) -> Error {
     Error::Io { kind: IoKind::Other, message: format!("encode {path}: {}", err.into()) }
 }

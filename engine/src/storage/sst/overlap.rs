@@ -1,10 +1,8 @@
 //! Reads overlapping files without decoding their keys each time.
 //!
-//! Most of a merge's time goes into decoding and comparing keys. Files never change, so the outcome is the same for each read that sees
-//! all their versions. A [`MergeOrder`] records it in two bytes for each version, and the node's cache keeps it. A read then decodes only
-//! the columns that it asks for, and interleaves them in that order.
-//!
-//! Not here: rows in memtables, and rows that fold several versions. Both take the [merge](crate::storage::merge).
+//! A merge spends most of its time on keys. Files never change, so every read that sees all their versions merges them
+//! in the same order. A cached [`MergeOrder`] records it in two bytes for each version. A read then decodes only its
+//! own columns and interleaves them. Memtables and folded rows still need the [merge](crate::storage::merge).
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -37,7 +35,7 @@ pub(super) struct OrderId {
     files: Vec<(u64, Vec<Span>)>,
     from: Key,
     below: Option<Key>,
-    /// The most versions.
+    /// Maximum number of versions.
     most: usize,
     /// Versions after this sequence are rows of their own.
     appends_after: Option<Sequence>,
@@ -66,21 +64,19 @@ pub(crate) struct Replayed {
 }
 
 impl OrderId {
-    /// Its memory, about.
     pub(super) fn bytes(&self) -> usize {
         self.files.iter().map(|(_, spans)| size_of::<(u64, Vec<Span>)>() + spans.len() * size_of::<Span>()).sum()
     }
 }
 
 impl MergeOrder {
-    /// Its memory, about.
     pub(super) fn bytes(&self) -> usize {
         size_of::<MergeOrder>() + self.steps.len() * size_of::<u16>() + self.taken.len() * size_of::<Range<usize>>()
     }
 }
 
-/// The first visible rows of `ssts` in the range of `plan`, which reads no keys. They come from at most `most` versions and
-/// have at most `bytes` bytes. None: the files need a real merge.
+/// The first visible rows of `ssts` in the range of `plan`, which reads no keys. They come from at most `most` versions
+/// and have at most `bytes` bytes. None: the files need a real merge.
 pub(crate) async fn replay(ssts: &[&Arc<Sst>], plan: &Plan, most: usize, bytes: usize) -> Result<Option<Replayed>> {
     let has_time = plan.rules.schema.time_index().is_some();
     let is_seen_whole =
@@ -92,6 +88,7 @@ pub(crate) async fn replay(ssts: &[&Arc<Sst>], plan: &Plan, most: usize, bytes: 
     {
         return Ok(None);
     }
+
     let files: Vec<&Content> = ssts.iter().map(|sst| sst.content()).collect::<Result<_>>()?;
     // The numbers of files are unique only within one cache.
     let cache = files
@@ -108,6 +105,7 @@ pub(crate) async fn replay(ssts: &[&Arc<Sst>], plan: &Plan, most: usize, bytes: 
         appends_after: (plan.rules.mode() == MergeMode::Append).then_some(plan.rules.appends_after),
         folds: plan.folds(),
     };
+
     let order = match cache.order(&id) {
         Some(order) => order,
         None => {
@@ -119,6 +117,7 @@ pub(crate) async fn replay(ssts: &[&Arc<Sst>], plan: &Plan, most: usize, bytes: 
     if order.steps.is_empty() {
         return Ok(None);
     }
+
     let (mut sources, mut room) = (Vec::with_capacity(files.len()), bytes);
     for ((file, (_, spans)), taken) in files.iter().zip(&id.files).zip(&order.taken) {
         let Some(source) = columns(file, spans, taken.clone(), plan, &mut room).await? else { return Ok(None) };
@@ -128,10 +127,10 @@ pub(crate) async fn replay(ssts: &[&Arc<Sst>], plan: &Plan, most: usize, bytes: 
     Ok(Some(Replayed { batches, taken: order.steps.len(), next: order.next.clone() }))
 }
 
-/// The columns that a plan returns of some rows, and which of these rows satisfy its conditions. None: all do.
+/// Projected rows, and the mask of those that match. `None` means that all match.
 type Masked = (RecordBatch, Option<BooleanBuffer>);
 
-/// The rows `taken` of `spans`. Their bytes are subtracted from `room`. None: they have more.
+/// Decodes the rows `taken` of `spans` and subtracts their size from `room`. `None` if they do not fit.
 async fn columns(
     file: &Content,
     spans: &[Span],
@@ -152,6 +151,7 @@ async fn columns(
         rows += (end * block_rows).min(file.index.groups[*group].rows as usize) - blocks.start * block_rows;
         needed.push(Span { group: *group, blocks: blocks.start..end });
     }
+
     let mut decoder = match shape.read.is_empty() {
         true => None,
         false => Some(file.decoder(shape.read.clone(), &needed, file.batch_rows(plan.batch_rows))?),
@@ -202,7 +202,7 @@ struct Cursor<'a> {
     spans: &'a [Span],
     /// None until the merge reaches the file's first key.
     decoder: Option<ParquetPushDecoder>,
-    /// The batch in hand, and the positions in it of the versions that are left.
+    /// The current batch. `left` is its unmerged part.
     rows: Option<Rows>,
     left: Range<usize>,
     /// The rows of `spans` that the merge has taken.
@@ -223,6 +223,7 @@ async fn record(files: &[&Content], id: &OrderId, batch_rows: usize) -> Result<M
             heads.push(Reverse((least, Reverse(Sequence(u64::MAX)), at)));
         }
     }
+
     // A merge of many files decodes less of each at a time.
     let batch_rows = batch_rows.min(id.most / files.len());
     let mut order = MergeOrder::default();
@@ -251,6 +252,7 @@ async fn record(files: &[&Content], id: &OrderId, batch_rows: usize) -> Result<M
             cursor.left.start += 1;
             cursor.taken.end += 1;
         }
+
         if cursor.left.is_empty() && !cursor.load(&range, batch_rows).await? {
             PeekMut::pop(head);
             continue;
@@ -258,6 +260,7 @@ async fn record(files: &[&Content], id: &OrderId, batch_rows: usize) -> Result<M
         let rows = cursor.rows.as_mut().expect("the cursor has a batch");
         (*key, *sequence) = (std::mem::take(&mut rows.keys[cursor.left.start]), rows.sequences[cursor.left.start]);
     }
+
     order.taken = cursors.into_iter().map(|cursor| cursor.taken).collect();
     order.steps.shrink_to_fit();
     // The key shares the buffer of its whole batch.
@@ -278,7 +281,7 @@ impl Cursor<'_> {
         while let Some(batch) = file.decode(decoder).await? {
             let rows = file.with_keys(&batch, &columns, &project(&file.index.schema, &columns))?;
             let (from, to) = range.within(&rows.keys);
-            // Keys below the range stand before all others, so nothing is taken yet.
+            // Keys below the range come first, so nothing is taken yet.
             self.taken = self.taken.start + from..self.taken.end + from;
             if from < to {
                 (self.rows, self.left) = (Some(rows), from..to);

@@ -1,4 +1,4 @@
-//! Reads files: only the row groups and columns that can matter, each byte verified before it is decoded.
+//! Reads SSTs. It fetches only the needed row groups and columns, and verifies each byte before decoding it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -33,10 +33,10 @@ use crate::types::{ColumnType, FlatKeys, Key, Op, Schema, Sequence, Value, encod
 /// Bytes that [`verify`] has in memory at once.
 const VERIFY_BYTES: usize = 1 << 20;
 
-/// Reads of more blocks than that pass the cache by, unless they are of certain keys.
+/// A read of more blocks bypasses the cache, unless it looks up keys.
 const FEW_BLOCKS: usize = 4;
 
-/// Reads the whole file and compares its length and checksum with what the manifest says.
+/// Reads the whole file and compares its length and checksum with the manifest's.
 pub async fn verify(disk: &dyn Disk, dir: &str, meta: &FileMeta) -> Result<()> {
     let path = path(dir, meta.id);
     let file = open_file(disk, &path).await?;
@@ -71,22 +71,22 @@ async fn open_file(disk: &dyn Disk, path: &str) -> Result<Arc<dyn File>> {
 /// The least and the greatest value of a column in a row group, where known.
 type Bounds = (Option<Value>, Option<Value>);
 
-/// An SST, of which `meta` is known.
+/// An SST that the manifest lists.
 pub struct Sst {
     meta: FileMeta,
-    /// Why it cannot be read, if it could not be opened.
+    /// An error if the file could not be opened.
     content: Result<Content>,
 }
 
-/// An open file: its footer is in memory, and its bytes stay readable while this lives, whatever happens to its name.
+/// An open file with its footer in memory. It stays readable even if the file is deleted.
 pub(super) struct Content {
     pub(super) path: String,
     file: Arc<dyn File>,
     footer: ArrowReaderMetadata,
     pub(super) index: Index,
-    /// Of key columns, by position in the table: one a row group.
+    /// The bounds of each key column in each row group, by the column's position in the table.
     statistics: BTreeMap<usize, Vec<Bounds>>,
-    /// The node's, and the number of this file there.
+    /// The node's cache, and this file's number in it.
     pub(super) cache: (Arc<BlockCache>, u64),
 }
 
@@ -97,7 +97,7 @@ impl fmt::Debug for Sst {
 }
 
 impl Sst {
-    /// Opens the file that the manifest calls `meta` and reads its footer. What is decoded of it may stay in `cache`.
+    /// Opens the file that `meta` describes, and reads its footer.
     pub async fn open(disk: &dyn Disk, dir: &str, meta: FileMeta, cache: &Arc<BlockCache>) -> Result<Sst> {
         let path = path(dir, meta.id);
         let file = open_file(disk, &path).await?;
@@ -123,12 +123,12 @@ impl Sst {
         Ok(Sst { meta, content: Ok(Content { path, file, footer, index, statistics, cache }) })
     }
 
-    /// Stands for a file that cannot be opened because it is damaged, as `err` says: whoever wants something of it is told so.
+    /// A placeholder for a damaged file. Every read of it returns `err`.
     pub fn unreadable(meta: FileMeta, err: Error) -> Sst {
         Sst { meta, content: Err(err) }
     }
 
-    /// What the manifest knows of it.
+    /// The manifest's record of the file.
     pub fn meta(&self) -> &FileMeta {
         &self.meta
     }
@@ -142,7 +142,7 @@ impl Sst {
         self.content.as_ref().map_err(Error::clone)
     }
 
-    /// Whether something in it may be wanted.
+    /// Whether the file may have a row for `plan`.
     pub(crate) fn is_wanted(&self, plan: &Plan) -> bool {
         let meta = &self.meta;
         let has_time = plan.rules.schema.time_index().is_some();
@@ -181,6 +181,7 @@ impl Content {
                 }
             }
         }
+
         let mut columns = self.index.schema.key();
         columns.sort_unstable();
         let mut blocks = self.blocks(&columns, &project(&self.index.schema, &columns), &spans)?;
@@ -202,16 +203,16 @@ impl Content {
                 return true;
             };
             let (min, max) = &statistics[number];
-            // In a table no cell of a key is; in views and indexes some are.
+            // A table's key is never NULL, but that of a view or an index can be.
             let nulls = self.index.schema.columns()[at].nullable;
             filter.condition.can_hold(min.as_ref(), max.as_ref(), nulls)
         })
     }
 
-    /// The row groups, and the blocks of them, that have rows which `plan` may want.
+    /// The blocks that may have rows for `plan`.
     pub(super) fn spans(&self, plan: &Plan) -> Vec<Span> {
         let mut spans = Vec::new();
-        // All of it stood on the pages before.
+        // Earlier pages have returned the whole row group.
         let is_passed = |group: &Group| {
             plan.behind.as_ref().is_some_and(|behind| {
                 group.last_key == behind.key && group.blocks[0] == behind.key && group.first_sequence >= behind.sequence
@@ -243,8 +244,7 @@ impl Content {
         columns.iter().copied().chain([width, width + 1]).collect()
     }
 
-    /// How many rows to decode at once where `wanted` are asked for: whole blocks, for to decode one row by row takes a hundred times
-    /// as long; and no more than memory is meant for.
+    /// Rounds `wanted` down to whole blocks that fit in a batch, but at least one. Smaller batches decode slowly.
     pub(super) fn batch_rows(&self, wanted: usize) -> usize {
         let block = self.index.block_rows as usize;
         // No array has more than 2 GiB.
@@ -300,7 +300,7 @@ impl Content {
         }
     }
 
-    /// The bytes in `range`, verified: the column chunks that they are part of are read whole.
+    /// Reads `range`. It fetches whole column chunks, to verify their checksums.
     async fn fetch(&self, range: Range<u64>) -> Result<Bytes> {
         let mut chunks = Vec::new();
         for (group, index) in self.footer.metadata().row_groups().iter().zip(&self.index.groups) {
@@ -329,7 +329,7 @@ impl Content {
         Ok(bytes.slice((range.start - span.start) as usize..(range.end - span.start) as usize))
     }
 
-    /// The rows of the blocks in `spans`, of which `columns` are read (ascending), as `schema` has them.
+    /// Reads the ascending `columns` of `spans` through the cache.
     fn blocks(&self, columns: &[usize], schema: &SchemaRef, spans: &[Span]) -> Result<Blocks> {
         let (cache, file) = &self.cache;
         let columns: Arc<[usize]> = columns.into();
@@ -355,12 +355,12 @@ impl Content {
         Ok(Blocks { left, decoder, schema: schema.clone() })
     }
 
-    /// The rows of `batch`, which has the columns at `columns` of the file and their versions, as `schema` has them.
+    /// Converts a decoded batch, which has the file's `columns` and the version columns, to [`Rows`].
     pub(super) fn with_keys(&self, batch: &RecordBatch, columns: &[usize], schema: &SchemaRef) -> Result<Rows> {
         self.rows(batch, encode_keys(batch, &self.key_in(columns)), columns, schema)
     }
 
-    /// The same of the rows whose keys are among `only`, and of the last row, which shows how far the scan is.
+    /// Like `with_keys`, but keeps only the keys in `only`, and the last row, which shows the scan's progress.
     fn among(&self, batch: &RecordBatch, only: &[Key], columns: &[usize], schema: &SchemaRef) -> Result<Rows> {
         let (keys, count) = (FlatKeys::of(batch, &self.key_in(columns)), batch.num_rows());
         let mut rest = only;
@@ -412,11 +412,11 @@ pub(super) struct Span {
     pub(super) blocks: Range<usize>,
 }
 
-/// Rows of a file, a block at a time: from the cache, or decoded for it.
+/// Reads a file block by block, through the cache.
 struct Blocks {
-    /// With what the cache has of them.
+    /// The remaining blocks, with their rows if they were cached.
     left: VecDeque<(BlockId, Option<Arc<Rows>>)>,
-    /// Gives those that it does not have, if there are any.
+    /// Decodes the blocks that were not cached.
     decoder: Option<ParquetPushDecoder>,
     schema: SchemaRef,
 }
@@ -439,9 +439,9 @@ impl Blocks {
 pub(crate) struct SstScan {
     sst: Arc<Sst>,
     plan: Arc<Plan>,
-    /// Once something was read.
+    /// Set by the first read.
     reading: Option<(Shape, Reading)>,
-    /// The last key that was looked at.
+    /// The last key examined.
     reached: Key,
 }
 
@@ -458,17 +458,16 @@ impl SstScan {
         sst.is_wanted(&plan).then(|| SstScan { sst, plan, reading: None, reached })
     }
 
-    /// Versions that are decoded together at least.
     pub(crate) fn block_rows(&self) -> usize {
         self.sst.content().map_or(1, |content| content.index.block_rows as usize)
     }
 
-    /// Nothing that comes is less than this key.
+    /// A lower bound of the remaining keys.
     pub(crate) fn lower_bound(&self) -> Key {
         self.reached.clone()
     }
 
-    /// What counts of the next versions, perhaps nothing, and how many these are; none: there are no more.
+    /// The next admitted versions, possibly none, and the number examined. `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<(Rows, usize)>> {
         let SstScan { sst, plan, reading, reached } = self;
         let content = sst.content()?;
@@ -484,6 +483,7 @@ impl SstScan {
             };
             *reading = Some((shape, source));
         }
+
         let (shape, source) = reading.as_mut().expect("it was made just now");
         let (looked, rows) = match source {
             Reading::Blocks(blocks) => {
@@ -507,7 +507,7 @@ impl SstScan {
 }
 
 impl Content {
-    /// What comes of `batch`, which has the columns at `shape.read` of rows that are visible as they are.
+    /// Converts, filters and projects decoded rows that need no merge.
     pub(super) fn shown(&self, batch: RecordBatch, shape: &Shape, plan: &Plan) -> Result<RecordBatch> {
         let broken = |err: arrow::error::ArrowError| unreadable(&self.path, err);
         let rows = batch.num_rows();
@@ -516,7 +516,7 @@ impl Content {
         plan.shown(&read).map_err(broken)
     }
 
-    /// Those of `rows` (columns at `shape.read`) that `plan` lets into the merge, as it has them.
+    /// The decoded rows that `plan` admits to the merge, converted to its schema.
     fn wanted(&self, meta: &FileMeta, rows: Arc<Rows>, shape: &Shape, plan: &Plan) -> Result<Rows> {
         let broken = |err: arrow::error::ArrowError| unreadable(&self.path, err);
         let (from, to) = plan.range.within(&rows.keys);
@@ -560,8 +560,7 @@ fn blocks_of<'a>(keys: &'a [Key], group: &'a Group, all: Range<usize>) -> impl I
     })
 }
 
-/// What a failed read says. A sector that the disk cannot read is damage as a changed byte is: it is mended from a replica, and whoever
-/// read is answered by another one.
+/// An unreadable sector counts as damage, so the replica is repaired from a peer.
 fn failed_read(path: &str, err: &io::Error) -> Error {
     match is_bad_sector(err) {
         true => damaged(path, format_args!("it cannot be read: {err}")),
@@ -583,7 +582,7 @@ pub(super) fn index_of(path: &str, metadata: Option<&Vec<parquet::file::metadata
     let entry = metadata.into_iter().flatten().find(|entry| entry.key == INDEX_KEY);
     let bytes = entry.and_then(|entry| from_hex(entry.value.as_ref()?));
     let bytes = bytes.ok_or_else(|| format::unknown(path, format_args!("it has no hexadecimal {INDEX_KEY}")))?;
-    // The number of the layout comes first: another one may have any form behind it.
+    // Check the layout number first, because the rest of another layout may not decode.
     if let Ok((found, _)) = postcard::take_from_bytes::<u16>(&bytes)
         && found != FORMAT
     {
@@ -599,9 +598,8 @@ pub(super) fn index_of(path: &str, metadata: Option<&Vec<parquet::file::metadata
     Ok(index)
 }
 
-/// Of each key column, the least and the greatest value in each row group.
-///
-/// Not of floats: Parquet leaves NaN out and does not tell the zeros apart, the order of keys does.
+/// The bounds of each key column in each row group. Floats are left out: unlike the key order, Parquet's statistics
+/// ignore NaN and the sign of zero.
 fn statistics(footer: &ArrowReaderMetadata, schema: &Schema) -> Result<BTreeMap<usize, Vec<Bounds>>, ParquetError> {
     let mut statistics = BTreeMap::new();
     let groups = || footer.metadata().row_groups().iter();

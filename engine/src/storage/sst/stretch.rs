@@ -1,9 +1,7 @@
-//! Stretches of a file that come out of a read as they are: of these rows neither keys nor versions are decoded, only the columns
-//! that are asked for.
+//! Reads *stretches*: parts of a file that need no merge, so that neither keys nor sequences are decoded.
 //!
-//! That is so where each row has one version in the file, which the read sees, and no other source has anything among them.
-//! Most blocks of a compacted table are like that. Which ones are, whoever reads several sources finds out
-//! ([`Version::columns`](crate::storage::version::Version::columns)); a file knows its own part of it.
+//! Each row of a stretch has one version, which the read sees. Most blocks of a compacted table qualify.
+//! [`Version::columns`](crate::storage::version::Version::columns) checks that no other input overlaps them.
 
 use std::sync::Arc;
 
@@ -24,29 +22,27 @@ pub(crate) struct Block<'a> {
     number: usize,
     /// Its least key.
     pub(crate) first: &'a Key,
-    /// None of its keys is greater, and the next block begins there, if there is one.
+    /// An inclusive upper bound of its keys: the first key of the next block, if there is one.
     pub(crate) last: &'a Key,
-    /// How many rows it has.
     pub(crate) rows: usize,
     /// How many rows there are from here to the end of its row group.
     pub(crate) group_rows: usize,
 }
 
 impl Block<'_> {
-    /// Whether its row group begins with it.
     pub(crate) fn starts_group(&self) -> bool {
         self.number == 0
     }
 }
 
 impl Sst {
-    /// Its blocks from the first one that begins at `from` or behind it.
+    /// The blocks that start at or after `from`.
     pub(crate) fn blocks(&self, from: &Key) -> Result<impl Iterator<Item = Block<'_>>> {
         let index = &self.content()?.index;
         let start = index.groups.partition_point(|group| group.last_key < *from);
         let blocks = index.groups.iter().enumerate().skip(start).flat_map(move |(at, group)| {
             let first = if at == start { group.blocks.partition_point(|first| first < from) } else { 0 };
-            // The next row group begins where the last block ends for good: other sources may have keys in between.
+            // A group's last block extends to the next group, because other inputs may have keys in the gap.
             let next = index.groups.get(at + 1).map_or(&group.last_key, |next| &next.blocks[0]);
             (first..group.blocks.len()).map(move |number| {
                 let left = (group.rows - number as u32 * index.block_rows) as usize;
@@ -63,7 +59,7 @@ impl Sst {
         Ok(blocks)
     }
 
-    /// How many rows it has in the blocks that have keys in `range`, about.
+    /// Estimates the rows in the blocks that overlap `range`.
     pub(crate) fn rows_in(&self, range: &KeyRange) -> usize {
         let Ok(content) = self.content() else { return 0 };
         let blocks = |group: &Group| {
@@ -85,7 +81,7 @@ impl Sst {
         content.index.groups.get(at).is_some_and(|group| group.blocks[0] <= *last)
     }
 
-    /// Whether `plan` sees each row of `block` as it is, as far as this file knows.
+    /// Whether `block` needs no merge, provided that no other input overlaps it.
     pub(crate) fn is_plain(&self, block: &Block, plan: &Plan) -> bool {
         let Ok(content) = self.content() else { return false };
         let group = &content.index.groups[block.group];
@@ -96,12 +92,12 @@ impl Sst {
     }
 }
 
-/// Consecutive blocks of a file that come out as they are.
+/// Consecutive blocks of a file that need no merge.
 pub(crate) struct Stretch {
     sst: Arc<Sst>,
     /// Without row groups in which no row can satisfy the conditions.
     spans: Vec<Span>,
-    /// The row group and the block behind its last one.
+    /// The row group and the block just after the stretch.
     end: (usize, usize),
     /// How many blocks, and how many rows, are to be read.
     pub(crate) blocks: usize,
@@ -109,12 +105,11 @@ pub(crate) struct Stretch {
 }
 
 impl Stretch {
-    /// An empty one in `sst`.
     pub(crate) fn new(sst: Arc<Sst>) -> Stretch {
         Stretch { sst, spans: Vec::new(), end: (0, 0), blocks: 0, rows: 0 }
     }
 
-    /// Makes it longer by the block behind its end.
+    /// Appends the next block.
     pub(crate) fn push(&mut self, block: &Block, plan: &Plan) -> Result<()> {
         self.end = (block.group, block.number + 1);
         match self.spans.last_mut() {
@@ -127,7 +122,7 @@ impl Stretch {
         Ok(())
     }
 
-    /// `scan` without the conditions that hold of every time in the file.
+    /// `scan` without the time conditions that every row of the file satisfies.
     pub(crate) fn needed(&self, scan: &Scan, rules: &Rules) -> Scan {
         let time_index = rules.schema.time_index().map(|at| &rules.schema.columns()[at].name);
         let Some((first, last)) = self.sst.meta().times() else { return scan.clone() };
@@ -145,7 +140,7 @@ impl Stretch {
         Scan { predicates: scan.predicates.iter().filter(is_open).cloned().collect(), ..scan.clone() }
     }
 
-    /// Reads it by `plan`, which reads no keys.
+    /// Starts reading. `plan` must read no keys.
     pub(crate) fn read<'a>(&'a self, plan: &'a Plan) -> Result<StretchScan<'a>> {
         let content = self.sst.content()?;
         Ok(StretchScan {
@@ -158,38 +153,36 @@ impl Stretch {
         })
     }
 
-    /// Where a reader goes on that has read it.
+    /// The position after the stretch.
     pub(crate) fn end(&self) -> Result<Position> {
         let (group, block) = self.end;
         Ok(behind(self.sst.content()?, group, block))
     }
 }
 
-/// Reads a [`Stretch`].
 pub(crate) struct StretchScan<'a> {
     content: &'a Content,
     plan: &'a Plan,
     shape: Shape,
     /// Batches end where blocks do.
     batch_rows: usize,
-    /// What is left, with what is being read.
+    /// The remaining spans, including the current one.
     spans: &'a [Span],
-    /// With the next block.
+    /// The current span's decoder and next block.
     reading: Option<(ParquetPushDecoder, usize)>,
 }
 
 /// Some rows of a stretch.
 pub(crate) struct Piece {
-    /// Those that satisfy the conditions, with the columns that are asked for.
+    /// The filtered and projected rows.
     pub(crate) batch: RecordBatch,
-    /// How many were looked at.
+    /// Rows examined.
     pub(crate) taken: usize,
-    /// Where a reader goes on behind them.
+    /// The position after them.
     pub(crate) next: Position,
 }
 
 impl StretchScan<'_> {
-    /// The next rows; none: that was all.
     pub(crate) async fn next(&mut self) -> Result<Option<Piece>> {
         let block_rows = self.content.index.block_rows as usize;
         while let Some(span) = self.spans.first() {
@@ -215,7 +208,7 @@ impl StretchScan<'_> {
     }
 }
 
-/// Right before the block `block` of the row group `group`, which may be one more than there are.
+/// The position just before `block`, which may be one past the end of its row group.
 fn behind(content: &Content, group: usize, block: usize) -> Position {
     let groups = &content.index.groups;
     let next = groups[group].blocks.get(block).or_else(|| groups.get(group + 1).map(|group| &group.blocks[0]));

@@ -22,29 +22,26 @@ use crate::storage::merge::Merge;
 use crate::storage::rows::{OP_COLUMN, Rows, SEQUENCE_COLUMN, op_field, sequence_field, timestamps};
 use crate::types::{Key, MergeMode, Op, Schema, Sequence};
 
-/// The level of zstd: speed before size, a flush has writers waiting.
+/// A fast level, because writers may be waiting for the flush.
 const ZSTD_LEVEL: i32 = 1;
 
-/// Rows that are read together at least: of these the first key is known.
+/// Maximum rows of a block, the unit of decoding. The index has the first key of each block.
 const BLOCK_ROWS: usize = 2_048;
 
-/// A row group ends when it has so many bytes, about: whoever reads a row of it reads its columns whole.
+/// Approximate size limit of a row group. Reading one row fetches whole column chunks of its group.
 const GROUP_BYTES: usize = 8 << 20;
 
 /// After a batch of so many rows the writer lets other tasks run.
 const BUSY_ROWS: usize = 4_096;
 
-/// A column whose dictionary gets longer goes on without one.
+/// A column whose dictionary outgrows this continues without one.
 const DICTIONARY_BYTES: usize = 64 << 10;
 
-/// Files of fewer rows are not compressed: the tables that zstd makes for each column, to write and to read it, take longer than
-/// all the rest.
+/// Files with fewer rows are not compressed, because setting up zstd for each column would dominate their cost.
 const LEAST_COMPRESSED: u64 = 1_000;
 
-/// Writes rows of `rows` to the file `id` of the replica in `dir`, content and name durable when this returns: all of
-/// them, or as many as make a file of about `limit` bytes, never a part of the versions of a row; the others come next out
-/// of `rows`. None: there were no rows, and there is no file. After an error, or when dropped half-way, an orphan may be
-/// left; its id must not be used again.
+/// Durably writes the SST `id`, or returns `None` if there are no rows. The file ends between two keys at about `limit`
+/// bytes, and the rest stays in `rows`. An error or a dropped future may leave an orphan, so never reuse the id.
 pub async fn write(
     disk: &dyn Disk,
     dir: &str,
@@ -64,6 +61,7 @@ pub async fn write(
         Err(err) => Err(err),
     };
     drop(file);
+
     let synced = match written {
         Ok(meta) => match disk.sync_dir(&folder(dir)).await {
             Ok(()) => Ok(meta),
@@ -72,7 +70,7 @@ pub async fn write(
         Err(err) => Err(err),
     };
     if synced.is_err() {
-        // What cannot be removed now is an orphan at the next open.
+        // If this fails too, the next open removes the orphan.
         let _ = remove_if_there(disk, &path).await;
     }
     synced.map(Some)
@@ -91,7 +89,7 @@ async fn write_rows(
     let mut next = Some(first);
     while let Some(mut now) = next.take() {
         let mut is_last = false;
-        // How long a row group gets is known when it has ended. Files that were shorter than they may be would be merged again, for ever.
+        // Only a finished row group has an exact size. Files that ended too early would be compacted forever.
         let is_full = encoder.written < limit && encoder.bytes() >= limit;
         if is_full || encoder.writer.in_progress_size() >= GROUP_BYTES {
             let piece = encoder.end_group().map_err(|err| unwritable(path, err))?;
@@ -108,6 +106,7 @@ async fn write_rows(
                 now = now.slice(0, same_row);
             }
         }
+
         for piece in encoder.push(&now).map_err(|err| unwritable(path, err))? {
             offset = append(file, path, offset, piece).await?;
         }
@@ -119,6 +118,7 @@ async fn write_rows(
             next = rows.next().await?;
         }
     }
+
     let (pieces, meta) = encoder.finish(id).map_err(|err| unwritable(path, err))?;
     for piece in pieces {
         offset = append(file, path, offset, piece).await?;
@@ -134,7 +134,7 @@ async fn append(file: &dyn File, path: &str, offset: u64, piece: Bytes) -> Resul
     Ok(offset + len)
 }
 
-/// Rows in, pieces of the file out.
+/// Encodes rows into pieces of a file, without I/O.
 struct Encoder {
     writer: ArrowWriter<Vec<u8>>,
     group_rows: usize,
@@ -150,7 +150,7 @@ struct Encoder {
 }
 
 impl Encoder {
-    /// Of `most` rows or fewer.
+    /// An encoder for at most `most` rows.
     fn new(schema: &Schema, options: &Options, most: u64) -> Result<Encoder, ParquetError> {
         let clamp = |rows: u64| usize::try_from(rows).unwrap_or(usize::MAX).clamp(1, u32::MAX as usize);
         let group_rows = clamp(options.sst_row_group_rows);
@@ -163,10 +163,10 @@ impl Encoder {
         let mut properties = WriterProperties::builder()
             .set_compression(compression)
             .set_max_row_group_row_count(None)
-            // A block is read alone only if a page does not have rows of the next one.
+            // Align pages with blocks, so that a block can be decoded alone.
             .set_data_page_row_count_limit(block_rows)
             .set_write_batch_size(block_rows)
-            // Whoever reads one row reads the dictionary first: of a column with many values it is as long as the column.
+            // Reading one row decodes the whole dictionary, so keep it small.
             .set_dictionary_page_size_limit(DICTIONARY_BYTES)
             .set_statistics_enabled(EnabledStatistics::Chunk)
             .set_offset_index_disabled(true);
@@ -176,6 +176,7 @@ impl Encoder {
                 properties = properties.set_column_encoding(column, Encoding::DELTA_BINARY_PACKED);
             }
         }
+
         Ok(Encoder {
             writer: ArrowWriter::try_new(Vec::new(), file_schema(schema), Some(properties.build()))?,
             group_rows,
@@ -190,12 +191,12 @@ impl Encoder {
         })
     }
 
-    /// Size of the file if it ended now, about.
+    /// The estimated size of the file so far.
     fn bytes(&self) -> u64 {
         self.written + self.writer.in_progress_size() as u64
     }
 
-    /// Takes rows; gives the row groups that are full.
+    /// Adds rows, and returns the row groups that they complete.
     fn push(&mut self, rows: &Rows) -> Result<Vec<Bytes>, ParquetError> {
         let mut pieces = Vec::new();
         if let Some(at) = self.time_index {
@@ -219,10 +220,7 @@ impl Encoder {
         Ok(pieces)
     }
 
-    /// The rest of the file, and what the manifest is to know of it.
-    ///
-    /// # Panics
-    /// If there were no rows.
+    /// Returns the rest of the file and its metadata. Panics if there were no rows.
     fn finish(mut self, id: FileId) -> Result<(Vec<Bytes>, FileMeta), ParquetError> {
         let mut pieces = Vec::new();
         if self.group.is_some() {
@@ -232,6 +230,7 @@ impl Encoder {
         self.writer.append_key_value_metadata(KeyValue::new(INDEX_KEY.to_string(), Some(to_hex(&index))));
         self.writer.finish()?;
         let footer = self.take()?;
+
         let groups = &self.index.groups;
         let (first, last) = (groups.first().expect("there are rows"), groups.last().expect("there are rows"));
         let (first_time, last_time) = self.times.unwrap_or((i64::MIN, i64::MAX));
@@ -257,7 +256,7 @@ impl Encoder {
         Ok((pieces, meta))
     }
 
-    /// Takes the rows at `at` of `rows` down in the index.
+    /// Records the rows in the range `at` in the index.
     fn note(&mut self, rows: &Rows, at: Range<usize>) {
         let group = self.group.get_or_insert_with(|| Group {
             blocks: Vec::new(),
@@ -268,7 +267,8 @@ impl Encoder {
             rows: 0,
             checksums: Vec::new(),
         });
-        // Where versions are appended each is a row.
+
+        // In append mode no version replaces another.
         let is_replaced = self.index.schema.options().merge_mode != MergeMode::Append;
         let mut before = if at.start == 0 { self.last_key.as_ref() } else { Some(&rows.keys[at.start - 1]) };
         for row in at {
@@ -320,7 +320,7 @@ impl Encoder {
 }
 
 impl Group {
-    /// The last block is mixed.
+    /// Marks the last block as mixed.
     fn mix(&mut self) {
         let last = self.blocks.len() as u32 - 1;
         if self.mixed.last() != Some(&last) {
