@@ -95,6 +95,16 @@ pub struct SourceStatus {
     pub errors: Vec<(Option<u32>, String)>,
 }
 
+impl Feed {
+    /// The rows that it carries, with their offsets.
+    pub fn delivery(&self) -> Option<&Delivery> {
+        match self {
+            Feed::Rows(delivery) => Some(delivery),
+            _ => None,
+        }
+    }
+}
+
 impl Offsets {
     /// The error that keeps `source` stopped.
     pub fn stop_of(&self, source: &SourceDef) -> Option<&Stopped> {
