@@ -13,7 +13,6 @@ use arrow::array::RecordBatch;
 use bytes::Bytes;
 use engine::event::Event;
 use engine::meta::catalog::TableDef;
-use engine::protocol::source::Feed;
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::request::ViewChange;
 use engine::types::{
@@ -529,7 +528,9 @@ impl RegionModel {
                 Command::Write { .. } | Command::Truncate { .. } | Command::Expire { .. } if sequence == before => {
                     continue;
                 }
-                Command::Feed(Feed::Rows(delivery)) if sequence != before => delivery.write,
+                Command::Feed(feed) if sequence != before => {
+                    feed.delivery().expect("only a delivery writes rows").write.clone()
+                }
                 Command::Write { write, .. } => write,
                 Command::Truncate { .. } => {
                     self.remove(sequence, |_| true);
