@@ -1,11 +1,8 @@
-//! What the records add up to: each replica's vote, its log's ends, and where each of its entries stands.
+//! The log's state in memory: each replica's vote, its first and last entry, and the place of each entry. No I/O.
 //!
-//! The same function takes a change when it is made and when it is read back at start ([`Index::apply`]); so the state
-//! after a restart is that of a prefix of the changes by construction. Segments are deleted oldest first, so a replay
-//! may begin in the middle of a replica's history: then entries are missing that a later `Purge` covers, and
-//! [`Index::check`] sees that it does.
-//!
-//! Pure, and without any knowledge of files, batches or time.
+//! New changes and replayed ones both go through [`Index::apply`], so a restart rebuilds the state of a prefix of the
+//! changes. Old segments are deleted, so a replay may start in the middle of a replica's history. [`Index::check`] then
+//! verifies that a `Purge` covers the missing entries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -23,38 +20,38 @@ pub(super) struct Index {
     totals: Totals,
 }
 
-/// Sums over all replicas, kept so that nothing has to walk over them.
+/// Running totals over all replicas.
 #[derive(Debug, Default)]
 struct Totals {
-    /// Segment -> how many entries stand in it that are still wanted. No segment has 0.
+    /// The number of live entries in each segment that has any.
     live: BTreeMap<u64, u64>,
-    /// Memory that the payloads take that are in memory.
+    /// Memory of the cached payloads.
     cached: u64,
 }
 
-/// Where an entry stands.
+/// The place and checksum of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     pub(super) term: u64,
     pub(super) place: Place,
     pub(super) payload_len: u32,
     pub(super) payload_crc: u32,
-    /// What stands there is not what was written.
+    /// Whether the stored payload is known to be damaged.
     pub(super) is_rotten: bool,
 }
 
-/// The payload of an entry, for those changes that are one.
+/// The payload of a change. Only entries have a non-empty one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Payload {
     pub(super) len: u32,
     pub(super) crc: u32,
     /// See [`Slot::is_rotten`].
     pub(super) is_rotten: bool,
-    /// None when it is read back at start: memory is for what is new.
+    /// The bytes to cache. Replay caches nothing.
     pub(super) bytes: Option<Bytes>,
 }
 
-/// A fact and the segment of the newest record that says so.
+/// A value, and the segment of the newest record that holds it.
 #[derive(Clone, Copy, Debug)]
 struct Fact<T> {
     value: T,
@@ -68,19 +65,18 @@ struct Replica {
     committed: Option<Fact<LogId>>,
     /// Segment of the newest record of the replica.
     newest: u64,
-    /// Index of the first entry; of the next one if there is none.
+    /// Index of the first entry, or of the next one if there is none.
     first: u64,
-    /// In the order of their segments too: see [`Change::Again`].
+    /// Their segment numbers never decrease: see [`Change::Again`].
     entries: VecDeque<Slot>,
-    /// Payloads of the last entries. Memory is given back from the front only, so they are always a suffix.
+    /// Cached payloads. Eviction starts at the front, so they belong to a suffix of `entries`.
     recent: VecDeque<Bytes>,
-    /// Indexes at which rotten entries were found; some of them may be gone by now.
+    /// Indexes of damaged entries. Some may have been purged or truncated since.
     rotten: BTreeSet<u64>,
 }
 
 impl Index {
-    /// Takes a change whose record stands at `place`. An error, for people, means that the records before cannot have
-    /// been followed by this one.
+    /// Applies the change recorded at `place`. Fails if it cannot follow the earlier records.
     pub(super) fn apply(
         &mut self,
         id: ReplicaId,
@@ -95,6 +91,7 @@ impl Index {
             }
             return Ok(());
         }
+
         let replica = self.replicas.entry(id).or_default();
         let segment = place.segment;
         replica.newest = segment;
@@ -107,10 +104,11 @@ impl Index {
                     ));
                 }
                 if entry.index > replica.next() {
-                    // Those between stood in segments that are gone, and were purged; so were those before.
+                    // The gap was in deleted segments, so everything up to here has been purged.
                     replica.keep(0, totals);
                     replica.first = entry.index;
                 }
+
                 let Payload { len: payload_len, crc: payload_crc, is_rotten, .. } = payload;
                 replica.push(Slot { term: entry.term, place, payload_len, payload_crc, is_rotten }, totals);
                 if is_rotten {
@@ -127,7 +125,7 @@ impl Index {
                 if replica.slot(entry.index).is_some_and(|known| known.term == entry.term) {
                     replica.moved(entry.index, slot, totals);
                 } else if entry.index + 1 == replica.first && !replica.entries.is_empty() {
-                    // Where it stood is gone. Those after it were written again before it.
+                    // The original's segment is deleted. Copies are written last entry first.
                     replica.push_front(slot, totals);
                 } else {
                     replica.keep(0, totals);
@@ -144,7 +142,7 @@ impl Index {
                 if kept < replica.entries.len() as u64 {
                     replica.keep(kept as usize, totals);
                 }
-                // In the middle of a history, those before the first one that was found may go too.
+                // If replay began in mid-history, the truncation may start before the first known entry.
                 let begins = replica.begins();
                 replica.first = replica.first.min(from.max(begins));
             }
@@ -161,8 +159,8 @@ impl Index {
         Ok(())
     }
 
-    /// Checks, at the end of a replay, that nothing is missing: each log begins right after what was purged. The error
-    /// is the place of the first entry (if there is one) and, for people, what is missing.
+    /// Checks after a replay that each log starts right after its purged entry. The error has the place of the first
+    /// entry, if any, and a message.
     pub(super) fn check(&self) -> Result<(), (Option<Place>, String)> {
         for (id, replica) in &self.replicas {
             let begins = replica.begins();
@@ -174,20 +172,19 @@ impl Index {
         Ok(())
     }
 
-    /// The newest segment that can be deleted with all before it: no wanted entry stands in them. `current` is the one
-    /// that is being written.
+    /// The last of the leading segments that hold no live entry. It is always before `current`.
     pub(super) fn deletable(&self, current: u64) -> u64 {
         self.totals.live.first_key_value().map_or(current, |(oldest, _)| current.min(*oldest)) - 1
     }
 
-    /// The replicas that want entries in the segments up to `upto`, and the index of the last such entry of each.
+    /// The replicas with live entries in the segments up to `upto`, each with the index of its last such entry.
     pub(super) fn holders(&self, upto: u64) -> Vec<(ReplicaId, u64)> {
         let held = |replica: &Replica| replica.entries.partition_point(|slot| slot.place.segment <= upto) as u64;
         let holds = |(id, replica): (&ReplicaId, &Replica)| Some((*id, replica.first + held(replica).checked_sub(1)?));
         self.replicas.iter().filter_map(holds).collect()
     }
 
-    /// What must be said again before the segments up to `upto` are deleted, because nothing later says it.
+    /// The state that only the segments up to `upto` record. It must be rewritten before they are deleted.
     pub(super) fn restate(&self, upto: u64) -> Vec<(ReplicaId, Change)> {
         let mut changes = Vec::new();
         for (&id, replica) in &self.replicas {
@@ -207,12 +204,10 @@ impl Index {
         changes
     }
 
-    /// The replicas that the log knows of.
     pub(super) fn replicas(&self) -> Vec<ReplicaId> {
         self.replicas.keys().copied().collect()
     }
 
-    /// What the log says of a replica.
     pub(super) fn state(&self, id: ReplicaId) -> LogState {
         self.replicas.get(&id).map_or(LogState::default(), |replica| LogState {
             purged: replica.purged.map(|fact| fact.value),
@@ -227,13 +222,13 @@ impl Index {
         self.replicas.get(&id).map_or(0, Replica::next)
     }
 
-    /// What the entries of a replica say, in bytes.
+    /// Total size of a replica's payloads.
     pub(super) fn bytes(&self, id: ReplicaId) -> u64 {
         let entries = self.replicas.get(&id).into_iter().flat_map(|replica| &replica.entries);
         entries.map(|slot| u64::from(slot.payload_len)).sum()
     }
 
-    /// The entry at `index`, or the purged one of that index.
+    /// The id of the entry at `index`. It is also known for the last purged entry.
     pub(super) fn log_id(&self, id: ReplicaId, index: u64) -> Option<LogId> {
         let replica = self.replicas.get(&id)?;
         match replica.slot(index) {
@@ -242,7 +237,7 @@ impl Index {
         }
     }
 
-    /// The entry at `index`: where it stands, and its payload if it is in memory.
+    /// The slot of the entry at `index`, and its payload if that is cached.
     pub(super) fn entry(&self, id: ReplicaId, index: u64) -> Option<(Slot, Option<Bytes>)> {
         let replica = self.replicas.get(&id)?;
         let slot = replica.slot(index)?;
@@ -251,7 +246,7 @@ impl Index {
         Some((*slot, bytes))
     }
 
-    /// The entries that are known not to be as they were written.
+    /// The entries that are known to be damaged.
     pub(super) fn rotten(&self, id: ReplicaId) -> Vec<(LogId, Slot)> {
         let Some(replica) = self.replicas.get(&id) else { return Vec::new() };
         let slots = replica.rotten.iter().filter_map(|index| Some((*index, *replica.slot(*index)?)));
@@ -259,7 +254,7 @@ impl Index {
         rotten.map(|(index, slot)| (LogId { term: slot.term, index }, slot)).collect()
     }
 
-    /// The entry was read, and is as it was written or not.
+    /// Records whether a read found the entry damaged.
     pub(super) fn found(&mut self, id: ReplicaId, entry: LogId, is_rotten: bool) {
         let Some(replica) = self.replicas.get_mut(&id) else { return };
         let at = entry.index.checked_sub(replica.first).and_then(|at| usize::try_from(at).ok());
@@ -273,7 +268,7 @@ impl Index {
         }
     }
 
-    /// Keeps the payloads of all entries of a replica in memory, until [`evict`](Index::evict): they stand where nothing is written yet.
+    /// Caches all payloads of a replica whose entries are being rewritten, since their new places are not on disk yet.
     pub(super) fn hold(&mut self, id: ReplicaId, payloads: impl Iterator<Item = Bytes>) {
         let Some(replica) = self.replicas.get_mut(&id) else { return };
         let memory = |payloads: &VecDeque<Bytes>| payloads.iter().map(memory_of).sum::<u64>();
@@ -282,7 +277,6 @@ impl Index {
         self.totals.cached += memory(&replica.recent);
     }
 
-    /// Whether a replica has no entries.
     pub(super) fn is_empty(&self, id: ReplicaId) -> bool {
         self.replicas.get(&id).is_none_or(|replica| replica.entries.is_empty())
     }
@@ -292,9 +286,8 @@ impl Index {
         self.replicas.get(&id).map_or(0, |replica| replica.first)
     }
 
-    /// Gives memory back until payloads take at most `limit` bytes, as far as they can be read from files: those that
-    /// stand before `written`. Each replica gives the older half of what it has, again and again: that needs no order
-    /// of use, and costs little for each payload given back.
+    /// Shrinks the cache to `limit` bytes, but keeps the payloads from `written` on. Each pass evicts the older half of
+    /// every replica's payloads, which needs no record of their use.
     pub(super) fn evict(&mut self, limit: u64, written: Place) {
         while self.totals.cached > limit {
             let before = self.totals.cached;
@@ -341,14 +334,13 @@ impl Replica {
         *totals.live.entry(slot.place.segment).or_default() += 1;
     }
 
-    /// As [`Replica::push`], for the one before the first.
     fn push_front(&mut self, slot: Slot, totals: &mut Totals) {
         self.entries.push_front(slot);
         self.first -= 1;
         *totals.live.entry(slot.place.segment).or_default() += 1;
     }
 
-    /// An entry stands elsewhere now.
+    /// Points an entry to its rewritten copy.
     fn moved(&mut self, index: u64, slot: Slot, totals: &mut Totals) {
         *totals.live.entry(slot.place.segment).or_default() += 1;
         totals.release(mem::replace(&mut self.entries[(index - self.first) as usize], slot));
@@ -406,7 +398,7 @@ mod tests {
         LogId { term: 1, index }
     }
 
-    /// Applies changes, each in the segment that stands with it.
+    /// Applies each change in the given segment.
     fn index(changes: &[(u64, Change)]) -> Index {
         let mut index = Index::default();
         for (offset, (segment, change)) in changes.iter().enumerate() {
@@ -466,7 +458,7 @@ mod tests {
         assert_eq!(covered.state(R).last, Some(id(8)));
     }
 
-    /// The entries up to 6 stood in segments that are gone; then a snapshot replaced the log from 4 on.
+    /// The entries up to 6 were in deleted segments. Then a snapshot replaced the log from 4 on.
     #[test]
     fn a_replay_may_begin_with_entries_that_were_truncated() {
         use Change::{Entry, Purge, Truncate};

@@ -2,25 +2,23 @@
 //!
 //! | bytes | field | |
 //! |---|---|---|
-//! | 0..4 | header checksum | CRC-32 of segment number, offset and bytes 4..48: a record is valid only where it was written |
+//! | 0..4 | header checksum | CRC-32 of the segment number, the offset and bytes 4..48 |
 //! | 4..8 | payload checksum | CRC-32 of the payload |
 //! | 8..12 | payload length | |
 //! | 12 | kind | |
 //! | 13 | flags | 1: last record of its batch. 2: the vote is committed |
 //! | 14..16 | zero | |
 //! | 16..24 | batch | |
-//! | 24..32 | replica | zero in records of the log's own |
+//! | 24..32 | replica | zero in the log's own records |
 //! | 32..40 | term | |
-//! | 40..48 | index | for a vote: who it was given to |
-//!
-//! Pure. What the records add up to is `index.rs`, what stands in a file is `segment.rs`.
+//! | 40..48 | index | for a vote: the candidate |
 
 use crate::types::{LogId, ReplicaId, Vote};
 
 /// Bytes of a record without its payload.
 pub(super) const HEADER: usize = 48;
 
-/// The layout above, and of what stands in the entries. A log that says another number was written by another version of the program.
+/// The version of the layout above and of the entries' payloads.
 pub(super) const FORMAT: u64 = 4;
 
 const LAST: u8 = 1;
@@ -33,14 +31,13 @@ pub(super) struct Place {
     pub(super) offset: u64,
 }
 
-/// What a record says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Record {
     /// The first record of each segment: its number.
     Segment(u64),
-    /// The log was opened and its tail is sound. The only record that may follow a batch without an end.
+    /// The log was opened and its tail repaired. Only this record may follow an incomplete batch.
     Opened,
-    /// Segments up to this number are not needed any more: what counted of them stands in this batch again.
+    /// Segments up to this number are obsolete. This batch repeats the state that only they held.
     Trim(u64),
     /// Something changed in the log of one replica.
     Change(ReplicaId, Change),
@@ -51,11 +48,9 @@ pub(super) enum Record {
 pub(super) enum Change {
     /// The next entry; its payload is the record's.
     Entry(LogId),
-    /// An entry that stands in an older segment, which can go then. All that the replica has follow each other in one batch, the last
-    /// one first: whatever the power leaves of the batch, no entry stands in an older segment than one before it, and old segments go
-    /// before new ones.
+    /// A copy of an entry, which frees its older segment. All entries of a replica are copied in one batch, last entry
+    /// first. So even after a torn batch, no entry is in an older segment than its predecessor.
     Again(LogId),
-    /// The replica's newest promise.
     Vote(Vote),
     /// All entries up to here are committed.
     Committed(LogId),
@@ -65,11 +60,11 @@ pub(super) enum Change {
     Purge(LogId),
     /// The replica is obsolete; records before this one do not count.
     Forget,
-    /// The replica exists, though nothing else says so.
+    /// Keeps a replica in the log when its other records are deleted.
     Alive,
 }
 
-/// A record as it stands in a file, its payload aside.
+/// A record without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) batch: u64,
@@ -100,7 +95,7 @@ mod kind {
 }
 
 impl Header {
-    /// The header of `record` in batch `batch`, of whose records it is the `last` one or not.
+    /// `last` marks the final record of the batch.
     pub(super) fn new(record: &Record, batch: u64, last: bool, payload_len: u32, payload_crc: u32) -> Header {
         let (kind, replica, term, index) = match *record {
             Record::Segment(number) => (kind::SEGMENT, 0, FORMAT, number),
@@ -124,7 +119,6 @@ impl Header {
         Header { batch, last, payload_len, payload_crc, flags, reserved: [0, 0], kind, replica, term, index }
     }
 
-    /// The bytes that stand for it at `place`.
     pub(super) fn encode(&self, place: Place) -> [u8; HEADER] {
         let mut bytes = [0; HEADER];
         bytes[4..8].copy_from_slice(&self.payload_crc.to_le_bytes());
@@ -141,9 +135,9 @@ impl Header {
         bytes
     }
 
-    /// The header that was written at `place`; none if these are other bytes.
+    /// `None` unless these bytes are a header that was written at `place`.
     pub(super) fn decode(bytes: &[u8; HEADER], place: Place) -> Option<Header> {
-        // Zeros are what a torn tail most often holds: they need no checksum.
+        // A torn tail is usually zeros, which are rejected without a checksum.
         if bytes[12] == 0 || u32_at(bytes, 0) != checksum(bytes, place) {
             return None;
         }
@@ -161,12 +155,12 @@ impl Header {
         })
     }
 
-    /// The batch that `bytes` would be of if they were a valid header: a cheap look before [`Header::decode`].
+    /// The batch number, unverified: a cheap filter before [`Header::decode`].
     pub(super) fn peek_batch(bytes: &[u8; HEADER]) -> Option<u64> {
         (bytes[12] != 0 && bytes[14..16] == [0, 0]).then(|| u64_at(bytes, 16))
     }
 
-    /// What it says. An error names what this program does not know: the checksum is right, so another release wrote it.
+    /// Interprets the header. Its checksum is valid, so an error means that another release wrote it.
     pub(super) fn record(&self) -> Result<Record, String> {
         if self.flags & !(LAST | COMMITTED) != 0 || self.reserved != [0, 0] {
             return Err("a record with unknown flags".into());
@@ -194,7 +188,7 @@ impl Header {
         Ok(Record::Change(ReplicaId(self.replica), change))
     }
 
-    /// Whether a batch may begin with it although the one before has no end.
+    /// Whether this is [`Record::Opened`].
     pub(super) fn is_opened(&self) -> bool {
         self.kind == kind::OPENED
     }
@@ -210,8 +204,7 @@ pub(super) fn record_len(payload_len: u32) -> u64 {
     HEADER as u64 + u64::from(payload_len)
 }
 
-/// The header's place is part of its checksum, so that bytes that were written elsewhere (misdirected, left behind, or
-/// a payload that looks like a record) do not pass for a record here.
+/// The checksum includes the place. So a misdirected write, stale data or a payload cannot pass for a record.
 fn checksum(header: &[u8; HEADER], place: Place) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&place.segment.to_le_bytes());

@@ -1,20 +1,15 @@
-//! Start: what the segments say, and the repair of the log's tail.
+//! Recovery at start: replays the segments and repairs the log's tail.
 //!
-//! [`Replay`] decides (pure): it takes the content of the segments in order and answers what they add up to, where the
-//! log ends, or what is damaged. [`recover`] reads and repairs; if it is interrupted anywhere, the next start decides
-//! the same.
+//! [`Replay`] decides, without I/O. [`recover`] reads and repairs, and can be interrupted anywhere.
 //!
-//! - Damage in a segment that has a successor, or with a record of a later batch behind it, is corruption: it was
-//!   durable. If it is the payload of an entry alone, of which the header says which one it is and how long, the log is opened
-//!   all the same and the entry cannot be read; other damage is an error, and nothing is changed.
-//! - A record with a good checksum and an unknown format or kind is never damage, wherever it stands. Another version wrote it: the
-//!   log is refused, and nothing is changed.
-//! - Other damage is the last batch, torn: cut from its first bad record on. But not where the disk cannot read: who knows what
-//!   stands there. If the batch was acknowledged after all, the leader sends its entries again (`raft::reversion`).
-//! - What is kept of the last batch is written again and fsynced. It may have been read from the system's cache and not
-//!   be on the disk, after a crash of the process or an fsync that failed (see "fsyncgate").
-//! - Then the batch `Opened` is written. It tells later starts that the batch before, which may have no end any more,
-//!   is sound as it stands.
+//! * A bad record before a later batch or segment was once durable, so it is damage. If only an entry's payload is bad,
+//!   the log opens and marks the entry as rotten. Otherwise recovery fails and changes nothing.
+//! * A record with a valid checksum and an unknown format or kind is from another release. Recovery refuses the log.
+//! * Any other bad record is a torn write, and the log is cut there. If the batch was acknowledged after all, the
+//!   leader resends it (`raft::reversion`). A tail that the disk cannot read is never cut, since it may be intact.
+//! * The kept part of the last batch is rewritten and synced. After a crash or a failed fsync it may exist only in the
+//!   page cache.
+//! * Finally an `Opened` batch is written. It tells later replays that the batch before it may be incomplete.
 
 use std::io;
 use std::sync::Arc;
@@ -81,6 +76,7 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered> {
     make_dir(disk, dir).await?;
     let names = disk.list(dir).await.map_err(|err| Error::io(&err, format!("list {dir}")))?;
     let numbers: Vec<u64> = names.iter().filter_map(|name| segment::number_of(name)).collect();
+
     let mut replay = Replay::default();
     let mut files = Vec::with_capacity(numbers.len() + 1);
     let (mut tail, mut unread) = (Bytes::new(), None);
@@ -95,7 +91,7 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered> {
         refuse_other_format(&path, number, &tail)?;
         // After damage the remaining segments are only checked for records of another version.
         if damaged.is_none() {
-            // It may be able to later: the owner tries again.
+            // A read error may pass, so report it as retryable instead of as damage.
             damaged = replay.segment(number, &tail, is_last).err().map(|damage| match &unread {
                 Some(Unread { err, .. }) => Error::io(err, format!("read {path}")),
                 None => damage.error(dir),
@@ -105,10 +101,12 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered> {
     }
     damaged.map_or(Ok(()), Err)?;
     if let Some(Unread { err, .. }) = unread.filter(|unread| unread.end > replay.end) {
-        // An unread end looks like a torn write, but it may have been acknowledged. It may also hold the `Trim` or the `Purge`
-        // that explains a missing segment, so this comes before `finish`.
+        // An unread end looks like a torn write, but it may have been acknowledged. It may also hold the `Trim` or the
+        // `Purge` that explains a missing segment, so this comes before `finish`.
         return Err(Error::io(&err, format!("read the end of {}", path(dir, replay.current))));
     }
+
+    // Cut off the torn end, and make the rest of the last batch durable.
     let end = replay.finish().map_err(|damage| damage.error(dir))?;
     let torn_bytes = tail.len() as u64 - end.place.offset;
     let mut place = end.place;
@@ -128,6 +126,8 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered> {
             files.push((place.segment, file));
         }
     }
+
+    // Write the `Opened` batch.
     let mut bytes = BytesMut::new();
     let first = (place.offset == 0).then_some(Record::Segment(place.segment));
     for record in first.into_iter().chain([Record::Opened]) {
@@ -144,7 +144,7 @@ pub(super) async fn recover(disk: &dyn Disk, dir: &str) -> Result<Recovered> {
     Ok(Recovered { index: replay.index, files, end: place, batch: end.batch + 1, torn_bytes, rotten })
 }
 
-/// The folder must be there after a power failure too, and so must the folders that it is in.
+/// Creates the folder and syncs all its ancestors.
 async fn make_dir(disk: &dyn Disk, dir: &str) -> Result<()> {
     if dir.is_empty() {
         return Ok(());
@@ -165,7 +165,7 @@ pub(super) fn path(dir: &str, number: u64) -> String {
     if dir.is_empty() { name } else { format!("{dir}/{name}") }
 }
 
-/// A segment that another version has written is not damaged: nobody may give it up.
+/// Refuses a segment of another release. It must not count as damaged, or the log might be discarded.
 fn refuse_other_format(path: &str, segment: u64, bytes: &[u8]) -> Result<()> {
     let mut offset = 0;
     while let Some(next) = bytes.get(offset..).and_then(<[u8]>::first_chunk) {
@@ -182,7 +182,7 @@ fn refuse_other_format(path: &str, segment: u64, bytes: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// Something that was durable is not as it was written.
+/// Durable data that is missing or changed.
 #[derive(Debug, PartialEq, Eq)]
 struct Damage {
     place: Place,
@@ -203,7 +203,7 @@ impl Damage {
 struct Replay {
     index: Index,
     cursor: Cursor,
-    /// The oldest segment that was there.
+    /// The oldest segment found.
     first: Option<u64>,
     /// The segment that was read last.
     current: u64,
@@ -244,12 +244,13 @@ impl Default for Replay {
 }
 
 impl Replay {
-    /// Takes the content of the next segment.
+    /// Replays the next segment.
     fn segment(&mut self, number: u64, bytes: &[u8], is_last: bool) -> Result<(), Damage> {
         if self.first.is_some() && number != self.current + 1 {
             let place = Place { segment: self.current + 1, offset: 0 };
             return Err(Damage { place, what: format!("the file is missing, but segment {number} exists") });
         }
+
         self.first.get_or_insert(number);
         self.current = number;
         self.last_batch = 0;
@@ -258,7 +259,7 @@ impl Replay {
             let before = scan.cursor;
             let (place, header, is_rotten) = match scan.step() {
                 Step::Record(place, header) => (place, header, false),
-                // It was durable once, and what it was is known.
+                // A later batch proves that it was durable, and its header identifies it.
                 Step::Rotten(place, header) if !is_last || scan.later_batch(header.batch).is_some() => {
                     scan.pass(&header);
                     (place, header, true)
@@ -272,6 +273,7 @@ impl Replay {
             self.rotten += u64::from(is_rotten);
             self.record(place, &header, is_rotten).map_err(|what| Damage { place, what })?;
         };
+
         let damage = |what| Err(Damage { place: Place { segment: number, offset: scan.offset }, what });
         match step {
             Step::Bad(why) if !is_last => return damage(format!("{why}, and a later segment exists")),
@@ -316,7 +318,7 @@ impl Replay {
         }
     }
 
-    /// After the last segment: where the log ends.
+    /// Checks that no segment or entry is missing, and returns the log's end.
     fn finish(&self) -> Result<End, Damage> {
         if let Some(first) = self.first.filter(|first| *first > self.trimmed + 1) {
             let place = Place { segment: first - 1, offset: 0 };
@@ -398,8 +400,7 @@ mod tests {
         assert_eq!(next, 5);
     }
 
-    /// Every changed byte of a log of two segments: what is in the last batch is torn, a payload before it is known to be
-    /// damaged, all else is damage, and named.
+    /// A changed byte is a torn write in the last batch, a rotten entry in an earlier payload, and damage elsewhere.
     #[test]
     fn damage_is_torn_only_in_the_last_batch() {
         let sound = segments(&[&[2, 1], &[1, 3]]);
@@ -432,8 +433,7 @@ mod tests {
         }
     }
 
-    /// A file that lost its end: in the last segment that is a torn batch (or nothing that anybody could see), in one
-    /// before it is damage.
+    /// A shortened file is a torn write if it is the last segment, and damage otherwise.
     #[test]
     fn a_cut_file_is_damage_unless_it_is_the_last() {
         let sound = segments(&[&[2, 1], &[1, 3]]);
@@ -495,7 +495,7 @@ mod tests {
         assert_eq!(damage.what, "the file is missing, but segment 2 exists");
     }
 
-    /// In each place: also where a bad record would be cut off as torn, and behind damage.
+    /// Also where a bad record would be cut off as torn, and after damage.
     #[tokio::test]
     async fn a_sound_record_of_an_unknown_kind_is_refused_and_nothing_changes() {
         let sound = segments(&[&[2, 1], &[1, 3]]);
@@ -520,7 +520,7 @@ mod tests {
         }
     }
 
-    /// The offset at which the record begins that the byte at `offset` is in.
+    /// The start of the record that contains `offset`.
     fn record_of(bytes: &[u8], offset: usize) -> u64 {
         let mut at = 0;
         loop {

@@ -1,8 +1,7 @@
-//! Which leaders hand over to whom, so that no node leads many more regions than another one. Pure: the runner of meta's leader
-//! asks the nodes, and the leaders to hand over.
+//! Plans leader transfers so that all nodes lead about as many regions. This is pure; the runner sends the requests.
 //!
-//! Where tables are made their leaders are spread ([`place`](super::place())). Later a region is led by whoever wins an election: a
-//! node that was away leads nothing when it is back, and after a rolling restart the last ones lead nothing and the first ones all.
+//! New tables get evenly spread leaders ([`place`](super::place())), but elections undo that: a restarted node leads
+//! nothing.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,29 +9,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::protocol::region::ReplicaStatus;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
-/// A leader that is to hand over.
+/// A planned leader transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HandOver {
-    /// Of this region.
+    /// The region.
     pub region: RegionId,
-    /// Where it is.
+    /// The current leader's node.
     pub from: NodeId,
-    /// To this replica.
+    /// The new leader.
     pub to: ReplicaId,
 }
 
-/// What makes the numbers of leaders differ by one at most, as far as that can be done by leaders that hand over once. `regions`: which
-/// ones may. `said`: by all replicas of the nodes that answered. Nobody hands over to a replica that is more than `behind` entries
-/// behind: until that has caught up the region would have no leader.
+/// Transfers that even out the leaders of `regions`, at most one for each region. `said` is the status of all reachable
+/// replicas. A replica that lags by over `behind` entries is not chosen: the region would be leaderless meanwhile.
 pub fn hand_overs(regions: &BTreeSet<RegionId>, said: &[ReplicaStatus], behind: u64) -> Vec<HandOver> {
     let mut leads: BTreeMap<NodeId, u64> = said.iter().map(|replica| (replica.node, 0)).collect();
     let mut leaders: BTreeMap<RegionId, &ReplicaStatus> = BTreeMap::new();
     for leader in said.iter().filter(|replica| replica.is_leader && regions.contains(&replica.region)) {
-        // One that was deposed may not know it yet.
+        // A deposed leader may not know it yet, so the highest term wins.
         let known = leaders.entry(leader.region).or_insert(leader);
         *known = if leader.term > known.term { leader } else { known };
     }
     leaders.values().for_each(|leader| *leads.entry(leader.node).or_default() += 1);
+
     let applied = |replica: &ReplicaStatus| replica.applied.map_or(0, |applied| applied.index);
     let mut replicas: BTreeMap<RegionId, Vec<&ReplicaStatus>> = BTreeMap::new();
     said.iter().for_each(|replica| replicas.entry(replica.region).or_default().push(replica));
@@ -42,6 +41,8 @@ pub fn hand_overs(regions: &BTreeSet<RegionId>, said: &[ReplicaStatus], behind: 
             && leader.voters.iter().all(|set| set.contains(&heir.replica))
             && applied(heir).saturating_add(behind) >= applied(leader)
     };
+
+    // Greedily take the transfer across the largest difference.
     let mut found = Vec::new();
     loop {
         let pairs = leaders.values().flat_map(|leader| {
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
     use crate::types::{LogId, TableId};
 
-    /// Regions with replicas on the nodes 1 to 3, each led by the node that is said; the replica of region r on node n is 10 r + n.
+    /// Regions on the nodes 1 to 3, with the given leaders. The replica of region r on node n is 10 r + n.
     fn cluster(led_by: &[u64]) -> (BTreeSet<RegionId>, Vec<ReplicaStatus>) {
         let regions = (0..led_by.len() as u32).map(|number| RegionId::new(TableId(1), number)).collect();
         let id = |region: usize, node: u64| ReplicaId(region as u64 * 10 + node);

@@ -1,4 +1,4 @@
-//! What is written to the log of the meta group, and what applying it gives.
+//! The entries of meta's log, and the outcomes of applying them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,15 +15,15 @@ use crate::options::Options;
 use crate::protocol::meta::Control;
 use crate::types::{Alteration, NodeId, ProcedureId, RegionId, ReplicaId, SessionId, TableId, Timestamp};
 
-/// Names a statement: a session, and which statement of it.
+/// Identifies a statement by its session and its number there.
 pub type StatementId = (SessionId, u64);
 
 /// An entry of the meta group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// When it was proposed, by the clock of the leader that did: to be shown, nothing is decided by it.
+    /// The proposing leader's clock. It is only displayed, and decides nothing.
     pub at: Timestamp,
-    /// Nodes that did not answer that leader lately: new tables get their replicas elsewhere, as far as there are other nodes.
+    /// Nodes that the leader could not reach lately. New tables avoid them if possible.
     pub away: BTreeSet<NodeId>,
     /// What it does.
     pub command: Command,
@@ -32,16 +32,16 @@ pub struct Entry {
 /// What an entry of the meta group does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first one: who is in the cluster. Fine if it was said before, in the same words.
+    /// The first entry, which defines the cluster. Repeating it unchanged has no effect.
     Bootstrap {
         /// All nodes, which replicas can be placed on.
         nodes: BTreeSet<NodeId>,
         /// The replicas of the meta group itself. Ids of other replicas are above these.
         members: BTreeMap<ReplicaId, NodeId>,
-        /// In the log and not in every node's options, because all replicas must decide alike.
+        /// These are logged instead of read from each node's options, because all replicas must decide alike.
         limits: Limits,
     },
-    /// Give out a session id.
+    /// Allocate a session id.
     OpenSession,
     /// Begin to create a table.
     StartCreate {
@@ -54,11 +54,11 @@ pub enum Command {
     StartDrop {
         /// Its name.
         name: String,
-        /// Whether it is fine that there is no such table.
+        /// Whether a missing table is accepted.
         if_exists: bool,
-        /// Whether it is to be a materialized view.
+        /// Whether the name must be that of a materialized view.
         is_view: bool,
-        /// Whether views that read it go with it.
+        /// Whether to drop the views that read it too.
         cascade: bool,
         /// Names the statement.
         request: StatementId,
@@ -70,16 +70,16 @@ pub enum Command {
         /// Names the statement.
         request: StatementId,
     },
-    /// What a user wants of the fill of a view.
+    /// Pause, resume, cancel or throttle a fill.
     StartControl {
         /// The fill.
         job: ProcedureId,
-        /// What.
+        /// The requested change.
         control: Control,
         /// Names the statement.
         request: StatementId,
     },
-    /// A view has failed, as whoever fills it says. No statement asks for that.
+    /// Fail a view at the request of its fill.
     StartFail {
         /// The view.
         view: TableId,
@@ -90,21 +90,21 @@ pub enum Command {
     StartAlter {
         /// Its name.
         name: String,
-        /// The table, and the version of its schema, that the changes are meant of: of another one nothing is changed.
+        /// The table and schema version that the changes were planned for. Any other is refused.
         of: (TableId, u64),
         /// The changes, in order.
         alterations: Vec<Alteration>,
         /// Names the statement.
         request: StatementId,
     },
-    /// Begin to take all rows out of a table.
+    /// Begin to remove all rows of a table.
     StartTruncate {
         /// Its name.
         name: String,
         /// Names the statement.
         request: StatementId,
     },
-    /// Begin to put a replica of a region of a table onto another node.
+    /// Begin to move a replica to another node.
     StartMove {
         /// The table's name.
         name: String,
@@ -117,13 +117,13 @@ pub enum Command {
         /// Names the statement.
         request: StatementId,
     },
-    /// Begin to make a replica elsewhere in the place of one whose node has been dead for long. No statement asks for that.
+    /// Begin to replace a replica that is lost or on a dead node. The runner proposes this.
     StartRepair {
         /// The region.
         region: RegionId,
-        /// The node that is dead.
+        /// The node of the old replica.
         from: NodeId,
-        /// The nodes that are not.
+        /// The candidate nodes for the new one.
         among: BTreeSet<NodeId>,
     },
     /// A node has a new, empty store.
@@ -133,17 +133,16 @@ pub enum Command {
         /// Names the statement.
         request: StatementId,
     },
-    /// A node cannot open a replica any more: what says what it has is damaged. It is made anew, as if it had been lost with its store.
+    /// A replica cannot be opened, because its metadata is damaged. It is replaced as if its store were lost.
     Lose {
         /// The replica.
         replica: ReplicaId,
     },
-    /// Something took effect that a procedure was waiting for. Counts only if the procedure is where the sender saw it,
-    /// so that two runners that both think they lead do not both advance it.
+    /// Record a procedure's progress. It applies only at the expected step, so two leaders cannot both advance it.
     Advance {
         /// The procedure.
         procedure: ProcedureId,
-        /// [`Procedure::step`](super::Procedure::step) when the sender decided.
+        /// The [`Procedure::step`](super::Procedure::step) that the sender saw.
         from: u32,
         /// The term that the sender leads in.
         term: u64,
@@ -152,7 +151,7 @@ pub enum Command {
     },
     /// As `StartRefill`, for a view of an older plan version: the new view has another definition.
     StartRedefine {
-        /// The view that the definition was made of. Any other view of that name is refilled as it is.
+        /// The view that the definition was derived from. Any other view of that name is refilled unchanged.
         of: TableId,
         /// The new view.
         table: Box<CreateTable>,
@@ -170,7 +169,7 @@ pub enum Command {
     },
 }
 
-/// Bounds of what one cluster keeps.
+/// Cluster-wide limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// Results of statements that are remembered.
@@ -180,22 +179,22 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// As the options of a node say.
+    /// The limits in a node's options.
     pub fn of(options: &Options) -> Limits {
         Limits { results: options.meta_results, table_regions: options.table_regions }
     }
 }
 
-/// A fact that advances a procedure. Which state follows is the state machine's business.
+/// A fact that advances a procedure. The state machine derives the next state from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
-    /// These replicas are made, or are gone.
+    /// These replicas were created or dropped.
     Replicas(BTreeSet<ReplicaId>),
-    /// The groups of these regions are formed, or have a leader, or the regions are empty.
+    /// These regions have completed the current step.
     Regions(BTreeSet<RegionId>),
     /// A node refused: the procedure can never succeed.
     Refused(Error),
-    /// What it needs is not waited for any more: a node that has been dead for long, or a step that does not get on.
+    /// The step is aborted, for example because a node is dead or the step has timed out.
     GivenUp(Error),
 }
 
@@ -212,30 +211,29 @@ pub enum Outcome {
     Started {
         /// The procedure.
         procedure: ProcedureId,
-        /// Its first step, and those of whatever else was started or went on by the entry.
+        /// Its first step, and the steps of other procedures that the entry started or advanced.
         reached: Vec<Reached>,
     },
-    /// The statement started this procedure when it was sent before, and is not decided yet.
+    /// The statement is a retry, and its procedure has not decided it yet.
     Running {
         /// The procedure.
         procedure: ProcedureId,
     },
-    /// The statement is decided: now, or when it was sent before.
+    /// The statement's result, which may be that of an earlier attempt.
     Decided(Result<Decision, Error>),
-    /// Nothing was done and nothing is remembered: another statement is busy with the same table.
+    /// Another procedure holds a needed lock. The statement was not run and is not remembered.
     Held {
-        /// The procedure of that statement.
+        /// That procedure.
         by: ProcedureId,
-        /// Where it was: one that is decided holds some steps only.
+        /// Its current step. A decided procedure blocks others only during some steps.
         step: u32,
     },
     /// To `Advance`: recorded.
     Advanced {
-        /// The steps that the procedure reached: none (only a part of a step was done), one, or with the last one `Done`. Then
-        /// those of whatever else was started or went on.
+        /// The steps reached, first by this procedure and then by others. Partial progress reaches none.
         reached: Vec<Reached>,
     },
-    /// To `Advance`: the procedure is not where the sender saw it. Nothing was done.
+    /// To `Advance`: ignored, because its step or term is outdated.
     Stale,
     /// Nothing was done: the cluster is not bootstrapped yet.
     NoCluster,
@@ -255,36 +253,36 @@ pub struct Reached {
 }
 
 impl Reached {
-    /// To be said by whoever proposed the entry.
+    /// The event that the entry's proposer emits.
     pub(super) fn event(self) -> Event {
         let Reached { procedure, kind, step } = self;
         Event::ProcedureStep { procedure: procedure.0, kind, step: step.name().to_string() }
     }
 }
 
-/// How a statement ended well. Many are remembered: so no definitions are in it.
+/// The result of a successful statement. It holds no definitions, because many results are stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
     /// The table was created, or existed already.
     Created(TableId),
     /// Whether there was such a table.
     Dropped(bool),
-    /// The table has none of the rows that it had.
+    /// The table was truncated.
     Truncated,
     /// The table was altered.
     Altered(TableId),
-    /// A replica of the table is elsewhere now.
+    /// A replica of the table was moved.
     Moved(TableId),
-    /// The fill, or the user, is as it was wanted.
+    /// The job or the user was changed.
     Controlled,
-    /// The node is in the cluster; the first id that a replica on its store may have.
+    /// The node has joined. Replicas on its new store have this id or a higher one.
     Joined(ReplicaId),
 }
 
-/// A point that a procedure reaches; each is in the log.
+/// A logged step of a procedure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Create: the name is reserved, ids are given out, replicas are placed.
+    /// Create: the name is reserved, ids are allocated and replicas are placed.
     Prepared,
     /// Create: each region has a majority of its replicas.
     ReplicasCreated,
@@ -294,43 +292,43 @@ pub enum Step {
     Published,
     /// Create: it cannot succeed; the statement is answered with the error, the name is free.
     Undoing,
-    /// Create, move: nothing is left of it.
+    /// Create, move: the rollback is complete.
     Failed,
     /// Drop: the table is not visible any more; its regions are losing their replicas.
     Unpublished,
     /// Drop: no region has a majority any more; the statement is answered, the name is free.
     Dropping,
-    /// Truncate: rows are being taken out of the regions.
+    /// Truncate: the regions are removing their rows.
     Truncating,
-    /// Alter: the regions are being given the schema.
+    /// Alter: the regions are applying the new schema.
     Altering,
-    /// Move: an id is given out, the new replica is being made.
+    /// Move: the new replica is being created.
     Making,
-    /// Move: it exists; the region's group is to send it its log.
+    /// Move: the new replica is being added as a learner.
     Joining,
-    /// Move: it gets the log; when it has it, it gets the vote of the old one.
+    /// Move: the learner catches up, then replaces the old replica as a voter.
     Switching,
-    /// Move: the membership is changed, and the catalog; the statement is answered. The old replica is being dropped.
+    /// Move: the membership and the catalog are changed, and the statement is answered. The old replica is dropped.
     Leaving,
-    /// Move: given up; the region's group is to send the new replica nothing any more.
+    /// Move: aborted. The learner is being removed.
     Retracting,
-    /// Move: given up, the statement is answered with the error. The new replica is being dropped.
+    /// Move: aborted, and the statement has its error. The new replica is being dropped.
     Withdrawing,
-    /// View: its regions are being told that they are to be filled.
+    /// View: its regions are preparing for the fill.
     Beginning,
-    /// View: the regions that it reads are being told to fill it.
+    /// View: legs are being attached to the feeder regions.
     Attaching,
-    /// View: they do.
+    /// View: the feeder regions are filling it.
     Filling,
-    /// View: its regions are being told that they may be read.
+    /// View: its regions are being marked as ready.
     Readying,
-    /// View: the regions that it reads are being told how fast to be.
+    /// View: the feeder regions are applying a pause or a rate limit.
     Controlling,
-    /// View: the regions that it reads are being told that it reads them no more.
+    /// View: its legs are being removed from the feeder regions.
     Detaching,
-    /// View: its regions are being told that it has failed.
+    /// View: its regions are being marked as failed.
     Failing,
-    /// Index: the regions are being asked how far they are.
+    /// Index: the regions are filling it.
     Indexing,
     /// Create: all replicas exist. Drop: all replicas are gone. Truncate, alter: all regions have done it.
     /// Move: the old replica is gone.
@@ -371,14 +369,14 @@ impl Step {
 }
 
 impl Command {
-    /// The entry that a leader whose clock says `at`, and which hears all nodes, proposes.
+    /// An entry with the time `at` and no unreachable nodes.
     pub fn at(self, at: Timestamp) -> Entry {
         Entry { at, away: BTreeSet::new(), command: self }
     }
 }
 
 impl Entry {
-    /// As it stands in the log.
+    /// The entry's bytes in the log.
     pub fn encode(&self) -> Bytes {
         encode(self)
     }
@@ -390,7 +388,7 @@ impl Entry {
 }
 
 impl Outcome {
-    /// As it is handed to the proposer.
+    /// The bytes that the proposer receives.
     pub fn encode(&self) -> Bytes {
         encode(self)
     }
@@ -401,7 +399,7 @@ impl Outcome {
     }
 }
 
-/// Stands before everything that is encoded here, so that a later version can tell what it reads.
+/// The first byte of everything that is encoded here.
 pub(super) const FORMAT: u8 = 7;
 
 /// The format's number, then postcard.
@@ -410,7 +408,7 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Bytes {
     bytes.into()
 }
 
-/// Reads what [`encode`] wrote, all of it. `what` is for people.
+/// Decodes the output of [`encode`]. `what` names the value in errors.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T> {
     match bytes.split_first() {
         Some((&FORMAT, bytes)) => format::decode(bytes, what),

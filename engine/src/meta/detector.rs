@@ -1,9 +1,8 @@
-//! Which nodes are dead, and what follows from that. Pure: the runner of meta's leader asks the nodes and passes in who
-//! answered; nothing of it is in the log but the procedures that it starts.
+//! Detects dead nodes and chooses repairs. This is pure; the runner pings the nodes and logs the resulting procedures.
 //!
-//! A node counts as dead when it was silent for so long *while this leader heard a majority of all nodes*: time in which the
-//! leader itself was cut off says nothing of others, and while it is, nothing is done. (Nodes that are silent and have no replicas do not
-//! count: nobody takes a dead one out of the cluster.) A new leader has heard of nobody yet and begins at zero.
+//! A node's silence counts only while meta's leader reaches a majority, because otherwise the leader itself may be cut
+//! off. Silent nodes without replicas are left out of that majority, since nodes are never removed from the cluster. A
+//! new leader starts counting at zero.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,17 +18,17 @@ pub struct Detector {
     /// Silence after which a node is dead.
     limit: Duration,
     silent: BTreeMap<NodeId, Duration>,
-    /// Who answered in the last round; nobody, if they were no majority.
+    /// The nodes that replied in the last round. Empty if they were no majority.
     live: BTreeSet<NodeId>,
 }
 
 impl Detector {
-    /// Nobody was silent yet.
+    /// A detector that declares a node dead after `limit` of silence.
     pub fn new(limit: Duration) -> Detector {
         Detector { limit, silent: BTreeMap::new(), live: BTreeSet::new() }
     }
 
-    /// Of `nodes` these answered when they were asked `elapsed` after the last time. `holders`: who has replicas.
+    /// Records a round of pings, `elapsed` after the previous one. `holders` are the nodes that have replicas.
     pub fn hear(
         &mut self,
         nodes: &BTreeSet<NodeId>,
@@ -50,34 +49,34 @@ impl Detector {
         self.live = if is_majority { answered } else { BTreeSet::new() };
     }
 
-    /// Those that are dead, and for how long; none while the leader does not hear a majority.
+    /// The dead nodes and their silence. Empty while the leader reaches no majority.
     pub fn dead(&self) -> BTreeMap<NodeId, Duration> {
         let dead = |(_, silent): &(&NodeId, &Duration)| !self.live.is_empty() && **silent >= self.limit;
         self.silent.iter().filter(dead).map(|(node, silent)| (*node, *silent)).collect()
     }
 
-    /// Those that answered in the last round.
+    /// The nodes that replied in the last round.
     pub fn live(&self) -> &BTreeSet<NodeId> {
         &self.live
     }
 }
 
-/// The nodes on which a replica of a region was to be made, and that was given up; the last one last.
+/// The target nodes of each region's aborted moves, oldest first.
 pub type InVain = BTreeMap<RegionId, Vec<NodeId>>;
 
-/// A replica that is to be made anew.
+/// A replica to rebuild.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repair {
-    /// Of this region.
+    /// Its region.
     pub region: RegionId,
-    /// Where it was: a node that is dead or has lost its store.
+    /// Its node, which is dead or has lost the replica.
     pub from: NodeId,
-    /// Where it may be made.
+    /// The candidate nodes for its replacement.
     pub among: BTreeSet<NodeId>,
 }
 
-/// The next repair. None: all that can be done is under way, or `most` at the same time are. Regions come first of which none was
-/// `in_vain`, and other nodes before those where it was: one that has no room is there, and has few replicas.
+/// The next repair, unless `most` are in flight. Regions and nodes with aborted moves (`in_vain`) come last. Otherwise
+/// a node with a full disk would be chosen forever, since it is alive and has few replicas.
 pub fn next_repair(
     state: &MetaState,
     dead: &BTreeSet<NodeId>,
@@ -85,7 +84,7 @@ pub fn next_repair(
     most: u64,
     in_vain: &InVain,
 ) -> Option<Repair> {
-    // Without a majority of its replicas a region cannot change its members: nobody waits for that, and nothing waits for it.
+    // A region without a majority cannot change its members. Skip it, and do not count its repair against `most`.
     let is_there = |replica: &(&ReplicaId, &NodeId)| live.contains(replica.1) && !state.is_lost(*replica);
     let can_be_changed = |def: &RegionDef| def.replicas.iter().filter(is_there).count() * 2 > def.replicas.len();
     let is_repair = |procedure: &&Procedure| {
@@ -96,6 +95,7 @@ pub fn next_repair(
     if state.procedures().filter(is_repair).count() as u64 >= most {
         return None;
     }
+
     let load = state.load();
     let regions = state.regions().filter(|def| !state.is_changing(def.id) && can_be_changed(def));
     let in_vain = |region| in_vain.get(&region).map_or(&[][..], Vec::as_slice);
@@ -104,6 +104,7 @@ pub fn next_repair(
             |(id, node): (&ReplicaId, &NodeId), among: &_| state.target(&load, def, (*id, *node), among).is_some();
         let mut gone = def.replicas.iter().filter(|replica| is_gone(state, dead, *replica));
         let leaves = gone.find(|replica| has_place(*replica, live))?;
+
         let mut among = live.clone();
         for node in in_vain(def.id).iter().rev() {
             let others = &among - &BTreeSet::from([*node]);
@@ -117,14 +118,14 @@ pub fn next_repair(
     repairs.min_by_key(|repair| in_vain(repair.region).len())
 }
 
-/// The moves onto dead nodes that need not be waited for, and where they are; and the tables that are being created where too few
-/// nodes are alive, if there are enough elsewhere; and the dropped views that could be read of dead nodes only, if those were back.
+/// The procedures that should stop waiting for a dead node, each with its step and that node: moves to it, creations
+/// that can be placed elsewhere, and drops of views whose live replicas have no majority left.
 pub fn hopeless(
     state: &MetaState,
     dead: &BTreeSet<NodeId>,
     live: &BTreeSet<NodeId>,
 ) -> Vec<(ProcedureId, u32, NodeId)> {
-    // Those that are missing when groups are formed are made only when the table is there: until then they are no help.
+    // Missing replicas are created only after the table is published, so they do not count before that.
     let none = BTreeSet::new();
     let hopeless = |procedure: &Procedure| match &procedure.state {
         ProcedureState::Prepared { .. }
@@ -140,7 +141,7 @@ pub fn hopeless(
                 let is_alive =
                     |replica: &(&ReplicaId, &NodeId)| !missing.contains(replica.0) && !is_gone(state, dead, *replica);
                 let alive = def.replicas.iter().filter(is_alive).count();
-                // The one that was forming the group may have been lost with what the others voted for.
+                // The others may have voted for a replica that was lost while it formed the group.
                 let may_be_unformed = matches!(&procedure.state, ProcedureState::ReplicasCreated { open, .. }
                     if open.contains(&def.id))
                     && def.replicas.iter().any(|one| !missing.contains(one.0) && is_gone(state, dead, one));
@@ -150,7 +151,7 @@ pub fn hopeless(
             let (_, node) = lost.replicas.iter().find(|replica| is_gone(state, dead, *replica))?;
             Some((procedure.id, procedure.step, *node))
         }
-        // (Of a table that would not do: somebody may write there.)
+        // This is safe only for a view. A table could still take writes if the nodes returned.
         ProcedureState::Unpublished { open, members } if procedure.whole().view.is_some() => {
             let replicas = procedure.subject.regions().iter().flat_map(|region| &region.replicas);
             let (gone, alive): (Vec<_>, Vec<_>) =
@@ -175,7 +176,7 @@ fn is_gone(state: &MetaState, dead: &BTreeSet<NodeId>, replica: (&ReplicaId, &No
     dead.contains(replica.1) || state.is_lost(replica)
 }
 
-/// Replicas on a node, and how many of them no node that is there could take.
+/// The number of replicas on a node, and how many of them no live node could take.
 pub fn left_behind(state: &MetaState, node: NodeId, live: &BTreeSet<NodeId>) -> (u64, u64) {
     let of_tables = state.regions().filter(|def| def.id != RegionId::META);
     let on_it = of_tables.filter_map(|def| Some((def, def.replicas.iter().find(|(_, at)| **at == node)?)));
@@ -205,7 +206,7 @@ mod tests {
         detector.dead().keys().map(|node| node.0).collect()
     }
 
-    /// A replica that was not made in time is made once the table is there, not before.
+    /// A late replica is created only after the table is published.
     #[test]
     fn a_creation_whose_replicas_are_gone_is_hopeless_though_nodes_are_back_that_missed_it() {
         let mut state = MetaState::new();
@@ -271,7 +272,7 @@ mod tests {
         assert_eq!(hopeless(&state, &dead, &live), [(ProcedureId(1), 1, *forming)]);
     }
 
-    /// What is left of the files may still be of use where nobody else has the rows.
+    /// Its remaining files may be the only copy of the rows.
     #[test]
     fn a_lost_replica_is_made_anew_on_its_node_if_most_others_are_whole() {
         let mut state = MetaState::new();
@@ -296,7 +297,7 @@ mod tests {
         assert_eq!((next(&state), state.has_lost()), (None, true));
     }
 
-    /// What it reads would keep everything for it, and could not be altered.
+    /// Otherwise its feeders would keep versions for it, and could not be altered.
     #[test]
     fn a_dropped_view_does_not_wait_for_dead_nodes_and_a_table_does() {
         let mut state = MetaState::new();
@@ -358,7 +359,7 @@ mod tests {
         assert_eq!(dead(&detector), [0; 0], "who is cut off does nothing");
         detector.hear(&all, &all, nodes([1, 2, 3]), second);
         assert_eq!(dead(&detector), [0; 0]);
-        // All that was on 3 and 4 has been made elsewhere.
+        // All replicas of the nodes 3 and 4 have been rebuilt elsewhere.
         for _ in 0..3 {
             detector.hear(&all, &nodes([1, 2]), nodes([1, 2]), second);
         }

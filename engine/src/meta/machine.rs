@@ -1,4 +1,4 @@
-//! The meta group's state on one replica: entries are applied to it, and who waits for a change is woken.
+//! One replica's copy of meta's state, with notification of changes.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -29,9 +29,8 @@ impl Machine {
         Machine { state: Mutex::new(MetaState::new()), changes: watch::Sender::new(0) }
     }
 
-    /// Applies a committed [`Entry`] and returns its encoded [`Outcome`](super::Outcome), the same on every replica.
-    ///
-    /// An error (`mismatch`): the entry cannot be read. Nothing was applied, and nothing may be applied after it.
+    /// Applies a committed [`Entry`] and returns its encoded [`Outcome`](super::Outcome), the same on every replica. An
+    /// unreadable entry fails with `mismatch`, and no later entry may be applied.
     pub fn apply(&self, entry: &[u8]) -> Result<Bytes> {
         let entry = Entry::decode(entry)?;
         let outcome = self.state().apply_entry(entry);
@@ -39,12 +38,12 @@ impl Machine {
         Ok(outcome.encode())
     }
 
-    /// What `look` sees of the state as applied here, which is behind the leader's on other replicas.
+    /// Reads the local state, which may lag behind the leader's.
     pub fn read<T>(&self, look: impl FnOnce(&MetaState) -> T) -> T {
         look(&self.state())
     }
 
-    /// Hears of every change from now on.
+    /// Subscribes to changes of the state.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
@@ -54,7 +53,7 @@ impl Machine {
         self.state().encode()
     }
 
-    /// Replaces the state. An error (`mismatch`): it cannot be read, the state is as it was.
+    /// Replaces the state. An unreadable snapshot fails with `mismatch` and changes nothing.
     pub fn restore(&self, snapshot: &[u8]) -> Result<()> {
         let state = MetaState::decode(snapshot)?;
         *self.state() = state;
@@ -69,7 +68,7 @@ impl Machine {
     }
 
     fn state(&self) -> MutexGuard<'_, MetaState> {
-        // A panic in `apply` ends the replica; a reader meanwhile sees whatever was there.
+        // A panic in `apply` stops the replica. Until then, readers see the state that it left.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

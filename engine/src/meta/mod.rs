@@ -1,23 +1,23 @@
 //! Raft group 0: the catalog, the routes, the ids, and the procedures that create, change and drop tables.
 //!
-//! A `CREATE TABLE` on its way:
+//! # The path of a `CREATE TABLE`
 //!
-//! 1. [`Service::handle`] proposes [`Command::StartCreate`] to the group.
-//! 2. [`MetaState::apply`] (pure, the same on every replica) reserves the name, gives out the ids, [`place`]s the
-//!    replicas and keeps all of it as a [`Procedure`].
-//! 3. [`Runner::run`], on the leader only, asks [`Procedure::next`] what to ask of which node, calls the nodes, and turns
-//!    their answers by [`Procedure::progress`] into a [`Command::Advance`], until the procedure has ended. A runner keeps
-//!    nothing that the log does not have: the next leader's continues.
-//! 4. The entry that makes the table visible answers the statement: [`Service`] was waiting for it at the [`Machine`].
+//! 1. [`Service::handle`] proposes [`Command::StartCreate`].
+//! 2. [`MetaState::apply`] reserves the name, allocates ids, [`place`]s the replicas and stores a [`Procedure`].
+//! 3. On the leader, [`Runner::run`] sends the requests from [`Procedure::next`]. It logs their results as a
+//!    [`Command::Advance`], and repeats until the procedure ends.
+//! 4. The entry that publishes the table *decides* the statement, and [`Service`] replies.
 //!
-//! A replica is put onto another node by a procedure too, asked for by a statement or because a node has been dead for long
-//! (`detector`). Leaders hand over when some nodes lead many more regions than others (`balance`).
+//! The runner also replaces the replicas of dead nodes (`detector`) and spreads the leaders (`balance`).
 //!
-//! Invariants: ids are never reused. A table is visible only from the end of its creation to the beginning of its drop.
-//! A statement (session, number) is run once, however often it is sent. A procedure ends as soon as the nodes answer.
+//! # Invariants
 //!
-//! Not here: who leads and how entries are replicated (`raft`, behind [`Group`]), what a node does when it is asked to
-//! make or drop a replica (`server`), and whether a table's columns and partitions make sense (`sql` checked them).
+//! * Ids are never reused.
+//! * A table is visible only from the end of its creation to the start of its drop.
+//! * A statement runs at most once, however often it is sent.
+//! * All progress is logged and every request is idempotent, so a new leader resumes every procedure.
+//!
+//! Not here: replication (`raft`), creating and dropping replicas (`server`), and validating definitions (`sql`).
 
 mod balance;
 mod command;
@@ -56,21 +56,20 @@ pub use crate::{catalog, protocol::meta as request};
 /// The raft group that the catalog is kept in, seen from one of its replicas.
 #[async_trait]
 pub trait Group: Send + Sync + 'static {
-    /// Appends `command`, and returns what [`Machine::apply`] gave for it, after this replica applied it.
-    ///
-    /// `NotLeader` and `Stopped`: it was not appended. `Unknown`: it may yet be applied.
+    /// Appends `command`, and returns the result of [`Machine::apply`] on this replica. After `NotLeader` or `Stopped`
+    /// it was not appended. After `Unknown` it may still be applied.
     async fn propose(&self, command: Bytes) -> Result<Bytes>;
 
-    /// Afterwards this replica has applied everything that was committed when the call began. Only the leader can say.
+    /// Waits until this replica has applied all entries committed before the call. Fails on a follower.
     async fn read_index(&self) -> Result<()>;
 
     /// The term that this replica leads in, as far as it knows.
     fn leading(&self) -> Option<u64>;
 }
 
-/// The way to all nodes, this one included.
+/// Sends requests to any node, including this one.
 #[async_trait]
 pub trait Nodes: Send + Sync + 'static {
-    /// What `to` answers to `request`, given up after `within`.
+    /// Sends `request` to `to`, with the timeout `within`.
     async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response>;
 }

@@ -1,4 +1,4 @@
-//! Which node gets which replica: a pure function of how many each node has.
+//! Places replicas on nodes. This is a pure function of the nodes' load.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,20 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::RegionDef;
 use crate::types::{NodeId, RegionId, ReplicaId, TableId};
 
-/// What a node has of the tables that exist or are being created.
+/// A node's share of the tables that exist or are being created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Load {
     /// Replicas.
     pub replicas: u64,
-    /// Those of them that are their region's first leader.
+    /// Replicas that are their region's initial leader.
     pub leaders: u64,
 }
 
-/// Places `regions` regions of `table` with `replicas` replicas each on the nodes of `load`, on different nodes per
-/// region, so that replicas and first leaders are spread evenly; numbers the replicas from `first` on, each region's
-/// first leader first. Nodes that are `away` get replicas only if there are too few others.
-///
-/// `replicas` is at most the number of nodes.
+/// Places the regions of a new table so that replicas and initial leaders are spread evenly. A region's replicas are on
+/// different nodes, so `replicas` must not exceed their number. Nodes that are `away` are used last. Replica ids count
+/// up from `first`, and each region's lowest is its initial leader.
 pub fn place(
     table: TableId,
     regions: u32,
@@ -31,8 +29,8 @@ pub fn place(
     let mut load = load.clone();
     let mut ids = (first.0..).map(ReplicaId);
     let mut place_one = |number| {
-        // The leader goes where the fewest are; the others to the emptiest nodes, among equals to those that lead more, so
-        // that the next leaders find the nodes that lead less the emptier.
+        // The node with the fewest leaders leads, and the emptiest nodes follow. Ties go to nodes that lead more, which
+        // leaves room on the others for the next leaders.
         let leader = load.iter().min_by_key(|(node, load)| (away.contains(*node), load.leaders, load.replicas));
         let leader = leader.map(|(node, _)| *node);
         let mut nodes: Vec<NodeId> = load.keys().copied().collect();
@@ -40,6 +38,7 @@ pub fn place(
             (Some(*node) != leader, away.contains(node), load[node].replicas, Reverse(load[node].leaders))
         });
         nodes.truncate(replicas);
+
         for (at, node) in nodes.iter().enumerate() {
             let load = load.get_mut(node).expect("it is one of them");
             load.replicas += 1;
@@ -53,7 +52,7 @@ pub fn place(
     (0..regions).map(&mut place_one).collect()
 }
 
-/// Of the nodes of `load` that may be chosen the one with the fewest replicas; among equals the one that leads less.
+/// The allowed node with the fewest replicas, and among those with the fewest leaders.
 pub fn emptiest(load: &BTreeMap<NodeId, Load>, may: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
     load.iter().filter(|(node, _)| may(node)).min_by_key(|(_, load)| **load).map(|(node, _)| *node)
 }

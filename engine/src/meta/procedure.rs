@@ -1,5 +1,4 @@
-//! A procedure: many steps on many nodes that end in a table being there, or being gone, or having a replica elsewhere. All
-//! of it is data in the log.
+//! Procedures: changes that take several steps on several nodes, with all their progress in meta's log.
 //!
 //! ```text
 //! create   Prepared -> ReplicasCreated -> GroupsFormed -> Published -> (ended: done)
@@ -13,21 +12,18 @@
 //!               \_________________________________________^
 //! ```
 //!
-//! The statement is *decided*, and answered, at Published, Undoing and Dropping. What follows goes on in the
-//! background until it is done: nodes that are down then hold up nobody. A drop is not decided, and the name is not free, before
-//! each region has lost its majority: until then a node that knows the table from before, and not meta's word, may write to it.
-//! TRUNCATE and
-//! ALTER are answered at their end; they need each region's leader, not each replica. The catalog has the new columns when all
-//! regions have: whoever still comes with the old ones to a region that has the new ones is sent back to ask.
-//! An index comes with an ALTER, whose end begins the procedure that watches the backfill; the leaders of the regions do it.
-//! A move is decided at Leaving, when the region's members are others, or at Withdrawing. It is given up if the node that is to
-//! get the replica refuses it or has been dead for long, if the region's members are none that it can be done of, or if a step
-//! does not get on for very long, whatever the nodes answer; as long as the replica has no vote: from Retracting it goes back
-//! to Switching if the region says that it has.
+//! A statement is *decided* when its result is fixed. The client then gets its reply, and the rest runs in the
+//! background, where a dead node delays no client.
 //!
-//! Everything here is pure: [`Procedure::next`] says what to ask of which node, [`Procedure::progress`] what the answers
-//! mean, [`Procedure::after`] what state follows. Each state holds what is *open*, so that what has been done is not
-//! asked for again, not even by the next leader. Every request may be sent any number of times.
+//! * A creation is decided at `Published` or `Undoing`.
+//! * A drop is decided at `Dropping`, when no region has a majority. Until then a stale frontend could still write.
+//! * TRUNCATE and ALTER are decided at their end, and need only each region's leader. The catalog gets the new schema
+//!   after all regions have it. An ALTER that adds an index then starts `Indexing`.
+//! * A move is decided at `Leaving` or `Withdrawing`. It is aborted if its target refuses or dies, if the region has
+//!   unexpected members, or if a step times out. If the new replica already votes, `Retracting` returns to `Switching`.
+//!
+//! This module is pure. [`Procedure::next`] gives the requests, [`Procedure::progress`] interprets the replies, and
+//! [`Procedure::after`] gives the next state. Each state lists its *open* work. Every request is idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,26 +41,25 @@ use crate::types::{IndexId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, Ta
 pub struct Procedure {
     /// Never reused.
     pub id: ProcedureId,
-    /// Counts the entries that advanced it: what an `Advance` compares.
+    /// Counts the entries that advanced it. An `Advance` must name the current value.
     pub step: u32,
-    /// The term of the leader that advanced it last; a lower one cannot any more. 0: it was only started.
+    /// The term of the last leader that advanced it, or 0. Leaders of earlier terms are ignored.
     pub term: u64,
-    /// The statement that started it; none: meta itself.
+    /// The statement that started it. `None` if meta did.
     pub request: Option<StatementId>,
     /// The table that it is about.
     pub subject: Subject,
-    /// Where it is.
+    /// Its progress.
     pub state: ProcedureState,
 }
 
-/// What a procedure knows of the table that it is about.
+/// The table that a procedure works on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Subject {
-    /// All of it, with the ids and nodes of all replicas as the catalog has them. Of a move: with the columns that it was
-    /// created with, for a replica that begins at the beginning of the log.
+    /// The whole definition. For a move it has the table's original schema, because the new replica may replay the log
+    /// from its start.
     Whole(Box<TableDef>),
-    /// How people and locks call it: a move that is decided only has a replica to drop, and if that one's node never comes
-    /// back it is kept for ever.
+    /// Only the id and the name. A decided move needs no more, and may wait forever for a dead node.
     Named {
         /// Its id.
         id: TableId,
@@ -73,10 +68,10 @@ pub enum Subject {
     },
 }
 
-/// Where a procedure is, and what is open there.
+/// A procedure's current step and its open work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProcedureState {
-    /// Create: ids are given out. Replicas are being made.
+    /// Create: ids are allocated. Replicas are being created.
     Prepared {
         /// Not yet made.
         open: BTreeSet<ReplicaId>,
@@ -100,71 +95,71 @@ pub enum ProcedureState {
         /// Not yet made.
         open: BTreeSet<ReplicaId>,
     },
-    /// Create: it cannot succeed. Whatever there may be is being dropped.
+    /// Create: it cannot succeed. All its replicas are being dropped.
     Undoing {
         /// Why.
         error: Error,
         /// Not yet dropped.
         open: BTreeSet<ReplicaId>,
     },
-    /// Drop: the table is not in the catalog any more; its replicas are being dropped. Some region may still have a majority.
+    /// Drop: the table has left the catalog. Its replicas are being dropped, but a region may still have a majority.
     Unpublished {
         /// Not yet dropped.
         open: BTreeSet<ReplicaId>,
-        /// Who may be the members of a region: as the catalog had them, and as a move would have left them that was under way.
+        /// All possible memberships of the regions: those in the catalog, and the results of moves in flight.
         members: Vec<BTreeSet<ReplicaId>>,
     },
-    /// Drop: nobody can write to the table or read it any more; the replicas that are left are being dropped.
+    /// Drop: the table can no longer be read or written. The remaining replicas are being dropped.
     Dropping {
         /// Not yet dropped.
         open: BTreeSet<ReplicaId>,
     },
-    /// Alter: the regions are being given the schema.
+    /// Alter: the regions are applying the new schema.
     Altering {
         /// The schema that the table is going to have.
         schema: Box<Schema>,
         /// Not yet altered.
         open: BTreeSet<RegionId>,
     },
-    /// Truncate: rows are being taken out of the regions.
+    /// Truncate: the regions are removing their rows.
     Truncating {
         /// Not yet empty.
         open: BTreeSet<RegionId>,
     },
-    /// Something is being done about a view.
+    /// A step of a view's procedure.
     View(ViewWork),
     /// An index is being backfilled, by the leaders of the regions themselves.
     Indexing {
         /// The index.
         index: IndexId,
-        /// Regions that are not known to be through.
+        /// Regions that have not reported completion.
         open: BTreeSet<RegionId>,
     },
     /// Move: the new replica is being made.
     Making(Move),
-    /// Move: the new replica is being added to the region's group, without a vote.
+    /// Move: the new replica is being added as a learner.
     Joining(Move),
-    /// Move: the new replica is getting the vote of the old one, as soon as it has its log.
+    /// Move: the learner catches up, then replaces the old replica as a voter.
     Switching(Move),
-    /// Move: the old replica, which is no member any more, is being dropped.
+    /// Move: the old replica has left the group and is being dropped.
     Leaving(Move),
-    /// Move: given up; the new replica is being removed from the region's group.
+    /// Move: aborted. The learner is being removed.
     Retracting {
-        /// What was to be done.
+        /// The aborted move.
         of: Move,
-        /// Why not.
+        /// The cause.
         error: Error,
     },
-    /// Move: given up; the new replica is being dropped.
+    /// Move: aborted. The new replica is being dropped.
     Withdrawing {
-        /// What was to be done.
+        /// The aborted move.
         of: Move,
-        /// Why not.
+        /// The cause.
         error: Error,
     },
 }
 
-/// A replica of a region that takes the place of another one.
+/// The replacement of one replica of a region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     /// The region.
@@ -173,14 +168,14 @@ pub struct Move {
     pub change: Replacement,
 }
 
-/// What to ask of a node.
+/// A request that a procedure sends.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Action {
     /// What it is about.
     pub target: Target,
-    /// Whom to ask.
+    /// The receiver.
     pub node: NodeId,
-    /// What to ask.
+    /// The request.
     pub request: Request,
 }
 
@@ -210,7 +205,7 @@ impl Subject {
         }
     }
 
-    /// The table, if anything of it is needed.
+    /// The table's definition, if it is still kept.
     pub fn table(&self) -> Option<&TableDef> {
         match self {
             Subject::Whole(table) => Some(table),
@@ -218,12 +213,12 @@ impl Subject {
         }
     }
 
-    /// Its regions; none, if nothing of them is needed.
+    /// The table's regions, or none if its definition is no longer kept.
     pub fn regions(&self) -> &[RegionDef] {
         self.table().map_or(&[], |table| &table.regions)
     }
 
-    /// Forgets all that nobody needs to drop a replica.
+    /// Keeps only the id and the name.
     pub(super) fn forget(&mut self) {
         *self = Subject::Named { id: self.id(), name: self.name().to_string() };
     }
@@ -232,17 +227,16 @@ impl Subject {
 /// What follows a state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// The same state with less that is open.
+    /// The same step, with less open work.
     Same(ProcedureState),
     /// Another state.
     Entered(ProcedureState),
-    /// It is through.
+    /// The procedure is complete.
     Ended,
 }
 
 impl Procedure {
-    /// `create_table`, `drop_table`, `truncate_table`, `alter_table`, `move_replica`, `create_index`, or the
-    /// [kind](ViewWork::kind) of what is done about a view: the name that events use.
+    /// The procedure's name in events, such as `create_table`.
     pub fn kind(&self) -> &'static str {
         match &self.state {
             ProcedureState::View(work) => work.kind(),
@@ -266,21 +260,16 @@ impl Procedure {
         }
     }
 
-    /// That it is at `step`.
     pub(super) fn reached(&self, step: Step) -> Reached {
         Reached { procedure: self.id, kind: self.kind().to_string(), step }
     }
 
-    /// The table that it is about.
-    ///
-    /// # Panics
-    /// If it is a move that is decided.
+    /// The table's definition. Panics for a decided move, which no longer has it.
     pub fn whole(&self) -> &TableDef {
         self.subject.table().expect("only a move forgets it")
     }
 
-    /// What to ask of the nodes now, all at once. `attempt` counts how often that was in vain: regions then ask another
-    /// one of their replicas.
+    /// The requests to send now, concurrently. Each further `attempt` tries another replica of a region.
     pub fn next(&self, term: u64, attempt: u32) -> Vec<Action> {
         let by = ProcedureRef { procedure: self.id, step: self.step, term };
         match &self.state {
@@ -307,7 +296,7 @@ impl Procedure {
                 Request::Alter { region: region.id, by, schema: schema.clone() }
             }),
             ProcedureState::Indexing { open, .. } => {
-                // Only the leader says, and somebody may wait for it.
+                // Only the leader can reply, and a client may be waiting, so ask all replicas at once.
                 let regions = self.subject.regions().iter().filter(|region| open.contains(&region.id));
                 let asked = |region: &RegionDef| {
                     let region_id = region.id;
@@ -319,7 +308,7 @@ impl Procedure {
                 regions.flat_map(asked).collect()
             }
             ProcedureState::Truncating { open } => {
-                // The first one is often the leader; else each further attempt asks another one.
+                // The first replica is often the leader. Each further attempt tries the next.
                 self.of_regions(open, &BTreeSet::new(), attempt, |region| Request::Truncate { region: region.id, by })
             }
             ProcedureState::Making(Move { region, change }) => {
@@ -354,12 +343,10 @@ impl Procedure {
         }
     }
 
-    /// What the answers to [`Procedure::next`] mean. None: nothing new, ask again later.
+    /// Interprets the replies to [`Procedure::next`]. `None` means no progress, and the caller retries.
     ///
-    /// A lost or late answer, a node that is down or full, an answer of another kind: all mean "not yet". Only a refusal
-    /// as `Invalid`, which the same request would meet again and again, ends a creation, as long as it is not decided, and a
-    /// move, as long as the new replica is not made or if it has other members than the region; and there is no way back for a
-    /// replica that has its vote.
+    /// Timeouts, dead nodes and full disks are temporary. Only `Invalid`, which every retry would get too, aborts a
+    /// procedure: an undecided creation, or a move whose new replica does not vote yet.
     pub fn progress(&self, answers: impl IntoIterator<Item = (Target, Result<Response>)>) -> Option<Progress> {
         if let ProcedureState::View(work) = &self.state {
             let answers: Vec<(Target, Result<Response>)> = answers.into_iter().collect();
@@ -369,6 +356,7 @@ impl Procedure {
             let done = work.done(self.subject.id(), answers);
             return (!done.is_empty()).then_some(Progress::Regions(done));
         }
+
         let mut replicas = BTreeSet::new();
         let mut regions = BTreeSet::new();
         for (target, answer) in answers {
@@ -409,8 +397,7 @@ impl Procedure {
                 | (ProcedureState::Retracting { .. }, _, Err(error @ Error::Invalid { code: Invalid::Request, .. })) => {
                     return Some(Progress::Refused(error));
                 }
-                // The leader, which has made sure that it leads, knows other members than the catalog. Nobody else changes
-                // them meanwhile, so that stays.
+                // A confirmed leader has other members than the catalog. Only this move could change them, so abort.
                 (
                     ProcedureState::Joining(_) | ProcedureState::Switching(_),
                     _,
@@ -419,6 +406,7 @@ impl Procedure {
                 _ => {}
             }
         }
+
         match (replicas.is_empty(), regions.is_empty()) {
             (false, _) => Some(Progress::Replicas(replicas)),
             (_, false) => Some(Progress::Regions(regions)),
@@ -426,7 +414,7 @@ impl Procedure {
         }
     }
 
-    /// What follows from `progress`. An error (`Invalid`): it says nothing that this state is waiting for.
+    /// The state after `progress`. Fails with `Invalid` if the current state does not expect it.
     pub fn after(&self, progress: Progress) -> Result<Next> {
         let next = match (&self.state, progress) {
             (ProcedureState::Prepared { open }, Progress::Replicas(made)) => {
@@ -462,6 +450,8 @@ impl Procedure {
                 let (error, open) = (error.clone(), closed(open, &gone)?);
                 if open.is_empty() { Next::Ended } else { Next::Same(ProcedureState::Undoing { error, open }) }
             }
+
+            // Drop.
             (ProcedureState::Unpublished { open, members }, Progress::Replicas(gone)) => {
                 let open = closed(open, &gone)?;
                 let has_majority =
@@ -478,6 +468,8 @@ impl Procedure {
                 let open = closed(open, &gone)?;
                 if open.is_empty() { Next::Ended } else { Next::Same(ProcedureState::Dropping { open }) }
             }
+
+            // Changes to an existing table or view.
             (ProcedureState::Truncating { open }, Progress::Regions(empty)) => {
                 let open = closed(open, &empty)?;
                 if open.is_empty() { Next::Ended } else { Next::Same(ProcedureState::Truncating { open }) }
@@ -499,6 +491,8 @@ impl Procedure {
                     After::Ends => Next::Ended,
                 }
             }
+
+            // Move.
             (ProcedureState::Making(of), Progress::Replicas(made)) => {
                 closed(&[of.change.joins.0].into(), &made)?;
                 Next::Entered(ProcedureState::Joining(of.clone()))
@@ -521,7 +515,7 @@ impl Procedure {
                 closed(&[of.region].into(), &retracted)?;
                 Next::Entered(ProcedureState::Withdrawing { of: of.clone(), error: error.clone() })
             }
-            // It has its vote: there is only the way on.
+            // The new replica already votes, so the move can only go forward.
             (ProcedureState::Retracting { of, .. }, Progress::Refused(_)) => {
                 Next::Entered(ProcedureState::Switching(of.clone()))
             }
@@ -551,8 +545,8 @@ impl Procedure {
         self.subject.regions().iter().map(|region| region.id).collect()
     }
 
-    /// One action at the node of each replica of the region, the new one's too: only the leader does it. They are asked all at
-    /// once, for the leader is asked many times until the new replica has its log.
+    /// One action for each node of the region, including the new one. Only the leader acts on it. All are asked at
+    /// once, because the leader is polled many times while the new replica catches up.
     fn of_members(&self, of: &Move, request: impl Fn(&Move) -> Request) -> Vec<Action> {
         let members = self.subject.regions().iter().filter(|region| region.id == of.region);
         let nodes = members.flat_map(|region| region.replicas.values().copied()).chain([of.change.joins.1]);
@@ -579,7 +573,7 @@ impl Procedure {
         open.iter().filter_map(action).collect()
     }
 
-    /// One action for each region of `open`, at the first of its replicas that exist; each further attempt at the next.
+    /// One action for each open region. Successive attempts rotate through its existing replicas.
     fn of_regions(
         &self,
         open: &BTreeSet<RegionId>,
@@ -629,7 +623,7 @@ impl ProcedureState {
         }
     }
 
-    /// Whether the statement has its answer.
+    /// Whether the statement's result is fixed.
     pub fn is_decided(&self) -> bool {
         match self {
             ProcedureState::View(work) => !matches!(work.doing, Doing::Controlling { .. }),
@@ -652,12 +646,12 @@ impl ProcedureState {
         }
     }
 
-    /// Whether it may be given up because it does not get on.
+    /// Whether a timeout may abort this step.
     pub fn can_be_given_up(&self) -> bool {
         matches!(self, ProcedureState::Making(_) | ProcedureState::Joining(_) | ProcedureState::Switching(_))
     }
 
-    /// Why it was given up, if it was.
+    /// Why the procedure was aborted, if it was.
     pub fn error(&self) -> Option<&Error> {
         match self {
             ProcedureState::Undoing { error, .. }
@@ -667,13 +661,13 @@ impl ProcedureState {
         }
     }
 
-    /// Whether it is about the rows of a table that is there.
+    /// Whether it truncates or alters a table, or controls a fill. These exclude each other.
     pub fn is_of_rows(&self) -> bool {
         let controls = matches!(self, ProcedureState::View(work) if matches!(work.doing, Doing::Controlling { .. }));
         controls || matches!(self, ProcedureState::Truncating { .. } | ProcedureState::Altering { .. })
     }
 
-    /// Whether it makes a table that is not there yet.
+    /// Whether it creates a table that is not published yet.
     pub fn is_creating(&self) -> bool {
         matches!(
             self,
@@ -683,7 +677,7 @@ impl ProcedureState {
         )
     }
 
-    /// Which replica takes the place of which other one, if it is about that.
+    /// The move, if the procedure is one.
     pub fn moves(&self) -> Option<&Move> {
         match self {
             ProcedureState::Making(of)
@@ -696,7 +690,7 @@ impl ProcedureState {
         }
     }
 
-    /// How many replicas or regions are open: none, and it is through.
+    /// The number of open replicas and regions. At zero the procedure is complete.
     pub fn open(&self) -> usize {
         match self {
             ProcedureState::Prepared { open }
@@ -721,7 +715,7 @@ impl ProcedureState {
     }
 }
 
-/// `open` without `done`. An error (`Invalid`) if that closes nothing.
+/// `open` without `done`. Fails with `Invalid` if that removes nothing.
 fn closed<T: Ord + Copy>(open: &BTreeSet<T>, done: &BTreeSet<T>) -> Result<BTreeSet<T>> {
     let left: BTreeSet<T> = open.difference(done).copied().collect();
     match left.len() < open.len() {
@@ -730,7 +724,7 @@ fn closed<T: Ord + Copy>(open: &BTreeSet<T>, done: &BTreeSet<T>) -> Result<BTree
     }
 }
 
-/// Whether more than half of the region's replicas are there, so that its group can elect and write.
+/// Whether a majority of the region's replicas exists.
 fn has_majority(region: &RegionDef, missing: &BTreeSet<ReplicaId>) -> bool {
     let made = region.replicas.keys().filter(|replica| !missing.contains(replica)).count();
     made > region.replicas.len() / 2

@@ -1,4 +1,4 @@
-//! Answers what is asked of meta, at the leader.
+//! Serves requests to meta.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::options::Options;
 use crate::protocol::meta::{MetaAnswer, MetaRequest, ProcedureStatus, ViewStatus};
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId};
 
-/// The meta group's door on one node. Elsewhere than on the leader's everything is answered `NotLeader`.
+/// Meta's request handler on one node. A follower returns `NotLeader`.
 pub struct Service {
     group: Arc<dyn Group>,
     machine: Arc<Machine>,
@@ -29,20 +29,20 @@ pub struct Service {
     events: Events,
     obstacles: Arc<Obstacles>,
     limits: Limits,
-    /// How often a waiting statement looks whether this replica still leads.
+    /// How often a waiting statement checks that this replica still leads.
     look_again: Duration,
 }
 
-/// What a statement is waiting for: decides what it is answered at its deadline.
+/// What a statement waits for, which decides its error at the deadline.
 enum Waiting {
     /// It may have been proposed.
     Proposal,
-    /// It was not run yet: another one is busy with the table.
+    /// It has not run, because this procedure holds a lock.
     Others(ProcedureId),
 }
 
 impl Service {
-    /// The door to `group`, which applies to `machine`; `obstacles` are those of its runner.
+    /// The service of `group`, which applies to `machine`. `obstacles` comes from its runner.
     pub fn new(
         group: Arc<dyn Group>,
         machine: Arc<Machine>,
@@ -55,7 +55,7 @@ impl Service {
         Service { group, machine, clock, events, obstacles, limits: Limits::of(options), look_again }
     }
 
-    /// Says who is in the cluster: all nodes, and the replicas of the meta group. May be repeated, in the same words.
+    /// Defines the cluster's nodes and meta's replicas. It can be repeated with the same arguments.
     pub async fn bootstrap(&self, nodes: BTreeSet<NodeId>, members: BTreeMap<ReplicaId, NodeId>) -> Result<()> {
         match self.propose(Command::Bootstrap { nodes, members, limits: self.limits }).await? {
             Outcome::Bootstrapped => Ok(()),
@@ -63,10 +63,10 @@ impl Service {
         }
     }
 
-    /// Answers `request` within the time given.
+    /// Handles `request`, with the timeout `within`.
     ///
-    /// At the deadline a statement that may have been run is `Unknown`: its procedure goes on, and the same statement
-    /// sent again finds it. One that waits for another statement's procedure is `Busy`: it was not run.
+    /// At the deadline, a statement that may have run returns `Unknown`. Its procedure continues, and a retry finds it.
+    /// A statement that still waits for a lock returns `Busy`, and has not run.
     pub async fn handle(&self, request: MetaRequest, within: Duration) -> Result<MetaAnswer> {
         match request {
             MetaRequest::CreateTable { table, request } => {
@@ -227,20 +227,20 @@ impl Service {
         }
     }
 
-    /// Waits until `done`, which is about the state of the machine. False: this replica does not lead any more.
+    /// Waits until `done` holds for the machine's state. Returns false if this replica is deposed first.
     async fn wait(&self, done: impl Fn() -> bool) -> bool {
         let mut changes = self.machine.changes();
         while !done() {
             if self.group.leading().is_none() {
                 return false;
             }
-            // Either something changed, or it is time to look who leads.
+            // Wake on a change, or in time to check the leadership.
             let _ = timeout(self.look_again, changes.changed()).await;
         }
         true
     }
 
-    /// Afterwards the machine is as new as everything that was answered before the call.
+    /// Waits until the machine has every change that was acknowledged before the call.
     async fn caught_up(&self, within: Duration) -> Result<()> {
         match timeout(within, self.group.read_index()).await {
             Ok(result) => result,
@@ -282,7 +282,7 @@ fn busy(by: ProcedureId) -> Error {
     Error::Busy { what: format!("the table is locked by procedure {by} of another statement") }
 }
 
-/// The error in an outcome that answers no statement by itself.
+/// The error for an outcome that the caller did not expect.
 fn unexpected(outcome: Outcome) -> Error {
     match outcome {
         Outcome::Refused(error) | Outcome::Decided(Err(error)) => error,

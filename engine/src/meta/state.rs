@@ -1,18 +1,16 @@
-//! The state machine of the meta group: entries in, outcomes out. Pure and deterministic: no clock, no randomness, no
-//! options of the node; all replicas agree at the same index.
+//! Meta's state machine. It uses no clock, randomness or node options, so all replicas agree at each log index.
 //!
-//! Invariants, checked by `tests/property.rs`: ids only grow. Names are unique. A lock is held by a procedure that has
-//! not ended, and by no other. A table is in the catalog from the entry that publishes it to the entry that starts its
-//! drop. A statement is decided at most once.
+//! This file dispatches entries and advances procedures. `tables`, `views` and `members` start them.
 //!
-//! **What is remembered of statements.** A statement that was run is remembered with its result, so that a resent one is
-//! answered and not run again, whether its procedure still runs, has ended, or its table is gone since. That is bounded:
-//! at most [`Limits::results`] decided ones (and all that are undecided). When there are more, the lowest session's go, as
-//! a whole unless it is also the newest one; since ids of sessions and statements grow, that is the oldest of them. What
-//! is that old and not remembered is refused as `SessionExpired`: never run a second time.
+//! # Invariants
 //!
-//! Here: the state, what every entry goes through, and how procedures go on and decide their statements. How they start, and what
-//! they change: `tables`, `views`, `members`.
+//! * Ids only grow, and names are unique.
+//! * Every lock belongs to a running procedure.
+//! * A statement runs at most once. A retry gets the stored result, even if the table has been dropped since.
+//! * Beyond [`Limits::results`], decided statements are forgotten: oldest session first, and the newest session's one
+//!   by one. A retry of a forgotten statement gets `SessionExpired`.
+//!
+//! `tests/property.rs` checks them.
 
 #[cfg(test)]
 mod check;
@@ -40,42 +38,39 @@ use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, Schema, SessionId, 
 pub struct MetaState {
     /// None: not bootstrapped.
     cluster: Option<Cluster>,
-    /// When the last entry was proposed, by the clock of the leader of then.
+    /// The last entry's [`Entry::at`].
     clock: Timestamp,
-    /// Who did not answer that leader then.
+    /// The last entry's [`Entry::away`].
     away: BTreeSet<NodeId>,
-    /// The next ids to give out. They never go back.
     next: NextIds,
-    /// The catalog: what statements can name.
+    /// The visible tables and views.
     tables: BTreeMap<TableId, TableDef>,
     /// The same by name.
     names: BTreeMap<String, TableId>,
-    /// The columns that tables were created with, of those that were altered: the logs of their regions may begin there.
+    /// The original schemas of altered tables. A new replica may replay its log from there.
     origins: BTreeMap<TableId, Schema>,
-    /// How far the views among them are.
+    /// The state of each view in `tables`.
     views: BTreeMap<TableId, View>,
-    /// Those that have not ended.
+    /// The running procedures.
     procedures: BTreeMap<ProcedureId, Procedure>,
-    /// What only one procedure at a time may touch.
+    /// The holder of each lock.
     locks: BTreeMap<Lock, ProcedureId>,
     /// The statements that were run.
     statements: BTreeMap<StatementId, Statement>,
-    /// Of the statements up to here only those in `statements` are known.
+    /// A statement up to this id that is not in `statements` may have run and been forgotten.
     forgotten: StatementId,
     /// Stored as a section.
     #[serde(skip)]
     users: Users,
 }
 
-/// Who is in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Cluster {
     nodes: BTreeSet<NodeId>,
     /// The meta group itself.
     meta: RegionDef,
     limits: Limits,
-    /// Of nodes that have joined a cluster that was there: from which replica id on their stores may have replicas. Those below were
-    /// lost with a store before.
+    /// The first replica id of each joined node's current store. Its lower ids were lost with an earlier store.
     joined: BTreeMap<NodeId, ReplicaId>,
     /// Replicas that their nodes cannot open any more.
     lost: BTreeSet<ReplicaId>,
@@ -89,27 +84,26 @@ struct NextIds {
     procedure: ProcedureId,
 }
 
-/// What a procedure holds while others must keep away.
+/// A resource that one procedure holds exclusively.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Lock {
-    /// A name that is going to be a table's, or was that of one that is being dropped: until the statement is decided.
+    /// The name of a table that is being created or dropped, until the statement is decided.
     Name(String),
-    /// A table, by id, since its name may be another table's by then: until the procedure ends.
+    /// A table that is being created or dropped, until the procedure ends. Its name may be reused before that.
     Table(TableId),
-    /// The rows of a table that is there: until they are gone.
+    /// An existing table, during a TRUNCATE, an ALTER or a change to its fill.
     Rows(TableId),
-    /// The members of a region: until they have changed.
+    /// A region's membership, until the move is decided.
     Members(RegionId),
 }
 
 /// A statement that was run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Statement {
-    /// Which one it was, so that a client that uses an id twice is told.
+    /// Together with `name`, this detects a client that reuses an id for another statement.
     verb: Verb,
     /// The table's name.
     name: String,
-    /// Where it is.
     answer: Answer,
 }
 
@@ -126,12 +120,12 @@ enum Verb {
     User,
 }
 
-/// How far a statement is.
+/// The state of a statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Its procedure is under way.
+    /// Its procedure is running.
     Running(ProcedureId),
-    /// This is what it is answered.
+    /// Its result.
     Decided(Result<Decision, Error>),
 }
 
@@ -172,7 +166,7 @@ impl MetaState {
         self.apply(command)
     }
 
-    /// Applies what an entry does. An outcome other than the expected one changed nothing, unless it is `Decided`.
+    /// Applies a command and returns its outcome.
     pub fn apply(&mut self, command: Command) -> Outcome {
         if let Command::Bootstrap { nodes, members, limits } = command {
             let meta = RegionDef { id: RegionId::META, replicas: members };
@@ -186,7 +180,7 @@ impl MetaState {
         };
         let before = steps(self);
         let mut outcome = self.run(command);
-        // An entry may start or take along other procedures than its own: a fill, the drops of CASCADE.
+        // An entry may also start or advance other procedures, such as a fill or the drops of CASCADE.
         if let Outcome::Started { reached, .. } | Outcome::Advanced { reached } = &mut outcome {
             let own: BTreeSet<ProcedureId> = reached.iter().map(|reached| reached.procedure).collect();
             let others = steps(self).into_iter().filter(|(id, step)| !own.contains(id) && before.get(id) != Some(step));
@@ -264,7 +258,7 @@ impl MetaState {
         self.names.values().filter_map(|id| self.tables.get(id))
     }
 
-    /// The views, and how far they are.
+    /// The views and their states.
     pub fn views(&self) -> impl Iterator<Item = (&TableDef, &View)> {
         self.views.iter().filter_map(|(id, view)| Some((self.tables.get(id)?, view)))
     }
@@ -279,7 +273,7 @@ impl MetaState {
         self.cluster.as_ref().map(|cluster| &cluster.nodes)
     }
 
-    /// The regions that there are: meta's own, then those of the visible tables.
+    /// Meta's own region, then those of the visible tables.
     pub fn regions(&self) -> impl Iterator<Item = &RegionDef> {
         let meta = self.cluster.iter().map(|cluster| &cluster.meta);
         meta.chain(self.tables().flat_map(|table| &table.regions))
@@ -295,7 +289,7 @@ impl MetaState {
         self.procedures.get(&id)
     }
 
-    /// How far the statement is. None: it was not run, or that is forgotten.
+    /// The state of a statement. `None` if it has not run or is forgotten.
     pub fn answer(&self, request: StatementId) -> Option<&Answer> {
         self.statements.get(&request).map(|statement| &statement.answer)
     }
@@ -313,7 +307,7 @@ impl MetaState {
     fn bootstrap(&mut self, cluster: Cluster) -> Outcome {
         let refused = |message: String| Outcome::Refused(Error::invalid(Invalid::Mismatch, message));
         if let Some(known) = &self.cluster {
-            // Limits are taken from options, which an operator may change later: the first ones stay.
+            // The limits come from options, which may have changed since. The first values stay.
             return match known.nodes == cluster.nodes && known.meta == cluster.meta {
                 true => Outcome::Bootstrapped,
                 false => refused(format!("the cluster was bootstrapped with other nodes: {:?}", known.nodes)),
@@ -363,6 +357,7 @@ impl MetaState {
         if request <= self.forgotten || request.0 >= self.next.session {
             return Outcome::Refused(Error::SessionExpired { session: request.0 });
         }
+
         let (answer, outcome) = match run(self) {
             Started::Held { by } => return self.held(by),
             Started::Decided(decision) => (Answer::Decided(decision.clone()), Outcome::Decided(decision)),
@@ -382,6 +377,8 @@ impl MetaState {
         if procedure.step != from || term < procedure.term {
             return Outcome::Stale;
         }
+
+        // Two failures start another procedure: a view that cannot become ready, and a creation on dead nodes.
         if let (ProcedureState::View(work), Progress::Refused(Error::Invalid { message, .. })) =
             (&procedure.state, &progress)
             && work.doing == Doing::Readying
@@ -402,6 +399,7 @@ impl MetaState {
             let error = error.clone();
             return self.place_again(id, term, error);
         }
+
         let next = match procedure.after(progress) {
             Ok(next) => next,
             Err(error) => return Outcome::Refused(error),
@@ -426,7 +424,7 @@ impl MetaState {
                     reached.push(procedure.reached(procedure.state.end()));
                     self.end(id);
                 } else if procedure.state.moves().is_some() && procedure.state.is_decided() {
-                    // It may have to wait for ever for a node that does not come back.
+                    // It may wait forever for a dead node, so keep it small.
                     self.procedures.entry(id).and_modify(|procedure| procedure.subject.forget());
                 }
             }
@@ -453,8 +451,7 @@ impl MetaState {
         Outcome::Advanced { reached }
     }
 
-    /// Answers the statement of a creation that has just been published, or given up, of a drop that nobody can get round any more,
-    /// or of a truncation at its end.
+    /// If the procedure's state decides its statement: updates the catalog, frees the name and stores the result.
     fn decide(&mut self, procedure: &Procedure) {
         let decision = match &procedure.state {
             ProcedureState::Published { .. } => {
@@ -491,6 +488,7 @@ impl MetaState {
             }
             _ => return,
         };
+
         self.locks.retain(|lock, by| *by != procedure.id || !matches!(lock, Lock::Name(_)));
         let Some(request) = procedure.request else { return };
         if let Some(statement) = self.statements.get_mut(&request) {
@@ -499,7 +497,7 @@ impl MetaState {
         self.forget_old_statements(request);
     }
 
-    /// The procedure is over. Its statement has been decided before.
+    /// Removes a decided procedure and releases its locks.
     fn end(&mut self, id: ProcedureId) {
         self.procedures.remove(&id);
         self.locks.retain(|_, by| *by != id);
@@ -511,7 +509,7 @@ impl MetaState {
         id
     }
 
-    /// Keeps what is remembered of statements within its bound. `newest` stays.
+    /// Forgets the oldest results beyond the limit, but never that of `newest`.
     fn forget_old_statements(&mut self, newest: StatementId) {
         let limit = self.cluster.as_ref().map_or(u64::MAX, |cluster| cluster.limits.results);
         let may_go = |(id, statement): &(&StatementId, &Statement)| {
@@ -534,7 +532,7 @@ impl MetaState {
     }
 }
 
-/// What came of a statement when it was run.
+/// The immediate effect of running a statement.
 enum Started {
     /// Another procedure holds what it needs.
     Held { by: ProcedureId },

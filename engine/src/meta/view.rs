@@ -1,17 +1,16 @@
-//! What becomes of a view after it was created: steps on its own regions and on those that it reads.
+//! The procedures of a published view, which act on its own regions and on its feeder regions.
 //!
 //! ```text
 //! fill     Beginning -> Attaching -> Filling -> Readying -> (ended: the view is ready)
-//!                                                   \_________> (ended: it fails, see there)
+//!                                                   \_________> fail
 //! control  Controlling -> (ended)
 //! drop     Unpublished (as a table) -> Detaching -> Dropping (as a table) -> (ended)
 //! fail     Detaching -> Failing -> (ended: the view has failed)
 //! ```
 //!
-//! Its own regions know that they are to be filled (Beginning) before a feeder's region is told to fill them (Attaching). From then
-//! on nobody here has a hand in the fill: the leaders of the feeders' regions do it, and what they did stands in their logs and in
-//! those of the view's regions; Filling asks how far they are. A view that cannot be read any more, because it is being dropped or
-//! has failed, is taken off its feeders: what was kept for it goes, and the feeders remember that it is never to be filled again, whatever comes late.
+//! The view's regions are prepared before any leg is attached. The feeder regions' leaders then run the
+//! [fill](crate::fill), and `Filling` only polls them. Detaching releases the pinned versions. A feeder region
+//! remembers a detached view, so a late request cannot attach it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,29 +24,29 @@ use crate::protocol::region::{LegStatus, ViewChange};
 use crate::protocol::{ProcedureRef, Request, Response};
 use crate::types::{NodeId, ProcedureId, RegionId, TableId, Timestamp};
 
-/// A view of the catalog: how far it is, and what is wanted of it.
+/// A view's state and the settings of its fill.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// Names its fill: the procedure that does it, or did.
+    /// The procedure that fills it, or filled it.
     pub job: ProcedureId,
-    /// When that was recorded, by the clock of meta's leader of then.
+    /// When the fill started, by the clock of meta's leader.
     pub started_at: Timestamp,
-    /// How far it is.
+    /// Whether it can be read.
     pub state: ViewState,
-    /// Whether the fill is to wait.
+    /// Whether the fill is paused.
     pub is_paused: bool,
-    /// Rows a second that each region of a feeder may be read with; none: as fast as it goes.
+    /// The limit of rows read per second from each feeder region, if any.
     pub rate_limit: Option<u64>,
 }
 
-/// How far a view is.
+/// Whether a view can be read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ViewState {
     /// It is being filled, and may not be read.
     Filling,
     /// It may be read.
     Ready,
-    /// It may not be read any more.
+    /// It has failed for this reason, and cannot be read.
     Failed(String),
 }
 
@@ -62,14 +61,14 @@ impl ViewState {
     }
 }
 
-/// Something that is being done about a view.
+/// The state of a view's procedure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewWork {
     /// The regions that it reads.
     pub feeders: Vec<Feeder>,
-    /// What is being done.
+    /// The current step.
     pub doing: Doing,
-    /// Regions that have not done it.
+    /// The regions that have not completed the step.
     pub open: BTreeSet<RegionId>,
 }
 
@@ -82,58 +81,56 @@ pub struct Feeder {
     pub legs: Vec<u32>,
 }
 
-/// What is being done about a view.
+/// A step of a view's procedure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Doing {
-    /// Its regions are being told that they are to be filled.
+    /// The view's regions are preparing for the fill.
     Beginning,
-    /// The regions that it reads are being told to fill it.
+    /// Legs are being attached to the feeder regions.
     Attaching,
-    /// They do.
+    /// The feeder regions are filling the view.
     Filling,
-    /// Its regions are being told that they may be read.
+    /// The view's regions are being marked as ready.
     Readying,
-    /// The regions that it reads are being told how fast to be.
+    /// The feeder regions are applying these settings.
     Controlling {
-        /// Whether they are to wait.
+        /// Whether the fill is paused.
         is_paused: bool,
-        /// Rows a second; none: as fast as it goes.
+        /// The limit of rows per second, if any.
         rate_limit: Option<u64>,
     },
-    /// The regions that it reads are being told that it reads them no more.
+    /// The legs are being removed from the feeder regions.
     Detaching(Then),
-    /// Its regions are being told that it has failed.
+    /// The view's regions are being marked as failed.
     Failing(String),
 }
 
-/// What follows when a view is off its feeders.
+/// What follows once a view is detached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Then {
     /// The replicas that are left are dropped.
     Drop,
-    /// It is there and may not be read.
+    /// The view stays in the catalog as failed.
     Fail(String),
 }
 
 /// What follows a step.
 pub(super) enum After {
-    /// Another one.
     Goes(ViewWork),
-    /// Nothing.
     Ends,
     /// The replicas that are left are dropped, as those of a table.
     Drops,
 }
 
 impl ViewWork {
-    /// Begins to do something about `view`, which reads `feeders`.
+    /// Starts the step `doing`, with all its regions open.
     pub fn begin(view: &TableDef, feeders: Vec<Feeder>, doing: Doing) -> ViewWork {
         let mut work = ViewWork { feeders, doing, open: BTreeSet::new() };
         work.open = work.concerned(view);
         work
     }
 
-    /// The regions that do what is being done.
+    /// The regions that take part in the current step.
     fn concerned(&self, view: &TableDef) -> BTreeSet<RegionId> {
         match &self.doing {
             Doing::Beginning | Doing::Readying | Doing::Failing(_) => view.regions.iter().map(|def| def.id).collect(),
@@ -143,8 +140,7 @@ impl ViewWork {
         }
     }
 
-    /// What to ask of the regions that have not done it. How far a fill is is asked of all replicas of a region, for only the
-    /// leader says; otherwise of one after the other.
+    /// The requests for the open regions. `Filling` polls all replicas at once; other steps try one per attempt.
     pub fn next(&self, view: &TableDef, by: ProcedureRef, attempt: u32) -> Vec<Action> {
         let own = view.regions.iter().map(|region| (region, None));
         let feeders = self.feeders.iter().map(|feeder| (&feeder.region, Some(feeder)));
@@ -162,7 +158,7 @@ impl ViewWork {
         actions
     }
 
-    /// None: that region has no part in it. `feeder`: it is one that is read.
+    /// The request for a region, if it takes part. `feeder` is `None` for the view's own regions.
     fn request(&self, view: &TableDef, region: RegionId, feeder: Option<&Feeder>, by: ProcedureRef) -> Option<Request> {
         let change = match (&self.doing, feeder) {
             (Doing::Beginning, None) => ViewChange::Begin,
@@ -181,7 +177,7 @@ impl ViewWork {
         Some(Request::View { region, change, by })
     }
 
-    /// Why it can never be done, if one of these answers says so: a region of the view that was to be read has failed.
+    /// The error of a region that has failed instead of becoming ready, if any.
     pub fn refusal(&self, answers: &[(Target, Result<Response>)]) -> Option<Error> {
         let fails = |(_, answer): &(Target, Result<Response>)| match answer {
             Err(error @ Error::Invalid { code: Invalid::ViewFailed, .. }) => Some(error.clone()),
@@ -190,7 +186,7 @@ impl ViewWork {
         answers.iter().filter(|_| self.doing == Doing::Readying).find_map(fails)
     }
 
-    /// The regions that have done it, as these answers say.
+    /// The regions whose replies show that they have completed the step.
     pub fn done(
         &self,
         view: TableId,
@@ -218,7 +214,7 @@ impl ViewWork {
         feeder.is_some_and(|feeder| feeder.legs.iter().all(|leg| level.get(leg) == Some(&true)))
     }
 
-    /// What follows when these regions have done it, besides those before.
+    /// The next state, once the regions in `done` have completed the step too.
     pub(super) fn after(&self, view: &TableDef, done: &BTreeSet<RegionId>) -> After {
         let open: BTreeSet<RegionId> = self.open.difference(done).copied().collect();
         if !open.is_empty() {

@@ -1,4 +1,4 @@
-//! What holds of the state whatever was applied, for the tests.
+//! Checks the state's invariants, for tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +15,7 @@ impl MetaState {
         for (name, id) in &self.names {
             assert_eq!(&self.tables[id].name, name);
         }
+
         let mut locks = BTreeMap::new();
         for (id, procedure) in &self.procedures {
             assert_eq!(*id, procedure.id);
@@ -28,7 +29,7 @@ impl MetaState {
             let is_dropped = |doing: &Doing| matches!(doing, Doing::Detaching(Then::Drop));
             let keeps_view = of_view.is_some_and(|doing| !is_dropped(doing));
             let lock = match (procedure.state.moves(), of_rows) {
-                // Nothing else has to wait for a fill, or for a backfill.
+                // Fills hold no lock.
                 (None, false) if keeps_view || is_indexing => None,
                 (Some(of), _) => Some(Lock::Members(of.region)).filter(|_| !procedure.state.is_decided()),
                 (None, true) => Some(Lock::Rows(procedure.subject.id())),
@@ -37,6 +38,7 @@ impl MetaState {
             if let Some(lock) = lock {
                 assert_eq!(locks.insert(lock, *id), None, "two at a time");
             }
+
             let is_left = procedure.state.moves().is_some() && procedure.state.is_decided();
             assert_eq!(procedure.subject.table().is_none(), is_left, "it keeps more, or less, than it needs");
             if let Some(Move { region, change }) = procedure.state.moves() {
@@ -50,8 +52,9 @@ impl MetaState {
                     assert_eq!(change.stay.len() + 1, def.replicas.len());
                 }
             }
+
             let name = Lock::Name(procedure.subject.name().to_string());
-            // (That of a view that is made anew is the new one's at once.)
+            // In a refill, the name passes to the new view at once.
             let is_going = matches!(procedure.state, ProcedureState::Unpublished { .. });
             if procedure.state.is_creating() || (is_going && self.locks.get(&name) == Some(id)) {
                 locks.insert(name, *id);
@@ -61,6 +64,7 @@ impl MetaState {
                 let answer = procedure.request.map(|request| self.answer(request));
                 assert!(answer.is_none_or(|answer| answer == Some(&Answer::Running(*id))), "nobody will be answered");
             }
+
             let of_members = procedure.state.moves().is_some();
             let is_visible = of_rows
                 || of_members
@@ -70,6 +74,7 @@ impl MetaState {
             let is_there = self.regions().any(|def| def.id.table() == procedure.subject.id());
             assert_eq!(is_there, is_visible, "visible too early or too long");
         }
+
         assert_eq!(self.locks, locks, "a lock without its procedure, or a procedure without its lock");
         self.check_views();
         for statement in self.statements.values() {
@@ -95,6 +100,7 @@ impl MetaState {
                 let unfit = self.tables[id].view.as_ref().and_then(|view| self.unfit_feeder(view));
                 assert_eq!(unfit, None, "it reads something else than it was made for");
             }
+
             let works = self.procedures.values().filter(|procedure| procedure.subject.id() == *id);
             let works = works.filter_map(|procedure| match &procedure.state {
                 ProcedureState::View(work) => Some((procedure.id, work)),
@@ -107,6 +113,7 @@ impl MetaState {
             let fails = works.filter(|(_, work)| work.kind() == "fail_view").count();
             assert!(fails == 0 || (fails == 1 && matches!(view.state, ViewState::Failed(_))));
         }
+
         for procedure in self.procedures.values() {
             let ProcedureState::View(work) = &procedure.state else { continue };
             for feeder in &work.feeders {

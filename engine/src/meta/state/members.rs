@@ -1,4 +1,4 @@
-//! Replicas that take the place of others: because somebody asked for it, or because a node is dead.
+//! Starts and completes replica moves, whether a statement asked for them or a replica was lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,8 @@ impl MetaState {
             let message = format!("{unknown} is not in the cluster, whose nodes are {}", listed(nodes));
             return refused(Invalid::OutOfRange, message);
         }
-        // Where its replicas are is open as long as it is being changed.
+
+        // The placement is uncertain while another move runs.
         if let Some(by) = self.locks.get(&Lock::Members(def.id)) {
             return Started::Held { by: *by };
         }
@@ -47,12 +48,13 @@ impl MetaState {
         if def.replicas.values().any(|node| *node == to) {
             return refused(Invalid::OutOfRange, format!("region {} has a replica on {to} already", def.id));
         }
+
         let id = self.start_replacement(&def, (*leaves.0, *leaves.1), to, Some(request));
         Started::Procedure { id, answer: Answer::Running(id) }
     }
 
-    /// A node has a new store, whatever it had before: it is the first one of a new node, or that of before is lost. What the other
-    /// replicas know of those that were on it they must not hear from new ones, so these begin with ids that nobody has had.
+    /// Registers a node's new, empty store. Its replicas get fresh ids, because peers remember the votes and logs of
+    /// the old ones.
     pub(super) fn join(&mut self, node: NodeId) -> Started {
         let first = self.next.replica;
         let cluster = self.cluster.as_mut().expect("nothing is applied before it is bootstrapped");
@@ -61,7 +63,7 @@ impl MetaState {
         Started::Decided(Ok(Decision::Joined(first)))
     }
 
-    /// A node cannot open this replica any more. (What is known of those that nobody has any more is forgotten.)
+    /// Marks a replica as lost, and forgets the lost replicas that are no longer members.
     pub(super) fn lose(&mut self, replica: ReplicaId) -> Outcome {
         let members = self.regions().chain(self.procedures().flat_map(|procedure| procedure.subject.regions()));
         let members = members.flat_map(|def| def.replicas.keys().copied());
@@ -80,7 +82,7 @@ impl MetaState {
         })
     }
 
-    /// Whether there are such replicas in a region.
+    /// Whether any region has a lost replica.
     pub fn has_lost(&self) -> bool {
         let may_have = self.cluster.as_ref().is_some_and(|known| !known.joined.is_empty() || !known.lost.is_empty());
         may_have && self.regions().any(|def| def.replicas.iter().any(|replica| self.is_lost(replica)))
@@ -104,8 +106,8 @@ impl MetaState {
         Outcome::Started { procedure, reached: Vec::new() }
     }
 
-    /// The node among these that gets a replica of the region in the place of the one that `leaves`: its own, if only the replica is
-    /// lost and not the node, else the emptiest that has none. `load`: what the nodes have.
+    /// The node in `among` that gets the replacement of `leaves`. That is the same node if only the replica is lost,
+    /// and otherwise the emptiest one without a replica of the region.
     pub fn target(
         &self,
         load: &BTreeMap<NodeId, Load>,
@@ -151,7 +153,7 @@ impl MetaState {
         id
     }
 
-    /// The table as it is in the catalog, and meta itself, which is in none, as if it was.
+    /// The table's definition. Meta is not in the catalog, and gets a synthetic one.
     fn whole(&self, table: TableId) -> TableDef {
         match (self.tables.get(&table), &self.cluster) {
             (None, Some(Cluster { meta, .. })) if meta.id.table() == table => TableDef::of_meta(meta.clone()),
@@ -159,8 +161,7 @@ impl MetaState {
         }
     }
 
-    /// The members of a region have changed: the catalog says so from now on, and whatever goes on with the table asks the
-    /// replicas that there are.
+    /// Records a region's new membership in the catalog and in all running procedures.
     pub(super) fn replace(&mut self, table: TableId, Move { region, change }: &Move) {
         self.locks.remove(&Lock::Members(*region));
         let swap_in = |def: &mut RegionDef| {
@@ -175,7 +176,7 @@ impl MetaState {
             if let Subject::Whole(table) = &mut other.subject {
                 swap(table);
             }
-            // Nobody needs it any more; the move itself sees to it that it is never made.
+            // The old replica need not be created any more. The move drops it, which also prevents a late creation.
             if let ProcedureState::Published { open } = &mut other.state {
                 open.remove(&change.leaves.0);
                 through.extend(open.is_empty().then_some(other.id));
@@ -191,7 +192,6 @@ impl MetaState {
     }
 }
 
-/// Nodes as people write them.
 fn listed(nodes: impl IntoIterator<Item = NodeId>) -> String {
     let nodes: Vec<String> = nodes.into_iter().map(|node| node.to_string()).collect();
     nodes.join(", ")

@@ -1,7 +1,7 @@
 //! The parts of the state that later releases added.
 //!
-//! They follow the encoded [`MetaState`] as a list. An empty part is left out, and so is an empty list, so a state that uses none of
-//! them has the bytes that it always had.
+//! They follow the encoded [`MetaState`] as a list. An empty part is left out, and so is an empty list, so a state that
+//! uses none of them has the bytes that it always had.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

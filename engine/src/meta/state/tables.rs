@@ -1,4 +1,4 @@
-//! Tables: made, dropped, truncated, altered; and the indexes that come and go with their columns.
+//! Starts the procedures that create, drop, truncate and alter tables and indexes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,8 +42,7 @@ impl MetaState {
         Started::Procedure { id, answer: Answer::Running(id) }
     }
 
-    /// Too many of the replicas that procedure `id` makes are on nodes that are dead, as `error` says: the statement goes on with
-    /// other ones, and of these what there is is dropped.
+    /// Rolls back the creation `id`, which depends on dead nodes, and restarts its statement with a new placement.
     pub(super) fn place_again(&mut self, id: ProcedureId, term: u64, error: Error) -> Outcome {
         let procedure = self.procedures.get_mut(&id).expect("it was found");
         let (request, table) = (procedure.request.take(), procedure.whole().clone());
@@ -64,7 +63,7 @@ impl MetaState {
         Outcome::Advanced { reached }
     }
 
-    /// Gives out the ids of a table and its replicas, and places them.
+    /// Allocates the ids of a table and its replicas, and places them.
     fn place_table(&mut self, table: CreateTable) -> Result<TableDef> {
         let Some(cluster) = &self.cluster else {
             return Err(Error::invalid(Invalid::Request, "the cluster is not bootstrapped"));
@@ -86,6 +85,7 @@ impl MetaState {
             let message = format!("table option replicas = {replicas}: must be 1 to {nodes}, the number of nodes");
             return Err(Error::invalid(Invalid::Option, message));
         }
+
         let used_up = || Error::invalid(Invalid::OutOfRange, "all table ids have been given out");
         let id = self.next.table;
         self.next.table = TableId(id.0.checked_add(1).ok_or_else(used_up)?);
@@ -102,7 +102,7 @@ impl MetaState {
         })
     }
 
-    /// What each node has of the tables that are there and of those that are being created.
+    /// The load of each node, including the tables that are being created and the moves in flight.
     pub fn load(&self) -> BTreeMap<NodeId, Load> {
         let nodes = self.nodes().into_iter().flatten();
         let mut load: BTreeMap<NodeId, Load> = nodes.map(|node| (*node, Load::default())).collect();
@@ -129,7 +129,7 @@ impl MetaState {
         cascade: bool,
         request: StatementId,
     ) -> Started {
-        // A table that is being created may be there before this statement ends, so it waits to see.
+        // Wait for the outcome of a creation or drop of the same name.
         if let Some(by) = self.locks.get(&Lock::Name(name.to_string())) {
             return Started::Held { by: *by };
         }
@@ -146,6 +146,7 @@ impl MetaState {
             let message = format!("{name} is a {kind}; use {other}");
             return Started::Decided(Err(Error::invalid(Invalid::UnknownTable, message)));
         }
+
         match self.dependants(table_id) {
             Dependants::Coming(by) => return Started::Held { by },
             Dependants::There(views) if !views.is_empty() && !cascade => {
@@ -167,7 +168,7 @@ impl MetaState {
         }
     }
 
-    /// Takes a table out of the catalog and begins to drop it. An error: the procedure that must end first.
+    /// Unpublishes a table and starts its drop. The error is a procedure that must end first.
     pub(super) fn drop_table(
         &mut self,
         table_id: TableId,
@@ -178,14 +179,15 @@ impl MetaState {
             None => unreachable!("it was found in the catalog"),
         };
         if let Some(by) = self.locks.get(&Lock::Table(table_id)).copied() {
-            // Its creation is decided and only makes the last replicas, which nobody needs any more: the drop takes over.
+            // A published creation only adds missing replicas, so the drop can replace it.
             match self.procedures.get(&by).map(|procedure| &procedure.state) {
                 Some(ProcedureState::Published { .. }) => {}
                 _ => return Err(by),
             }
         }
-        // What is done to the rows or the members of the table may wait for a region that has lost its majority; a drop need
-        // not. What of it is under way does no harm; replicas that are being made or dropped go with all others.
+
+        // End the table's other procedures, which might wait forever for a region without a majority. Their requests in
+        // flight are harmless. Both replicas of each move are dropped with the rest.
         let mut moving = Vec::new();
         let mut members: Vec<BTreeSet<ReplicaId>> =
             self.tables[&table_id].regions.iter().map(|region| region.replicas.keys().copied().collect()).collect();
@@ -206,6 +208,7 @@ impl MetaState {
             }
             self.end(by);
         }
+
         self.names.remove(&name);
         self.origins.remove(&table_id);
         self.views.remove(&table_id);
@@ -216,6 +219,7 @@ impl MetaState {
                 region.replicas.extend([change.leaves, change.joins]);
             }
         }
+
         let id = self.next_procedure();
         self.locks.insert(Lock::Table(table_id), id);
         self.locks.insert(Lock::Name(name), id);
@@ -241,11 +245,12 @@ impl MetaState {
             let legs = def.view.iter().flat_map(|view| &view.legs).filter(|leg| leg.feeder == of.0);
             legs.map(|leg| (def.name.clone(), leg.clone())).collect::<Vec<(String, LegDef)>>()
         };
-        // Views that are coming count too: whoever makes them checks the columns before and not again.
+        // Views that are being created count too, because they check their columns only at the start.
         let coming = self.procedures.values().filter(|procedure| procedure.state.is_creating());
         let views = self.tables.values().chain(coming.filter_map(|procedure| procedure.subject.table()));
         let legs: Vec<(String, LegDef)> = views.flat_map(legs_of).collect();
-        // One that is going reads the table until its regions have been told.
+
+        // A view that is being dropped reads the table until its legs are detached.
         if let Some(table) = self.tables.get(&of.0)
             && let Ok(schema) = table.schema.altered(alterations)
         {
@@ -265,6 +270,7 @@ impl MetaState {
                 return Started::Held { by: going.id };
             }
         }
+
         self.start_of_rows(name, request, |table, open| {
             if (table.id, table.schema.version) != of {
                 return Err(Error::SchemaChanged { region: RegionId::META, version: table.schema.version });
@@ -277,7 +283,7 @@ impl MetaState {
         })
     }
 
-    /// Starts a procedure that is about the rows of a table, one at a time.
+    /// Starts a procedure under the table's [`Lock::Rows`].
     fn start_of_rows(
         &mut self,
         name: &str,
@@ -293,11 +299,12 @@ impl MetaState {
         if let Err(error) = table.check_own() {
             return Started::Decided(Err(error));
         }
-        // Replicas that are still being made are no reason to wait.
+        // This does not wait for missing replicas to be created.
         let rows = Lock::Rows(table.id);
         if let Some(by) = self.locks.get(&rows) {
             return Started::Held { by: *by };
         }
+
         let open = table.regions.iter().map(|region| region.id).collect();
         let state = match begin(&table, open) {
             Ok(state) => state,
@@ -310,7 +317,7 @@ impl MetaState {
         Started::Procedure { id, answer: Answer::Running(id) }
     }
 
-    /// The indexes of a table may be others: what watches a backfill ends with its index, and begins with it.
+    /// After an ALTER, starts an `Indexing` procedure for each new index and ends those of dropped ones.
     pub(super) fn watch_indexes(&mut self, id: TableId) {
         let table = self.tables.get_mut(&id).expect("it was altered");
         let indexes: BTreeSet<IndexId> = table.schema.indexes().iter().map(|index| index.id).collect();
@@ -332,7 +339,7 @@ impl MetaState {
         }
     }
 
-    /// What is wanted of the backfill of an index stands in the table's schema: its regions hear of it by an ALTER.
+    /// Controls an index fill by an ALTER, because its pause and rate limit are part of the schema.
     pub(super) fn control_index(&mut self, job: ProcedureId, control: Control, request: StatementId) -> Started {
         let refused = |kind, message: String| Started::Decided(Err(Error::invalid(kind, message)));
         let of_table = |table: &TableDef| {
@@ -357,7 +364,7 @@ impl MetaState {
     }
 }
 
-/// A view that reads a table finds the columns that it uses as they were, and the rows told apart as they were.
+/// Refuses a schema change that affects the merge mode or a column that `leg` uses.
 fn used_as_before(was: &Schema, is: &Schema, leg: &LegDef, view: &str) -> Result<()> {
     let refused = |message: String| Err(Error::invalid(Invalid::HasDependants, message));
     for id in &leg.uses {

@@ -1,4 +1,4 @@
-//! Views: filled, paused, made again, failed; and what ties them to the tables that they read.
+//! Starts the procedures that fill, control, refill and fail views, and tracks the views' dependencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,15 +37,16 @@ impl MetaState {
                 );
             }
         }
+
         let id = view.id;
         let table = redefined.filter(|(of, _)| *of == id).map_or_else(|| CreateTable::again(view), |(_, table)| table);
-        // Or there would be none afterwards.
+        // Check before the drop, or a failed creation would leave no view.
         if let Some(error) = table.view.as_ref().and_then(|view| self.unfit_feeder(view)) {
             return Started::Decided(Err(error));
         }
         match self.drop_table(id, None) {
             Ok(_) => {
-                // The view that comes is the one that goes: nobody writes to either.
+                // Clients cannot write to a view, so the name need not wait for the drop.
                 self.locks.remove(&Lock::Name(name.to_string()));
                 self.start_create(table, request)
             }
@@ -71,13 +72,15 @@ impl MetaState {
             }
             return self.start_drop(&table.name, false, true, false, request);
         }
+
         let filling = |procedure: &&Procedure| matches!(&procedure.state, ProcedureState::View(work) if matches!(work.doing, Doing::Beginning | Doing::Attaching));
-        // Those that it reads are told of it first, and then what is wanted of it.
+        // The legs must be attached before they can be controlled.
         let begins =
             self.procedures.values().filter(|other| other.subject.id() == id).find(filling).map(|other| other.id);
         if let Some(by) = begins.or(self.locks.get(&Lock::Rows(id)).copied()) {
             return Started::Held { by };
         }
+
         let (is_paused, rate_limit) = match control {
             Control::Pause => (true, view.rate_limit),
             Control::Resume => (false, view.rate_limit),
@@ -96,8 +99,7 @@ impl MetaState {
         Started::Procedure { id, answer: Answer::Running(id) }
     }
 
-    /// A view has failed: it is so in the catalog at once, whatever was being done about it ends. So have those that read it, for
-    /// they would stay as they are and look as if they were up to date.
+    /// Marks a view as failed and ends its fill. Views that read it fail too, or they would be silently stale.
     pub(super) fn start_fail(&mut self, id: TableId, reason: String) -> Outcome {
         let table = self.tables.get(&id).cloned();
         let (Some(table), Some(view)) = (table, self.views.get_mut(&id)) else {
@@ -106,6 +108,7 @@ impl MetaState {
         if matches!(view.state, ViewState::Failed(_)) {
             return Outcome::Decided(Ok(Decision::Controlled));
         }
+
         view.state = ViewState::Failed(reason.clone());
         let about =
             |procedure: &&Procedure| procedure.subject.id() == id && matches!(procedure.state, ProcedureState::View(_));
@@ -119,12 +122,14 @@ impl MetaState {
             }
             self.end(other.id);
         }
+
         let because = format!("it reads {}, which has failed: {reason}", table.name);
         let work = ViewWork::begin(&table, self.feeders(&table), Doing::Detaching(Then::Fail(reason)));
         let procedure = self.next_procedure();
         let state = ProcedureState::View(work);
         let subject = Subject::Whole(Box::new(table));
         self.procedures.insert(procedure, Procedure { id: procedure, step: 0, term: 0, request: None, subject, state });
+
         let readers: Vec<TableId> =
             self.tables.values().filter(|table| table.reads(id)).map(|table| table.id).collect();
         for reader in readers {
@@ -133,7 +138,7 @@ impl MetaState {
         Outcome::Started { procedure, reached: Vec::new() }
     }
 
-    /// The fill of a view that is in the catalog from now on.
+    /// Starts the fill of a view that was just published.
     pub(super) fn fill(&mut self, view: &TableDef, rate_limit: Option<u64>) {
         let job = self.next_procedure();
         let (state, started_at) = (ViewState::Filling, self.clock);
@@ -141,7 +146,7 @@ impl MetaState {
         let state = ProcedureState::View(ViewWork::begin(view, self.feeders(view), Doing::Beginning));
         let subject = Subject::Whole(Box::new(view.clone()));
         self.procedures.insert(job, Procedure { id: job, step: 0, term: 0, request: None, subject, state });
-        // It may have happened since the view was asked for.
+        // A feeder may have failed during the creation.
         if let Some(Error::Invalid { message, .. }) = view.view.as_ref().and_then(|view| self.failed_feeder(view)) {
             self.start_fail(view.id, message);
         }
@@ -159,11 +164,11 @@ impl MetaState {
         feeders.into_values().collect()
     }
 
-    /// What is wrong with what a new view is to read: it has failed, or is not (any more) as its maker thought, or is just becoming
-    /// something else.
+    /// Why a new view cannot read its feeders: one has failed, or has changed since the view was planned, or is
+    /// changing.
     pub(super) fn unfit_feeder(&self, view: &ViewDef) -> Option<Error> {
         let is_as_thought = |leg: &LegDef, schema: &Schema| {
-            // (Its default is nothing to a view, and may have changed since.)
+            // A column's default does not matter to a view.
             let column = |schema: &Schema, id| {
                 let column = schema.columns().iter().find(|column| column.id == id)?;
                 Some((column.name.clone(), column.column_type, column.nullable))
@@ -173,7 +178,7 @@ impl MetaState {
         };
         let changed = |leg: &LegDef| {
             let changed = |version| Some(Error::SchemaChanged { region: RegionId::META, version });
-            // (That a region is not found would say that meta is not there.)
+            // Not `RegionNotFound`, which the caller would take to mean meta's own region.
             let Some(table) = self.tables.get(&leg.feeder) else { return changed(leg.schema.version) };
             let altering = self.procedures.values().filter(|procedure| procedure.subject.id() == leg.feeder);
             let coming = altering.filter_map(|procedure| match &procedure.state {
@@ -196,7 +201,7 @@ impl MetaState {
         })
     }
 
-    /// The views that read a table, and those that read them; before each the ones that read it.
+    /// The views that read a table, directly or not. Each comes after the views that read it.
     pub(super) fn dependants(&self, table: TableId) -> Dependants {
         let mut all = Vec::new();
         match self.add_dependants(table, &mut all) {
@@ -205,14 +210,14 @@ impl MetaState {
         }
     }
 
-    /// Adds those that `all` does not have. Says who is creating one of them.
+    /// Adds the table's dependants to `all`. Stops at one that is being created, and returns its procedure.
     fn add_dependants(&self, table: TableId, all: &mut Vec<TableId>) -> Option<ProcedureId> {
         let mut coming = self.procedures.values().filter(|p| p.state.is_creating());
         if let Some(procedure) = coming.find(|procedure| procedure.whole().reads(table)) {
             return Some(procedure.id);
         }
         for view in self.tables.values().filter(|def| def.reads(table)) {
-            // Views that read several of the others would be gone through once for each way that leads to them.
+            // Visit a view once, even if several paths lead to it.
             if !all.contains(&view.id) {
                 let by = self.add_dependants(view.id, all);
                 if by.is_some() {
@@ -224,7 +229,7 @@ impl MetaState {
         None
     }
 
-    /// A table that views are being taken off is dropped: nothing there needs to be told any more.
+    /// Removes a dropped feeder from the views' procedures, which need not detach from it any more.
     pub(super) fn forget_feeder(&mut self, table: TableId) {
         let mut through = Vec::new();
         for procedure in self.procedures.values_mut() {
@@ -241,7 +246,7 @@ impl MetaState {
         }
     }
 
-    /// A view that nobody can read any more is taken off what it reads, before the last of its replicas are dropped.
+    /// Once a dropped view is unreadable, detaches it from its feeders before its last replicas are dropped.
     pub(super) fn detach_dropped(&mut self, id: ProcedureId) {
         let dropped = self.procedures.get(&id).filter(|one| matches!(one.state, ProcedureState::Dropping { .. }));
         let Some(view) = dropped.map(|procedure| procedure.whole().clone()) else { return };
@@ -253,7 +258,7 @@ impl MetaState {
         }
     }
 
-    /// Nothing of the step of a view's procedure is open any more.
+    /// Advances a view's procedure whose step has no open work left.
     fn go_on(&mut self, id: ProcedureId) {
         let Some(procedure) = self.procedures.get_mut(&id) else { return };
         let ProcedureState::View(work) = &procedure.state else { return };
@@ -266,10 +271,10 @@ impl MetaState {
     }
 }
 
-/// The views that read something.
+/// The views that depend on a table.
 pub(super) enum Dependants {
-    /// Those that are there.
+    /// All of them are published.
     There(Vec<TableId>),
-    /// The procedure that makes one.
+    /// This procedure is still creating one.
     Coming(ProcedureId),
 }
