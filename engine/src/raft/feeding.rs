@@ -1,8 +1,8 @@
-//! Followers that are sent a snapshot, and have yet to catch up behind it.
+//! Keeps the log for followers that are receiving a snapshot.
 //!
-//! The log that follows a snapshot is needed as soon as it has arrived. What is written to a region meanwhile is flushed, and raft
-//! would purge it: then the follower needs another snapshot, and so for ever, if a large region is written to all the time. So as
-//! long as somebody is fed nothing is purged; and a while longer, in which it gets the log.
+//! A follower needs the entries that follow its snapshot. If they were purged during the transfer, it would need
+//! another snapshot, and in a large, busy region it would never catch up. So purging pauses until shortly after the
+//! transfer.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,30 +12,29 @@ use tokio::time::Instant;
 
 use crate::types::ReplicaId;
 
-/// How long a follower may take for what was written while it got the snapshot, or as long as that took. After that it is one that
-/// lags like any other.
+/// After its snapshot, a follower gets this long to catch up, or the transfer's duration if that is longer.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// After so many transfers in a row that failed nothing is kept for a follower: its disk may be full, and would fill this one.
+/// After this many failed transfers in a row, purging resumes. A follower's full disk must not fill the leader's.
 const FAILURES: u32 = 3;
 
-/// Cloned values are the same.
+/// The followers for which the log is kept. Clones share the state.
 #[derive(Clone, Default)]
 pub struct Feeding(Arc<Mutex<BTreeMap<ReplicaId, Fed>>>);
 
 #[derive(Clone, Copy)]
 struct Fed {
-    /// Transfers under way.
+    /// Transfers in flight.
     transfers: u32,
     /// When the first of them began.
     begun: Instant,
     /// When the last one ended.
     ended: Instant,
-    /// Transfers that failed since the last one that did not.
+    /// Consecutive failed transfers.
     failed: u32,
 }
 
-/// A transfer under way.
+/// A transfer in flight.
 pub struct Transferring {
     feeding: Feeding,
     to: ReplicaId,
@@ -63,7 +62,7 @@ impl Feeding {
         Transferring { feeding: self.clone(), to, is_done: false }
     }
 
-    /// Whether somebody needs the log as it is. `lags`: whether that replica has not yet what is to be purged.
+    /// Whether purging must wait. `lags` returns whether a replica lacks entries that would be purged.
     pub fn needs_log(&self, lags: impl Fn(ReplicaId) -> bool) -> bool {
         let mut fed = self.fed();
         let is_late = |fed: &Fed| fed.ended.elapsed() >= PATIENCE.max(fed.ended - fed.begun);

@@ -1,23 +1,25 @@
 //! A follower answers heartbeats without waiting for its disk.
 //!
-//! openraft answers every append, also an empty one, only when all entries accepted before it are durable. The leader waits
-//! `heartbeat_ms` for that answer. A follower with a slower fsync would look dead: the leader would lose its quorum, and refuse reads
-//! and writes.
+//! openraft answers every append, also an empty one, only when all entries accepted before it are durable. The leader
+//! waits `heartbeat_ms` for that answer. A follower with a slower fsync would look dead: the leader would lose its
+//! quorum, and refuse reads and writes.
 //!
 //! The answer to an empty append makes two promises. [`Heartbeats::can_answer`] checks both without I/O:
 //!
-//! * The follower has granted no later vote. A vote is in the log before it is granted, and the log's vote is still the leader's.
-//! * The follower has the entry `prev_log_id` durably. It has already acknowledged that entry to this leader, and only a later leader
-//!   can truncate it.
+//! * The follower has granted no later vote. A vote is in the log before it is granted, and the log's vote is still the
+//!   leader's.
+//! * The follower has the entry `prev_log_id` durably. It has already acknowledged that entry to this leader, and only
+//!   a later leader can truncate it.
 //!
-//! openraft still gets the message, to reset its election timer and to learn the commit index. All other appends wait for its answer.
+//! openraft still gets the message, to reset its election timer and to learn the commit index. All other appends wait
+//! for its answer.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::log::ReplicaLog;
 use crate::types::{LogId, Vote};
 
-/// See the module.
+/// Decides whether a heartbeat can be answered without I/O.
 pub struct Heartbeats {
     log: ReplicaLog,
     /// The leader's vote, and the last entry that was acknowledged to it since the replica was opened.

@@ -1,4 +1,4 @@
-//! The state machine under raft: our trait, and openraft's traits on top of it.
+//! The trait of a replicated state machine, and its adapter to openraft.
 
 use std::any::Any;
 use std::io;
@@ -20,9 +20,9 @@ use super::types::{
 use crate::error::{Error, Result};
 use crate::types::LogId;
 
-/// What raft drives: applies committed entries in order, and is its own snapshot.
+/// A state machine that applies committed entries in order. Its flushed files are its snapshot.
 ///
-/// Errors stop the replica: whatever every replica decides alike belongs into the outcome.
+/// An error stops the replica. A deterministic failure, such as a refused write, belongs in the outcome.
 #[async_trait]
 pub trait Machine: Send + Sync + 'static {
     /// The last entry whose effect is in files, and the membership as of it.
@@ -31,17 +31,16 @@ pub trait Machine: Send + Sync + 'static {
     /// Applies a committed entry. The outcome is the same on every replica.
     async fn apply(&self, id: LogId, change: Change) -> Result<Bytes>;
 
-    /// The newest state that is in files, pinned there while the value lives. Flushes if there is none yet.
+    /// The last flushed state. Its files are kept while the value lives. Flushes first if there is none.
     async fn snapshot(&self) -> Result<Snapshot>;
 
-    /// A folder for the files of a snapshot that is about to be received: empty, and no other one's. Whatever is left in it
-    /// when the machine is opened the next time goes.
+    /// Creates a fresh folder for an incoming snapshot. The next open removes what is left in it.
     async fn prepare_install(&self) -> Result<String>;
 
     /// Replaces the state by `snapshot`, whose files are complete, verified and synced in the prepared folder.
     async fn install(&self, snapshot: Snapshot) -> Result<()>;
 
-    /// A file of a snapshot was sent and is not what it should be, as `err` says.
+    /// Reports that a file was found damaged while its snapshot was being sent.
     fn found_damaged(&self, err: Error);
 }
 
@@ -52,11 +51,11 @@ pub enum Change {
     Blank,
     /// Another set of voters.
     Membership(Membership),
-    /// A command of the machine's own.
+    /// A command for the machine.
     Command(Bytes),
 }
 
-/// A state in files.
+/// A flushed state of the machine.
 #[derive(Clone)]
 pub struct Snapshot {
     /// The last entry that it contains.
@@ -74,7 +73,7 @@ pub struct Snapshot {
 /// A file of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotFile {
-    /// Names it to the machine.
+    /// The machine's name for the file.
     pub name: String,
     /// Where it is on this node's disk.
     pub path: String,
@@ -94,7 +93,8 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Once `is_stopped` is set, no apply starts or continues. openraft's shutdown does not wait for the task that applies.
+    /// Once `is_stopped` is set, no apply starts or continues. openraft's shutdown does not wait for the task that
+    /// applies.
     pub fn new(machine: Arc<dyn Machine>, refusal: Refusal, is_stopped: watch::Receiver<bool>) -> Driver {
         let (applied, membership) = machine.flushed();
         Driver { machine, applied, membership, refusal, is_stopped }
@@ -124,6 +124,7 @@ impl RaftStateMachine<Types> for Driver {
                     Change::Membership(self.membership.clone())
                 }
             };
+
             let outcome = tokio::select! {
                 biased;
                 true = async { self.is_stopped.wait_for(|is_stopped| *is_stopped).await.is_ok() } => Err(Error::Stopped),
@@ -144,7 +145,7 @@ impl RaftStateMachine<Types> for Driver {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, snapshot: Snapshot) -> io::Result<()> {
-        // What the machine has already, as after a restart from its own files, is not installed again.
+        // Skip a snapshot that is not ahead of the applied state.
         if snapshot.last <= self.applied {
             return Ok(());
         }
@@ -163,7 +164,7 @@ impl RaftStateMachine<Types> for Driver {
     }
 }
 
-/// Makes openraft's snapshot of the machine's.
+/// Converts the machine's snapshot for openraft.
 pub struct Builder(Arc<dyn Machine>);
 
 impl RaftSnapshotBuilder<Types> for Builder {

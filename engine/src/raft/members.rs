@@ -1,14 +1,13 @@
-//! How one replica takes the place of another one, as a pure function of where the membership stands.
+//! The steps that replace one replica with another, as pure functions of the membership.
 //!
 //! ```text
 //! Outside --add--> Learner --(caught up) switch--> Joint --finish--> Switched
 //!    ^---remove-------/
 //! ```
 //!
-//! One change at a time: each is made of the membership that was looked at, and refused if another one came between. While it
-//! is joint, a decision needs a majority of both sets, so no moment lets the two of them decide apart. A replica gets a vote
-//! only when its log reaches (nearly) as far as the leader's: otherwise the loss of one more voter would stop the group until
-//! it has caught up.
+//! Each step is conditional on the membership that it was planned for. A joint membership needs a majority of both
+//! sets, so the old and the new voters cannot decide separately. A learner gets its vote only when it has nearly caught
+//! up. Otherwise the loss of one more voter would stall the group.
 
 use std::collections::BTreeSet;
 
@@ -16,41 +15,41 @@ use super::types::Membership;
 use crate::protocol::Replacement;
 use crate::types::{LogId, ReplicaId};
 
-/// Where a group stands on the way of a replacement.
+/// The stage of a replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Who joins is not known yet.
+    /// The new replica is not a member yet.
     Outside,
-    /// It gets the log and has no vote.
+    /// The new replica gets the log but has no vote.
     Learner,
-    /// Both have a vote.
+    /// Both the old and the new replica vote.
     Joint,
-    /// It has the vote, the other one has left.
+    /// The new replica votes, and the old one has left.
     Switched,
-    /// The voters are others than those that the replacement is meant of: it is late.
+    /// The voters do not match the replacement, so the request is stale.
     Elsewhere,
 }
 
-/// What is to be done.
+/// The next action of a replacement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing: it is so.
+    /// The goal is already reached.
     Done,
-    /// Add the learner, and remove these, which nobody waits for any more.
+    /// Add the learner, and remove the learners of aborted moves.
     Add { strays: BTreeSet<ReplicaId> },
     /// Make these the voters.
     Vote { voters: BTreeSet<ReplicaId> },
     /// Remove the learner.
     Remove,
-    /// Not yet: it is behind.
+    /// Wait, because the learner lags.
     Behind,
-    /// It cannot be done of this membership.
+    /// The request does not fit the membership.
     Refused,
-    /// There is no way back: it has a vote.
+    /// The new replica cannot be removed, because it already votes.
     Votes,
 }
 
-/// Where `membership` stands.
+/// The stage of `change` in `membership`.
 pub fn place(membership: &Membership, change: &Replacement) -> Place {
     let (old, new) = sets(change);
     match membership.voters.as_slice() {
@@ -62,14 +61,14 @@ pub fn place(membership: &Membership, change: &Replacement) -> Place {
     }
 }
 
-/// What makes the one that joins a learner.
+/// The step that makes the new replica a learner.
 pub fn to_learner(membership: &Membership, change: &Replacement) -> Step {
     match place(membership, change) {
         Place::Outside => {
             let (old, _) = sets(change);
             let strays: BTreeSet<ReplicaId> =
                 membership.replicas.keys().filter(|id| !old.contains(id)).copied().collect();
-            // Ids only grow: where a later one is, this is a late copy of a change that was given up.
+            // Ids only grow, so a learner with a higher id shows that this move was aborted.
             match strays.last() > Some(&change.joins.0) {
                 true => Step::Refused,
                 false => Step::Add { strays },
@@ -80,7 +79,7 @@ pub fn to_learner(membership: &Membership, change: &Replacement) -> Step {
     }
 }
 
-/// What makes it a voter in the place of the one that leaves. `is_close`: whether its log reaches as far as the leader's.
+/// The step that makes the learner a voter. `is_close` is whether it has nearly caught up.
 pub fn to_voter(membership: &Membership, change: &Replacement, is_close: bool) -> Step {
     match place(membership, change) {
         Place::Learner if !is_close => Step::Behind,
@@ -90,7 +89,7 @@ pub fn to_voter(membership: &Membership, change: &Replacement, is_close: bool) -
     }
 }
 
-/// What makes it no member. Its id is no other change's, so it may go whoever the others are by now, unless it votes.
+/// The step that removes the learner. Its id is unique to this move, so the other members do not matter.
 pub fn to_nothing(membership: &Membership, change: &Replacement) -> Step {
     let joins = change.joins.0;
     match place(membership, change) {
@@ -107,10 +106,10 @@ pub fn is_learner(membership: &Membership, replica: ReplicaId) -> bool {
     has_no_vote && membership.replicas.contains_key(&replica)
 }
 
-/// Whether a log that the leader knows to agree with its own up to `matched` is close behind its end: one message is enough.
+/// Whether a follower whose log matches up to `matched` can catch up with one message.
 pub fn is_close(matched: Option<LogId>, last: Option<u64>, added: Option<LogId>, batch: u64) -> bool {
     let (Some(matched), Some(last)) = (matched, last) else { return false };
-    // Who has not even what made it a learner has nothing at all, or what is left of something else.
+    // It must at least have the entry that made it a learner.
     Some(matched) >= added && last.saturating_sub(matched.index) <= batch
 }
 
@@ -150,7 +149,7 @@ mod tests {
         let add = |strays| Step::Add { strays };
         let cases = [
             (membership(std::slice::from_ref(&old), ids([1, 2, 3])), add(ids([])), Step::Refused, Step::Done),
-            // What was given up long ago, and added again by a late request.
+            // A late request has added the learner of an aborted move.
             (membership(std::slice::from_ref(&old), ids([1, 2, 3, 6])), add(ids([6])), Step::Refused, Step::Done),
             (membership(std::slice::from_ref(&old), ids([1, 2, 3, 7])), Step::Done, vote(), Step::Remove),
             (membership(&[old.clone(), new.clone()], ids([1, 2, 3, 7])), Step::Done, vote(), Step::Votes),

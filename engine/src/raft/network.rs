@@ -1,4 +1,7 @@
-//! How replicas of a group talk: openraft's network over the node's connections, and the transfer of snapshots.
+//! Raft's messages over the node's connections, and the transfer of snapshots.
+//!
+//! A snapshot is sent in [`Piece`]s: its head, each file in order, then an end. The receiver syncs and verifies all
+//! files before the install. It keeps only the transfer that began last.
 
 use std::future::Future;
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -44,14 +47,14 @@ pub struct Network {
     pub stall: Arc<Stall>,
     pub guard: Arc<VoteGuard>,
     pub reversions: Arc<Reversions>,
-    /// The last peer whose node answered that it has dropped it.
+    /// The last peer whose node reported it as dropped.
     pub dropped: watch::Sender<Option<ReplicaId>>,
 }
 
 /// A transfer fails when this many attempts in a row make no progress.
 const ATTEMPTS: u32 = 5;
 
-/// The way to one replica.
+/// The connection to one peer.
 pub struct Link {
     from: Network,
     to: ReplicaId,
@@ -71,7 +74,6 @@ impl RaftNetworkFactory<Types> for Network {
 }
 
 impl Link {
-    /// Sends `message` and decodes the answer.
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         verb: RaftVerb,
@@ -124,8 +126,8 @@ impl Link {
         Ok(answer)
     }
 
-    /// Sends `bytes`, which start at `offset` of the snapshot's file number `file`. A piece that fails is retried, because a new
-    /// transfer would start from the first file.
+    /// Sends `bytes`, which start at `offset` of the snapshot's file number `file`. A piece that fails is retried,
+    /// because a new transfer would start from the first file.
     async fn send_bytes(
         &self,
         transfer: Transfer,
@@ -169,14 +171,15 @@ impl Link {
         let last = snapshot.last.unwrap_or_default();
         let (region, to) = (*region, self.to);
         events.emit(|| Event::SnapshotSending { region, to, last });
-        // A receiver has one transfer at a time: the newest one. Its name tells a late piece of an older one apart.
+
+        // This id lets the receiver reject late pieces of an older transfer.
         let transfer = Transfer { from: *from, vote, last };
         let head = encode(&Head {
             membership: snapshot.membership.clone(),
             header: snapshot.header.clone(),
             files: snapshot.files.clone(),
         });
-        // That of meta is all of the catalog.
+        // The head may need several pieces: that of meta holds the whole catalog.
         let mut offset = 0;
         while offset < head.len() {
             let end = head.len().min(offset.saturating_add(pace.size()));
@@ -187,7 +190,8 @@ impl Link {
             };
             offset = end;
         }
-        // It is there, and gets what it will need the log behind.
+
+        // The receiver is alive, so keep the log that it will need after the snapshot.
         let feeding = self.from.feeding.begin(to);
         for (number, file) in snapshot.files.iter().enumerate() {
             let source = disk.open(&file.path, Open::Read).await.map_err(|err| broken(&Error::io(&err, &file.path)))?;
@@ -199,7 +203,7 @@ impl Link {
                 hasher.update(&bytes);
                 let is_whole = offset + bytes.len() as u64 != file.len || hasher.clone().finalize() == file.checksum;
                 if bytes.is_empty() || !is_whole {
-                    // Whoever receives it would refuse it, again and again.
+                    // Report the damage here, or the receiver would refuse the file forever.
                     let message =
                         "its content changed after it was written (found while sending a snapshot)".to_string();
                     let err = Error::Damaged { file: file.path.clone(), message };
@@ -211,7 +215,8 @@ impl Link {
                 offset += len;
             }
         }
-        // All that is left to do is to open the files and to write a manifest, however large they are.
+
+        // The install only opens the files and writes a manifest, so its time does not grow with their size.
         let within = within * 10;
         match self.call(RaftVerb::Snapshot, &Piece::End { transfer }, within).await? {
             Progress::Installed(vote) => {
@@ -231,7 +236,7 @@ fn answer<A: DeserializeOwned>(response: Result<Response>) -> Result<A, RPCError
             let err = Error::Unknown { message: format!("the answer to a raft message is {other:?}") };
             Err(RPCError::Network(NetworkError::new(&err)))
         }
-        // A peer that is not there is asked less often than one that is slow.
+        // `Unreachable` makes openraft back off.
         Err(err @ (Error::Busy { .. } | Error::RegionNotFound { .. } | Error::Stopped)) => {
             Err(RPCError::Unreachable(Unreachable::new(&err)))
         }
@@ -272,8 +277,9 @@ impl RaftNetworkV2<Types> for Link {
         let is_cut = cut_batch(&mut rpc.entries, self.entries.size());
         let (term, last) = (super::types::vote(&rpc.vote).term, last_entry(&rpc));
         let acknowledged = self.from.reversions.acknowledged(self.to, term);
-        // The answer to a heartbeat waits for no disk (`heartbeat`). The answer to entries waits for an fsync of the log, which all
-        // regions of the node share. Giving up early would send them again and again, the more so the busier the disk is.
+
+        // A heartbeat's reply needs no disk (`heartbeat`). The reply to entries waits for an fsync of the shared log.
+        // With a short timeout, a busy disk would get the same entries again and again.
         let answer = if rpc.entries.is_empty() {
             self.call(RaftVerb::Append, &rpc, option.hard_ttl()).await?
         } else {
@@ -283,6 +289,7 @@ impl RaftNetworkV2<Types> for Link {
             self.from.stall.record_append(self.to, started.elapsed());
             answer?
         };
+
         match (&answer, last, rpc.prev_log_id.as_ref().map(log_id)) {
             (AppendEntriesResponse::Success, Some(last), _) => {
                 self.from.reversions.record_acknowledged(self.to, term, last);
@@ -354,7 +361,7 @@ impl RaftNetworkV2<Types> for Link {
 pub struct Transfer {
     /// The sender.
     from: ReplicaId,
-    /// Its vote: it leads by that.
+    /// The vote that makes the sender the leader.
     pub vote: Vote,
     /// The last entry of the snapshot.
     pub last: LogId,
@@ -363,7 +370,7 @@ pub struct Transfer {
 /// A message of a transfer.
 #[derive(Serialize, Deserialize)]
 pub enum Piece {
-    /// A piece of the [`Head`], which has so many bytes.
+    /// A piece of the [`Head`], whose total size is `len`.
     Begin {
         transfer: Transfer,
         len: u64,
@@ -381,7 +388,7 @@ pub enum Piece {
     },
 }
 
-/// What a receiver has to know first.
+/// A snapshot's metadata, which is sent before its files.
 #[derive(Serialize, Deserialize)]
 struct Head {
     membership: Membership,
@@ -399,17 +406,17 @@ pub enum Progress {
 /// Receives one snapshot at a time, the newest that was begun.
 #[derive(Default)]
 pub struct Receiver {
-    /// As much of a [`Head`] as is there.
+    /// The part of a [`Head`] received so far.
     head: std::sync::Mutex<Option<(Transfer, BytesMut)>>,
     open: std::sync::Mutex<Option<Arc<Incoming>>>,
 }
 
-/// So much of a file is durable before more is taken: no message waits for the disk much longer than another one, and the last one
-/// not at all. Nothing that takes longer for a larger region may be left for that: its sender would give up, and begin anew.
+/// An incoming file is synced after this many bytes. One fsync at the end would take longer for a larger region, and
+/// the sender would time out and start over.
 const UNSYNCED: u64 = 8 << 20;
 
 struct Incoming {
-    /// When something of it came last.
+    /// When the last piece arrived.
     heard: std::sync::Mutex<Instant>,
     transfer: Transfer,
     snapshot: Snapshot,
@@ -417,24 +424,24 @@ struct Incoming {
     files: Vec<Mutex<Arriving>>,
 }
 
-/// A file, as far as it is there. Its pieces come in order.
+/// A partly received file. Its pieces arrive in order.
 struct Arriving {
     file: Arc<dyn File>,
     len: u64,
     unsynced: u64,
-    /// The disk lost some of it: the system does not write that again, and says so once.
+    /// An fsync has failed. The kernel reports that only once, and does not retry the lost pages.
     is_lost: bool,
     hasher: crc32fast::Hasher,
 }
 
 impl Arriving {
-    /// The next piece of the file that is to be as `meta` says.
+    /// Appends a piece of the file that `meta` describes.
     async fn take(&mut self, meta: &SnapshotFile, offset: u64, bytes: Bytes) -> Result<()> {
         let (len, path) = (bytes.len() as u64, &meta.path);
         if self.is_lost {
             return Err(Error::Unknown { message: format!("part of {path} was lost: the file must be sent again") });
         }
-        // Else it was here before, by a connection that was given up.
+        // Skip a duplicate from an earlier attempt.
         if offset + len > self.len {
             if offset > self.len || offset + len > meta.len {
                 let (there, all) = (self.len, meta.len);
@@ -458,7 +465,7 @@ impl Arriving {
         Ok(())
     }
 
-    /// Whether all of it is there, durable, and what was sent.
+    /// Checks that the file is complete and durable, and has the right checksum.
     fn check(&self, meta: &SnapshotFile) -> Result<()> {
         let found = self.hasher.clone().finalize();
         if self.len == meta.len && self.unsynced == 0 && found == meta.checksum {
@@ -471,7 +478,7 @@ impl Arriving {
 }
 
 impl Receiver {
-    /// Takes the next piece. Answers the complete snapshot after the last one: its files are verified and durable.
+    /// Handles a piece. After the last one it returns the snapshot, whose files are verified and durable.
     pub async fn take(
         &self,
         piece: Piece,
@@ -502,7 +509,7 @@ impl Receiver {
             }
             Piece::Chunk { transfer, file, offset, bytes } => {
                 let incoming = self.find(transfer)?;
-                // Also when nobody waits for it any more: a disk that lost something says so once.
+                // Spawned, so that a cancelled request cannot lose the only report of a failed fsync.
                 let taking = tokio::spawn(async move { incoming.take(file as usize, offset, bytes).await });
                 taking.await.unwrap_or(Err(Error::Stopped)).map(|()| None)
             }
@@ -525,7 +532,7 @@ impl Receiver {
         }
     }
 
-    /// Takes the next piece of a head; answers it when it is complete.
+    /// Appends a piece of a head, and returns the head once it is complete.
     fn head(&self, transfer: Transfer, len: u64, offset: u64, bytes: Bytes) -> Result<Option<Bytes>> {
         let mut head = self.head.lock().unwrap_or_else(PoisonError::into_inner);
         let (of, mut there) = head.take().filter(|_| offset > 0).unwrap_or((transfer, BytesMut::new()));
@@ -540,8 +547,8 @@ impl Receiver {
         Ok(None)
     }
 
-    /// Aborts a transfer that has made no progress for `silent`: its sender leads no more, and `leader` sends the log. If `leader` is
-    /// the sender, a piece may still be crossing a slow link, and the transfer gets ten times as long.
+    /// Aborts a transfer that has made no progress for `silent`. If its sender is still the `leader`, a piece may be
+    /// crossing a slow link, and the timeout is ten times as long.
     pub fn tidy(&self, disk: &Arc<dyn Disk>, leader: Vote, silent: Duration) {
         let is_silent = |incoming: &mut Arc<Incoming>| {
             incoming.heard().elapsed() > if incoming.transfer.vote == leader { silent * 10 } else { silent }
@@ -569,7 +576,6 @@ impl Receiver {
 }
 
 impl Incoming {
-    /// The next piece of the file of that number.
     async fn take(&self, number: usize, offset: u64, bytes: Bytes) -> Result<()> {
         let (Some(arriving), Some(meta)) = (self.files.get(number), self.snapshot.files.get(number)) else {
             return Err(Error::Unknown { message: format!("the snapshot has no file {number}") });
@@ -582,8 +588,7 @@ impl Incoming {
     }
 }
 
-/// Removes what was received of a snapshot that is given up. What a sender still writes to it goes nowhere. (A complete one is not open
-/// any more.)
+/// Deletes the files of an aborted transfer. Writes to them that are still in flight are harmless.
 async fn remove(disk: &dyn Disk, given_up: Option<Arc<Incoming>>) {
     for file in given_up.iter().flat_map(|incoming| &incoming.snapshot.files) {
         let _ = crate::disk::remove_if_there(disk, &file.path).await;
@@ -594,10 +599,7 @@ fn given_up() -> Error {
     Error::Unknown { message: "the snapshot was aborted in favor of a newer one".into() }
 }
 
-/// A message as it travels between replicas.
-///
-/// # Panics
-/// Never: every message has an encoding.
+/// Encodes a message between replicas.
 pub fn encode(message: &impl Serialize) -> Bytes {
     postcard::to_allocvec(message).expect("every message has an encoding").into()
 }
@@ -656,7 +658,7 @@ mod tests {
         let damaged = take(Piece::End { transfer }).await.map(drop).unwrap_err();
         assert_eq!(damaged.code(), "damaged");
 
-        // The disk fails when the sender has given this attempt up, and not any more when it tries again.
+        // The disk fails after the sender has abandoned this attempt, and works again for the retry.
         disk.remove_file("incoming/0").await.unwrap();
         begin(crc32fast::hash(b"abcdef")).await;
         disk.begin("incoming", Fault::HangSync);

@@ -1,5 +1,4 @@
-//! openraft's runtime on tokio, as both builds have it: the simulated tokio lacks `timeout_at` and the coop budget, so
-//! openraft's own adapter does not serve.
+//! openraft's runtime for both builds. Its own adapter needs `timeout_at` and the coop budget, which madsim lacks.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,7 +11,7 @@ use openraft_rt::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// See the module.
+/// Runs openraft on tokio or on its simulated replacement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Runtime;
 

@@ -28,7 +28,7 @@ pub struct Store {
     region: RegionId,
     replica: ReplicaId,
     events: Events,
-    /// Bytes that one read answers with at most, unless the reader insists on all.
+    /// The size limit of `limited_get_log_entries`.
     read_bytes: u64,
     stall: Arc<Stall>,
     refusal: Refusal,
@@ -54,7 +54,7 @@ impl Store {
             .collect()
     }
 
-    /// What an entry means the moment it stands in the log.
+    /// Emits the events of an entry that takes effect when it is appended.
     fn announce(&self, entry: &RaftEntry) {
         match &entry.payload {
             // Only a leader appends the first entry of its own term.
@@ -99,9 +99,9 @@ impl RaftLogReader<Types> for Store {
         self.read(start, end, self.read_bytes).await
     }
 
-    /// A replica that led when it stopped must not lead the same term again, as openraft would have it: entries that it
-    /// sent to others before they were durable here may be lost, and it would give their places to others. Until it saves
-    /// a vote anew its own victory is forgotten, and it has to win another term.
+    /// Keeps a restarted leader from resuming its term, which openraft would allow. It may have lost entries that it
+    /// had already sent, and would reuse their ids for others. So its own vote reads as uncommitted, and it must win a
+    /// new term.
     async fn read_vote(&mut self) -> io::Result<Option<RaftVote>> {
         let mut vote = self.log.state().vote;
         if let Some(vote) = &mut vote
@@ -117,8 +117,8 @@ impl RaftLogReader<Types> for Store {
 impl RaftLogStorage<Types> for Store {
     type LogReader = Store;
 
-    /// Asked for when the replica is opened. What is in the log then counts as durable: the leader is told that it is there as soon as
-    /// it sends it again. The log may have been open all the time, and be busy with what it was given before.
+    /// Called at open. openraft treats all reported entries as durable, so first wait for the appends that an earlier
+    /// instance of this replica may still have in flight.
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         self.log.append(Vec::new()).await.map_err(io::Error::other)?;
         let state = self.log.state();
@@ -160,7 +160,7 @@ impl RaftLogStorage<Types> for Store {
             stored.push(Entry { id: log_id(&entry.log_id), payload: encode_payload(&entry.payload) });
         }
         let flushed = self.log.append(stored);
-        // The entries can be read now; raft is told when they are durable, and goes on meanwhile.
+        // The entries are readable now. Raft continues, and the callback reports when they are durable.
         let stall = self.stall.clone();
         tokio::spawn(async move { callback.io_completed(stall.follow(flushed).await.map_err(io::Error::other)) });
         Ok(())
@@ -170,8 +170,8 @@ impl RaftLogStorage<Types> for Store {
         self.log.truncate_after(last.as_ref().map(log_id)).await.map_err(io::Error::other)
     }
 
-    /// Does not wait for the fsync, because raft sends no heartbeats while it waits. A purge that a crash undoes leaves only entries
-    /// that the files have too.
+    /// Does not wait for the fsync, because raft sends no heartbeats while it waits. A purge that a crash undoes leaves
+    /// only entries that the files have too.
     async fn purge(&mut self, upto: RaftLogId) -> io::Result<()> {
         self.log.purge(log_id(&upto)).now_or_never().unwrap_or(Ok(())).map_err(io::Error::other)
     }

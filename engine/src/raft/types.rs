@@ -15,7 +15,7 @@ use crate::types::{LogId, NodeId, ReplicaId, Vote};
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal(pub Bytes);
 
-/// What applying a command gave, opaque to raft.
+/// The result of applying a command, opaque to raft.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome(pub Bytes);
 
@@ -39,7 +39,7 @@ opaque!(Proposal);
 opaque!(Outcome);
 
 openraft::declare_raft_types!(
-    /// One leader a term, replica ids as node ids, the hosting node as node.
+    /// One leader per term. A node id is a replica id, and a node is the replica's host.
     pub Types:
         D = Proposal,
         R = Outcome,
@@ -58,10 +58,10 @@ pub type Payload = openraft::alias::EntryPayloadOf<Types>;
 
 type Term = openraft::alias::CommittedLeaderIdOf<Types>;
 
-/// Who has a say in a group: the voters (two sets while a change is under way) and where every replica is.
+/// A group's voters (two sets during a change), and the node of each replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// The entry that says so; none: the group is not formed yet.
+    /// The entry that set it. `None` until the group is formed.
     pub log_id: Option<LogId>,
     /// A decision needs a majority of each set.
     pub voters: Vec<BTreeSet<ReplicaId>>,
@@ -108,7 +108,7 @@ pub fn raft_membership(membership: &Membership) -> RaftMembership {
     RaftMembership::new(membership.log_id.map(raft_log_id), config)
 }
 
-/// A membership as it stands in the log. It is our own type, so that a release of openraft cannot change stored bytes.
+/// A membership in the log. It is our own type, so that a release of openraft cannot change stored bytes.
 #[derive(Serialize, Deserialize)]
 struct LoggedMembership {
     /// The sets of voters: two while a change is in flight.
@@ -121,7 +121,7 @@ const BLANK: u8 = 0;
 const NORMAL: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// What stands in the log for an entry: a tag, then the command as it is or the encoded membership.
+/// An entry's bytes in the log: a tag, then the command or the encoded membership.
 pub fn encode_payload(payload: &Payload) -> Bytes {
     match payload {
         Payload::Blank => Bytes::from_static(&[BLANK]),
