@@ -51,6 +51,7 @@ pub(super) enum Change {
     /// A copy of an entry, which frees its older segment. All entries of a replica are copied in one batch, last entry
     /// first. So even after a torn batch, no entry is in an older segment than its predecessor.
     Again(LogId),
+    /// The replica's latest vote.
     Vote(Vote),
     /// All entries up to here are committed.
     Committed(LogId),
