@@ -1,14 +1,8 @@
-//! The columns or options of a region's table change.
+//! Applies a change of the table's columns, options or indexes.
 //!
-//! The memtable is frozen under the schema that its rows were written by; rows to come are of the new one. Nothing is
-//! rewritten: whoever reads older rows gets them in the new shape ([`Shape`](crate::storage)). A flush that was begun before
-//! writes the schema of before, as of its entry; the next one makes the change durable together with everything else as of
-//! its own. Crash before that: the log is replayed and alters again.
-//!
-//! An index that is new begins empty in the same step, and every write behind this entry goes into it (`region::index`).
-//!
-//! A write that was made for another version of the schema is refused when it is applied, on every replica alike, and sent
-//! anew by its frontend.
+//! The memtable is frozen under its old schema. No row is rewritten, because reads convert old rows. The next flush
+//! stores the new schema; until then a restart replays the change. A new index starts empty, and every later write
+//! updates it. Every replica refuses a write for another schema version, and its frontend plans it again.
 
 use std::sync::Arc;
 
@@ -22,7 +16,6 @@ use crate::protocol::region::WriteAnswer;
 use crate::types::{LogId, MergeMode, ProcedureId, Schema};
 
 impl Region {
-    /// Applies the entry `id`.
     pub(super) fn apply_alter(&self, id: LogId, command: Bytes, by: ProcedureId, schema: Schema) -> Bytes {
         let mut is_done = false;
         let outcome = self.finish(id, command, |state| {
@@ -42,7 +35,7 @@ impl Region {
 }
 
 impl State {
-    /// False: that procedure, or a later one, was here before.
+    /// Returns false, and does nothing, if this procedure or a later one was already applied.
     fn alter(&mut self, by: ProcedureId, schema: Schema) -> bool {
         if self.side.procedure >= Some(by) {
             return false;

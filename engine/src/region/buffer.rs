@@ -1,10 +1,8 @@
-//! The memory for writes that the regions of a node share: lets writes in, makes them wait, wakes them, asks for flushes.
-//! What is to be done is decided by [`Pressure`]; this is its edge.
+//! The write buffer that a node's regions share. It blocks and wakes writes and asks for flushes as [`Pressure`]
+//! decides.
 //!
-//! A write that waits ends when it is let in, when its time is over, when its replica does not lead any more, or when the
-//! region is closed. What it was counted with is given back when its [`Place`] is dropped, whatever came of it.
-//!
-//! Not here: applying entries, which waits for nobody and says afterwards what memtables hold.
+//! A write waits until it is admitted or times out, or until its replica is deposed or closed. Dropping its [`Place`]
+//! releases its memory. Applies never wait here; they only report the memtables' size.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -22,10 +20,10 @@ use crate::event::{Event, Events};
 use crate::options::Options;
 use crate::types::{RegionId, ReplicaId};
 
-/// How often a waiting fill looks at the memtables again.
+/// How often a waiting fill checks the memtables.
 const FILL_POLL: Duration = Duration::from_millis(5);
 
-/// The node's. See the module.
+/// The write buffer of a node.
 pub struct Buffer {
     inner: Mutex<Inner>,
     /// The separate budget of the fills.
@@ -36,7 +34,6 @@ pub struct Buffer {
 struct Inner {
     pressure: Pressure,
     owners: BTreeMap<Share, Owner>,
-    /// Writes that wait.
     waiting: BTreeMap<Ticket, oneshot::Sender<()>>,
 }
 
@@ -44,7 +41,7 @@ struct Inner {
 struct Owner {
     region: RegionId,
     replica: ReplicaId,
-    /// Wakes who flushes it.
+    /// Wakes the replica's flush worker.
     full: Arc<Notify>,
 }
 
@@ -57,24 +54,24 @@ pub(super) struct Part {
     fill_turn: tokio::sync::Mutex<()>,
 }
 
-/// A write that was let in, until it is over.
+/// A write's reservation, which is released on drop.
 pub(super) struct Place {
     buffer: Arc<Buffer>,
     ticket: Ticket,
 }
 
-/// A flush that is under way.
+/// Marks a flush as in flight until it is dropped.
 pub(super) struct Flushing<'a>(&'a Part);
 
 impl Buffer {
-    /// A buffer of the size that the options say.
+    /// A buffer with the limits in `options`.
     pub fn new(options: &Options, events: Events) -> Arc<Buffer> {
         let pressure = Pressure::new(Limits::of(options));
         let inner = Inner { pressure, owners: BTreeMap::new(), waiting: BTreeMap::new() };
         Arc::new(Buffer { inner: Mutex::new(inner), fills: FillBuffer::new(options), events })
     }
 
-    /// A replica is opened. `full` is notified when it is to flush.
+    /// Registers a replica. `full` is notified when it should flush.
     pub(super) fn open(self: &Arc<Self>, region: RegionId, replica: ReplicaId, full: Arc<Notify>) -> Part {
         let owner = Owner { region, replica, full };
         let share = self.change(|inner| {
@@ -85,14 +82,14 @@ impl Buffer {
         Part { buffer: self.clone(), share, owner, fill_turn: tokio::sync::Mutex::default() }
     }
 
-    /// Makes a change, and does what follows from it.
+    /// Runs `change`, then wakes the writes that now fit and requests the flushes that are due.
     fn change<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
         let (changed, due) = {
             let mut inner = self.inner.lock().expect("no panic holds the lock");
             let changed = change(&mut inner);
             for ticket in inner.pressure.resume() {
                 if let Some(waiting) = inner.waiting.remove(&ticket) {
-                    // One that has given up meanwhile gives back what it was let in with.
+                    // A write that has stopped waiting releases its reservation itself.
                     let _ = waiting.send(());
                 }
             }
@@ -110,7 +107,7 @@ impl Buffer {
 }
 
 impl Part {
-    /// What its memtables hold now.
+    /// Reports the size of the replica's memtables.
     pub fn holds(&self, mutable: usize, frozen: usize) {
         self.buffer.change(|inner| inner.pressure.holds(self.share, mutable as u64, frozen as u64));
     }
@@ -121,8 +118,8 @@ impl Part {
         Flushing(self)
     }
 
-    /// Waits until the memtables leave room for a fill's batch. The view has `regions` regions. The wait ends after `within`, so
-    /// that writers cannot starve a fill.
+    /// Waits until the memtables leave room for a fill's batch. The view has `regions` regions. The wait ends after
+    /// `within`, so that writers cannot starve a fill.
     pub async fn until_room_for_fill(&self, regions: usize, within: Duration) {
         let is_crowded = || self.buffer.change(|inner| inner.pressure.holds_fill_back(self.share, regions));
         if self.fill_turn.try_lock().is_ok() && !is_crowded() {
@@ -137,8 +134,7 @@ impl Part {
         let _ = timeout(within, room).await;
     }
 
-    /// A write of `bytes` comes: waits until there is room for it, at most `within`, and not when `ended` says why it must
-    /// not.
+    /// Reserves `bytes` for a write. Fails if there is no room after `within`, or when `ended` returns an error.
     pub async fn write(&self, bytes: u64, within: Duration, ended: impl Future<Output = Error>) -> Result<Place> {
         let Owner { region, replica, .. } = self.owner;
         let (woken, waiting) = oneshot::channel();
@@ -182,7 +178,7 @@ impl Part {
         tokio::select! {
             biased;
             woken = waiting => {
-                // It is forgotten, not woken, when the region is closed.
+                // Closing the region drops the sender.
                 woken.map_err(|_| Error::Stopped)?;
                 let waited_ms = since.elapsed().as_millis() as u64;
                 self.buffer.events.emit(|| Event::WriteResumed { region, replica, bytes, waited_ms });
@@ -204,7 +200,7 @@ impl Part {
         Error::Busy { what }
     }
 
-    /// The replica is closed: nothing of it counts any longer, and its writes wait in vain.
+    /// Releases the replica's memory, and fails its waiting writes.
     pub fn close(&self) {
         self.buffer.change(|inner| {
             inner.pressure.close(self.share);
@@ -248,7 +244,7 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(60);
 
-    /// A buffer that lets 100 bytes of a region in, and the parts of two.
+    /// Two parts of a buffer that admits 100 bytes for each region.
     fn parts() -> [Arc<Part>; 2] {
         let options =
             Options { region_buffer_stall_bytes: 100, region_buffer_reject_bytes: 1_000, ..Options::default() };
@@ -276,7 +272,7 @@ mod tests {
         for _ in 0..5 {
             waiting.push(waits(&part, 11).await);
         }
-        // The other region is not held up, and its flush is none of theirs.
+        // The other region is not blocked, and its flush does not wake these writes.
         drop(other.write(50, LONG, pending()).await.unwrap());
         other.holds(50, 0);
         other.holds(0, 0);
@@ -327,7 +323,7 @@ mod tests {
         let region = RegionId::META;
         let err = part.write(20, LONG, ready(Error::NotLeader { region, hint: None })).await.map(drop).unwrap_err();
         assert_eq!(err.code(), "not_leader");
-        // Who gave up does not stand in the way of others.
+        // A write that has timed out does not block others.
         drop(part.write(10, LONG, pending()).await.unwrap());
         let refused = part.write(1_000, LONG, pending());
         part.holds(990, 0);

@@ -1,13 +1,12 @@
-//! Files into fewer files, beside everything else. The steps and what a crash between two of them leaves:
+//! Background compaction, one at a time for each replica.
 //!
-//! 1. pick files of the current version and the oldest sequence that must stay readable;
-//! 2. merge them into new files, content and name durable. Crash: orphans, collected at open;
-//! 3. commit {outputs in, inputs out, oldest sequence} to the manifest, if all inputs are still in it. Crash: the inputs
-//!    are orphans;
-//! 4. exchange the version; the inputs are deleted when nobody reads them.
+//! 1. Pick the input files, and the oldest sequence that must stay readable.
+//! 2. Merge them into durable new files. After a crash these are orphans, which the next open removes.
+//! 3. Commit the exchange and the oldest sequence in one manifest edit. After a crash the inputs are orphans.
+//! 4. Publish the new version. The inputs are deleted when their last reader ends.
 //!
-//! When it fails, outputs are removed, never inputs. A worker compacts, one compaction of a region at a time: what is
-//! picked stays until the end, unless a snapshot or a truncation replaces everything, which its generation tells.
+//! A failure removes only outputs, never inputs. If a snapshot or a truncation replaces the files meanwhile, the
+//! version's generation changes and the result is discarded.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
@@ -31,18 +30,17 @@ use crate::storage::scan::{Left, Retention};
 use crate::storage::sst::{self, FileMeta, Sst};
 use crate::types::{IndexId, Schema, Sequence, TimeUnit};
 
-/// Where nobody asks, a file is written again alone when so many of a hundred of its versions go by that: no more is written than goes.
+/// An automatic compaction rewrites a lone file only if that drops at least as many versions as it writes.
 const DEAD_PERCENT: u64 = 50;
 
-/// What a region needs to compact.
+/// The inbox of the compaction worker.
 pub(super) struct Compacting {
-    /// Wakes the worker: there are other files than before, or somebody asks.
+    /// Wakes the worker when the files change or a request arrives.
     pub due: Notify,
-    /// Who asked for a compaction of everything; none: the region is closed.
+    /// The pending manual compactions. `None` once the region is closed.
     asked: Mutex<Option<Vec<Asked>>>,
 }
 
-/// Somebody waits for a compaction.
 struct Asked {
     /// See [`Region::compact`].
     is_strict: bool,
@@ -56,12 +54,12 @@ impl Default for Compacting {
 }
 
 impl Compacting {
-    /// Nobody will compact any more.
+    /// Fails all pending and future requests.
     pub fn close(&self) {
         *self.asked.lock().expect("no panic holds the lock") = None;
     }
 
-    /// Waits until somebody asks. Other files than before are no reason to try again what has just failed.
+    /// Waits for a manual request. A mere change of the files does not end the backoff after a failure.
     async fn until_asked(&self) {
         let is_asked =
             || self.asked.lock().expect("no panic holds the lock").as_ref().is_some_and(|asked| !asked.is_empty());
@@ -77,14 +75,14 @@ impl Compacting {
 
 /// A compaction between its last output and publication.
 pub(super) struct Compaction {
-    /// Of which tree.
+    /// The compacted index, or `None` for the table's rows.
     index: Option<IndexId>,
     inputs: Vec<FileId>,
     outputs: Vec<FileMeta>,
     oldest: Sequence,
     /// Length of the time windows, if that was inferred.
     window: Option<i64>,
-    /// Of the version that the inputs were picked of.
+    /// The generation in which the inputs were picked.
     generation: u64,
     /// Versions in the inputs.
     taken: u64,
@@ -106,16 +104,14 @@ impl Compaction {
     }
 }
 
-/// Which sequence was the newest some time ago. A scan takes several requests, perhaps of several replicas, all at the
-/// sequence of the first: that one must stay readable for as long as a scan may take. Each replica decides by its own clock.
-/// One that had applied more than the leader when that began the scan may be ahead: then the scan is too old there, and
-/// begins anew.
+/// Tracks which sequence was the newest `keep` ago. All pages of a scan read at one sequence, which must stay readable
+/// that long. Each replica uses its own clock, so a scan that moves to another may find itself too old and restart.
 #[derive(Debug)]
 pub(super) struct Horizon {
     keep: Duration,
-    /// When which sequence was the newest, ascending, well apart.
+    /// Ascending samples of the newest sequence, about a sixteenth of `keep` apart.
     marks: VecDeque<(Instant, Sequence)>,
-    /// The last of all.
+    /// The latest observation.
     last: (Instant, Sequence),
 }
 
@@ -124,7 +120,7 @@ impl Horizon {
         Horizon { keep, marks: VecDeque::new(), last: (Instant::now(), sequence) }
     }
 
-    /// The newest sequence is `sequence` now. What falls between two marks is kept a little longer.
+    /// Records the newest sequence. Versions between two samples are kept a little longer than needed.
     pub fn note(&mut self, sequence: Sequence) {
         let now = Instant::now();
         let apart = (self.keep / 16).max(Duration::from_millis(1));
@@ -134,7 +130,7 @@ impl Horizon {
         self.last = (now, sequence);
     }
 
-    /// The newest sequence of the time that no scan goes back to; none was noted so long ago: none.
+    /// The newest sequence that was recorded at least `keep` ago, if any.
     pub fn passed(&mut self) -> Option<Sequence> {
         let now = Instant::now();
         let passed = |(at, _): &(Instant, Sequence)| now.duration_since(*at) >= self.keep;
@@ -149,11 +145,11 @@ impl Horizon {
     }
 }
 
-/// Parts that files are split into in one go: for each of them they are read once.
+/// The most parts of one split. The inputs are read once for each part.
 const PARTS: usize = 16;
 
-/// What the files are to be split into: the windows that they have rows of, each with its first and last time, ascending. Of many
-/// windows some stand together, and are split in their turn.
+/// The ascending, inclusive time ranges to split `files` into: one for each window that has rows. With more than
+/// [`PARTS`] windows, neighbours share a range, and a later compaction splits it again.
 async fn windows(
     rules: &Arc<Rules>,
     files: &[Arc<Sst>],
@@ -176,24 +172,23 @@ async fn windows(
     Ok(windows.chunks(together).map(|some| (some[0].0, some[some.len() - 1].1)).collect())
 }
 
-/// After so long at the latest a compaction that failed is tried again.
+/// The longest backoff after a failed compaction.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// Compacts whenever there are other files than before and they are too many, or somebody asks. After a failure it pauses, unless
-/// somebody asks.
+/// The worker: compacts when the files change or on request, and backs off after a failure.
 pub(super) async fn work(region: Weak<Region>) {
     let mut failing: Option<Pauses> = None;
     loop {
         let Some(region) = region.upgrade() else { return };
         let due = async {
             match &mut failing {
-                // Until no scan may be reading it any more.
+                // Check again when running scans no longer need the old versions.
                 None if region.will_have_less() => {
                     let keep = Duration::from_millis(region.spec.options.version_keep_ms.max(1));
                     let _ = timeout(keep, region.compacting.due.notified()).await;
                 }
                 None => region.compacting.due.notified().await,
-                // It may have written much before it failed, and will again.
+                // Back off, because each attempt may write a lot before it fails.
                 Some(pauses) => _ = timeout(pauses.next_pause().min(PAUSE), region.compacting.until_asked()).await,
             }
         };
@@ -202,18 +197,20 @@ pub(super) async fn work(region: Weak<Region>) {
             () = region.closed() => return,
             () = due => {}
         }
+
         let asked = region.compacting.take();
         let options = &region.spec.options;
         let is_strict = asked.iter().any(|asked| asked.is_strict);
         let strategy = region.strategy(!asked.is_empty(), is_strict);
         let compacted = async {
-            // The failed one may be in the manifest already. Taking the files publishes it, so that its inputs are not picked again.
+            // The failed edit may be durable. `files` publishes it, so that its inputs are not picked again.
             if failing.is_some() {
                 drop(region.files().await?);
             }
             region.compact_by(&strategy, !asked.is_empty()).await
         };
         let done = compacted.await.map_err(|err| region.noticed(err));
+
         failing = match &done {
             Ok(()) => None,
             Err(err) => {
@@ -223,15 +220,14 @@ pub(super) async fn work(region: Weak<Region>) {
             }
         };
         for who in asked {
-            // Who asked may be gone.
             let _ = who.done.send(done.clone());
         }
     }
 }
 
 impl Region {
-    /// Merges the files of each window into one run, however few they are. Memtables are left alone. Whoever stops waiting
-    /// does not stop it. `is_strict`: files that have rows of several windows are split first, so that each has those of one.
+    /// Merges each window's files into one run, without flushing. With `is_strict` it first splits the files that span
+    /// several windows. Dropping the future does not cancel the work.
     pub async fn compact(&self, is_strict: bool) -> Result<()> {
         let (done, answer) = oneshot::channel();
         match self.compacting.asked.lock().expect("no panic holds the lock").as_mut() {
@@ -242,7 +238,7 @@ impl Region {
         answer.await.unwrap_or(Err(Error::Stopped))
     }
 
-    /// Whether there are files that can go, or become less, once what nobody has pinned is not read any more.
+    /// Whether a compaction will be due once scans no longer need the unpinned old versions.
     fn will_have_less(&self) -> bool {
         let version = self.version();
         let flushed = &version.flushed;
@@ -291,7 +287,7 @@ impl Region {
         }
     }
 
-    /// As the table says, or else the node; `is_asked`: to one run in each window.
+    /// The table's settings, or else the node's. A manual compaction (`is_asked`) leaves one run in each window.
     pub(super) fn strategy(&self, is_asked: bool, is_strict: bool) -> Strategy {
         let options = &self.spec.options;
         let (version, window) = {
@@ -316,15 +312,17 @@ impl Region {
         }
     }
 
-    /// Merges what `strategy` picks of the files of a tree; false: it picks nothing, or the tree is gone.
+    /// Runs one compaction of a tree. Returns false if none is due or the tree is gone.
     async fn compact_once(&self, index: Option<IndexId>, strategy: &Strategy) -> Result<bool> {
-        // All its files are about to be replaced.
+        // A repair is about to replace all files.
         self.refuse_damaged()?;
         let turn = tokio::select! {
             biased;
             () = self.closed() => return Err(Error::Stopped),
             turn = self.spec.compactions.acquire() => turn.map_err(|_| Error::Stopped)?,
         };
+
+        // Step 1: find the oldest sequence that scans and pins need, and pick the inputs.
         let (version, passed) = {
             let mut state = self.state.lock().expect("no panic holds the lock");
             (state.version.clone(), state.horizon.passed())
@@ -339,7 +337,7 @@ impl Region {
         let hidden = flushed.rules.ranges.upto(oldest);
         let files = || version.ssts.values().map(|sst| sst.meta());
         let has_time = version.schema().time_index().is_some();
-        // What nobody can see goes without being read.
+        // Files that are completely hidden are dropped without being read.
         let gone: Vec<FileId> = files().filter(|file| hidden.hides_file(file, has_time)).map(|file| file.id).collect();
         let (picked, is_split) = match gone.is_empty() {
             true => match pick(files(), strategy, oldest) {
@@ -354,6 +352,8 @@ impl Region {
         let (region, replica, count) = (self.id, self.spec.replica, inputs.len() as u64);
         let rows = inputs.iter().map(|sst| sst.meta().rows).sum();
         self.spec.events.emit(|| Event::CompactionStarted { region, replica, inputs: count, rows });
+
+        // Step 2: merge.
         let left = left.iter().map(|sst| Left::of(sst.meta())).collect();
         let retention = Retention { horizon: oldest, hidden, left };
         let batch_rows = usize::try_from(self.spec.options.scan_batch_rows).unwrap_or(usize::MAX);
@@ -375,19 +375,21 @@ impl Region {
         };
         let written = tokio::select! {
             biased;
-            // What was written by then is removed as after a failure, or collected when the region is opened again.
+            // Partial outputs are removed below, or by the next open.
             () = self.closed() => Err(Error::Stopped),
             written = work => written,
         };
+
+        // Steps 3 and 4: commit and publish.
         let generation = version.generation;
         let Outputs { writing, files: outputs } = outputs;
         let window = (is_inferred && files().any(|file| file.level == 0)).then_some(strategy.window);
         let compaction =
             Compaction { index, inputs: picked, outputs, oldest, window, generation, taken: rows, started };
-        // The inputs are not held for longer than they are read; new files are no orphans until they are in the manifest.
+        // Release the inputs so that they can be deleted. `writing` protects the outputs until the manifest names them.
         drop((inputs, version));
         let _writing = writing;
-        // Its files may stand still for long: others can go on.
+        // The commit may wait long for the manifest, so let other regions compact.
         drop(turn);
         let done = match written {
             Ok(()) => self.commit_compaction(compaction).await,
@@ -404,7 +406,7 @@ impl Region {
         }
     }
 
-    /// Step 2. Also after an error `outputs` has what was completed.
+    /// Step 2. Even after an error, `outputs` lists the completed files.
     async fn write_outputs<'a>(
         &'a self,
         index: Option<IndexId>,
@@ -423,7 +425,7 @@ impl Region {
         }
     }
 
-    /// Steps 3 and 4. With an error come the outputs that are in no manifest and never will be.
+    /// Steps 3 and 4. An error comes with the outputs that are safe to delete.
     async fn commit_compaction(&self, compaction: Compaction) -> Result<(), (Error, Vec<FileMeta>)> {
         let mut files = match self.files().await {
             Ok(files) => files,
@@ -459,11 +461,12 @@ impl Region {
         for meta in outputs {
             ssts.push(Sst::open(self.spec.disk.as_ref(), &self.spec.folder, meta.clone(), &self.spec.blocks).await?);
         }
+
         self.swap("compaction", |state| {
             state.manifest = Arc::new(manifest.clone());
             state.window = window.or(state.window);
             if state.version.generation != *generation || state.version.tree(*index).is_none() {
-                // Truncated, or the index dropped, since the edit was begun: the manifest names the outputs until the next flush.
+                // A truncation or DROP INDEX overtook the commit. The manifest names the outputs until the next flush.
                 let (gone, kept): (Vec<_>, Vec<_>) =
                     std::mem::take(&mut state.truncated).into_iter().partition(|sst| inputs.contains(&sst.meta().id));
                 state.truncated = kept;
@@ -476,6 +479,7 @@ impl Region {
             let old = old.tree(*index).expect("it is there, see above");
             self.retired.add(inputs.iter().map(|input| old.ssts[input].clone()));
         });
+
         let (region, replica) = (self.id, self.spec.replica);
         self.spec.events.emit(|| Event::CompactionFinished {
             region,

@@ -1,9 +1,8 @@
-//! Rows whose time is long ago go.
+//! Applies the expiry of rows whose TTL has passed.
 //!
-//! The leader of a region proposes a watermark, by the clocks of a quorum ([`server::expiry`](crate::server)); here is what
-//! the entry does. It takes a sequence of its own: from then on reads see no row that is older than the entry and of a time
-//! before the watermark ([`RangeTombstones`]), on every replica alike, whatever its own clock says. What is written later
-//! with such a time is seen until the next entry. Compactions drop what is hidden, and whole files of it at once.
+//! The leader proposes a watermark from the clocks of a quorum (`server::expiry`), so no replica uses its own clock.
+//! The entry takes a sequence, and hides the older rows whose time is before the watermark ([`RangeTombstones`]). A row
+//! that is written later with such a time stays visible until the next expiry. Compaction drops the hidden rows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,23 +20,23 @@ use crate::storage::scan::Scan;
 use crate::storage::version::Version;
 use crate::types::{Condition, LogId, NodeId, Predicate, Sequence, TimeUnit, Value};
 
-/// What is needed to find the next watermark of a region.
+/// The input for choosing a region's next watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
-    /// Rows whose time is longer ago expire.
+    /// The age at which rows expire.
     pub ttl_ms: u64,
-    /// Of the TIME INDEX.
+    /// The unit of the TIME INDEX.
     pub unit: TimeUnit,
     /// The watermark, if rows have expired.
     pub watermark: Option<i64>,
-    /// The earliest time of a row that has not expired; in a file with such rows perhaps that of one that has. None: there is none.
+    /// A lower bound of the times of unexpired rows. `None` if there are none.
     pub earliest: Option<i64>,
-    /// The version of the schema that says so.
+    /// The schema version that the TTL belongs to.
     pub schema_version: u64,
 }
 
 impl Region {
-    /// None: rows of this table do not expire.
+    /// The state of expiry, if the table has a TTL.
     pub fn expiry(&self) -> Option<Expiry> {
         let version = self.version();
         let rules = &version.rules;
@@ -46,7 +45,7 @@ impl Region {
         Some(Expiry { ttl_ms, unit, watermark, earliest: self.earliest(&version), schema_version })
     }
 
-    /// The earliest time of a row that is not before `from`; or the first that is found up to `enough`.
+    /// The earliest row time at or after `from`. The search stops early at any time up to `enough`.
     pub async fn next_time(&self, from: i64, enough: i64) -> Result<Option<i64>> {
         let version = self.version();
         let schema = version.schema();
@@ -84,7 +83,6 @@ impl Region {
         voters.filter_map(|replica| membership.replicas.get(replica).copied()).collect()
     }
 
-    /// Applies the entry `id`.
     pub(super) fn apply_expire(&self, id: LogId, command: Bytes, schema_version: u64, before: i64) -> Bytes {
         let mut is_done = false;
         let outcome = self.finish(id, command, |state| {
@@ -100,7 +98,7 @@ impl Region {
 }
 
 impl State {
-    /// False: rows of that time have expired already, or the ttl may be another one by now.
+    /// Returns false, and does nothing, if the watermark does not advance or the TTL may have changed.
     fn expire(&mut self, schema_version: u64, before: i64) -> bool {
         let schema = self.version.schema();
         if schema.version != schema_version || self.side.ranges.watermark() >= Some(before) {

@@ -1,5 +1,6 @@
-//! The files of a replica: who may change the manifest, which ids are taken, what became of an edit that failed, and
-//! which files are to be deleted.
+//! The life of a replica's SSTs: allocating ids, resolving manifest edits, and deleting obsolete files.
+//!
+//! A file is deleted only if no durable or uncertain manifest state names it, and no read or write uses it.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -17,11 +18,10 @@ use crate::storage::FileId;
 use crate::storage::manifest::{Action, Manifest};
 use crate::storage::sst::{self, Sst};
 
-/// The right to change the manifest: held for the whole of a flush or an install, and for the end of a compaction.
+/// The manifest. A flush or an install locks it throughout, and a compaction only for its commit.
 pub(super) struct Files {
     pub manifest: Manifest,
-    /// Whose edit was begun and whose effect readers do not see yet: being committed, or nobody knows whether it was, or
-    /// whoever was to publish it was stopped.
+    /// An edit that is not published yet: its commit is in flight or uncertain, or its task was cancelled.
     pub pending: Option<Pending>,
 }
 
@@ -31,11 +31,11 @@ pub(super) enum Pending {
     Compaction(Compaction),
 }
 
-/// Gives out file ids, and knows which of them are being written: such a file is no orphan although no manifest names it.
+/// Allocates file ids, and tracks the files that are being written so that they are not taken for orphans.
 pub(super) struct FileIds(Mutex<Ids>);
 
 struct Ids {
-    /// Never given out twice, also not after a failure: its manifest edit may turn out to be durable.
+    /// Ids are not reused even after a failure, because its manifest edit may turn out to be durable.
     next: FileId,
     writing: BTreeSet<FileId>,
 }
@@ -65,8 +65,7 @@ impl FileIds {
 }
 
 impl Files {
-    /// Commits the edit of what is pending. If it does not fit, nothing was written, nothing ever will be, and nothing is
-    /// pending any more; after another error that is to be found out.
+    /// Commits the pending edit. An invalid one is dropped. After any other error it stays pending until it is settled.
     pub async fn commit(&mut self, action: &Action) -> Result<()> {
         let committed = self.manifest.commit(action).await;
         if let Err(Error::Invalid { code: Invalid::Mismatch, .. }) = &committed {
@@ -82,7 +81,7 @@ impl Drop for Writing<'_> {
     }
 }
 
-/// Files that the manifest does not name any more and that a reader may still have.
+/// Files that have left the manifest but may still have readers.
 #[derive(Default)]
 pub(super) struct Retired {
     files: Mutex<Vec<Arc<Sst>>>,
@@ -95,7 +94,7 @@ impl Retired {
         self.more.notify_one();
     }
 
-    /// Takes out those that nobody reads.
+    /// Takes the files that have no reader.
     fn take_unused(&self) -> Vec<Arc<Sst>> {
         let mut files = self.files.lock().expect("no panic holds the lock");
         let (unused, used) = std::mem::take(&mut *files).into_iter().partition(|sst| Arc::strong_count(sst) == 1);
@@ -107,7 +106,7 @@ impl Retired {
         self.files.lock().expect("no panic holds the lock").iter().map(|sst| sst.meta().id).collect()
     }
 
-    /// Waits until it is time to look: at once after new ones, after `pause` while some are read.
+    /// Waits until a file is retired, or for at most `pause` while files are waiting for their readers.
     pub async fn wait(&self, pause: Duration) {
         let is_empty = self.files.lock().expect("no panic holds the lock").is_empty();
         if is_empty {
@@ -118,8 +117,8 @@ impl Retired {
 }
 
 impl Region {
-    /// Finds out what became of the manifest edit that was begun last, and publishes it if it is durable: right after
-    /// the commit, or later, when that failed or was stopped half-way.
+    /// Resolves the pending edit, and publishes it if it is durable. This runs after each commit, and before the next
+    /// change in case the commit failed or was cancelled.
     pub(super) async fn settle(&self, files: &mut Files) -> Result<()> {
         let was_uncertain = files.manifest.is_uncertain();
         if was_uncertain {
@@ -133,13 +132,13 @@ impl Region {
             }
             _ => Ok(()),
         };
-        // One that cannot be opened is damaged like any other.
+        // A new file that cannot be opened may be damaged.
         published.map_err(|err| self.noticed(err))?;
         files.pending = None;
         if !was_uncertain {
             return Ok(());
         }
-        // What is being written now, and what somebody reads, is none.
+        // Files that are being written or read are not orphans.
         let needed = || {
             let mut needed = self.ids.writing();
             needed.extend(self.retired.ids());
@@ -148,7 +147,7 @@ impl Region {
         files.manifest.remove_orphans(needed).await.map(drop)
     }
 
-    /// Deletes files that the manifest does not name any more and that nobody reads.
+    /// Deletes the retired files that have no reader.
     pub(super) async fn remove_retired(&self) {
         for sst in self.retired.take_unused() {
             self.remove_file(sst.meta().id).await;
@@ -159,7 +158,7 @@ impl Region {
     pub(super) async fn remove_file(&self, id: FileId) {
         let path = sst::path(&self.spec.folder, id);
         if let Err(err) = remove_if_there(self.spec.disk.as_ref(), &path).await {
-            // It is an orphan at the next open.
+            // The next open removes it as an orphan.
             tracing::warn!(replica = %self.spec.replica, path, %err, "a file cannot be removed");
         }
     }

@@ -1,17 +1,16 @@
-//! Indexes of a region: its rows once more, as entries in another order.
+//! Secondary indexes: their maintenance, backfill and lookups.
 //!
-//! An index has a tree of its own ([`Version::indexes`](crate::storage::version::Version)) in the same files' folder, the same
-//! manifest, the same snapshot; an entry of it has the columns that the index is ordered by, then the row key, and the sequence of
-//! the row that it stands for. What hides rows (a truncation, an expiry) hides their entries by the same rule.
+//! Each index is an LSM tree that shares the region's manifest and snapshots. An index entry holds the indexed columns,
+//! then the row key. It has the sequence of its row, so a truncation or an expiry hides both.
 //!
-//! From the entry of the log that has the index (an ALTER of the schema) on, applying a write writes the entries too: that of the
-//! new row, and a tombstone for that of the old one, where it is another. What was there before comes by a *backfill*: whoever leads
-//! reads the rows once, in key order, and logs them in chunks; the cursor stands in the same entry as the chunk that it follows.
-//! Applying a chunk leaves out each row that is not the newest of its key any more: its entry was written by whoever changed it, or
-//! must not be there. So there is one round, whatever is written meanwhile, and whoever leads next goes on at the cursor.
+//! # Invariants
 //!
-//! An index answers reads at the sequence at which its backfill was through, and later ones: of rows that were changed before that
-//! it has the newest versions only. Whatever it cannot answer is read as if it was not there.
+//! * From the ALTER that adds an index, each write adds the new row's entry and deletes the old row's, atomically.
+//! * The *backfill* reads the existing rows once, in key order, and logs them in chunks. One log entry holds a chunk
+//!   and its cursor, so a new leader resumes at the cursor.
+//! * Applying a chunk skips the rows that changed after they were read. Those writes have updated the index already.
+//! * An index serves only reads at or after the sequence at which its backfill completed, because it lacks older
+//!   versions. Other reads scan the table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,37 +35,37 @@ use crate::types::{
     encode_batch, encode_keys, index_column, key_column, row_bytes,
 };
 
-/// How far the backfill of an index is.
+/// The progress of an index's backfill.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backfill {
-    /// The rows up to this key are in the index; none: before the first one.
+    /// The last row key that was indexed. `None` before the first chunk and after the last.
     pub cursor: Option<Key>,
-    /// All rows are, of reads at this sequence and later ones; none: not yet.
+    /// The sequence from which the index is complete, if it is.
     pub complete: Option<Sequence>,
-    /// Rows that were read for it.
+    /// Rows read so far.
     pub rows: u64,
-    /// The term of the leader whose chunk was taken last; 0: none was yet.
+    /// The leader's term in the last applied chunk, or 0.
     pub term: u64,
-    /// How often a leader went on where another one was stopped.
+    /// How often a new leader resumed the backfill.
     pub takeovers: u64,
-    /// Chunks that did not begin where the backfill was.
+    /// Chunks that did not start at the cursor.
     pub retries: u64,
 }
 
-/// A chunk of a backfill, as it stands in the log.
+/// A logged chunk of a backfill.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chunk {
     /// The index.
     pub index: IndexId,
     /// The term of the leader that read it.
     pub term: u64,
-    /// Where the backfill must be.
+    /// The cursor that the chunk continues.
     pub from: Option<Key>,
-    /// Where it is then; none: it is through.
+    /// The cursor after the chunk. `None` for the last chunk.
     pub to: Option<Key>,
-    /// Entries by [`encode_batch`].
+    /// The index entries, from [`encode_batch`].
     pub entries: Bytes,
-    /// Of each the sequence of its row when that was read.
+    /// The sequence of each entry's row when it was read.
     pub sequences: Vec<Sequence>,
 }
 
@@ -76,18 +75,18 @@ pub(super) struct Entries {
     batch: RecordBatch,
     keys: Vec<Key>,
     ops: Vec<Op>,
-    /// Which row of the write each is of.
+    /// For each entry, its row in the write.
     rows: Vec<usize>,
 }
 
-/// Where the cells of a row's indexed columns are: in which batch (those of [`Old`], then what is written), in which row of it.
+/// The (batch, row) of each indexed cell of a row. The batches are those of [`Old`], then the write's.
 type Cells = Vec<(usize, usize)>;
 
-/// Entries are made in parts of about so many bytes of rows that were there. A small write may meet large ones, and many of them.
+/// Entries are built in parts for about this many bytes of old rows. A small write can replace many large rows.
 const PART_BYTES: usize = 32 << 20;
 
 impl Region {
-    /// How far the indexes are.
+    /// The progress of each index.
     pub fn index_status(&self) -> Vec<IndexStatus> {
         let state = self.state.lock().expect("no panic holds the lock");
         let rows = state.version.ssts.values().map(|sst| sst.meta().rows).sum::<u64>();
@@ -104,7 +103,7 @@ impl Region {
         state.side.indexes.iter().map(status).collect()
     }
 
-    /// The indexes whose backfill is to go on, and how far each is.
+    /// The backfills that are neither complete nor paused.
     pub fn open_indexes(&self) -> Vec<(IndexDef, Backfill)> {
         let state = self.state.lock().expect("no panic holds the lock");
         let open = |index: &&IndexDef| {
@@ -114,13 +113,13 @@ impl Region {
         open.map(|index| (index.clone(), state.side.indexes[&index.id].clone())).collect()
     }
 
-    /// Whether some backfill is not through.
+    /// Whether any backfill is incomplete.
     pub fn has_open_indexes(&self) -> bool {
         let state = self.state.lock().expect("no panic holds the lock");
         state.side.indexes.values().any(|backfill| backfill.complete.is_none())
     }
 
-    /// The chunk that follows, read by the leader of `term`: of about so many rows, and so many bytes of them, at most; and how many rows it is.
+    /// Reads the chunk after `from` for the leader of `term`, up to `rows` and `bytes`. Also returns its row count.
     pub async fn index_chunk(
         &self,
         index: &IndexDef,
@@ -128,7 +127,7 @@ impl Region {
         from: Option<Key>,
         (rows, bytes): (usize, usize),
     ) -> Result<(Chunk, u64)> {
-        // A chunk ends too when many versions were looked at in vain.
+        // Also limit the versions examined, in case most are dead.
         let limit = Limit { rows, bytes, taken: rows.saturating_mul(16) };
         let upto = self.visible();
         let version = self.version();
@@ -139,11 +138,12 @@ impl Region {
         let page = loop {
             let page = version.scan(&scan, limit.rows)?.page(limit).await.map_err(|err| self.noticed(err))?;
             match page.next {
-                // Nothing was decided: a chunk ends behind a row.
+                // The page ended before any row was resolved. A cursor must follow a row, so read on.
                 Some(next) if next.sequence > Sequence(0) => scan.after = Some(next),
                 _ => break page,
             }
         };
+
         let of_index = schema.of_index(index).to_arrow();
         let batches =
             page.batches.iter().map(|rows| RecordBatch::try_new(of_index.clone(), rows.batch.columns().to_vec()));
@@ -154,7 +154,7 @@ impl Region {
         Ok((Chunk { index: index.id, term, from, to, entries: encode_batch(&entries), sequences }, rows))
     }
 
-    /// Applies the entry `id`: a chunk of a backfill. One that does not begin where the backfill is does nothing.
+    /// Applies a chunk. One that does not start at the cursor is only counted.
     pub(super) async fn apply_backfill(&self, id: LogId, command: Bytes, chunk: Chunk) -> Result<Bytes> {
         let is_next = {
             let state = self.state.lock().expect("no panic holds the lock");
@@ -168,6 +168,7 @@ impl Region {
             },
             false => None,
         };
+
         let (index, rows, is_through) = (chunk.index, chunk.sequences.len() as u64, chunk.to.is_none());
         let outcome = self.finish(id, command, |state| {
             let sequence = state.side.sequence;
@@ -185,6 +186,7 @@ impl Region {
             }
             encode_outcome(&Ok(WriteAnswer { rows, sequence }))
         });
+
         if is_next {
             let (region, replica) = (self.id, self.spec.replica);
             self.spec.events.emit(|| Event::IndexBackfilled { region, replica, index, rows });
@@ -219,7 +221,7 @@ impl Region {
         Ok((entries, sequences))
     }
 
-    /// What a write of these rows does to the indexes.
+    /// The index entries that a write causes.
     pub(super) async fn entries(&self, rows: &RecordBatch, keys: &[Key], ops: &[Op]) -> Result<Vec<Entries>> {
         let version = self.version();
         let schema = version.schema().clone();
@@ -232,8 +234,8 @@ impl Region {
         Ok(made.into_iter().flatten().collect())
     }
 
-    /// The keys of the rows at `upto` that the index finds by these conditions, ascending; none: it is not complete as of then, or
-    /// finds more than is worth it.
+    /// The ascending row keys that the index finds at `upto`. `None` if it cannot serve that sequence, or finds more
+    /// than `index_keys`.
     pub(super) async fn find(
         &self,
         version: &Version,
@@ -243,7 +245,7 @@ impl Region {
     ) -> Result<Option<Arc<[Key]>>> {
         let complete = {
             let state = self.state.lock().expect("no panic holds the lock");
-            // What completed it may be in a memtable that a version of before does not have.
+            // An older version may lack the memtable that completed the index.
             let is_current = std::ptr::eq(Arc::as_ptr(&state.version), version);
             state.side.indexes.get(&index).filter(|_| is_current).and_then(|backfill| backfill.complete)
         };
@@ -252,6 +254,7 @@ impl Region {
         if complete.is_none_or(|complete| upto < complete) {
             return Ok(None);
         }
+
         let most = usize::try_from(self.spec.options.index_keys).unwrap_or(usize::MAX);
         let key_columns = (0..version.schema().key().len()).map(key_column).collect();
         let predicates = predicates.iter().filter_map(|predicate| of_entry(version.schema(), def, predicate)).collect();
@@ -266,13 +269,14 @@ impl Region {
                 return Ok(None);
             }
         }
+
         found.sort_unstable();
         let (region, replica, keys) = (self.id, self.spec.replica, found.len() as u64);
         self.spec.events.emit(|| Event::IndexUsed { region, replica, index, keys });
         Ok(Some(found.into()))
     }
 
-    /// Compares an index with the rows here, as of now: every row has its entry, with its sequence, and nothing else is there.
+    /// Checks that each row has an index entry with its sequence, and that there are no other entries.
     pub async fn check_index(&self, index: IndexId) -> Result<IndexCheck> {
         let upto = self.visible();
         let (version, complete) = {
@@ -284,6 +288,7 @@ impl Region {
             let message = format!("index {index} is not complete at region {}; WAIT FOR INDEX", self.id);
             return Err(Error::invalid(Invalid::ViewNotReady, message));
         };
+
         let batch_rows = usize::try_from(self.spec.options.scan_batch_rows).unwrap_or(usize::MAX);
         let entry_columns = tree.schema().columns().iter().map(|column| column.name.clone()).collect();
         let mut entries = BTreeSet::new();
@@ -291,6 +296,7 @@ impl Region {
         while let Some(rows) = merge.next().await? {
             entries.extend(rows.keys.into_iter().zip(rows.sequences));
         }
+
         let mut check = IndexCheck { region: self.id, rows: 0, missing: 0, extra: 0 };
         let scan = Scan { columns: named(version.schema(), &def), upto, ..Scan::default() };
         let mut merge = version.scan(&scan, batch_rows)?;
@@ -307,7 +313,7 @@ impl Region {
 }
 
 impl State {
-    /// Writes entries of rows whose first one has the sequence `first`.
+    /// Adds the index entries of a write whose first row has the sequence `first`.
     pub(super) fn index(&self, entries: Vec<Entries>, first: Sequence) {
         for Entries { index, batch, keys, ops, rows } in entries {
             let Some(tree) = self.version.indexes.get(&index) else { continue };
@@ -316,8 +322,7 @@ impl State {
         }
     }
 
-    /// The schema has other indexes than before: those that are new are to be backfilled, of those that are gone the files go
-    /// with the next flush.
+    /// After an ALTER, starts the backfill of new indexes. The next flush removes the files of dropped ones.
     pub(super) fn exchange_indexes(&mut self, before: &Version) {
         let indexes: BTreeSet<IndexId> = self.version.indexes.keys().copied().collect();
         self.side.indexes.retain(|index, _| indexes.contains(index));
@@ -329,14 +334,14 @@ impl State {
     }
 }
 
-/// The rows that a write meets.
+/// The existing rows that a write replaces or deletes.
 struct Old {
-    /// Positions in the table, ascending: the columns that an index is ordered by.
+    /// Ascending table positions of all indexed columns.
     columns: Vec<usize>,
     batches: Vec<RecordBatch>,
-    /// Of each batch the bytes of each row.
+    /// The size of each row, by batch.
     bytes: Vec<Vec<usize>>,
-    /// In which batch a row is, and where there.
+    /// The (batch, row) of each key.
     places: BTreeMap<Key, (usize, usize)>,
 }
 
@@ -361,13 +366,13 @@ impl Old {
         Ok(old)
     }
 
-    /// The column at this position in the table, which an index is ordered by, of each batch.
+    /// One indexed column of each batch, by its position in the table.
     fn column(&self, column: usize) -> impl Iterator<Item = &dyn Array> {
         let at = self.columns.binary_search(&column).expect("it was read for the index");
         self.batches.iter().map(move |batch| batch.column(at).as_ref())
     }
 
-    /// Bytes of the row that these cells are of, if it was there.
+    /// The size of the old row that `cells` refer to, or 0.
     fn bytes(&self, cells: &Cells) -> usize {
         cells.iter().filter_map(|(batch, row)| Some(self.bytes.get(*batch)?[*row])).max().unwrap_or_default()
     }
@@ -384,7 +389,8 @@ fn entries_of(
     let ordered = positions(schema, index);
     let written = old.batches.len();
     let folds = schema.options().merge_mode == MergeMode::LastNonNull;
-    // What the row of each key is by now.
+
+    // Delete each row's old entry and add its new one. `latest` tracks keys that occur twice in the write.
     let mut latest: BTreeMap<&Key, Option<Cells>> = BTreeMap::new();
     let mut cells: Vec<Cells> = Vec::new();
     let (mut of_rows, mut made) = (Vec::new(), Vec::new());
@@ -406,6 +412,8 @@ fn entries_of(
             }
         }
     }
+
+    // Builds a batch from a range of these entries.
     let of_index = schema.of_index(index);
     let part = |from: usize, upto: usize| -> std::result::Result<Entries, ArrowError> {
         let (cells, of_rows, made) = (&cells[from..upto], &of_rows[from..upto], &made[from..upto]);
@@ -419,7 +427,7 @@ fn entries_of(
         let columns = in_order.chain(of_key).collect::<std::result::Result<Vec<_>, _>>()?;
         let batch = RecordBatch::try_new(of_index.to_arrow(), columns)?;
         let all = encode_keys(&batch, &of_index.key());
-        // A row that stays where it was has one entry, that of the new version.
+        // If the indexed values are unchanged, the new entry replaces the old one without a tombstone.
         let stays =
             |at: usize| made[at] == Op::Delete && of_rows.get(at + 1) == of_rows.get(at) && all[at] == all[at + 1];
         let mask: Vec<bool> = (0..all.len()).map(|at| !stays(at)).collect();
@@ -432,9 +440,10 @@ fn entries_of(
             rows: (0..all.len()).filter(kept).map(|at| of_rows[at]).collect(),
         })
     };
+
     let (mut parts, mut from, mut bytes) = (Vec::new(), 0, 0);
     for at in 0..cells.len() {
-        // What becomes of one row stays together.
+        // Keep the two entries of a row in one part.
         if bytes >= PART_BYTES && of_rows[at] != of_rows[at - 1] {
             parts.push(part(from, at)?);
             (from, bytes) = (at, 0);
@@ -447,19 +456,19 @@ fn entries_of(
     Ok(parts)
 }
 
-/// Where the columns that the index is ordered by stand in the table.
+/// The table positions of the indexed columns.
 fn positions(schema: &Schema, index: &IndexDef) -> Vec<usize> {
     let position = |id: &ColumnId| schema.columns().iter().position(|column| column.id == *id);
     index.columns.iter().filter_map(position).collect()
 }
 
-/// The names in the table of the columns of an entry.
+/// The table's names for an entry's columns.
 fn named(schema: &Schema, index: &IndexDef) -> Vec<String> {
     let at = positions(schema, index).into_iter().chain(schema.key());
     at.map(|at| schema.columns()[at].name.clone()).collect()
 }
 
-/// The condition as one of an entry; none: entries do not have the column.
+/// Translates a predicate to the index's columns. `None` if the index lacks the column.
 fn of_entry(schema: &Schema, index: &IndexDef, predicate: &Predicate) -> Option<Predicate> {
     let (at, _) = schema.column(&predicate.column)?;
     let ordered = positions(schema, index).into_iter().position(|one| one == at).map(index_column);
@@ -467,7 +476,8 @@ fn of_entry(schema: &Schema, index: &IndexDef, predicate: &Predicate) -> Option<
     Some(Predicate { column, condition: predicate.condition.clone() })
 }
 
-/// The newest version of each row of a chunk, unless it is deleted. A backfill reads each block once, so it bypasses the cache.
+/// The newest version of each row of a chunk, unless it is deleted. A backfill reads each block once, so it bypasses
+/// the cache.
 async fn newest_rows(version: &Version, keys: &[Key]) -> Result<Vec<Option<(Sequence, Op)>>> {
     if !keys.is_sorted_by(|a, b| a < b) {
         return version.newest(keys, Sequence(u64::MAX)).await;
@@ -486,14 +496,13 @@ async fn newest_rows(version: &Version, keys: &[Key]) -> Result<Vec<Option<(Sequ
     Ok(newest)
 }
 
-/// The row keys of entries.
 fn row_keys(entries: &RecordBatch, of_index: &Schema) -> Vec<Key> {
     let is_key = |at: &usize| of_index.columns()[*at].name.starts_with("__k");
     let columns: Vec<usize> = (0..of_index.columns().len()).filter(is_key).collect();
     encode_keys(entries, &columns)
 }
 
-/// Arrow cannot make the batch: more than 2 GiB of strings in it, say.
+/// The error for a batch that Arrow cannot build, such as one with over 2 GiB of strings.
 fn incomputable(err: ArrowError) -> Error {
     Error::Io { kind: IoKind::Other, message: format!("make entries of an index: {err}") }
 }

@@ -1,7 +1,7 @@
 //! The files that a region has ingested, so that none is applied twice, regardless of its sender.
 //!
-//! A file arrives whole or in [pieces](Piece). A client sends a piece only when all regions have the one before it. So a region
-//! remembers one range of rows for each file, however many pieces the file has.
+//! A file arrives whole or in [pieces](Piece). A client sends a piece only when all regions have the one before it. So
+//! a region remembers one range of rows for each file, however many pieces the file has.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use crate::error::{Error, Invalid};
 use crate::protocol::load::{FileProgress, Piece, Pieces};
 use crate::protocol::region::{FileName, WriteAnswer};
 
-/// See the module.
+/// A region's record of its most recently ingested files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ingested {
-    /// For each file: the number of earlier writes of files, its checksum, and the answer to its last write. The key is its name. For a
-    /// file in pieces the three numbers of [`Pieces`] follow, each after a NUL.
+    /// By file name: the order of its last write, its checksum, and the reply to that write. For a file in pieces, the
+    /// key continues with the three numbers of [`Pieces`], each after a NUL.
     files: BTreeMap<String, (u64, u32, WriteAnswer)>,
     count: u64,
 }
@@ -60,7 +60,7 @@ impl Ingested {
         }
     }
 
-    /// The key of a file's entry, and what the entry says.
+    /// The key and the progress of a file's entry.
     fn find(&self, name: &str, alias: &str) -> Option<(&String, FileProgress)> {
         if let Some((key, (_, checksum, _))) = [name, alias].into_iter().find_map(|name| self.files.get_key_value(name))
         {
@@ -75,7 +75,7 @@ impl Ingested {
 }
 
 impl Region {
-    /// How much the region has of the file `name`, which it may have got whole as `alias`.
+    /// The progress of the file `name`, which may have been ingested whole as `alias`.
     pub fn ingested(&self, name: &str, alias: &str) -> Option<FileProgress> {
         let state = self.state.lock().expect("no panic holds the lock");
         state.side.ingested.find(name, alias).map(|(_, progress)| progress)

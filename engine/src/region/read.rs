@@ -1,4 +1,4 @@
-//! Scans: pages of one version, as of one sequence.
+//! Serves the pages of a scan. All pages of one scan read at the same sequence.
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
@@ -16,15 +16,14 @@ use crate::types::{ReadOrder, Sequence, encode_batch};
 /// Batches on one page of a scan.
 const PAGE_BATCHES: usize = 16;
 
-/// Bytes that an encoded column has at most beside its cells, and the batch once more.
+/// The most bytes that encoding adds for each column, and once more for the batch.
 const BESIDE_CELLS: usize = 256;
 
 impl Region {
-    /// One page. The caller has made sure that this replica may answer: that it leads and has applied what was
-    /// committed before, or that the page continues one that was read so.
+    /// Reads one page. The caller must have checked that this replica is current enough for the read.
     pub(super) async fn page(&self, request: ScanRequest) -> Result<ScanAnswer> {
         self.check_ready()?;
-        // First the sequence, then the version: it has at least what was visible before.
+        // Read the sequence first, so that the version has all rows up to it.
         let visible = self.visible();
         let version = self.version();
         if request.schema_version != version.schema().version {
@@ -38,16 +37,18 @@ impl Region {
         if upto < version.readable() {
             return Err(Error::TooOld { region: self.id, oldest: version.readable() });
         }
+
         let options = &self.spec.options;
         let rows = match request.page_rows {
             0 => usize::MAX,
             rows => usize::try_from(rows).unwrap_or(usize::MAX),
         };
         let batch_rows = usize::try_from(options.scan_batch_rows).unwrap_or(usize::MAX).min(rows);
-        // A condition that seldom holds does not keep the reader waiting without an answer.
+        // Bound the latency of a very selective scan.
         let taken = batch_rows.saturating_mul(16);
         // Half a frame of cells leaves room for what the encoding adds.
         let bytes = usize::try_from(options.rpc_frame_bytes / 2).unwrap_or(usize::MAX);
+
         let only = match request.index.filter(|_| request.since.is_none() && !request.include_deleted) {
             Some(index) => self.find(&version, index, &request.predicates, upto).await?,
             None => None,
@@ -63,11 +64,12 @@ impl Region {
         if let Some(since) = request.since {
             return self.scan_changes(&version, since, &scan, Limit { rows: batch_rows, bytes, taken }).await;
         }
-        // Each page looks for its beginning and reads columns from there on, whole: a few large ones take less than many.
+
+        // Each page seeks and fetches whole column chunks, so large pages are cheaper.
         let rows = rows.min(batch_rows.saturating_mul(PAGE_BATCHES));
         let limit = Limit { rows, bytes, taken };
         if !request.with_sequence && !request.include_deleted {
-            // The rows that an index found are few.
+            // An index finds too few rows for time slices to pay off.
             let order =
                 if scan.only.is_some() && request.order == ReadOrder::Slices { ReadOrder::Keys } else { request.order };
             let page = version.columns(&scan, order, batch_rows, limit).await?;
@@ -75,6 +77,7 @@ impl Region {
             let (rows, next, order) = (page.rows as u64, page.next, page.order);
             return Ok(ScanAnswer { batches, rows, sequence: upto, next, order });
         }
+
         let page = version.scan(&scan, batch_rows)?.page(limit).await?;
         let versions = |rows: &Rows| rows.with_version_columns(request.with_sequence, request.include_deleted);
         Ok(ScanAnswer {
@@ -86,7 +89,7 @@ impl Region {
         })
     }
 
-    /// One page of what changed behind `since`.
+    /// One page of the changes after `since`.
     async fn scan_changes(&self, version: &Version, since: Sequence, scan: &Scan, limit: Limit) -> Result<ScanAnswer> {
         if since > scan.upto {
             let message = format!("the changes after {since} were requested as of the earlier sequence {}", scan.upto);
@@ -102,9 +105,9 @@ impl Region {
     }
 }
 
-/// The batches of a page. `room`: for what they take beside their cells.
+/// Encodes a page's batches. `room` is the space for the encoding's overhead.
 fn encoded(batches: Vec<RecordBatch>, room: usize) -> Result<Vec<Bytes>> {
-    // Each says how long its buffers are, and fills them up. Where it has only a few rows that is most of it: then all are one.
+    // Each batch adds headers and padding. Combine the batches if that would not fit.
     let beside = |batch: &RecordBatch| BESIDE_CELLS * (1 + batch.num_columns());
     let batches = match batches.first() {
         Some(first) if batches.iter().map(beside).sum::<usize>() > room => {

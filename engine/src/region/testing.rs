@@ -1,4 +1,4 @@
-//! Replicas for the tests: each by itself, on a disk in memory, with nobody around.
+//! Standalone replicas on a disk in memory, for tests.
 
 use std::sync::Arc;
 
@@ -13,14 +13,13 @@ use crate::options::Options;
 use crate::raft::{Machine, Snapshot, SnapshotFile};
 use crate::types::{Incarnation, NodeId, RegionId, ReplicaId};
 
-/// The replica of that id of the first region of `table`: made, or as its files say.
+/// Creates or reopens the replica `id` of the first region of `table`.
 pub(super) async fn open(disk: &MemoryDisk, id: u64, table: &TableDef, options: Options) -> Arc<Region> {
     let spec = spec(disk, id, options);
     disk.create_dir(&spec.folder).await.unwrap();
     Region::create(spec, RegionId::new(table.id, 0), table).await.unwrap()
 }
 
-/// What the replica `id` on this disk lives with.
 pub(super) fn spec(disk: &MemoryDisk, id: u64, options: Options) -> ReplicaSpec {
     ReplicaSpec {
         replica: ReplicaId(id),

@@ -1,11 +1,10 @@
-//! All rows of a region go at once.
+//! Applies a truncation. It takes a sequence of its own, and later reads see only later writes.
 //!
-//! The entry takes a sequence of its own. From then on reads see what is written later and nothing else. While something
-//! is pinned, what is older stays, hidden, for reads at pinned sequences ([`RangeTombstones`]); compactions drop it when the
-//! pins are gone. Otherwise reads at earlier sequences are refused, for what they would see is not kept. In memory the
-//! version begins anew, of another generation: a flush or compaction that was begun before adds nothing to it. On disk the
-//! files stay, and in the manifest, which is *as of* an entry before the truncation, until the next flush takes them out, in
-//! the edit that makes the truncation durable. Crash before that edit: the log is replayed and truncates again.
+//! With a pin, the old rows stay behind a [range tombstone](RangeTombstones) until compaction can drop them. Without
+//! one, the version starts empty in a new generation, and reads at earlier sequences are refused.
+//!
+//! The manifest still describes an earlier entry, so it keeps the old files until the next flush. After a crash before
+//! that flush, replay truncates again.
 
 use std::sync::Arc;
 
@@ -22,7 +21,6 @@ use crate::storage::version::Version;
 use crate::types::{LogId, ProcedureId, Sequence};
 
 impl Region {
-    /// Applies the entry `id`.
     pub(super) fn apply_truncate(&self, id: LogId, command: Bytes, by: ProcedureId) -> Bytes {
         let mut is_done = false;
         let outcome = self.finish(id, command, |state| {
@@ -32,7 +30,7 @@ impl Region {
         if is_done {
             let (region, replica) = (self.id, self.spec.replica);
             self.spec.events.emit(|| Event::VersionSwapped { region, replica, why: "truncate".into() });
-            // The files need not wait for the interval, nor the log.
+            // Flush now, to free the files and the log.
             self.full.notify_one();
         }
         outcome
@@ -40,7 +38,7 @@ impl Region {
 }
 
 impl State {
-    /// False: that procedure, or a later one, was here before.
+    /// Returns false, and does nothing, if this procedure or a later one was already applied.
     fn truncate(&mut self, by: ProcedureId) -> bool {
         if self.side.procedure >= Some(by) {
             return false;
@@ -48,7 +46,7 @@ impl State {
         self.side.procedure = Some(by);
         let sequence = Sequence(self.side.sequence.0 + 1);
         self.side.sequence = sequence;
-        // Whoever empties a table may fill it from the same files.
+        // The same files may be ingested again.
         self.side.ingested = Ingested::default();
         let pinned = self.side.pinned();
         self.side.ranges.truncate(sequence, pinned);

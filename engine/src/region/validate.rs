@@ -1,4 +1,4 @@
-//! The leader's checks before a write is proposed: what can be refused is refused here, and nothing is written.
+//! The leader's checks before it proposes a write. A write that fails them never reaches the log.
 
 use std::cmp::Ordering;
 
@@ -23,10 +23,11 @@ impl Region {
                 return Err(Error::invalid(Invalid::Unsupported, message));
             }
         }
+
         let schema = self.version().schema().clone();
         let rows = match write.schema_version.cmp(&schema.version) {
             Ordering::Equal => check_rows(&schema, &write)?,
-            // It may be the copy of one that was applied before the table changed: the log tells.
+            // It may be a retry of a write from before the ALTER. Only the apply can tell.
             Ordering::Less => 0,
             Ordering::Greater => {
                 let (version, here) = (write.schema_version, schema.version);
@@ -34,26 +35,28 @@ impl Region {
                 return Err(Error::Busy { what });
             }
         };
+
         if let Some(request) = write.request {
             let (seen, remembered) = {
                 let state = self.state.lock().expect("no panic holds the lock");
                 let sessions = &state.side.sessions;
                 (sessions.look(request), sessions.remembered(request.session, write.acknowledged))
             };
-            // One that was applied before adds no answer. (A statement acknowledges nothing before its end: a large one goes on in
-            // another session.)
+            // A retry stores no new reply. A statement acknowledges nothing until it ends, so a large one reaches this
+            // limit and continues in a new session.
             if seen == Seen::New && remembered >= self.spec.options.session_requests {
                 return Err(Error::SessionExpired { session: request.session });
             }
         }
+
         let (sessions, files) = (self.spec.options.session_window, self.spec.options.ingested_files);
         Ok((Command::Write { write, sessions, files }.encode(), rows))
     }
 }
 
 impl Region {
-    /// Of a replica that is alone: reads what applying `write` will read. An entry that needs a damaged file would stop it, for good, and
-    /// nobody has another copy; so the write is refused, and what is in sound files stays there to be read.
+    /// On a replica without peers, reads in advance what applying `write` will read. A committed entry that needs a
+    /// damaged file would stop the replica for good. Refusing the write keeps the other files readable.
     pub async fn rehearse(&self, write: &WriteRequest) -> Result<()> {
         let version = self.version();
         let schema = version.schema();
@@ -75,13 +78,13 @@ impl Region {
         };
         match read.await {
             Err(err @ Error::Damaged { .. }) => Err(self.noticed(err)),
-            // A disk that fails may do better soon: then the entry is applied.
+            // Other disk errors may pass, and the entry can be applied then.
             Err(_) | Ok(()) => Ok(()),
         }
     }
 }
 
-/// The rows are whole rows of the table, and NULL only where it may be. Answers how many.
+/// Checks that the write is well formed and respects NOT NULL. Returns its number of rows.
 pub(super) fn check_rows(schema: &Schema, write: &WriteRequest) -> Result<u64> {
     let wrong = |message: String| Error::invalid(Invalid::Request, message);
     let rows = decode_batch(&write.rows, &schema.to_arrow()).map_err(|err| wrong(err.to_string()))?;
@@ -103,17 +106,19 @@ pub(super) fn check_rows(schema: &Schema, write: &WriteRequest) -> Result<u64> {
     if let Some(byte) = write.ops.iter().find(|byte| Op::from_byte(**byte).is_none()) {
         return Err(wrong(format!("{byte} is not a valid operation")));
     }
+
     for (at, column) in schema.columns().iter().enumerate() {
         let cells = rows.column(at);
         if column.nullable || cells.null_count() == 0 {
             continue;
         }
-        // Of a row to delete only the key counts.
+        // A deletion needs only its key.
         let put = |row: usize| write.ops.get(row).is_none_or(|op| *op == Op::Put as u8);
         if (0..count).any(|row| cells.is_null(row) && (schema.is_key(at) || put(row))) {
             return Err(Error::invalid(Invalid::NotNull, format!("column {:?} is NOT NULL", column.name)));
         }
     }
+
     if !write.expected.is_empty() {
         let mut keys = encode_keys(&rows, &schema.key());
         keys.sort_unstable();

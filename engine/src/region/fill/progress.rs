@@ -1,8 +1,9 @@
 //! The stored progress of a fill: all that a new leader needs to resume it.
 //!
-//! A region of a feeder stores a [`Leg`] for each scan of each view that reads it. A region of a view stores [`Filled`], with one
-//! [`FillPosition`] for each source. Both are part of the region's replicated metadata ([`Side`](crate::region::side::Side)): only
-//! raft entries change them, and they reach the manifest and snapshots together with the rows that they describe.
+//! A region of a feeder stores a [`Leg`] for each scan of each view that reads it. A region of a view stores
+//! [`Filled`], with one [`FillPosition`] for each source. Both are part of the region's replicated metadata
+//! ([`Side`](crate::region::side::Side)): only raft entries change them, and they reach the manifest and snapshots
+//! together with the rows that they describe.
 //!
 //! Not here: the entries that change them ([`source`](super::source), [`target`](super::target)).
 

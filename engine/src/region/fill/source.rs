@@ -33,7 +33,7 @@ use crate::types::{
     Condition, LegId, LogId, MergeMode, Position, Predicate, ProcedureId, Sequence, TableId, Timestamp, Value,
 };
 
-/// A page of what changed, for a leg.
+/// A page of a leg's changes.
 pub struct LegPage {
     /// The changes.
     pub changes: ChangePage,
@@ -287,6 +287,7 @@ impl State {
         if epoch < leg.epoch || (epoch > leg.epoch && step != LegStep::Reign) {
             return LegAnswer::Deposed { epoch: leg.epoch };
         }
+
         match step {
             LegStep::Reign => {
                 match (leg.epoch, (epoch >> ATTEMPTS).cmp(&(leg.epoch >> ATTEMPTS))) {

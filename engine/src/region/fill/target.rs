@@ -161,6 +161,7 @@ impl Region {
                 _ => Ok(WriteAnswer { rows: 0, sequence }),
             })
         });
+
         if is_new {
             // Views that read this view wait for this state.
             self.legs_changed();
@@ -204,11 +205,13 @@ impl Region {
             self.spec.events.emit(|| Event::BatchRefused { region, replica, feeder: source.feeder, answer });
             return Ok(self.finish(id, command, |_| encode_answer(&refused)));
         }
+
         let rows = batch.changes;
         let folded = match self.absorbed(&batch, broken).await {
             Err(err) => return Err(self.until_repaired(err).await),
             Ok(folded) => folded,
         };
+
         let (mut position, mut failed, mut written, mut broken) = (None, None, Vec::new(), 0);
         let outcome = self.finish(id, command, |state| {
             let answer = match folded {
@@ -236,6 +239,7 @@ impl Region {
             }
             encode_answer(&answer)
         });
+
         self.emit_written(id, written);
         let (region, replica, feeder) = (self.id, self.spec.replica, source.feeder);
         if let Some(reason) = failed {
@@ -395,6 +399,7 @@ impl Groups for Stored<'_> {
             let condition = Condition::Gt(Value::Binary(behind.to_vec()));
             predicates.push(Predicate { column: columns::VALUE.into(), condition });
         }
+
         let columns = vec![columns::VALUE.to_string(), columns::STATE.to_string()];
         let scan = Scan { columns, predicates, upto: Sequence(u64::MAX), ..Scan::default() };
         let mut merge: Merge = self.version.scan(&scan, most.max(1))?;
