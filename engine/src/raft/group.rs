@@ -105,6 +105,18 @@ impl Group {
         machine: Arc<dyn Machine>,
         around: &Surroundings,
     ) -> Result<Group> {
+        Group::start(region, replica, log, machine, false, around).await
+    }
+
+    /// As [`Group::open`]. A replica that `is_new` has never run, so it votes without asking for the others' logs.
+    pub(crate) async fn start(
+        region: RegionId,
+        replica: ReplicaId,
+        log: ReplicaLog,
+        machine: Arc<dyn Machine>,
+        is_new: bool,
+        around: &Surroundings,
+    ) -> Result<Group> {
         let Surroundings { disk, options, events, .. } = around;
         let batch = options.raft_batch_entries;
         let config = openraft::Config {
@@ -130,7 +142,8 @@ impl Group {
         let config =
             config.validate().map_err(|err| Error::Busy { what: format!("raft refuses its options: {err}") })?;
         let stall = Arc::new(Stall::new(Duration::from_millis(options.election_max_ms)));
-        let (heartbeats, guard) = (Heartbeats::new(log.clone()), VoteGuard::new(log.clone(), around));
+        let heartbeats = Heartbeats::new(log.clone());
+        let guard = VoteGuard::new(region, log.clone(), is_new, around);
         let (refusal, feeding) = (Refusal::default(), Feeding::default());
         let store = Store::new(log, region, around, stall.clone(), refusal.clone());
         let dropped = watch::Sender::new(None);

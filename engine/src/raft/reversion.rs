@@ -22,6 +22,8 @@
 //!    uncommitted entries and its owner may fail, so this floor expires [`LONGEST_LOG_TIMEOUTS`] election timeouts after the first vote
 //!    was due.
 //!
+//! The lost entries may have named the voters, even all of them. So the replica also asks every other node whether it hosts a voter.
+//!
 //! Thus no committed entry is lost if the leader reaches the replica before the next election, or if a voter that has the entry answers
 //! the replica and stands for election.
 //!
@@ -38,13 +40,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use openraft::RaftMetrics;
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::sync::OnceCell;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::group::Surroundings;
 use super::network::{decode, encode};
@@ -99,6 +101,7 @@ impl Reversions {
 
 /// The voter's side: the floor below which a candidate's log gets no vote.
 pub struct VoteGuard {
+    region: RegionId,
     log: ReplicaLog,
     around: Surroundings,
     /// Says who the other voters are. Set when raft has started.
@@ -119,11 +122,12 @@ struct Told {
 }
 
 impl VoteGuard {
-    pub fn new(log: ReplicaLog, around: &Surroundings) -> Arc<VoteGuard> {
-        // A replica without entries is new. It knows no voters to ask.
-        let is_complete = log.state().last.is_none();
+    /// `is_new`: the replica has never run, so it has lost nothing. An empty log does not prove that.
+    pub fn new(region: RegionId, log: ReplicaLog, is_new: bool, around: &Surroundings) -> Arc<VoteGuard> {
+        let is_complete = is_new && log.state().last.is_none();
         let told = Mutex::new(Told { committed: None, is_complete, longest_at_open: None });
-        Arc::new(VoteGuard { log, around: around.clone(), metrics: Mutex::default(), told, longest: OnceCell::new() })
+        let around = around.clone();
+        Arc::new(VoteGuard { region, log, around, metrics: Mutex::default(), told, longest: OnceCell::new() })
     }
 
     /// Follows the group's membership, and asks the other voters for their last entries in the background.
@@ -135,7 +139,7 @@ impl VoteGuard {
         let guard = self.clone();
         tokio::spawn(async move {
             // Raft's first report has the membership.
-            while metrics.borrow_watched().membership_config.log_id().is_none() {
+            while guard.log.state().last.is_some() && metrics.borrow_watched().membership_config.log_id().is_none() {
                 if metrics.changed().await.is_err() {
                     return;
                 }
@@ -181,24 +185,46 @@ impl VoteGuard {
     }
 
     async fn longest_log(&self) -> Option<LogId> {
-        let Membership { voters, replicas, .. } = {
+        let Membership { voters, mut replicas, .. } = {
             let metrics = lock(&self.metrics);
             membership(&metrics.as_ref()?.borrow_watched().membership_config)
         };
-        let is_other_voter = |id: &ReplicaId| *id != self.log.replica() && voters.iter().any(|set| set.contains(id));
-        let others = replicas.into_iter().filter(|(id, _)| is_other_voter(id));
-        let asked: Vec<_> = others.map(|(id, node)| self.last_entry_of(id, node)).collect();
-        join_all(asked).await.into_iter().max().flatten()
+        replicas.retain(|id, _| *id != self.log.replica() && voters.iter().any(|set| set.contains(id)));
+        let known: Vec<_> = replicas.iter().map(|(id, node)| self.last_entry_of(*id, *node)).collect();
+
+        // A known voter's node is asked too: its replica may have been rebuilt under another id.
+        let others = self.around.nodes.iter().filter(|node| Some(**node) != self.around.router.node());
+        let unknown: Vec<_> = others.map(|node| self.last_entry_of_unknown_voter(*node, &replicas)).collect();
+
+        let (known, unknown) = join(join_all(known), join_all(unknown)).await;
+        known.into_iter().chain(unknown).max().flatten()
+    }
+
+    /// The last entry of the group's voter on `node`, unless that voter is `known`.
+    async fn last_entry_of_unknown_voter(&self, node: NodeId, known: &BTreeMap<ReplicaId, NodeId>) -> Option<LogId> {
+        let ask = async {
+            let request = Request::Status { region: Some(self.region) };
+            let answer = self.around.router.call(node, request, self.query_timeout()).await;
+            let Ok(Response::Status(mut hosted)) = answer else { return None };
+            let status = hosted.pop().filter(|status| !known.contains_key(&status.replica))?;
+            let is_voter = status.voters.iter().any(|set| set.contains(&status.replica));
+            if is_voter { self.last_entry_of(status.replica, node).await } else { None }
+        };
+        timeout(self.query_timeout(), ask).await.ok().flatten()
     }
 
     async fn last_entry_of(&self, to: ReplicaId, node: NodeId) -> Option<LogId> {
         let query = Vote { term: QUERY_TERM, voted_for: self.log.replica(), committed: false };
         let message = encode(&VoteRequest::<Types>::new(raft_vote(query), None));
-        // The candidate waits `election_min_ms` for the vote.
-        let within = Duration::from_millis(self.around.options.election_min_ms) / 2;
+        let within = self.query_timeout();
         let request = Request::Raft { to, verb: RaftVerb::PreVote, message };
         let Ok(Response::Raft(answer)) = self.around.router.call(node, request, within).await else { return None };
         decode::<VoteResponse<Types>>(&answer).ok()?.last_log_id.as_ref().map(log_id)
+    }
+
+    /// The candidate waits `election_min_ms` for the vote.
+    fn query_timeout(&self) -> Duration {
+        Duration::from_millis(self.around.options.election_min_ms) / 2
     }
 }
 

@@ -35,7 +35,7 @@ use crate::server::identity::Identity;
 use crate::server::meta_replica::MetaReplica;
 use crate::server::rejoin::ENOUGH;
 use crate::server::repair::RepairNeed;
-use crate::types::{LogId, RegionId, ReplicaId};
+use crate::types::{Incarnation, LogId, RegionId, ReplicaId};
 
 /// The result of opening a replica.
 #[must_use]
@@ -299,7 +299,12 @@ impl Store {
             State::Region(region) => region.clone(),
             State::Meta(meta) => meta.clone(),
         };
-        let group = match Group::open(region, replica, self.log.replica(replica), machine, &self.context).await {
+        // Replicas from before this start are opened before the store serves. Those that ran since have a lifecycle.
+        let is_first_start = region == RegionId::META && self.incarnation == Incarnation(1);
+        let is_new =
+            self.replicas().get(replica).is_none() && (is_first_start || self.is_serving.load(Ordering::Relaxed));
+        let log = self.log.replica(replica);
+        let group = match Group::start(region, replica, log, machine, is_new, &self.context).await {
             Ok(group) => Arc::new(group),
             Err(err) => {
                 state.close().await;
