@@ -1,7 +1,8 @@
 //! The start of a connection at the server: who the peer is, and whether it may send requests.
 //!
 //! 1. The network's [`Guard`], if it has one, authenticates the peer.
-//! 2. The peer's `Hello` must name this node and its cluster.
+//! 2. The peer's `Hello` must name this node and its cluster. A node must have this node's store format, or one of
+//!    them could commit an entry that the other cannot apply.
 //! 3. A client takes one of [`CLIENTS`] places.
 //!
 //! Steps 1 and 2 each have `rpc_timeout_ms`. No request is read before step 3 has ended.
@@ -17,6 +18,7 @@ use tokio::time::timeout;
 
 use super::frame::{Broken, Frame, FrameReader, Malformed, REFUSAL, encode};
 use crate::error::Error;
+use crate::format::STORE_FORMAT;
 use crate::net::{Guard, Principal, Stream};
 use crate::options::Options;
 use crate::protocol::{Kind, Response};
@@ -66,8 +68,8 @@ impl Door {
         };
         let (read, mut write) = tokio::io::split(stream);
         let mut frames = FrameReader::new(read, HELLO_BYTES);
-        let (cluster, node, to, lane) = match timeout(within, frames.next()).await.map_err(late)?? {
-            Some(Frame::Hello { cluster, node, to, lane }) => (cluster, node, to, lane),
+        let (cluster, node, to, lane, format) = match timeout(within, frames.next()).await.map_err(late)?? {
+            Some(Frame::Hello { cluster, node, to, lane, format }) => (cluster, node, to, lane, format),
             Some(frame) => return Err(Malformed::unexpected(&frame, "a handshake").into()),
             None => return Ok(None),
         };
@@ -78,15 +80,19 @@ impl Door {
         };
         let is_client = !matches!(caller, Caller::Node(node) if node != NodeId::default());
         let (reply, why) = if (&cluster, to) != (&self.cluster, self.node) {
-            let reply = Frame::Hello { cluster: self.cluster.clone(), node: self.node, to: node, lane };
+            let reply = Frame::Hello { cluster: self.cluster.clone(), node: self.node, to: node, lane, format: None };
             (reply, format!("{node} of cluster {cluster:?} expected {to} of that cluster at this address"))
+        } else if !is_client && format != Some(STORE_FORMAT) {
+            let theirs = format.map_or("3 or lower".to_string(), |format| format.to_string());
+            refusal(format!(
+                "node {node} has store format {theirs}, and node {} has {STORE_FORMAT}: run the same release on all nodes",
+                self.node
+            ))
         } else if let Ok(place) = is_client.then(|| self.clients.clone().try_acquire_owned()).transpose() {
             frames.set_limit(self.options.rpc_frame_bytes);
             return Ok(Some(Admitted { caller, frames, write, place }));
         } else {
-            let what = format!("node {} has reached its limit of {CLIENTS} client connections", self.node);
-            let body = encode(&Err::<Response, _>(Error::Busy { what: what.clone() }), HELLO_BYTES);
-            (Frame::Answer { kind: Kind::Ping, id: REFUSAL, body: body.expect("the message is short") }, what)
+            refusal(format!("node {} has reached its limit of {CLIENTS} client connections", self.node))
         };
         let mut bytes = BytesMut::new();
         reply.put(&mut bytes);
@@ -97,6 +103,12 @@ impl Door {
             frames.skip(usize::MAX).await
         };
         let _ = timeout(within, refusing).await;
-        Err(Malformed::Protocol(why).into())
+        Err(Broken::Denied(why))
     }
+}
+
+/// The frame that refuses a connection, and its reason. After `Busy` the peer goes on with other nodes.
+fn refusal(what: String) -> (Frame, String) {
+    let body = encode(&Err::<Response, _>(Error::Busy { what: what.clone() }), HELLO_BYTES);
+    (Frame::Answer { kind: Kind::Ping, id: REFUSAL, body: body.expect("the message is short") }, what)
 }

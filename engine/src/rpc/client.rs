@@ -21,6 +21,7 @@ use super::dial::dial;
 use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, REFUSAL, TLS_ALERT, decode, encode};
 use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events};
+use crate::format::STORE_FORMAT;
 use crate::net::{Net, Stream};
 use crate::options::Options;
 use crate::protocol::{Kind, Request, Response};
@@ -324,7 +325,8 @@ impl Link {
     async fn write_requests(&self, mut stream: impl AsyncWrite + Unpin) -> Broken {
         let mut buffer = BytesMut::new();
         let (cluster, node, to, lane) = (self.cluster.clone(), self.node, self.peer, self.lane);
-        Frame::Hello { cluster, node, to, lane }.put(&mut buffer);
+        let format = (node != NodeId::default()).then_some(STORE_FORMAT);
+        Frame::Hello { cluster, node, to, lane, format }.put(&mut buffer);
         loop {
             self.take_requests(&mut buffer);
             if buffer.is_empty() {

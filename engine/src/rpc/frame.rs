@@ -10,7 +10,8 @@
 //! 16  len       u32   of the body
 //! 20  crc       u32   of the body
 //! 24  crc       u32   of the 24 bytes before
-//! 28  body            postcard of `Request`, or of `Result<Response, Error>`; in a hello of the cluster's name and the intended node
+//! 28  body            postcard of `Request`, or of `Result<Response, Error>`; in a hello of the cluster's name, the intended node
+//!                     and, from a node, its store format
 //! ```
 //!
 //! Numbers are little-endian. The first frame of a connection is a handshake (`Hello`) from the node that opened it. A node
@@ -91,6 +92,9 @@ pub(super) enum Frame {
         to: NodeId,
         /// The lane of the connection.
         lane: Lane,
+        /// The store format of a node. Clients send none, and neither do nodes before format 4. Those nodes refuse a hello
+        /// that has one, because bytes are left over.
+        format: Option<u32>,
     },
     /// A request.
     Request {
@@ -150,7 +154,7 @@ pub(super) enum Broken {
     /// One end did not accept the other. No request of the connection was handled.
     #[error("{0}")]
     Denied(String),
-    /// The server has no place for the connection. No request of it was handled.
+    /// The server is full, or has another store format. No request of it was handled.
     #[error("{0}")]
     Refused(Error),
     #[error("{0}")]
@@ -224,8 +228,12 @@ impl Frame {
     pub(super) fn put(&self, to: &mut BytesMut) {
         let hello;
         let (flags, kind, lane, id, within, body) = match self {
-            Frame::Hello { cluster, node, to, lane } => {
-                hello = postcard::to_stdvec(&(cluster, to)).expect("plain data has an encoding").into();
+            Frame::Hello { cluster, node, to, lane, format } => {
+                let body = match format {
+                    Some(format) => postcard::to_stdvec(&(cluster, to, format)),
+                    None => postcard::to_stdvec(&(cluster, to)),
+                };
+                hello = body.expect("plain data has an encoding").into();
                 (HELLO, 0, *lane as u8, node.0, Duration::ZERO, &hello)
             }
             Frame::Request { kind, id, within, body } => (0, *kind as u8, 0, *id, *within, body),
@@ -277,8 +285,11 @@ impl Frame {
                 Frame::Request { kind, id, within: Duration::from_millis(header.within_ms.into()), body }
             }
             (None, Some(lane)) => {
-                let (cluster, to) = decode(&body)?;
-                Frame::Hello { cluster, node: NodeId(id), to, lane }
+                let ((cluster, to), format) = match decode(&body) {
+                    Ok((names, format)) => (names, Some(format)),
+                    Err(_) => (decode(&body)?, None),
+                };
+                Frame::Hello { cluster, node: NodeId(id), to, lane, format }
             }
             (kind, lane) => {
                 let (kind, lane) = (kind.map_or(0, |kind| kind as u8), lane.map_or(0, |lane| lane as u8));
@@ -446,7 +457,7 @@ mod tests {
         let body = encode(&Request::Status { region: Some(RegionId(7)) }, LIMIT).unwrap();
         let answer = encode(&Err::<Response, _>(Error::Stopped), LIMIT).unwrap();
         vec![
-            Frame::Hello { cluster: "some".into(), node: NodeId(3), to: NodeId(1), lane: Lane::Bulk },
+            Frame::Hello { cluster: "some".into(), node: NodeId(3), to: NodeId(1), lane: Lane::Bulk, format: Some(4) },
             Frame::Request { kind: Kind::Status, id: u64::MAX, within: Duration::from_millis(250), body },
             Frame::Answer { kind: Kind::Status, id: 0, body: answer },
         ]

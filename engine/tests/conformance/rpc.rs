@@ -236,10 +236,10 @@ async fn answered_with(world: World, answer: &[u8]) -> String {
     message
 }
 
-/// The hello of node 2 to node 1 for bulk, byte by byte as the format says.
+/// The hello of a client to node 1 for bulk, byte by byte as every release sends it.
 fn hello() -> Vec<u8> {
     let body = b"\x04some\x01";
-    let mut hello = vec![0xd2, 2, 0, 3, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0];
+    let mut hello = vec![0xd2, 2, 0, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0];
     hello.extend_from_slice(&crc32fast::hash(body).to_le_bytes());
     hello.extend_from_slice(&crc32fast::hash(&hello).to_le_bytes());
     hello.extend_from_slice(body);

@@ -11,6 +11,7 @@ use proptest::test_runner::TestRunner;
 use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 
 use super::*;
+use crate::format::STORE_FORMAT;
 use crate::net::{Net, Principal};
 use crate::rpc::{Lane, Peers};
 use crate::types::NodeId;
@@ -108,7 +109,8 @@ fn session() -> Session {
 }
 
 fn hello(node: NodeId) -> Frame {
-    Frame::Hello { cluster: "c".into(), node, to: NODE, lane: Lane::Raft }
+    let format = (node != CLIENT).then_some(STORE_FORMAT);
+    Frame::Hello { cluster: "c".into(), node, to: NODE, lane: Lane::Raft, format }
 }
 
 fn sql(text: &str) -> Request {
@@ -177,6 +179,18 @@ async fn a_client_past_the_limit_is_told_so_and_nodes_still_connect() {
 }
 
 #[tokio::test]
+async fn a_node_of_another_store_format_is_refused_with_both_numbers() {
+    let (port, _) = Port::serve(None, Options::default());
+    for (format, named) in [(None, "3 or lower"), (Some(99), "99")] {
+        let hello = Frame::Hello { cluster: "c".into(), node: NodeId(2), to: NODE, lane: Lane::Raft, format };
+        let mut reply = Vec::new();
+        port.open(&bytes_of(&hello)).await.read_to_end(&mut reply).await.unwrap();
+        let reply = String::from_utf8_lossy(&reply);
+        assert!(reply.contains(&format!("n2 has store format {named}, and node n1 has {STORE_FORMAT}")), "{reply}");
+    }
+}
+
+#[tokio::test]
 async fn silent_connections_make_room_for_new_ones_and_are_closed_in_time() {
     let (port, _) = Port::serve(None, Options::default());
     let mut admitted = port.open(&bytes_of(&hello(NodeId(3)))).await;
@@ -194,7 +208,7 @@ async fn silent_connections_make_room_for_new_ones_and_are_closed_in_time() {
 #[tokio::test]
 async fn a_large_first_frame_is_refused_at_its_header() {
     let (port, _) = Port::serve(None, Options::default());
-    let large = Frame::Hello { cluster: "c".repeat(1 << 20), node: CLIENT, to: NODE, lane: Lane::Raft };
+    let large = Frame::Hello { cluster: "c".repeat(1 << 20), node: CLIENT, to: NODE, lane: Lane::Raft, format: None };
     assert!(is_closed(&mut port.open(&bytes_of(&large)[..100]).await).await);
 }
 
