@@ -182,6 +182,11 @@ impl Users {
         self.by_name.is_empty()
     }
 
+    /// Whether a user was ever created, even if all have been dropped since.
+    pub(crate) fn ever_existed(&self) -> bool {
+        self.last_id > 0
+    }
+
     /// Applies `change` to the user called `name`. After an error nothing has changed.
     pub fn apply(&mut self, name: &str, change: UserChange) -> Result<()> {
         let next = match (change, self.get(name)) {

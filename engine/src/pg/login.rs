@@ -31,7 +31,7 @@ pub(super) async fn log_in(shared: &Shared, wire: &mut Wire, within: Duration) -
     let name = name.ok_or_else(|| refused("the startup message names no user"))?;
     // Half of the time, so that this error, and not the login's timeout, reports a cluster without a quorum.
     let users = shared.frontend.users(within / 2).await.map_err(|err| Failure::from(err).with_state("57P03"))?;
-    let (session, role) = if users.is_empty() && shared.config.auth == Auth::Auto {
+    let (session, role) = if !users.ever_existed() && shared.config.auth == Auth::Auto {
         (shared.frontend.session(), Role::Admin)
     } else {
         let user = users.get(name).filter(|user| user.verifier.is_some());

@@ -31,6 +31,14 @@ async fn a_port_beyond_loopback_needs_passwords() {
 }
 
 #[tokio::test]
+async fn the_port_stays_closed_after_the_last_user_is_dropped() {
+    let server = Server::start().await;
+    let answer = server.client().await.query("CREATE USER root PASSWORD 'r' ROLE admin; DROP USER root").await;
+    assert!(answer.ends_with("C DROP USER"), "{answer}");
+    assert_starts(&server.log_in("stranger", "").await.err().unwrap(), "E 28P01");
+}
+
+#[tokio::test]
 async fn a_role_limits_every_statement() {
     let server = Server::start().await;
     server.client().await.query(USERS).await;
