@@ -213,6 +213,12 @@ impl Cluster {
 #[async_trait]
 impl Remote for Cluster {
     async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response> {
+        // This network delivers nothing late, so every ticket is good.
+        let request = match request {
+            Request::Ticket { .. } => return Ok(Response::Ticket(Default::default())),
+            Request::Ticketed { request, .. } => *request,
+            request => request,
+        };
         // A hop of the network: requests of several tasks mix.
         sleep(Duration::from_millis(1)).await;
         let effect = {

@@ -334,6 +334,30 @@ pub enum Request {
         /// Whether region 0 also asks the brokers for the end of each partition, for at most half of the timeout.
         with_ends: bool,
     },
+    /// Returns a [`Ticket`] for one request to this node.
+    Ticket {
+        /// The region that the node must lead when it issues the ticket and when it redeems it.
+        leader_of: Option<RegionId>,
+    },
+    /// A request that must not undo a later one. Refused as `Busy` if its ticket is outdated.
+    Ticketed {
+        /// Its place in the node's order.
+        ticket: Ticket,
+        /// `Close`, `Open`, `Pin` or `Unpin`. Sent by itself, such a request takes its place when it arrives.
+        request: Box<Request>,
+    },
+}
+
+/// A place in the order of the requests that undo each other. A node issues it, and only that node accepts it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Ticket {
+    /// Identifies the open store that issued it.
+    pub(crate) issuer: u64,
+    /// A later ticket has a greater number.
+    pub(crate) number: u64,
+    /// The term in which the node led the region, or 0.
+    pub(crate) term: u64,
 }
 
 /// The replacement of one replica of a region by another.
@@ -410,6 +434,7 @@ pub enum Response {
     /// None: the region does not know the file.
     Ingested(Option<FileProgress>),
     Offsets(SourceStatus),
+    Ticket(Ticket),
 }
 
 /// The result of a client's statement.
@@ -551,7 +576,7 @@ impl Request {
             Request::DropReplica { .. } => Kind::DropReplica,
             Request::Flush { .. } => Kind::Flush,
             Request::Transfer { .. } => Kind::Transfer,
-            Request::Status { .. } => Kind::Status,
+            Request::Status { .. } | Request::Ticket { .. } => Kind::Status,
             Request::Meta(_) => Kind::Meta,
             Request::Sql { .. } => Kind::Sql,
             Request::Compact { .. } => Kind::Compact,
@@ -583,6 +608,18 @@ impl Request {
             Request::Open { .. } => Kind::Open,
             Request::Feed { .. } => Kind::Feed,
             Request::Offsets { .. } => Kind::Offsets,
+            Request::Ticketed { request, .. } => request.kind(),
+        }
+    }
+
+    /// The request for this request's [`Ticket`]. None: a late copy does no harm.
+    pub(crate) fn ticket_request(&self) -> Option<Request> {
+        match self {
+            Request::Close { .. } | Request::Open { .. } => Some(Request::Ticket { leader_of: None }),
+            Request::Pin { region, .. } | Request::Unpin { region, .. } => {
+                Some(Request::Ticket { leader_of: Some(*region) })
+            }
+            _ => None,
         }
     }
 

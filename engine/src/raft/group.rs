@@ -9,9 +9,12 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::error::{ClientWriteError, Fatal, ForwardToLeader, InitializeError, LinearizableReadError, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, Precondition, VoteRequest, VoteResponse};
+use openraft::impls::ProgressResponder;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, ClientWriteResponse, Precondition, VoteRequest, VoteResponse,
+};
 use openraft::{ChangeMembers, Instant as _, Raft, ReadPolicy, SnapshotPolicy};
-use tokio::sync::watch;
+use tokio::sync::{Mutex as AsyncMutex, watch};
 use tokio::time::{sleep, timeout};
 
 use super::feeding::Feeding;
@@ -23,7 +26,9 @@ use super::refusal::Refusal;
 use super::reversion::{Reversions, VoteGuard};
 use super::stall::{Follower, Stall, heir};
 use super::store::Store;
-use super::types::{Membership, Proposal, Types, log_id, membership, raft_log_id, raft_membership, raft_vote, vote};
+use super::types::{
+    Membership, Proposal, Term, Types, log_id, membership, raft_log_id, raft_membership, raft_vote, vote,
+};
 use crate::disk::{Disk, remove_if_there};
 use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events};
@@ -62,6 +67,8 @@ pub struct Group {
     stall: Arc<Stall>,
     heartbeats: Heartbeats,
     guard: Arc<VoteGuard>,
+    /// Held from the check of a conditional proposal until raft has queued it.
+    proposing: AsyncMutex<()>,
     stands: Mutex<Stands>,
     is_stopped: watch::Sender<bool>,
     dropped: watch::Sender<Option<ReplicaId>>,
@@ -176,6 +183,7 @@ impl Group {
             stall,
             heartbeats,
             guard,
+            proposing: AsyncMutex::default(),
             stands,
             is_stopped,
             dropped,
@@ -216,7 +224,39 @@ impl Group {
     /// Has `command` committed and applied, and answers its outcome. A caller that gives up does not know whether it
     /// will be.
     pub async fn propose(&self, command: Bytes) -> Result<Bytes> {
-        match self.raft.client_write(Proposal(command)).await {
+        self.outcome(self.raft.client_write(Proposal(command)).await)
+    }
+
+    /// As [`Group::propose`], but only as the leader of `term`, and if `check` passes. Such commands enter the log in the
+    /// order of their checks.
+    pub(crate) async fn propose_if(
+        &self,
+        term: u64,
+        check: impl FnOnce() -> Result<()>,
+        command: Bytes,
+    ) -> Result<Bytes> {
+        let (responder, answer) = ProgressResponder::<Types, _>::complete_only();
+        {
+            let _proposing = self.proposing.lock().await;
+            check()?;
+            self.raft
+                .write(Proposal(command))
+                .with_leader(Term::new(term))
+                .responder(responder)
+                .await
+                .map_err(fatal)?;
+        }
+        self.outcome(match answer.await {
+            Ok(answer) => answer.map_err(RaftError::APIError),
+            Err(_) => Err(RaftError::Fatal(Fatal::Stopped)),
+        })
+    }
+
+    fn outcome(
+        &self,
+        answer: Result<ClientWriteResponse<Types>, RaftError<Types, ClientWriteError<Types>>>,
+    ) -> Result<Bytes> {
+        match answer {
             Ok(done) => Ok(done.data.0),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => Err(self.not_leader(&to)),
             Err(RaftError::APIError(err)) => Err(Error::Unknown { message: err.to_string() }),

@@ -56,7 +56,7 @@ pub type RaftEntry = openraft::alias::EntryOf<Types>;
 pub type RaftMembership = openraft::alias::StoredMembershipOf<Types>;
 pub type Payload = openraft::alias::EntryPayloadOf<Types>;
 
-type Term = openraft::alias::CommittedLeaderIdOf<Types>;
+pub type Term = openraft::alias::CommittedLeaderIdOf<Types>;
 
 /// A group's voters (two sets during a change), and the node of each replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

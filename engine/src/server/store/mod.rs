@@ -4,6 +4,7 @@
 //! * `open` and `create`: open, close, create and drop replicas.
 //! * `supervise`: reopens replicas that have failed.
 //! * `handlers`: the requests to open replicas.
+//! * `tickets`: orders the requests that undo each other.
 //! * `trim`: keeps the log short.
 
 mod create;
@@ -11,6 +12,7 @@ mod handlers;
 mod lifecycle;
 mod open;
 mod supervise;
+mod tickets;
 mod trim;
 
 use std::future::Future;
@@ -23,6 +25,7 @@ use tokio::task::JoinHandle;
 
 use self::lifecycle::{Lifecycle, Replicas};
 use self::supervise::Death;
+use self::tickets::Tickets;
 use super::follower::Follower;
 use super::identity::{Identity, load_dropped};
 use super::meta_replica::MetaReplica;
@@ -47,6 +50,7 @@ pub struct Store {
     replicas: Mutex<Replicas>,
     /// Held while a replica is created, opened, closed or dropped, so that no two of these overlap.
     changing: AsyncMutex<()>,
+    tickets: Tickets,
     /// Limits concurrent compactions.
     compactions: Arc<Semaphore>,
     /// Memory for writes.
@@ -113,6 +117,7 @@ impl Store {
             log,
             replicas: Mutex::new(Replicas::new(dropped)),
             changing: AsyncMutex::default(),
+            tickets: Tickets::new(),
             compactions: Arc::new(Semaphore::new(jobs)),
             buffer: Buffer::new(&context.options, context.events.clone()),
             blocks: BlockCache::new(context.options.block_cache_bytes),

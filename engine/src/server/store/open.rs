@@ -23,11 +23,13 @@ use tokio::time::timeout;
 
 use super::lifecycle::Lifecycle;
 use super::supervise::Death;
+use super::tickets::Subject;
 use super::{LOG, REPLICAS, Replica, State, Store, to_its_end};
 use crate::disk::Open;
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
 use crate::log::Log;
+use crate::protocol::Ticket;
 use crate::raft::{Group, Machine, Surroundings};
 use crate::region::Region;
 use crate::server::follower::Follower;
@@ -130,10 +132,20 @@ impl Store {
     /// Opens the closed replicas of these regions. Returns the result for each region, which is success if it is open
     /// already.
     pub async fn open_regions(self: &Arc<Self>, regions: BTreeSet<RegionId>) -> Result<BTreeMap<RegionId, Result<()>>> {
+        self.open_in_order(self.tickets.issue(), regions).await
+    }
+
+    pub(super) async fn open_in_order(
+        self: &Arc<Self>,
+        ticket: Ticket,
+        regions: BTreeSet<RegionId>,
+    ) -> Result<BTreeMap<RegionId, Result<()>>> {
         let store = self.clone();
         to_its_end(async move {
             // A concurrent request waits here, and then sees the result of this one.
             let _changing = store.changing.lock().await;
+            regions.iter().try_for_each(|region| store.tickets.redeem(ticket, Subject::Replica(*region)))?;
+
             let closed = store.replicas().closed();
             let asked = closed.iter().filter(|(_, region)| regions.contains(region)).map(|(replica, _)| *replica);
             let mut failed = BTreeMap::new();
@@ -161,14 +173,25 @@ impl Store {
     /// Closes the region's replica, after a leadership transfer if it leads. Succeeds if it is closed or does not
     /// exist. With `flush` it is flushed first, and stays open if that fails.
     pub async fn close_region(self: &Arc<Self>, region: RegionId, flush: bool) -> Result<()> {
+        self.close_in_order(self.tickets.issue(), region, flush).await
+    }
+
+    pub(super) async fn close_in_order(self: &Arc<Self>, ticket: Ticket, region: RegionId, flush: bool) -> Result<()> {
         if region == RegionId::META {
             return Err(Error::invalid(Invalid::Request, "meta cannot be closed separately from its node"));
         }
         let store = self.clone();
-        to_its_end(async move { store.shut(region, flush).await }).await
+        to_its_end(async move { store.shut(ticket, region, flush).await }).await
     }
 
-    async fn shut(&self, region: RegionId, flush: bool) -> Result<()> {
+    async fn shut(&self, ticket: Ticket, region: RegionId, flush: bool) -> Result<()> {
+        let redeem = || self.tickets.redeem(ticket, Subject::Replica(region));
+        redeem()?;
+        if self.of_region(region).is_err() {
+            // An earlier `Open` may be in progress.
+            drop(self.changing.lock().await);
+        }
+
         let Ok(hosted) = self.of_region(region) else { return Ok(()) };
         let replica = hosted.group.replica();
         let is_gone = || !self.replica(replica).is_ok_and(|now| Arc::ptr_eq(&now, &hosted));
@@ -182,6 +205,7 @@ impl Store {
             hosted.group.stand(true);
             return Err(err);
         }
+
         let _changing = self.changing.lock().await;
         let opened_anew =
             || Err(Error::Busy { what: format!("replica {replica} of region {region} is being reopened") });
@@ -191,6 +215,9 @@ impl Store {
                 matches!(self.replicas().get(replica), Some(Lifecycle::Recovering { .. } | Lifecycle::Open(_)));
             return if is_back { opened_anew() } else { Ok(()) };
         }
+        // A later `Open` may have succeeded during the transfer or the flush.
+        redeem().inspect_err(|_| hosted.group.stand(true))?;
+
         // From here on the supervisor ignores its failure, unless the supervisor has claimed it first.
         if hosted.is_dead.swap(true, Ordering::Relaxed) {
             return opened_anew();
