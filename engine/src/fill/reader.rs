@@ -172,9 +172,10 @@ impl Reader<'_> {
             // If the feeder is a view that is still filling, its rows are intermediate results that would be retracted.
             // Wait for it.
             let is_early = leg.round == 0 && self.region.is_filling();
-            // A paused live leg starts no window. It finishes an open one, so that all destinations reach the same
-            // sequence.
-            let newest = if leg.is_paused { Sequence(0) } else { newest };
+            // A live leg that is paused or held starts no window. It finishes an open one, so that all destinations
+            // reach the same sequence.
+            let held = self.region.held_for(id.view).filter(|_| leg.is_live);
+            let newest = if leg.is_paused || held.is_some() { Sequence(0) } else { newest };
             let next = match is_early || (leg.is_paused && !leg.is_live) {
                 true => Next::Wait,
                 false => plan::next(&leg, &destinations, newest, options.fill_live_rows),
@@ -209,6 +210,7 @@ impl Reader<'_> {
                             }
                         }
                         _ = changes.changed() => {}
+                        () = sleep(held.unwrap_or_default()), if held.is_some() => {}
                         // The retained versions may have become too old.
                         () = sleep(Duration::from_millis(options.fill_stale_ms)), if options.fill_stale_ms > 0 => {}
                     }

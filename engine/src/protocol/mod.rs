@@ -346,6 +346,16 @@ pub enum Request {
         /// `Close`, `Open`, `Pin` or `Unpin`. Sent by itself, such a request takes its place when it arrives.
         request: Box<Request>,
     },
+    /// Keeps a view's live legs from starting a window for a while, and has their progress logged at once. Sent to the
+    /// leader, which keeps the hold in memory.
+    Hold {
+        /// The feeder region.
+        region: RegionId,
+        /// The view.
+        view: TableId,
+        /// The hold ends after this time, unless another one lasts longer.
+        lease_ms: u32,
+    },
 }
 
 /// A place in the order of the requests that undo each other. A node issues it, and only that node accepts it.
@@ -596,7 +606,7 @@ impl Request {
             Request::View { .. } => Kind::View,
             Request::Greet { .. } => Kind::Greet,
             Request::Absorb { .. } => Kind::Absorb,
-            Request::Legs { .. } | Request::CatchUp { .. } => Kind::Legs,
+            Request::Legs { .. } | Request::CatchUp { .. } | Request::Hold { .. } => Kind::Legs,
             Request::Positions { .. } => Kind::Positions,
             Request::Indexes { .. } => Kind::Indexes,
             Request::CheckIndex { .. } => Kind::CheckIndex,

@@ -48,7 +48,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard, Notify, OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 pub use self::buffer::Buffer;
 use self::buffer::{Part, Place};
@@ -67,7 +67,7 @@ use crate::storage::manifest::{Manifest, ManifestState, Past};
 pub use crate::storage::sst::BlockCache;
 use crate::storage::sst::{FileMeta, Sst};
 use crate::storage::version::{Flushed, Version};
-use crate::types::{Incarnation, LegId, LogId, NodeId, RegionId, ReplicaId, Sequence};
+use crate::types::{Incarnation, LegId, LogId, NodeId, RegionId, ReplicaId, Sequence, TableId};
 use crate::view::Program;
 
 // Former paths.
@@ -141,6 +141,8 @@ pub struct Region {
     legs: watch::Sender<u64>,
     /// The greatest sequence that a FLUSH has asked this replica to wait for.
     awaited: watch::Sender<Sequence>,
+    /// Until when the legs of each view start no window.
+    holds: Mutex<BTreeMap<TableId, Instant>>,
     workers: Mutex<Vec<JoinHandle<()>>>,
     /// A file that is damaged, once one is found that other replicas can help with.
     damaged: watch::Sender<Option<String>>,
@@ -291,6 +293,7 @@ impl Region {
             slow: Mutex::default(),
             legs: watch::Sender::new(0),
             awaited: watch::Sender::new(Sequence(0)),
+            holds: Mutex::default(),
             workers: Mutex::default(),
             damaged: watch::Sender::new(None),
             unread: watch::Sender::new(None),

@@ -7,6 +7,7 @@
 //! * `memory`: the budget that the fills of a node share.
 
 pub(super) mod ends;
+mod hold;
 pub(crate) mod memory;
 pub mod progress;
 pub mod source;
