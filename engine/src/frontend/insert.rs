@@ -190,7 +190,7 @@ pub(super) fn format_1_checksum(file: &str, content: Bytes, most: u64) -> Option
 }
 
 /// All rows of the Parquet file called `file`, unless they take more than `most` bytes: a short file may have many rows.
-fn read_rows(
+pub(super) fn read_rows(
     file: &str,
     reader: parquet::errors::Result<ParquetRecordBatchReaderBuilder<Bytes>>,
     most: u64,

@@ -37,6 +37,30 @@ pub enum LoadRequest {
         /// Encoded by [`encode_batch`](crate::types::encode_batch).
         rows: Bytes,
     },
+    /// Returns the size limit of `WriteFile`.
+    FileLimit,
+    /// Writes a file as one piece. Refused as `out_of_range`, with nothing written, if its rows are too many for that.
+    WriteFile(WholeFile),
+}
+
+/// A Parquet file that the node decodes itself, because its rows can be larger than a frame.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WholeFile {
+    pub(crate) table: (String, TableId),
+    /// All its rows.
+    pub(crate) piece: Piece,
+    pub(crate) folders: Vec<Folder>,
+    pub(crate) skips_unknown_columns: bool,
+    pub(crate) content: Bytes,
+}
+
+/// A folder called `column=value`, as Hive, Spark, pandas and DuckDB write them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Folder {
+    pub(crate) column: String,
+    pub(crate) value: String,
+    pub(crate) is_inside: bool,
 }
 
 /// The answer to the [`LoadRequest`] of the same name.
@@ -53,8 +77,10 @@ pub enum LoadAnswer {
     },
     /// One entry for each region. None: the region does not know the file.
     Progress(Vec<Option<FileProgress>>),
-    /// The piece is durable in all its regions.
+    /// The piece is durable in all its regions. Also the answer to `WriteFile`.
     Write,
+    /// In bytes.
+    FileLimit(u64),
 }
 
 /// Consecutive rows of a file.

@@ -183,7 +183,7 @@ pub enum Command {
         /// The table to write to.
         #[arg(long)]
         table: String,
-        /// Timeout of each piece of a file (up to 4 MiB): 90s, 5min, or a number of seconds.
+        /// Timeout of each file, or of each piece of a large one: 90s, 5min, or a number of seconds.
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = timeout)]
         timeout: Duration,
         /// Skip the columns that the table lacks. By default a file that has one is refused.

@@ -8,19 +8,12 @@ use crc32fast::Hasher;
 use super::pandas::{RangeIndex, is_unnamed_index};
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::load::Folder;
 use crate::sql::{suggest, to_column};
 use crate::types::{Column, ColumnDefault, ColumnType, Value, encode_key};
 
 /// The value of a partition folder whose rows have NULL.
 const NULL_FOLDER: &str = "__HIVE_DEFAULT_PARTITION__";
-
-/// A folder called `column=value`, as Hive, Spark, pandas and DuckDB write them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Folder {
-    column: String,
-    value: String,
-    is_inside: bool,
-}
 
 impl Folder {
     /// None if `name` is no such name. `is_inside`: the folder is below the one that is ingested, so its column is part of the data.

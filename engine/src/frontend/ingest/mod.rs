@@ -4,7 +4,8 @@
 //! 2. It reads the whole file (`rows`), checks every value, computes the checksum and cuts the rows into pieces. A file with a bad
 //!    value therefore writes nothing.
 //! 3. It asks the regions what they have of the file, and chooses where to start (`resume`).
-//! 4. It reads the file again and sends one piece at a time (`serve`). Each region applies its rows of a piece atomically.
+//! 4. It sends the file as one piece if the node can take that. Otherwise it reads the file again and sends one piece at a time
+//!    (`serve`). Each region applies its rows of a piece atomically.
 //!
 //! The client keeps no state. Each region stores which pieces it has, in the same log entry as their rows.
 //!
@@ -24,14 +25,14 @@ use async_trait::async_trait;
 use futures::future::join;
 use parquet::file::reader::ChunkReader;
 
-pub use self::columns::Folder;
 use self::rows::{Converted, Source};
 use super::file_checksum::Checksum;
 use super::insert::{check_file_name, format_1_checksum};
 use super::route::mismatch;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::load::{FileProgress, LoadAnswer, LoadRequest, Piece};
+pub use crate::protocol::load::Folder;
+use crate::protocol::load::{FileProgress, LoadAnswer, LoadRequest, Piece, WholeFile};
 use crate::sql::invalid;
 use crate::types::{ColumnType, MergeMode, TableId, encode_batch};
 
@@ -108,7 +109,8 @@ pub struct Loader<'a> {
     destination: &'a dyn Destination,
     table: TableDef,
     piece_bytes: u64,
-    piece_rows: u64,
+    /// None: a file is one piece if the node can take that.
+    piece_rows: Option<u64>,
     remembered_files: u64,
     skips_unknown_columns: bool,
 }
@@ -125,17 +127,21 @@ impl<'a> Loader<'a> {
     /// Looks up `table`. Without `skips_unknown_columns`, a file with a column that the table lacks is refused.
     pub async fn new(destination: &'a dyn Destination, table: &str, skips_unknown_columns: bool) -> Result<Loader<'a>> {
         match destination.send(LoadRequest::Describe { table: table.to_string() }).await? {
-            LoadAnswer::Describe { table, piece_bytes, remembered_files } => {
-                let (table, piece_rows) = (*table, PIECE_ROWS);
-                Ok(Loader { destination, table, piece_bytes, piece_rows, remembered_files, skips_unknown_columns })
-            }
+            LoadAnswer::Describe { table, piece_bytes, remembered_files } => Ok(Loader {
+                destination,
+                table: *table,
+                piece_bytes,
+                piece_rows: None,
+                remembered_files,
+                skips_unknown_columns,
+            }),
             other => Err(mismatch(&other)),
         }
     }
 
     /// Ends each piece after at most `rows` rows.
     pub fn with_piece_rows(self, rows: u64) -> Loader<'a> {
-        Loader { piece_rows: rows.max(1), ..self }
+        Loader { piece_rows: Some(rows.max(1)), ..self }
     }
 
     /// Refuses more files than the regions remember, if the table would then get some rows twice when the ingest is repeated.
@@ -176,11 +182,18 @@ impl<'a> Loader<'a> {
         if first > 0 {
             report(Step::Resumed(first, total));
         }
+
+        let piece = |rows| Piece { name: file.name.clone(), alias: file.alias.clone(), checksum, rows, total };
+        let is_in_pieces = self.piece_rows.is_some() || regions.iter().flatten().any(|known| known.pieces.is_some());
+        if pieces.len() > 1 && !is_in_pieces && self.write_whole(file, piece(0..total)).await? {
+            report(Step::Written(total, total));
+            return Ok(total);
+        }
+
         let (mut batches, mut rest) = (source.read(first)?, None);
         let mut request = |rows: &Range<u64>| -> Result<LoadRequest> {
             let batch = next_rows(&file.name, &mut batches, &mut rest, rows.end - rows.start)?;
-            let (name, alias) = (file.name.clone(), file.alias.clone());
-            let piece = Piece { name, alias, checksum, rows: rows.clone(), total };
+            let piece = piece(rows.clone());
             let columns: Vec<(String, ColumnType)> =
                 source.mapping.columns().map(|column| (column.name.clone(), column.column_type)).collect();
             Ok(LoadRequest::Write { table: self.id(), piece, columns, rows: encode_batch(&batch) })
@@ -197,6 +210,29 @@ impl<'a> Loader<'a> {
         Ok(total)
     }
 
+    /// Writes `file` at once in each region. False: it is too large for that, and nothing was written.
+    async fn write_whole<R: ChunkReader>(&self, file: &ParquetFile<R>, piece: Piece) -> Result<bool> {
+        match self.destination.send(LoadRequest::FileLimit).await? {
+            LoadAnswer::FileLimit(limit) if file.content.len() > limit => return Ok(false),
+            LoadAnswer::FileLimit(_) => {}
+            other => return Err(mismatch(&other)),
+        }
+
+        let content = file.content.get_bytes(0, file.content.len() as usize);
+        let whole = WholeFile {
+            table: self.id(),
+            piece,
+            folders: file.folders.clone(),
+            skips_unknown_columns: self.skips_unknown_columns,
+            content: content.map_err(|err| rows::unreadable(&file.name, &err))?,
+        };
+        match self.destination.send(LoadRequest::WriteFile(whole)).await {
+            // `Request`: the message is larger than a frame.
+            Err(Error::Invalid { code: Invalid::OutOfRange | Invalid::Request, .. }) => Ok(false),
+            written => written.map(|_| true),
+        }
+    }
+
     /// Reads all rows once.
     fn check<R: ChunkReader + Clone + 'static>(
         &self,
@@ -210,7 +246,9 @@ impl<'a> Loader<'a> {
             checksum.add(&given).map_err(|err| source.unreadable(&err))?;
             for size in sizes {
                 let size = (size + source.mapping.added_bytes) as u64;
-                if row > start && (bytes + size > self.piece_bytes || row - start >= self.piece_rows) {
+                if row > start
+                    && (bytes + size > self.piece_bytes || row - start >= self.piece_rows.unwrap_or(PIECE_ROWS))
+                {
                     ends.push(row);
                     (start, bytes) = (row, 0);
                 }

@@ -192,7 +192,7 @@ fn rows_of(group: &RowGroupMetaData) -> u64 {
     u64::try_from(group.num_rows()).unwrap_or(0)
 }
 
-fn unreadable(name: &str, cause: &dyn Display) -> Error {
+pub(super) fn unreadable(name: &str, cause: &dyn Display) -> Error {
     Error::invalid(Invalid::Evaluation, format!("file {name:?} is not a readable Parquet file: {cause}"))
 }
 

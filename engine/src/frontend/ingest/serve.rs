@@ -1,21 +1,28 @@
 //! Answers the requests of a [`Loader`](super::Loader) on a node.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
 use arrow::datatypes::{Field, Schema as ArrowSchema};
 use futures::future::try_join_all;
 
-use crate::catalog::RegionDef;
+use super::ParquetFile;
+use super::rows::Source;
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::Session;
 use crate::frontend::deadline::Deadline;
 use crate::frontend::file_checksum::IngestedFile;
-use crate::frontend::insert::check_file_name;
+use crate::frontend::insert::{check_file_name, read_rows};
+use crate::frontend::parquet_file::parquet_reader;
 use crate::frontend::route::mismatch;
 use crate::frontend::view::refuse_view;
 use crate::frontend::write::another_table;
-use crate::protocol::load::{FileProgress, LoadAnswer, LoadRequest};
+use crate::options::Options;
+use crate::protocol::load::{FileProgress, LoadAnswer, LoadRequest, Piece, WholeFile};
 use crate::protocol::{Request, Response};
 use crate::types::{TableId, decode_batch};
 
@@ -40,30 +47,39 @@ impl Session {
                 let regions = self.again_if_changed(deadline, || self.progress(&table, &name, &alias, deadline));
                 regions.await.map(LoadAnswer::Progress)
             }
-            LoadRequest::Write { table: (table, id), piece, columns, rows } => {
-                check_file_name(&piece.name)?;
-                check_file_name(&piece.alias)?;
-                let wrong =
-                    |what: String| Error::invalid(Invalid::Request, format!("a piece of {:?}: {what}", piece.name));
+            LoadRequest::Write { table, piece, columns, rows } => {
                 let fields: Vec<Field> =
                     columns.iter().map(|(name, of)| Field::new(name, of.to_arrow(), true)).collect();
                 let rows =
-                    decode_batch(&rows, &Arc::new(ArrowSchema::new(fields))).map_err(|err| wrong(err.to_string()))?;
-                if piece.rows.end > piece.total
-                    || piece.rows.end.checked_sub(piece.rows.start) != Some(rows.num_rows() as u64)
-                {
-                    return Err(wrong(format!(
-                        "{} rows cannot be rows {:?} of {}",
-                        rows.num_rows(),
-                        piece.rows,
-                        piece.total
-                    )));
-                }
-                let file = IngestedFile::piece(piece, id);
-                self.again_if_changed(deadline, || self.insert_batch(&table, &rows, Some(&file), deadline)).await?;
-                Ok(LoadAnswer::Write)
+                    decode_batch(&rows, &Arc::new(ArrowSchema::new(fields))).map_err(|err| wrong(&piece, err))?;
+                self.write_piece(table, piece, &rows, deadline).await
+            }
+            LoadRequest::FileLimit => Ok(LoadAnswer::FileLimit(options.rpc_frame_bytes)),
+            LoadRequest::WriteFile(file) => {
+                let table = self.frontend().routes().table_now(&file.table.0, deadline).await?;
+                let rows = decode(&file, &table, options).await?;
+                self.write_piece(file.table, file.piece, &rows, deadline).await
             }
         }
+    }
+
+    async fn write_piece(
+        &self,
+        (table, id): (String, TableId),
+        piece: Piece,
+        rows: &RecordBatch,
+        deadline: Deadline,
+    ) -> Result<LoadAnswer> {
+        check_file_name(&piece.name)?;
+        check_file_name(&piece.alias)?;
+        let count = rows.num_rows() as u64;
+        if piece.rows.end > piece.total || piece.rows.end.checked_sub(piece.rows.start) != Some(count) {
+            return Err(wrong(&piece, format!("{count} rows cannot be rows {:?} of {}", piece.rows, piece.total)));
+        }
+
+        let file = IngestedFile::piece(piece, id);
+        self.again_if_changed(deadline, || self.insert_batch(&table, rows, Some(&file), deadline)).await?;
+        Ok(LoadAnswer::Write)
     }
 
     /// What each region of the table has of a file.
@@ -94,4 +110,38 @@ impl Session {
             other => Err(mismatch(&other)),
         }
     }
+}
+
+/// All rows of a file, in the types of `table`. Fails as `out_of_range` as soon as they are too large for one piece.
+async fn decode(whole: &WholeFile, table: &TableDef, options: &Options) -> Result<RecordBatch> {
+    let file =
+        ParquetFile { folders: whole.folders.clone(), ..ParquetFile::new(&whole.piece.name, whole.content.clone()) };
+    let source = Source::open(&file, table, whole.skips_unknown_columns)?;
+    let room = (options.rpc_frame_bytes / 2).saturating_mul(table.regions.len() as u64);
+
+    let mut batches = Vec::new();
+    let mut bytes = 0;
+    for batch in source.read(0)? {
+        let rows = batch?.rows;
+        let before = bytes;
+        bytes += rows.columns().iter().filter_map(|cells| cells.to_data().get_slice_memory_size().ok()).sum::<usize>()
+            as u64;
+        if bytes > room {
+            let message = format!("file {:?} has more than {room} bytes of rows: send it in pieces", file.name);
+            return Err(Error::invalid(Invalid::OutOfRange, message));
+        }
+        // This limit applies to the rows in the file's own types, which can be narrower.
+        if (before..bytes).contains(&options.query_memory_bytes) {
+            read_rows(&file.name, parquet_reader(file.content.clone()), options.query_memory_bytes)?;
+        }
+        batches.push(rows);
+        tokio::task::yield_now().await;
+    }
+
+    let schema = batches.first().ok_or_else(|| wrong(&whole.piece, "it has no rows"))?.schema();
+    concat_batches(&schema, &batches).map_err(|err| wrong(&whole.piece, err))
+}
+
+fn wrong(piece: &Piece, what: impl Display) -> Error {
+    Error::invalid(Invalid::Request, format!("a piece of {:?}: {what}", piece.name))
 }

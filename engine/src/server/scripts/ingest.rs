@@ -132,6 +132,24 @@ async fn a_small_file_with_large_rows_is_sent_in_small_pieces() {
 }
 
 #[tokio::test]
+async fn a_file_is_cut_into_pieces_only_if_a_region_cannot_take_it_at_once() {
+    for (count, has_pieces) in [(7, false), (38, true)] {
+        let world = with_table("(k INT, s STRING)").await;
+        let long = Arc::new(StringArray::from(vec!["x".repeat(900_000)]));
+        let texts = DictionaryArray::<Int32Type>::new(vec![0; count as usize].into(), long);
+        let rows = file(vec![("K", numbers(1..=count)), ("s", Arc::new(texts))]);
+
+        let client = Client { node: world.node.clone(), pieces: Mutex::default(), loses: None };
+        let loader = Loader::new(&client, "t", false).await.unwrap();
+        for _ in 0..2 {
+            assert_eq!(loader.load(&rows, &mut |_| {}).await, Ok(count as u64));
+        }
+        assert_eq!(!client.pieces.lock().unwrap().is_empty(), has_pieces);
+        assert_eq!(world.count().await, format!("{count} | {}", count * (count + 1) / 2));
+    }
+}
+
+#[tokio::test]
 async fn a_file_that_was_ingested_whole_is_recognised() {
     let world = with_table("(k INT PRIMARY KEY, s STRING) WITH (merge_mode = append, regions = 8)").await;
     let texts: DictionaryArray<Int32Type> = ["x", "y", "x"].into_iter().collect();
