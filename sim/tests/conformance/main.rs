@@ -7,6 +7,7 @@ mod disk;
 mod imports;
 #[path = "../../../engine/tests/conformance/net.rs"]
 mod net;
+mod released;
 #[path = "../../../engine/tests/conformance/rpc.rs"]
 mod rpc;
 
