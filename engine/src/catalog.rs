@@ -146,8 +146,14 @@ impl PlanVersion {
     /// - `round` of a DECIMAL has the same type wherever it occurs.
     /// - `date_trunc` and `date_bin` have a bucket for every time; that of a DATE is a TIMESTAMP(6).
     pub const SECOND: PlanVersion = PlanVersion(2);
-    /// New views get this one. It computes the same as version 2, and has another [layout](columns) of groups.
-    pub const CURRENT: PlanVersion = PlanVersion(3);
+    /// Version 3 computes the same as version 2, and has another [layout](columns) of groups.
+    pub const THIRD: PlanVersion = PlanVersion(3);
+    /// New views get this one. It differs from version 3 in three things:
+    ///
+    /// - A cast of text, or of a float to a DECIMAL, converts as an INSERT does.
+    /// - A number keeps all its digits where it is compared with a DECIMAL or cast to one. FLOAT(53) is a DOUBLE.
+    /// - Arithmetic on the constant columns of a subquery does not wrap around.
+    pub const CURRENT: PlanVersion = PlanVersion(4);
 
     /// The [`ViewDef::query`] of a view of `sql` that has this version.
     pub fn mark(self, sql: &str) -> String {

@@ -2,7 +2,7 @@
 
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::block::Control;
+use super::block::{Block, Control};
 use super::copy::{self, Copy};
 use super::dialect;
 use super::failure::{Failure, Outcome};
@@ -71,6 +71,15 @@ impl Command {
         Ok(Command::Engine(statement?))
     }
 
+    /// Fails in a block that has failed, unless the command can end that state.
+    pub fn check_in(&self, block: &Block) -> Outcome<()> {
+        match self {
+            Command::Empty
+            | Command::Transaction(Control::Commit | Control::Rollback | Control::RollbackToSavepoint(_)) => Ok(()),
+            _ => block.check(),
+        }
+    }
+
     /// Whether it returns rows. Such a command changes no data, so the port may start it to learn its columns.
     pub fn has_rows(&self) -> bool {
         match self {
@@ -126,16 +135,21 @@ fn transaction(words: &mut Words) -> Outcome<Option<Control>> {
     } else if words.take_any(&["ROLLBACK", "ABORT"]) {
         words.take_any(&noise);
         match words.take_any(&["TO SAVEPOINT", "TO"]) {
-            true => words.name().map(|_| Control::RollbackToSavepoint)?,
+            true => Control::RollbackToSavepoint(savepoint(words)?),
             false => Control::Rollback,
         }
     } else if words.take("SAVEPOINT") {
-        words.name().map(|_| Control::Savepoint)?
+        Control::Savepoint(savepoint(words)?)
     } else if words.take_any(&["RELEASE SAVEPOINT", "RELEASE"]) {
-        words.name().map(|_| Control::Release)?
+        Control::Release(savepoint(words)?)
     } else {
         return Ok(None);
     }))
+}
+
+/// PostgreSQL also tells names apart only by their start.
+fn savepoint(words: &mut Words) -> Outcome<String> {
+    Ok(words.name()?.chars().take(63).collect())
 }
 
 /// Takes the modes of a transaction, and returns whether they say READ ONLY or READ WRITE.

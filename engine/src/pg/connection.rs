@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pgwire::messages::PgWireFrontendMessage as Frontend;
-use pgwire::messages::response::{EmptyQueryResponse, ReadyForQuery, TransactionStatus};
+use pgwire::messages::response::{EmptyQueryResponse, ReadyForQuery};
 use pgwire::messages::startup::{Authentication, BackendKeyData, ParameterStatus, SecretKey};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
@@ -130,6 +130,7 @@ impl Connection<'_> {
                 Ok(()) => self.wire.flush_if_full().await?,
                 Err(failure) if failure.is_fatal => return Err(failure),
                 Err(failure) => {
+                    self.block.note_error();
                     self.wire.send(&failure.response())?;
                     if !is_last {
                         self.wire.flush().await?;
@@ -177,12 +178,11 @@ impl Connection<'_> {
     }
 
     async fn ready(&mut self) -> Outcome<()> {
-        let status = if self.block.is_open { TransactionStatus::Transaction } else { TransactionStatus::Idle };
         if !self.block.is_open {
             self.prepared.close_portals();
         }
         self.report_settings()?;
-        self.wire.send(&ReadyForQuery::new(status))?;
+        self.wire.send(&ReadyForQuery::new(self.block.status()))?;
         self.wire.flush().await
     }
 

@@ -117,7 +117,9 @@ impl Connection<'_> {
         let Some((rows, lines)) = batch.take()? else { return Ok(0) };
         let result = self.session.insert_within(batch.table(), rows, self.settings.timeout()).await;
         let result = result.map_err(|err: Error| Failure::from(batch::with_line(err, &lines)));
-        self.block.has_written |= result.as_ref().err().is_none_or(|failure| failure.state == OUTCOME_UNKNOWN);
+        if result.as_ref().err().is_none_or(|failure| failure.state == OUTCOME_UNKNOWN) {
+            self.block.note_write();
+        }
         result
     }
 }

@@ -10,7 +10,6 @@ use super::dialect::Names;
 use super::failure::{Failure, Outcome, without_nul};
 use super::types::{WireType, modifier};
 use super::value::{Cells, cast};
-use crate::error::Invalid;
 use crate::frontend::RowStream;
 
 /// A column of a result, as the client is told.
@@ -31,6 +30,14 @@ impl Column {
             schema.fields().iter().map(|field| (without_nul(names.of(field.name())), field.data_type().clone()));
         Ok(fields.map(|(name, data_type)| Column { name, data_type, is_binary: false }).collect())
     }
+}
+
+/// Whether a client decodes both lists of columns in the same way.
+pub(super) fn are_alike(one: &[Column], other: &[Column]) -> bool {
+    let is_alike = |(one, other): (&Column, &Column)| {
+        one.name == other.name && WireType::of(&one.data_type) == WireType::of(&other.data_type)
+    };
+    one.len() == other.len() && one.iter().zip(other).all(is_alike)
 }
 
 pub(super) fn row_description(columns: &[Column]) -> RowDescription {
@@ -79,11 +86,14 @@ impl Cursor {
             let fits =
                 |(is, was): (&Column, &Column)| is.name == was.name && is_convertible(&is.data_type, &was.data_type);
             if described.len() != self.columns.len() || !self.columns.iter().zip(described).all(fits) {
-                // Drivers recognize PostgreSQL's wording, and prepare the statement again.
-                let message = "cached plan must not change result type; prepare the statement again";
-                return Err(Failure::invalid(Invalid::Unsupported, message));
+                return Err(Failure::stale_statement());
             }
-            self.columns = described.to_vec();
+            // A type of the same wire type stays, so that the scale of a DECIMAL is that of its values.
+            for (is, was) in self.columns.iter_mut().zip(described) {
+                if WireType::of(&is.data_type) != WireType::of(&was.data_type) {
+                    is.data_type = was.data_type.clone();
+                }
+            }
         }
         let are_binary = are_binary(formats, self.columns.len())?;
         self.columns.iter_mut().zip(are_binary).for_each(|(column, is_binary)| column.is_binary = is_binary);

@@ -10,30 +10,19 @@ use datafusion::sql::sqlparser::ast::{
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::settings::{SERVER_VERSION, Settings};
-use super::value::{hex, parse_bytea};
-use super::words::{Words, is_word};
+use super::words::Words;
 
-/// Drops the schemas `public` and `pg_catalog` from names, and makes `'\x01'::bytea` a constant of bytes.
-pub(super) fn translate(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+/// Drops the schemas `public` and `pg_catalog` from names.
+pub(super) fn translate(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let mut dropped = Vec::new();
-    for at in 0..tokens.len() {
+    for (at, written) in tokens.iter().enumerate() {
         let mut rest = Words(&tokens[at + 1..]);
-        match &tokens[at].token {
-            Token::Word(word)
-                if ["public", "pg_catalog"].iter().any(|schema| word.value.eq_ignore_ascii_case(schema))
-                    && rest.take_token(&Token::Period)
-                    && matches!(rest.peek(), Some(Token::Word(_))) =>
-            {
-                dropped.extend(at..tokens.len() - rest.0.len());
-            }
-            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text)
-                if rest.take_token(&Token::DoubleColon) && rest.peek().is_some_and(|of| is_word(of, "bytea")) =>
-            {
-                if let Some(bytes) = parse_bytea(text) {
-                    tokens[at].token = Token::HexStringLiteral(hex(&bytes));
-                }
-            }
-            _ => {}
+        if let Token::Word(word) = &written.token
+            && ["public", "pg_catalog"].iter().any(|schema| word.value.eq_ignore_ascii_case(schema))
+            && rest.take_token(&Token::Period)
+            && matches!(rest.peek(), Some(Token::Word(_)))
+        {
+            dropped.extend(at..tokens.len() - rest.0.len());
         }
     }
     if dropped.is_empty() {

@@ -24,6 +24,7 @@ impl Connection<'_> {
     /// Starts `command`. One with rows returns its cursor. Any other runs to its end, and its completion is sent.
     pub async fn start(&mut self, command: Command) -> Outcome<Option<Cursor>> {
         self.cancel.check()?;
+        command.check_in(&self.block)?;
         let tag = match command {
             Command::Empty => return self.wire.send(&EmptyQueryResponse::new()).map(|()| None),
             Command::Engine(statement) => return self.statement(statement).await,
@@ -98,11 +99,13 @@ impl Connection<'_> {
             self.check_writable(class.name)?;
         }
         let result = self.run_statement(&statement).await;
-        self.block.has_written |= class.changes_data()
-            && match &result {
-                Ok(streamed) => !matches!(streamed, Streamed::Affected(0)),
-                Err(failure) => failure.state == OUTCOME_UNKNOWN,
-            };
+        let has_effect = match &result {
+            Ok(streamed) => !matches!(streamed, Streamed::Affected(0)),
+            Err(failure) => failure.state == OUTCOME_UNKNOWN,
+        };
+        if class.changes_data() && has_effect {
+            self.block.note_write();
+        }
         let tag = match result? {
             Streamed::Rows(rows) => return Cursor::new(rows, &names, class.name).map(Some),
             // The 0 was once the OID of the new row.

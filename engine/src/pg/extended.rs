@@ -2,8 +2,12 @@
 //!
 //! A prepared statement is its text and the types of its parameters. Each Bind parses the text again with the values in place, so a
 //! statement never runs with the plan of a table that has changed.
+//!
+//! A client decodes rows by the last description that it got, of the statement or of one of its portals. Rows are sent
+//! in those types, or the execution fails.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::sql::sqlparser::tokenizer::TokenWithSpan;
 use pgwire::messages::data::{NoData, ParameterDescription};
@@ -14,12 +18,11 @@ use pgwire::messages::extendedquery::{
 
 use super::command::{Command, Parameters, split};
 use super::connection::Connection;
-use super::cursor::{Column, Cursor, are_binary, row_description};
+use super::cursor::{Column, Cursor, are_alike, are_binary, row_description};
 use super::dialect::Names;
 use super::execute::text_schema;
 use super::failure::{Failure, Outcome};
 use super::parameter::{Constant, Parameter, bind, number_of};
-use super::types::WireType;
 use crate::error::Invalid;
 use crate::sql::{self, ParameterTypes};
 
@@ -35,7 +38,7 @@ const UNSPECIFIED: [u32; 2] = [0, 705];
 /// The statements and portals of a connection, by name. The unnamed ones have the empty name.
 #[derive(Default)]
 pub(super) struct Prepared {
-    statements: BTreeMap<String, Statement>,
+    statements: BTreeMap<String, Arc<Statement>>,
     /// The bytes of their names and texts.
     bytes: usize,
     portals: BTreeMap<String, Portal>,
@@ -44,12 +47,25 @@ pub(super) struct Prepared {
 struct Statement {
     text: String,
     parameters: Vec<Parameter>,
-    /// The columns that a Describe has promised.
-    described: Option<Vec<Column>>,
+    has_rows: bool,
+    described: Mutex<Described>,
+}
+
+/// What the client was told about the columns of a statement.
+#[derive(Clone)]
+enum Described {
+    Nothing,
+    /// The columns of the last portal that was described.
+    Portal(Vec<Column>),
+    Statement {
+        columns: Vec<Column>,
+        /// The columns of the last execution. They can differ, because an integer parameter becomes a BIGINT literal.
+        executed: Vec<Column>,
+    },
 }
 
 enum Portal {
-    Bound { command: Box<Command>, described: Option<Vec<Column>>, formats: Vec<i16> },
+    Bound { command: Box<Command>, statement: Arc<Statement>, formats: Vec<i16> },
     Open(Box<Cursor>),
 }
 
@@ -80,12 +96,12 @@ impl Prepared {
             return Err(Failure::limit(message));
         }
         self.bytes = bytes;
-        self.statements.insert(name, statement);
+        self.statements.insert(name, Arc::new(statement));
         Ok(())
     }
 
-    fn statement(&mut self, name: &str) -> Outcome<&mut Statement> {
-        self.statements.get_mut(name).ok_or_else(|| no_statement(name))
+    fn statement(&self, name: &str) -> Outcome<Arc<Statement>> {
+        self.statements.get(name).cloned().ok_or_else(|| no_statement(name))
     }
 
     /// Takes the portal out. It is put back unless it fails or ends.
@@ -98,6 +114,10 @@ impl Prepared {
 impl Statement {
     fn bytes(&self, name: &str) -> usize {
         name.len() + self.text.len() + size_of_val(self.parameters.as_slice())
+    }
+
+    fn described(&self) -> MutexGuard<'_, Described> {
+        self.described.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn with_constants(&self, constants: &[Constant], most_bytes: usize) -> Outcome<Command> {
@@ -114,18 +134,19 @@ impl Connection<'_> {
         let (tokens, oids) = (single(&parse.query)?, parse.type_oids);
         let count = tokens.iter().filter_map(|token| number_of(&token.token)).fold(oids.len(), usize::max);
         let declared = |at: usize| oids.get(at).copied().filter(|oid| !UNSPECIFIED.contains(oid));
-        let inferred = match Command::parse(tokens, Parameters::Unbound)? {
+        let command = Command::parse(tokens, Parameters::Unbound)?;
+        command.check_in(&self.block)?;
+        let has_rows = command.has_rows();
+
+        let inferred = match command {
             Command::Engine(statement) if (0..count).any(|at| declared(at).is_none()) => {
                 self.session.parameter_types(&statement, self.settings.timeout()).await?
             }
             _ => ParameterTypes::default(),
         };
-        let parameter = |at: usize| {
-            let of_context = inferred.get(at + 1).map_or(WireType::Text, |of| WireType::of(&of.to_arrow()));
-            Parameter { oid: declared(at).unwrap_or(of_context.oid()), is_declared: declared(at).is_some() }
-        };
+        let parameters = (0..count).map(|at| Parameter::new(declared(at), inferred.data_type(at + 1))).collect();
         let statement =
-            Statement { text: parse.query, parameters: (0..count).map(parameter).collect(), described: None };
+            Statement { text: parse.query, parameters, has_rows, described: Mutex::new(Described::Nothing) };
         self.prepared.add(name, statement, self.message_bytes)?;
         self.wire.send(&ParseComplete::new())
     }
@@ -145,12 +166,15 @@ impl Connection<'_> {
             return Err(Failure::protocol(format!("the statement has {needed} parameters, and {given} were given")));
         }
         let are_binary = are_binary(&bind.parameter_format_codes, given)?;
-        let constant =
-            |at: usize| statement.parameters[at].constant(at + 1, bind.parameters[at].as_deref(), are_binary[at]);
+        let constant = |at: usize| match &bind.parameters[at] {
+            Some(bytes) => statement.parameters[at].constant(at + 1, bytes, are_binary[at]),
+            None => Ok(statement.parameters[at].null(statement.has_rows)),
+        };
         let constants = (0..given).map(constant).collect::<Outcome<Vec<Constant>>>()?;
         let command = Box::new(statement.with_constants(&constants, self.message_bytes)?);
-        let (described, formats) = (statement.described.clone(), bind.result_column_format_codes);
-        self.prepared.portals.insert(name, Portal::Bound { command, described, formats });
+        command.check_in(&self.block)?;
+        let formats = bind.result_column_format_codes;
+        self.prepared.portals.insert(name, Portal::Bound { command, statement, formats });
         self.wire.send(&BindComplete::new())
     }
 
@@ -170,7 +194,7 @@ impl Connection<'_> {
     pub async fn execute(&mut self, execute: Execute) -> Outcome<()> {
         let name = execute.name.unwrap_or_default();
         let portal = self.prepared.take_portal(&name)?;
-        let Some(mut cursor) = self.open(portal).await? else { return Ok(()) };
+        let Some(mut cursor) = self.open(portal, false).await? else { return Ok(()) };
         self.send_rows(&mut cursor, u64::try_from(execute.max_rows).ok().filter(|most| *most > 0)).await?;
         self.prepared.portals.insert(name, Portal::Open(cursor));
         Ok(())
@@ -189,9 +213,22 @@ impl Connection<'_> {
     /// Sends the types of the parameters, and returns the columns.
     async fn describe_statement(&mut self, name: &str) -> Outcome<Option<Vec<Column>>> {
         let statement = self.prepared.statement(name)?;
+        let columns = self.columns_without_values(&statement).await?;
+        if let Some(columns) = &columns {
+            *statement.described() = Described::Statement { columns: columns.clone(), executed: columns.clone() };
+        }
         let oids = statement.parameters.iter().map(|parameter| parameter.oid).collect();
+        self.wire.send(&ParameterDescription::new(oids))?;
+        Ok(columns)
+    }
+
+    async fn columns_without_values(&mut self, statement: &Statement) -> Outcome<Option<Vec<Column>>> {
+        if !statement.has_rows {
+            return Ok(None);
+        }
+        self.block.check()?;
         let samples: Vec<Constant> = statement.parameters.iter().map(|parameter| parameter.sample()).collect();
-        let columns = match statement.with_constants(&samples, self.message_bytes)? {
+        Ok(match statement.with_constants(&samples, self.message_bytes)? {
             Command::Engine(mut statement @ sql::Statement::Query(_)) => {
                 let names = self.adapt(&mut statement);
                 let sql::Statement::Query(query) = statement else { unreachable!("it stays a query") };
@@ -199,12 +236,8 @@ impl Connection<'_> {
                 Some(Column::all(&schema, &names)?)
             }
             Command::Catalog(query) => Some(Column::all(&text_schema(&query.column_names()), &Names::default())?),
-            command if command.has_rows() => self.start(command).await?.map(|cursor| cursor.columns),
-            _ => None,
-        };
-        self.prepared.statement(name)?.described.clone_from(&columns);
-        self.wire.send(&ParameterDescription::new(oids))?;
-        Ok(columns)
+            command => self.start(command).await?.map(|cursor| cursor.columns),
+        })
     }
 
     /// Starts the portal's statement if it has rows, so that it is planned only once.
@@ -214,22 +247,46 @@ impl Connection<'_> {
             self.prepared.portals.insert(name, portal);
             return Ok(None);
         }
-        let cursor = self.open(portal).await?.expect("the command has rows");
+        let cursor = self.open(portal, true).await?.expect("the command has rows");
         let columns = cursor.columns.clone();
         self.prepared.portals.insert(name, Portal::Open(cursor));
         Ok(Some(columns))
     }
 
-    /// None: the portal's command has no rows, and has run.
-    async fn open(&mut self, portal: Portal) -> Outcome<Option<Box<Cursor>>> {
-        match portal {
-            Portal::Open(cursor) => Ok(Some(cursor)),
-            Portal::Bound { command, described, formats } => {
-                let Some(mut cursor) = self.start(*command).await? else { return Ok(None) };
-                cursor.conform(described.as_deref(), &formats)?;
-                Ok(Some(Box::new(cursor)))
+    /// None: the portal's command has no rows, and has run. `is_describing`: the client is about to be told the columns.
+    async fn open(&mut self, portal: Portal, is_describing: bool) -> Outcome<Option<Box<Cursor>>> {
+        let (command, statement, formats) = match portal {
+            Portal::Open(cursor) => return self.block.check().map(|()| Some(cursor)),
+            Portal::Bound { command, statement, formats } => (command, statement, formats),
+        };
+        let Some(cursor) = self.start(*command).await? else { return Ok(None) };
+        let mut cursor = Box::new(cursor);
+
+        let described = statement.described().clone();
+        let promised = match described {
+            Described::Statement { columns, executed } if are_alike(&executed, &cursor.columns) => Some(columns),
+            Described::Statement { columns, .. } => {
+                // The rows are converted if the values of the parameters make the difference, and not a changed table.
+                let now = Box::pin(self.columns_without_values(&statement)).await?;
+                if !now.is_some_and(|now| are_alike(&now, &columns)) {
+                    return Err(Failure::stale_statement());
+                }
+                *statement.described() =
+                    Described::Statement { columns: columns.clone(), executed: cursor.columns.clone() };
+                Some(columns)
             }
+            _ if is_describing => None,
+            Described::Portal(columns) if !are_alike(&columns, &cursor.columns) => {
+                return Err(Failure::stale_statement());
+            }
+            _ => None,
+        };
+
+        cursor.conform(promised.as_deref(), &formats)?;
+        if is_describing && promised.is_none() {
+            *statement.described() = Described::Portal(cursor.columns.clone());
         }
+        Ok(Some(cursor))
     }
 }
 

@@ -39,6 +39,12 @@ impl Failure {
         Failure::new("54000", Invalid::QueryTooLarge, message)
     }
 
+    /// A prepared statement no longer has the columns that the client was told. Drivers then prepare it again.
+    pub fn stale_statement() -> Failure {
+        let message = "cached plan must not change result type; prepare the statement again";
+        Failure::invalid(Invalid::Unsupported, message)
+    }
+
     pub fn with_state(self, state: &'static str) -> Failure {
         Failure { state, ..self }
     }
@@ -48,7 +54,12 @@ impl Failure {
     }
 
     pub fn response(&self) -> ErrorResponse {
-        ErrorResponse::new(fields(if self.is_fatal { "FATAL" } else { "ERROR" }, self.state, &self.message))
+        let mut fields = fields(if self.is_fatal { "FATAL" } else { "ERROR" }, self.state, &self.message);
+        if *self == Failure::stale_statement() {
+            // Drivers recognize this error by the routine of PostgreSQL that raises it.
+            fields.push((b'R', "RevalidateCachedQuery".to_string()));
+        }
+        ErrorResponse::new(fields)
     }
 }
 

@@ -25,7 +25,6 @@ mod connection;
 mod copy;
 mod cursor;
 mod dialect;
-mod digits;
 mod execute;
 mod extended;
 mod failure;

@@ -1,16 +1,18 @@
 //! Bound parameters: from PostgreSQL's formats to the tokens of a constant, which take the place of `$n`.
 //!
-//! Numbers and texts become plain literals, so a prepared statement takes the same fast paths as one with constants.
+//! Integers, floats and texts become plain literals, so a prepared statement takes the same fast paths as one with
+//! constants. The type of a constant follows from that of its parameter, so that all executions have the same columns.
 
+use arrow::datatypes::DataType;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::digits::without_exponent;
 use super::failure::{Failure, Outcome};
 use super::settings::boolean;
 use super::types::WireType;
-use super::value::{EPOCH_DAYS, date_text, hex, parse_bytea, time_text, timestamp_text};
-use super::words::{Words, is_space};
+use super::value::{EPOCH_DAYS, date_text, time_text, timestamp_text};
+use super::words::{Words, is_space, is_word};
 use crate::error::Invalid;
+use crate::sql::text::{DateTime, Number, hex, parse_bytea};
 use crate::sql::tokenize;
 
 /// The type of a parameter.
@@ -18,21 +20,45 @@ use crate::sql::tokenize;
 pub(super) struct Parameter {
     pub oid: u32,
     /// The client named the type. Otherwise the parameter's context determines it, as that of a string literal.
-    pub is_declared: bool,
+    is_declared: bool,
+    /// Its context is a BIGINT UNSIGNED, which is a `numeric` only on the wire.
+    is_unsigned: bool,
 }
 
 /// The tokens of a constant.
 pub(super) type Constant = Vec<Token>;
 
 impl Parameter {
+    /// A parameter of the type that the client has declared, or else of the type of its context, or else text.
+    pub fn new(declared: Option<u32>, context: Option<&DataType>) -> Parameter {
+        Parameter {
+            oid: declared.unwrap_or(context.map_or(WireType::Text, WireType::of).oid()),
+            is_declared: declared.is_some(),
+            is_unsigned: declared.is_none() && context == Some(&DataType::UInt64),
+        }
+    }
+
+    /// NULL. If `is_typed`, it has the type of the parameter's other constants.
+    pub fn null(self, is_typed: bool) -> Constant {
+        use WireType::*;
+        let null = Token::make_keyword("NULL");
+        match WireType::from_oid(self.oid).filter(|_| is_typed) {
+            None | Some(Text | Uuid) => vec![null],
+            Some(Date | Time) if !self.is_declared => vec![null],
+            Some(Int2 | Int4) => cast(null, Int8.sql()),
+            Some(Float4) => cast(null, Float8.sql()),
+            Some(Numeric) => cast(null, "DECIMAL(1, 0)"),
+            Some(of) => cast(null, of.sql()),
+        }
+    }
+
     /// A NULL of the parameter's type, with which a statement is planned before it has values.
     pub fn sample(self) -> Constant {
         cast(Token::make_keyword("NULL"), WireType::from_oid(self.oid).unwrap_or(WireType::Text).sql())
     }
 
-    /// The constant of a value of `$number`. None is NULL.
-    pub fn constant(self, number: usize, value: Option<&[u8]>, is_binary: bool) -> Outcome<Constant> {
-        let Some(bytes) = value else { return Ok(vec![Token::make_keyword("NULL")]) };
+    /// The constant of a value of `$number`.
+    pub fn constant(self, number: usize, bytes: &[u8], is_binary: bool) -> Outcome<Constant> {
         let Some(of) = WireType::from_oid(self.oid) else {
             let message = format!(
                 "parameter ${number} has the type with OID {}, which is not supported; for an array, write IN ($1, $2, ..)",
@@ -54,13 +80,28 @@ impl Parameter {
 
     fn of_text(self, of: WireType, text: String) -> Option<Constant> {
         use WireType::*;
+        // Drivers send local time with its offset, and read the answer as local time. PostgreSQL ignores the offset.
+        let text = match of {
+            Date => DateTime::parse(&text).map(|written| written.day.to_string()).unwrap_or(text),
+            Timestamp => DateTime::parse(&text).map(|written| written.local()).unwrap_or(text),
+            _ => text,
+        };
         Some(match of {
             Bool => vec![Token::make_keyword(if boolean(&text)? { "TRUE" } else { "FALSE" })],
+            Numeric if !(self.is_unsigned && text.parse::<u64>().is_ok()) => {
+                decimal(&text).or_else(|| number(of, text.trim()))?
+            }
             Int2 | Int4 | Int8 | Float4 | Float8 | Numeric => number(of, text.trim())?,
             Bytea => vec![Token::HexStringLiteral(hex(&parse_bytea(&text)?))],
             Text | Uuid => vec![Token::SingleQuotedString(text)],
-            _ if !self.is_declared => vec![Token::SingleQuotedString(text)],
             Interval => cast(Token::SingleQuotedString(interval_with_units(&text)), of.sql()),
+            // COALESCE and subtraction take no string for a timestamp.
+            Timestamp | TimestampTz if !self.is_declared => match DateTime::parse(&text).map(|time| time.places()) {
+                Some(0..=6) => cast(Token::SingleQuotedString(text), of.sql()),
+                Some(_) => cast(Token::SingleQuotedString(text), "TIMESTAMP(9)"),
+                None => vec![Token::SingleQuotedString(text)],
+            },
+            _ if !self.is_declared => vec![Token::SingleQuotedString(text)],
             Date | Time | Timestamp | TimestampTz => cast(Token::SingleQuotedString(text), of.sql()),
         })
     }
@@ -85,6 +126,15 @@ pub(super) fn bind(tokens: &[TokenWithSpan], constants: &[Constant], most: usize
                 if bytes > most {
                     return Err(Failure::limit(format!("the uses of the parameters have more than {most} bytes")));
                 }
+                // A count takes a whole `numeric` without its CAST.
+                let constant = match &constant[..] {
+                    [_, Token::LParen, count @ Token::Number(..), ..]
+                        if is_word(previous, "LIMIT") || is_word(previous, "OFFSET") =>
+                    {
+                        std::slice::from_ref(count)
+                    }
+                    all => all,
+                };
                 // `-1::text` would negate a text.
                 let is_bare = constant.first() != Some(&Token::Minus)
                     || matches!(previous, Token::LParen | Token::Comma | Token::Eq)
@@ -116,25 +166,21 @@ fn cast(value: Token, to: &str) -> Constant {
         .collect()
 }
 
+/// A `numeric` with all its digits. A whole one is a DECIMAL too: `7 / $1` must not be an integer division.
+fn decimal(text: &str) -> Option<Constant> {
+    let (plain, precision, scale) = Number::parse(text)?.decimal()?;
+    let value =
+        if plain.parse::<u64>().is_ok() { Token::Number(plain, false) } else { Token::SingleQuotedString(plain) };
+    Some(cast(value, &format!("DECIMAL({precision}, {scale})")))
+}
+
 fn number(of: WireType, text: &str) -> Option<Constant> {
-    let plain = without_exponent(text).filter(|_| of == WireType::Numeric);
-    let text = plain.as_deref().unwrap_or(text);
     let value: f64 = text.parse().ok()?;
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     if !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.') {
         return Some(cast(Token::SingleQuotedString(value.to_string()), "DOUBLE"));
     }
     let is_whole = digits.bytes().all(|byte| byte.is_ascii_digit());
-    let fits_integer = text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok();
-    // The engine would read these digits as a DOUBLE.
-    if of == WireType::Numeric && !fits_integer && !digits.contains(['e', 'E']) {
-        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        let precision = (whole.trim_start_matches('0').len() + fraction.len()).max(1);
-        if precision <= 38 {
-            let to = format!("DECIMAL({precision}, {})", fraction.len());
-            return Some(cast(Token::SingleQuotedString(text.to_string()), &to));
-        }
-    }
     // The engine compares a FLOAT column with a literal as DOUBLEs, so the literal must be the FLOAT's exact value.
     let single = digits.parse::<f32>().ok().filter(|single| of == WireType::Float4 && single.is_finite());
     // A float stays a float: `1 / $1` must not be an integer division.
@@ -157,6 +203,11 @@ fn binary_as_text(of: WireType, bytes: &[u8]) -> Option<String> {
         WireType::Float4 => text = format!("{:?}", f32::from_be_bytes(bytes.try_into().ok()?)),
         WireType::Float8 => text = format!("{:?}", f64::from_be_bytes(bytes.try_into().ok()?)),
         WireType::Numeric => text = numeric_as_text(bytes)?,
+        // The engine has no infinite times. asyncpg sends them for the first and the last time that Python has.
+        WireType::Date if int4(bytes)? == i32::MIN => text += "0001-01-01",
+        WireType::Date if int4(bytes)? == i32::MAX => text += "9999-12-31",
+        WireType::Timestamp | WireType::TimestampTz if int8(bytes)? == i64::MIN => text += "0001-01-01 00:00:00",
+        WireType::Timestamp | WireType::TimestampTz if int8(bytes)? == i64::MAX => text += "9999-12-31 23:59:59.999999",
         WireType::Date => date_text(i64::from(int4(bytes)?) + EPOCH_DAYS, "", &mut text).ok()?,
         WireType::Time => text = time_text(u64::try_from(int8(bytes)?).ok()?.checked_mul(1_000)?),
         WireType::Timestamp | WireType::TimestampTz => {

@@ -15,6 +15,7 @@ use chrono::{Datelike, NaiveDate};
 use super::failure::{Failure, Outcome};
 use super::types::WireType;
 use crate::error::Invalid;
+use crate::sql::text::hex;
 
 /// Days from 1970-01-01 to 2000-01-01, where the binary formats count from.
 pub(super) const EPOCH_DAYS: i64 = 10_957;
@@ -213,31 +214,4 @@ fn numeric_binary(text: &str, out: &mut BytesMut) {
     out.put_u16(if text.starts_with('-') { 0x4000 } else { 0 });
     out.put_i16(fraction.len() as i16);
     used.iter().for_each(|digit| out.put_i16(*digit));
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0x0f]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-}
-
-/// The bytes of a bytea's text form: `\x` and hex digits, or text with `\\` and `\ooo`.
-pub(super) fn parse_bytea(text: &str) -> Option<Vec<u8>> {
-    let number = |digits: &[u8], radix: u32| {
-        let sum = digits.iter().try_fold(0, |sum, digit| Some(sum * radix + char::from(*digit).to_digit(radix)?))?;
-        u8::try_from(sum).ok()
-    };
-    if let Some(digits) = text.strip_prefix("\\x") {
-        return digits.as_bytes().chunks(2).map(|pair| number(pair, 16).filter(|_| pair.len() == 2)).collect();
-    }
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
-    loop {
-        let (byte, length) = match rest {
-            [] => return Some(bytes),
-            [b'\\', b'\\', ..] => (b'\\', 2),
-            [b'\\', after @ ..] => (number(after.get(..3)?, 8)?, 4),
-            [byte, ..] => (*byte, 1),
-        };
-        bytes.push(byte);
-        rest = &rest[length..];
-    }
 }

@@ -4,10 +4,11 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, Float64Array, Int64Array, StringArray, TimestampMillisecondArray};
+use arrow::array::{ArrayRef, Date32Array, Int64Array, StringArray, TimestampMillisecondArray};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 
+use crate::sql::text::Number;
 use crate::sql::to_column;
 use crate::types::{Column, ColumnType, TimeUnit, Value};
 
@@ -25,7 +26,8 @@ pub(super) fn of_json(json: &str, column: &Column) -> Result<Value, String> {
         (Some(b'"'), _) => unquoted(json).and_then(|text| of_text(&text, column)),
         (_, ColumnType::String) => Some(Value::String(json.to_string())),
         (Some(b't' | b'f'), ColumnType::Boolean) => Some(Value::Boolean(json == "true")),
-        (Some(b'-' | b'0'..=b'9'), ColumnType::Binary | ColumnType::Date) => None,
+        (Some(b'-' | b'0'..=b'9'), ColumnType::Binary) => None,
+        (Some(b'-' | b'0'..=b'9'), ColumnType::Date) => of_days(json, column),
         (Some(b'-' | b'0'..=b'9'), _) => of_text(json, column),
         _ => None,
     };
@@ -59,12 +61,10 @@ fn of_text(text: &str, column: &Column) -> Option<Value> {
         Float32 => Value::Float(float(text, text.parse::<f32>().ok()?.into())?),
         Float64 => Value::Float(float(text, text.parse().ok()?)?),
         // A number counts the column's unit, as in an INSERT.
-        Timestamp(_) => match whole(text) {
-            Some(count) => cast(Int64Array::from(vec![i64::try_from(count).ok()?]), column)?,
+        Timestamp(_) => match Number::parse(text) {
+            Some(count) => cast(Int64Array::from(vec![i64::try_from(count.truncated()?).ok()?]), column)?,
             None => cast(StringArray::from(vec![text]), column)?,
         },
-        Decimal { .. } if text.contains(['e', 'E']) => cast(StringArray::from(vec![text]), column)
-            .or_else(|| cast(Float64Array::from(vec![text.parse::<f64>().ok()?]), column))?,
         Boolean | Decimal { .. } | Binary | Date => cast(StringArray::from(vec![text]), column)?,
     };
     value.fits(column.column_type).then_some(value)
@@ -72,16 +72,13 @@ fn of_text(text: &str, column: &Column) -> Option<Value> {
 
 /// An integer, also one that is written like `12.0` or `1.2e3`.
 fn whole(text: &str) -> Option<i128> {
-    if let Ok(number) = text.parse() {
-        return Some(number);
-    }
-    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-    let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let fraction = fraction.trim_end_matches('0');
-    let digits: i128 = format!("{integer}{fraction}").parse().ok()?;
-    let shift = exponent.parse::<i32>().ok()?.checked_sub(i32::try_from(fraction.len()).ok()?)?;
-    let power = 10_i128.checked_pow(shift.unsigned_abs())?;
-    if shift >= 0 { digits.checked_mul(power) } else { (digits % power == 0).then_some(digits / power) }
+    text.parse().ok().or_else(|| Number::parse(text)?.whole())
+}
+
+/// The DATE that is `json` days after 1970. It must be in the years 1 to 9999, which `20240131` is not.
+fn of_days(json: &str, column: &Column) -> Option<Value> {
+    let days = whole(json).filter(|days| (-719_162..=2_932_896).contains(days))?;
+    cast(Date32Array::from(vec![days as i32]), column)
 }
 
 /// `number` with one zero and one NaN, as in every table. None: the digits in `text` overflowed.
@@ -109,4 +106,33 @@ fn unfit(value: &str, column: &Column) -> String {
     let end = value.char_indices().nth(SHOWN).map_or(value.len(), |(end, _)| end);
     let more = if end < value.len() { " .." } else { "" };
     format!("{}{more} does not fit column {:?}, which is {}", &value[..end], column.name, column.column_type)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sql::show_value;
+    use crate::types::ColumnId;
+
+    #[test]
+    fn numbers_keep_their_digits_and_dates_their_day() {
+        let decimal = ColumnType::Decimal { precision: 38, scale: 18 };
+        let nanoseconds = ColumnType::Timestamp(TimeUnit::Nanosecond);
+        for (column_type, json, expected) in [
+            (decimal, "\"-1234567890123456789012345e-18\"", Some("-1234567.890123456789012345")),
+            (decimal, "5e-19", Some("0.000000000000000001")),
+            (decimal, "1e-400", Some("0.000000000000000000")),
+            (decimal, "1e20", None),
+            (ColumnType::Date, "\"2024-01-31T23:30:00-08:00\"", Some("'2024-01-31'")),
+            (ColumnType::Date, "\"2024-01-31T25:00:00Z\"", None),
+            (ColumnType::Date, "-1", Some("'1969-12-31'")),
+            (ColumnType::Date, "1.5", None),
+            (ColumnType::Date, "20240131", None),
+            (nanoseconds, "1706702400123456789.5", Some("'2024-01-31T12:00:00.123456789'")),
+        ] {
+            let column = Column { id: ColumnId(1), name: "c".into(), column_type, nullable: true, default: None };
+            let cell = of_json(json, &column).ok().map(|cell| show_value(&cell, column_type));
+            assert_eq!(cell.as_deref(), expected, "{json}");
+        }
+    }
 }

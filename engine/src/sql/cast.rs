@@ -12,6 +12,7 @@ use arrow::temporal_conversions::timestamp_s_to_datetime;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::scalar::ScalarValue;
 
+use super::text::castable;
 use crate::error::{Error, Invalid, Result};
 use crate::types::{Column, ColumnType, Value};
 
@@ -59,7 +60,7 @@ pub fn to_scalar(value: &Value, column_type: ColumnType) -> ScalarValue {
 /// DataFusion's cast, which fails where a cell does not fit. (Arrow's own makes an infinity of a number that is too large for a
 /// FLOAT or a DOUBLE; that is a failure too.)
 fn cast(array: &ArrayRef, target: &DataType) -> Option<ArrayRef> {
-    let array = &whole_times(array, target);
+    let array = &castable(&whole_times(array, target), target, true).ok()?;
     let options = CastOptions { safe: false, ..CastOptions::default() };
     // Arrow cuts off what stands behind the point: 0.29 * 100 would be 28. A half goes away from zero, as that of a DECIMAL does.
     let whole: ArrayRef = match array.data_type() {

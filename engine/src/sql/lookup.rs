@@ -15,6 +15,7 @@ use super::cast::to_column;
 use super::parameters::ParameterTypes;
 use super::parser::fold;
 use super::types::column_type;
+use super::values::whole_time;
 use crate::catalog::columns::is_hidden;
 use crate::types::{Column, ColumnType, Schema, Value};
 
@@ -250,9 +251,13 @@ fn without_casts(expr: &Expr, of: ColumnType) -> Option<&Expr> {
             of.to_arrow().is_signed_integer()
                 && Value::Int(i64::try_from(integer(inner)?).ok()?).fits(column_type(to).ok()?)
         }
+        (Sql::Decimal(ast::ExactNumberInfo::PrecisionAndScale(digits @ 1..=38, 0)), _) => {
+            of.to_arrow().is_integer() && integer(inner)?.abs() < 10_i128.pow(*digits as u32)
+        }
         (Sql::Text | Sql::Varchar(None), ColumnType::String) | (Sql::Date, ColumnType::Date) => true,
         (Sql::Timestamp(..), ColumnType::Timestamp(unit)) => {
             matches!(column_type(to), Ok(ColumnType::Timestamp(finer)) if finer.per_second() >= unit.per_second())
+                || whole_time(inner, to).is_some()
         }
         _ => false,
     };

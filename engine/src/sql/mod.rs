@@ -27,6 +27,7 @@ pub mod partition;
 mod planner;
 mod setting;
 mod source;
+pub(crate) mod text;
 mod types;
 mod values;
 mod view;

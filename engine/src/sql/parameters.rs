@@ -2,47 +2,77 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
-use datafusion::logical_expr::LogicalPlan;
-use datafusion::sql::sqlparser::ast::{self, Expr, LimitClause, Value, Visit, Visitor, visit_expressions};
+use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
+use datafusion::common::DFSchema;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{BinaryExpr, Expr as Planned, ExprSchemable, LogicalPlan, Operator};
+use datafusion::sql::sqlparser::ast::{
+    self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, LimitClause, TimezoneInfo, Value, Visit, Visitor,
+    visit_expressions,
+};
 
 use super::types::column_type;
 use crate::types::ColumnType;
 
+/// Functions whose arguments all have the type of their result.
+pub(super) const CHOOSING: [&str; 6] = ["coalesce", "greatest", "ifnull", "least", "nullif", "nvl"];
+
 /// The type of each parameter by its number. The first type that is noted for a parameter stays.
 #[derive(Debug, Default)]
-pub struct ParameterTypes(BTreeMap<usize, ColumnType>);
+pub struct ParameterTypes(BTreeMap<usize, DataType>);
 
 impl ParameterTypes {
-    /// The type of `$number`, if it is known.
+    /// The type of `$number`, if it is known. It is STRING for a type that no column can have.
     pub fn get(&self, number: usize) -> Option<ColumnType> {
-        self.0.get(&number).copied()
+        self.data_type(number).map(|of| ColumnType::from_arrow(of).unwrap_or(ColumnType::String))
     }
 
-    /// Notes the parameters in `part` that are cast, or that are a LIMIT or an OFFSET.
+    /// The type of `$number`, which may also be an interval, a time of day, or a timestamp with a zone.
+    pub(crate) fn data_type(&self, number: usize) -> Option<&DataType> {
+        self.0.get(&number)
+    }
+
+    /// Notes the parameters in `part` that are cast or compared with the current time, or that are a LIMIT or an OFFSET.
     pub fn note_written(&mut self, part: &impl Visit) {
         let _ = part.visit(self);
     }
 
-    /// Notes the parameters whose types DataFusion has inferred from their neighbours.
+    /// Notes the parameters whose types follow from their neighbours, or from the function that takes them.
     pub fn note_planned(&mut self, plan: &LogicalPlan) {
-        for (name, data_type) in plan.get_parameter_types().unwrap_or_default() {
-            if let Some(of) = data_type.as_ref().and_then(ColumnType::from_arrow) {
-                self.note_name(&name, of);
-            }
-        }
+        let _ = plan.apply_with_subqueries(|node| {
+            let schema = merge_schema(&node.inputs());
+            node.apply_expressions(|expr| {
+                expr.apply(|part| {
+                    self.note_part(part, &schema);
+                    Ok(TreeNodeRecursion::Continue)
+                })
+            })
+        });
     }
 
-    /// Notes `expr` as a parameter of type `of`, if it is a parameter.
+    /// Notes the type `of` for `expr` if it is a parameter, or for the parameters that it chooses among.
     pub fn note(&mut self, expr: &Expr, of: ColumnType) {
         match expr {
             Expr::Nested(inner) => self.note(inner, of),
-            Expr::Value(value) => {
-                if let Value::Placeholder(name) = &value.value {
-                    self.note_name(name, of);
+            Expr::Case { conditions, else_result, .. } => {
+                let results = conditions.iter().map(|when| &when.result).chain(else_result.as_deref());
+                results.for_each(|result| self.note(result, of));
+            }
+            // `nullif($1, '')` compares a text, whatever becomes of its result.
+            Expr::Function(call) if is_one_of(call, &CHOOSING) && !is_one_of(call, &["nullif"]) => {
+                let FunctionArguments::List(list) = &call.args else { return };
+                for argument in &list.args {
+                    if let FunctionArg::Unnamed(FunctionArgExpr::Expr(argument)) = argument {
+                        self.note(argument, of);
+                    }
                 }
             }
-            _ => {}
+            _ => self.note_bare(expr, of.to_arrow()),
         }
     }
 
@@ -62,7 +92,74 @@ impl ParameterTypes {
         }
     }
 
-    fn note_name(&mut self, name: &str, of: ColumnType) {
+    fn note_part(&mut self, part: &Planned, schema: &DFSchema) {
+        match part {
+            // DataFusion gives an operand the type of the other one.
+            Planned::Placeholder(parameter) => {
+                if let Some(field) = parameter.field.as_ref().filter(|field| !field.data_type().is_null()) {
+                    self.note_name(&parameter.id, field.data_type().clone());
+                }
+            }
+            Planned::BinaryExpr(BinaryExpr { left, op: Operator::StringConcat, right }) => {
+                for (one, other) in [(left, right), (right, left)] {
+                    if let Planned::Placeholder(parameter) = one.as_ref()
+                        && other.get_type(schema).is_ok_and(|of| of.is_temporal())
+                    {
+                        self.note_name(&parameter.id, DataType::Utf8);
+                    }
+                }
+            }
+            Planned::Between(range) => self.note_alike(vec![&range.expr, &range.low, &range.high], schema),
+            Planned::InList(list) => {
+                self.note_alike(list.list.iter().chain([list.expr.as_ref()]).rev().collect(), schema)
+            }
+            Planned::Case(case) => {
+                let (whens, thens): (Vec<_>, Vec<_>) =
+                    case.when_then_expr.iter().map(|(when, then)| (&**when, &**then)).unzip();
+                let condition = Planned::Literal(true.into(), None);
+                self.note_alike(
+                    [case.expr.as_deref().unwrap_or(&condition)].into_iter().chain(whens).collect(),
+                    schema,
+                );
+                self.note_alike(thens.into_iter().chain(case.else_expr.as_deref()).collect(), schema);
+            }
+            Planned::ScalarFunction(call) if CHOOSING.contains(&call.name()) => {
+                self.note_alike(call.args.iter().collect(), schema)
+            }
+            Planned::ScalarFunction(call) => {
+                for (at, argument) in call.args.iter().enumerate() {
+                    if let Planned::Placeholder(parameter) = argument
+                        && let Some(of) = argument_type(call, at, schema)
+                    {
+                        self.note_name(&parameter.id, of);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Gives the parameters among `values` the type of the first value that has one.
+    fn note_alike(&mut self, values: Vec<&Planned>, schema: &DFSchema) {
+        let Some(of) = values.iter().filter_map(|value| value.get_type(schema).ok()).find(|of| !of.is_null()) else {
+            return;
+        };
+        for value in values {
+            if let Planned::Placeholder(parameter) = value {
+                self.note_name(&parameter.id, of.clone());
+            }
+        }
+    }
+
+    fn note_bare(&mut self, expr: &Expr, of: DataType) {
+        match expr {
+            Expr::Nested(inner) => self.note_bare(inner, of),
+            Expr::Value(ast::ValueWithSpan { value: Value::Placeholder(name), .. }) => self.note_name(name, of),
+            _ => {}
+        }
+    }
+
+    fn note_name(&mut self, name: &str, of: DataType) {
         if let Some(number) = name.strip_prefix('$').and_then(|number| number.parse().ok()) {
             self.0.entry(number).or_insert(of);
         }
@@ -81,9 +178,64 @@ impl Visitor for ParameterTypes {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        if let Expr::Cast { expr, data_type, .. } = expr {
-            self.note(expr, column_type(data_type).unwrap_or(ColumnType::String));
+        use ast::BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, Minus, NotEq};
+        match expr {
+            Expr::Cast { expr, data_type, .. } => self.note_bare(expr, cast_type(data_type)),
+            Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq | Minus, right } => {
+                for (one, other) in [(left, right), (right, left)] {
+                    if is_instant(other) {
+                        self.note_bare(one, instant());
+                    }
+                }
+            }
+            Expr::UnaryOp { op: ast::UnaryOperator::Not, expr } => self.note_bare(expr, DataType::Boolean),
+            Expr::Between { expr, low, high, .. } if is_instant(expr) => {
+                self.note_bare(low, instant());
+                self.note_bare(high, instant());
+            }
+            _ => {}
         }
         ControlFlow::Continue(())
     }
+}
+
+/// The type that `call` converts its argument `at` to. None: it takes text, or the other arguments are wrong.
+fn argument_type(call: &ScalarFunction, at: usize, schema: &DFSchema) -> Option<DataType> {
+    let field = |of: DataType| Arc::new(Field::new("", of, true));
+    let mut fields =
+        call.args.iter().map(|argument| argument.get_type(schema).ok().map(field)).collect::<Option<Vec<_>>>()?;
+    let accepted = [DataType::Utf8, DataType::Float64, DataType::Int64].into_iter().find_map(|given| {
+        fields[at] = field(given);
+        Some(fields_with_udf(&fields, call.func.as_ref()).ok()?.get(at)?.data_type().clone())
+    });
+    accepted.filter(|of| of.is_numeric() || of.is_temporal())
+}
+
+fn cast_type(data_type: &ast::DataType) -> DataType {
+    match data_type {
+        ast::DataType::Interval { .. } => DataType::Interval(IntervalUnit::MonthDayNano),
+        ast::DataType::Time(..) => DataType::Time64(TimeUnit::Nanosecond),
+        ast::DataType::Timestamp(_, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => instant(),
+        other => column_type(other).map_or(DataType::Utf8, |of| of.to_arrow()),
+    }
+}
+
+/// PostgreSQL's `timestamptz`. The offset of such a parameter counts.
+fn instant() -> DataType {
+    DataType::Timestamp(TimeUnit::Microsecond, Some("+00:00".into()))
+}
+
+/// Whether `expr` is a `timestamptz` in PostgreSQL. The engine's plans do not tell that type from `timestamp`.
+fn is_instant(expr: &Expr) -> bool {
+    match expr {
+        Expr::Nested(inner) => is_instant(inner),
+        Expr::BinaryOp { left, right, .. } => matches!(**right, Expr::Interval(_)) && is_instant(left),
+        Expr::Cast { data_type, .. } => cast_type(data_type) == instant(),
+        Expr::Function(call) => is_one_of(call, &["current_timestamp", "now", "to_timestamp"]),
+        _ => false,
+    }
+}
+
+pub(super) fn is_one_of(call: &ast::Function, names: &[&str]) -> bool {
+    names.contains(&call.name.to_string().to_ascii_lowercase().as_str())
 }

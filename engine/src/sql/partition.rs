@@ -14,6 +14,7 @@ use super::cast::{repeat, show_value, to_column, to_value};
 use super::names::suggest;
 use super::parser::fold;
 use super::planner::Evaluator;
+use super::text::Number;
 use super::values::for_column;
 use crate::catalog::{CompareOp, PartitionExpr, PartitionRule};
 use crate::error::{Error, Invalid, Result};
@@ -222,8 +223,10 @@ impl Resolver<'_> {
         let cell = to_column(&before, column, "the partition")?;
         let exact = match (&scalar, column.column_type) {
             (ScalarValue::Utf8(Some(text)), ColumnType::Decimal { scale, .. }) => {
-                let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction).trim_end_matches('0');
-                fraction.len() <= scale as usize
+                Number::parse(text).is_some_and(|number| number.places() <= scale.into())
+            }
+            (ScalarValue::Utf8(_), ColumnType::Int64 | ColumnType::UInt64) => {
+                Number::parse(&expr.to_string()).is_none_or(|number| number.places() == 0)
             }
             (ScalarValue::Utf8(_), _) => true,
             _ => {

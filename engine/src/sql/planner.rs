@@ -44,7 +44,8 @@ use super::compat::buckets::widened;
 use super::compat::chain::{ChainUnions, OnePartition};
 use super::compat::checked::CheckedArithmetic;
 use super::compat::exact::{exact, folded};
-use super::compat::optimizer;
+use super::compat::literals::with_all_digits;
+use super::compat::{conversions, optimizer};
 use super::error::invalid;
 use super::parser::expression;
 use crate::catalog::PlanVersion;
@@ -71,7 +72,7 @@ impl Planner {
     }
 
     /// Gives a query the meaning that it has in a view of `version`.
-    pub(super) fn of_version(version: PlanVersion) -> Planner {
+    pub(crate) fn of_version(version: PlanVersion) -> Planner {
         let mut functions = SessionStateDefaults::default_scalar_functions();
         if version > PlanVersion::FIRST {
             functions = functions.into_iter().map(widened).collect();
@@ -98,6 +99,7 @@ impl Planner {
             .with_aggregate_functions(aggregate_functions())
             .with_window_functions(SessionStateDefaults::default_window_functions())
             .with_table_function_list(SessionStateDefaults::default_table_functions())
+            .with_analyzer_rules(conversions::analyzer_rules(version))
             .with_optimizer_rules(optimizer::rules())
             .with_physical_optimizer_rules(rules)
             .build();
@@ -159,7 +161,7 @@ impl Planner {
         let names = Names { state, tables };
         let options = ParserOptions::from(&state.config_options().sql_parser);
         let plan = SqlToRel::new_with_options(&names, options)
-            .sql_statement_to_plan(ast::Statement::Query(Box::new(query.clone())))
+            .sql_statement_to_plan(ast::Statement::Query(Box::new(with_all_digits(query.clone(), self.version))))
             .map_err(invalid)?;
         budget.check_plan(&plan).map_err(invalid)?;
         SQLOptions::new()
@@ -352,12 +354,12 @@ impl Evaluator<'_> {
         let options = ParserOptions::from(&self.base.config_options().sql_parser);
         let schema = DFSchema::empty();
         let expr = SqlToRel::new_with_options(&names, options)
-            .sql_to_expr(expr.clone(), &schema, &mut PlannerContext::new())
+            .sql_to_expr(with_all_digits(expr.clone(), PlanVersion::CURRENT), &schema, &mut PlannerContext::new())
             .map_err(invalid)?;
         self.budget.check_expression(&expr).map_err(invalid)?;
         let simplifier = ExprSimplifier::new(simplify_context(props));
         let expr = folded(expr, &simplifier).map_err(invalid)?;
-        let expr = simplifier.coerce(expr, &schema).map_err(invalid)?;
+        let expr = simplifier.coerce(expr, &schema).and_then(conversions::in_constant).map_err(invalid)?;
         simplifier.simplify(expr).map_err(invalid)
     }
 

@@ -31,6 +31,9 @@ pub(super) fn column_type(data_type: &DataType) -> Result<ColumnType> {
         DataType::Double(ExactNumberInfo::None) | DataType::DoublePrecision | DataType::Float8 | DataType::Float64 => {
             ColumnType::Float64
         }
+        // The precision counts bits. pandas creates FLOAT(53).
+        DataType::Float(ExactNumberInfo::Precision(1..=24)) => ColumnType::Float32,
+        DataType::Float(ExactNumberInfo::Precision(25..=53)) => ColumnType::Float64,
         DataType::Decimal(info) | DataType::Numeric(info) | DataType::Dec(info) => decimal(info)?,
         DataType::String(None)
         | DataType::Text

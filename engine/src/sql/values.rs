@@ -13,9 +13,14 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator, DataType, Expr, TimezoneInfo, UnaryOperator};
 
 use super::cast::to_column;
+use super::compat::literals::cast_of_text;
 use super::planner::Evaluator;
+use super::text::{DateTime, Number, hex, parse_bytea};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{Column, ColumnType};
+
+/// From here on, a DOUBLE is too coarse to give the integer that a number with a point stands for.
+const LARGE: u64 = 1 << 48;
 
 /// Rows of expressions, all of the same length.
 #[derive(Clone, Debug)]
@@ -84,7 +89,12 @@ impl Values {
 /// `expr` as the new value of a column of `column_type`: one that is read as text, see the module on DECIMAL, is a text.
 pub fn for_column(expr: Expr, column_type: ColumnType) -> Expr {
     match Cell::of(&expr, column_type) {
+        _ if matches!(expr, Expr::Cast { .. }) => expr,
         Cell::Text(text) => Expr::Value(ast::Value::SingleQuotedString(text.into_owned()).into()),
+        Cell::Bytes(bytes) => Expr::value(ast::Value::HexStringLiteral(hex(&bytes))),
+        Cell::Int(number) if number.unsigned_abs() >= LARGE => {
+            Expr::value(ast::Value::Number(number.to_string(), false))
+        }
         _ if matches!(column_type, ColumnType::Decimal { .. }) => by_digits(expr),
         _ => expr,
     }
@@ -104,12 +114,12 @@ fn by_digits(expr: Expr) -> Expr {
         }
         Expr::Nested(expr) => Expr::Nested(inner(expr)),
         Expr::Value(value) => match &value.value {
-            ast::Value::Number(digits, _) if digits.contains('.') && !digits.contains(['e', 'E', '_']) => {
-                let scale = digits.len() - 1 - digits.find('.').expect("it has one");
-                let size = ast::ExactNumberInfo::PrecisionAndScale(digits.len().min(38) as u64, scale as i64);
-                let text = Box::new(Expr::Value(ast::Value::SingleQuotedString(digits.clone()).into()));
-                let (kind, data_type) = (ast::CastKind::Cast, DataType::Decimal(size));
-                Expr::Cast { kind, expr: text, data_type, array: false, format: None }
+            ast::Value::Number(digits, _) if digits.parse::<u64>().is_err() => {
+                let Some((text, precision, scale)) = Number::parse(digits).and_then(|number| number.decimal()) else {
+                    return Expr::Value(value);
+                };
+                let size = ast::ExactNumberInfo::PrecisionAndScale(precision.into(), scale.into());
+                cast_of_text(text, DataType::Decimal(size))
             }
             _ => Expr::Value(value),
         },
@@ -147,9 +157,16 @@ impl<'a> Cell<'a> {
             Expr::Value(value) => match &value.value {
                 ast::Value::Null => Cell::Null,
                 ast::Value::Boolean(value) => Cell::Boolean(*value),
+                ast::Value::SingleQuotedString(text) | ast::Value::EscapedStringLiteral(text)
+                    if column_type == ColumnType::Binary =>
+                {
+                    parse_bytea(text).map_or(Cell::Text(text.into()), Cell::Bytes)
+                }
                 ast::Value::SingleQuotedString(text) => Cell::Text(text.into()),
                 ast::Value::Number(digits, _) => number(digits, false, column_type).unwrap_or(Cell::Expression(expr)),
-                ast::Value::HexStringLiteral(hex) => bytes(hex).map_or(Cell::Expression(expr), Cell::Bytes),
+                ast::Value::HexStringLiteral(hex) => {
+                    parse_bytea(&format!("\\x{hex}")).map_or(Cell::Expression(expr), Cell::Bytes)
+                }
                 _ => Cell::Expression(expr),
             },
             Expr::UnaryOp { op: UnaryOperator::Minus, expr: inner } => match inner.as_ref() {
@@ -161,6 +178,12 @@ impl<'a> Cell<'a> {
                 },
                 _ => Cell::Expression(expr),
             },
+            // A parameter. Its CAST changes nothing if it has room for all digits.
+            Expr::Cast { kind: ast::CastKind::Cast, expr: inner, data_type, .. }
+                if matches!(column_type, ColumnType::Timestamp(_)) =>
+            {
+                whole_time(inner, data_type).map_or(Cell::Expression(expr), |text| Cell::Text(text.into()))
+            }
             // DATE '2013-01-01' for a DATE, TIMESTAMP '..' for a TIMESTAMP: the text says it all.
             Expr::TypedString(typed) => match (&typed.data_type, column_type, &typed.value.value) {
                 (DataType::Date, ColumnType::Date, ast::Value::SingleQuotedString(text))
@@ -176,6 +199,13 @@ impl<'a> Cell<'a> {
     }
 }
 
+/// The text of the literal `expr`, if `to` is a TIMESTAMP that keeps all its decimals.
+pub(super) fn whole_time<'a>(expr: &'a Expr, to: &DataType) -> Option<&'a str> {
+    let Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(text), .. }) = expr else { return None };
+    let DataType::Timestamp(Some(places @ (6 | 9)), TimezoneInfo::None) = to else { return None };
+    (DateTime::parse(text)?.places() as u64 <= *places).then_some(text)
+}
+
 /// As `SqlToRel::parse_sql_number` reads it, but for digits that a DOUBLE has no room for. What that would not read at all is left to it,
 /// for its error.
 fn number<'a>(digits: &str, negative: bool, column_type: ColumnType) -> Option<Cell<'a>> {
@@ -183,7 +213,7 @@ fn number<'a>(digits: &str, negative: bool, column_type: ColumnType) -> Option<C
         return None;
     }
     let signed = if negative { format!("-{digits}") } else { digits.to_string() };
-    if matches!(column_type, ColumnType::Decimal { .. }) && !digits.contains(['e', 'E']) {
+    if matches!(column_type, ColumnType::Decimal { .. }) {
         return Some(Cell::Text(signed.into()));
     }
     if let Ok(value) = signed.parse::<i64>() {
@@ -198,15 +228,19 @@ fn number<'a>(digits: &str, negative: bool, column_type: ColumnType) -> Option<C
         Ok(value) if value.is_infinite() || is_whole && column_type != ColumnType::Binary => {
             Some(Cell::Text(signed.into()))
         }
+        Ok(value) if value.abs() >= LARGE as f64 => large(&signed, column_type).or(Some(Cell::Float(value))),
         value => value.ok().map(Cell::Float),
     }
 }
 
-fn bytes(hex: &str) -> Option<Vec<u8>> {
-    if !hex.len().is_multiple_of(2) || !hex.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
+/// The cell of a column of 64-bit integers for a number with a point or an exponent.
+fn large<'a>(text: &str, column_type: ColumnType) -> Option<Cell<'a>> {
+    let number = Number::parse(text)?;
+    match column_type {
+        ColumnType::Int64 | ColumnType::UInt64 => Some(Cell::Text(number.rounded()?.to_string().into())),
+        ColumnType::Timestamp(_) => number.truncated()?.try_into().ok().map(Cell::Int),
+        _ => None,
     }
-    (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).ok()).collect()
 }
 
 /// One array of all cells, if all (that are not NULL) are literals of one kind.

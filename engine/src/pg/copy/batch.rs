@@ -1,6 +1,5 @@
 //! The records of a COPY FROM that are not written yet. The engine casts their texts, as it does those of an INSERT.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BinaryArray, RecordBatch, StringArray};
@@ -9,9 +8,8 @@ use super::format::{Format, Header};
 use super::reader::{Field, Record, malformed};
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid};
-use crate::pg::digits::without_exponent;
 use crate::pg::failure::{Failure, Outcome};
-use crate::pg::value::parse_bytea;
+use crate::sql::text::parse_bytea;
 use crate::sql::{shown_columns, suggest};
 use crate::types::ColumnType;
 
@@ -139,17 +137,16 @@ impl Batch {
                 Arc::new(texts.zip(&self.records).map(cell).collect::<Outcome<BinaryArray>>()?)
             }
             _ => {
-                let mut cells: Vec<Option<Cow<'_, str>>> = Vec::with_capacity(self.records.len());
-                for (text, record) in texts.zip(&self.records) {
-                    cells.push(text.map(|text| self.castable(text.trim(), at, record.line)).transpose()?);
-                }
-                Arc::new(cells.iter().map(|cell| cell.as_deref()).collect::<StringArray>())
+                let cell = |(text, record): (Option<_>, &Record)| {
+                    text.map(|text| self.castable(str::trim(text), at, record.line)).transpose()
+                };
+                Arc::new(texts.zip(&self.records).map(cell).collect::<Outcome<StringArray>>()?)
             }
         })
     }
 
     /// `text` in a form that the engine casts to the column `at`, which is neither STRING nor BINARY.
-    fn castable<'a>(&self, text: &'a str, at: usize, line: u64) -> Outcome<Cow<'a, str>> {
+    fn castable<'a>(&self, text: &'a str, at: usize, line: u64) -> Outcome<&'a str> {
         let of = self.types[at];
         let invalid = |hint: &str| {
             let column = format!("column {:?} of table {}", self.names[at], self.table);
@@ -159,15 +156,12 @@ impl Batch {
         if text.is_empty() {
             return Err(invalid("to read it as NULL, use the option FORCE_NULL or NULL"));
         }
-        if matches!(of, ColumnType::Decimal { .. }) {
-            return Ok(without_exponent(text).map_or(Cow::Borrowed(text), Cow::Owned));
-        }
         if !(text.contains(['.', 'e', 'E']) && of.to_arrow().is_integer() && text.parse::<f64>().is_ok()) {
-            return Ok(Cow::Borrowed(text));
+            return Ok(text);
         }
         match text.split_once('.') {
             // pandas writes an integer column that has a NULL as 1.0, 2.0, ..
-            Some((whole, zeros)) if zeros.bytes().all(|digit| digit == b'0') => Ok(Cow::Borrowed(whole)),
+            Some((whole, zeros)) if zeros.bytes().all(|digit| digit == b'0') => Ok(whole),
             // A spreadsheet that writes 1.23457E+17 has lost digits.
             _ => Err(invalid("write it without a fraction or an exponent")),
         }

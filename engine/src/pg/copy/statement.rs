@@ -225,7 +225,14 @@ fn character(words: &mut Words, option: &str) -> Outcome<char> {
 
 /// An encoding by its name in PostgreSQL or on the web.
 fn encoding(name: &str) -> Outcome<&'static Encoding> {
-    let lower = name.to_ascii_lowercase();
+    let lower = match name.to_ascii_lowercase().as_str() {
+        // On the web, `unicode` is UTF-16.
+        "unicode" | "sql_ascii" => "utf-8",
+        "latin9" => "iso-8859-15",
+        "win866" => "ibm866",
+        other => other,
+    }
+    .to_string();
     let windows = lower.strip_prefix("win").map(|page| format!("windows-{page}"));
     let find = |label: &str| Encoding::for_label_no_replacement(label.as_bytes());
     let found = find(&lower).or_else(|| find(&windows?)).or_else(|| find(&lower.replace('_', "-")));

@@ -103,7 +103,9 @@ proptest! {
         is_binary: bool,
         is_declared: bool,
     ) {
-        if let Ok(constant) = (Parameter { oid, is_declared }).constant(1, Some(&bytes), is_binary) {
+        let mut parameter = Parameter::new(is_declared.then_some(oid), None);
+        parameter.oid = oid;
+        if let Ok(constant) = parameter.constant(1, &bytes, is_binary) {
             let tokens = bind(&split("INSERT INTO t VALUES ($1)").unwrap()[0], &[constant], 1 << 16).unwrap();
             match Command::parse(tokens, Parameters::Bound) {
                 Ok(Command::Engine(crate::sql::Statement::Insert(insert))) => {

@@ -1,6 +1,7 @@
 //! The port in front of a cluster in memory. A test compares the server's messages, one line each, with what it expects.
 
 mod access;
+mod drivers;
 mod malformed;
 mod queries;
 
@@ -14,11 +15,11 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
 
-use super::value::hex;
 use super::{Auth, Config, Port, Task};
 use crate::frontend::testing::Cluster;
 use crate::net::{Listener, Net, Stream};
 use crate::options::Options;
+use crate::sql::text::{hex, parse_bytea};
 
 /// A network on which each connection is a pipe of 4 KiB.
 #[derive(Debug)]
@@ -129,11 +130,7 @@ impl Client {
     fn bind(&mut self, portal: &str, statement: &str, values: &[&str]) {
         let is_binary = self.is_binary;
         let write = |value: &&str, out: &mut BytesMut| {
-            let bytes = if is_binary {
-                super::value::parse_bytea(&format!("\\x{value}"))
-            } else {
-                Some(value.as_bytes().into())
-            };
+            let bytes = if is_binary { parse_bytea(&format!("\\x{value}")) } else { Some(value.as_bytes().into()) };
             out.extend(bytes.iter().flatten().filter(|_| *value != "NULL"));
             Ok(if *value == "NULL" { postgres_protocol::IsNull::Yes } else { postgres_protocol::IsNull::No })
         };
@@ -221,7 +218,12 @@ impl Client {
                     Err(_) => "NULL".to_string(),
                 })
                 .collect(),
-            b'E' | b'N' => body.split(|byte| *byte == 0).skip(2).take(2).map(|field| text(&field[1..])).collect(),
+            b'E' | b'N' => body
+                .split(|byte| *byte == 0)
+                .skip(2)
+                .take_while(|field| !field.is_empty())
+                .map(|field| text(&field[1..]))
+                .collect(),
             b'G' | b'H' => Vec::new(),
             _ => vec![text(&body).replace('\0', " ").trim_end_matches([' ', '\n']).to_string()],
         };

@@ -119,8 +119,9 @@ async fn a_rollback_after_a_write_is_an_error() {
         client.query(before).await;
         assert_starts(&client.query(undo).await, if is_refused { "E 0A000" } else { "C ROLLBACK" });
     }
+    assert_starts(&client.query("COMMIT").await, "E 0A000");
     assert_eq!(client.result("SELECT sum(k) FROM t").await, "D 6");
-    client.query("COMMIT; BEGIN").await;
+    client.query("BEGIN").await;
     let lost = Fault {
         kind: "write".into(),
         region: None,

@@ -8,6 +8,7 @@
 //!   is the greatest number.
 //! * DataFusion assumes that the result of `max(x) OVER (ORDER BY k)` and similar calls is sorted, and omits a sort by
 //!   it. That is wrong with leading NULLs, and when rows leave the frame. Here no order is declared.
+//! * DataFusion's sums wrap around. Here they [fail](super::sums).
 
 use std::sync::Arc;
 
@@ -24,10 +25,14 @@ use datafusion::logical_expr::{
 };
 use datafusion::scalar::ScalarValue;
 
+use super::sums::Widening;
+
 /// All aggregates that a query may use.
 pub(in crate::sql) fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
     let corrected = |of: Arc<AggregateUDF>| match of.name() {
-        "corr" | "count" | "max" | "min" | "percentile_cont" | "sum" => Arc::new(AggregateUDF::from(Corrected { of })),
+        "avg" | "corr" | "count" | "max" | "min" | "percentile_cont" | "sum" => {
+            Arc::new(AggregateUDF::from(Corrected { of }))
+        }
         _ => of,
     };
     SessionStateDefaults::default_aggregate_functions().into_iter().map(corrected).collect()
@@ -65,6 +70,9 @@ impl AggregateUDFImpl for Corrected {
     }
 
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+        if let Some(widening) = Widening::of(&self.of, &args.return_field) {
+            return widening.accumulator(&self.of, args);
+        }
         if self.name() != "percentile_cont" {
             return self.of.accumulator(args);
         }
@@ -81,6 +89,9 @@ impl AggregateUDFImpl for Corrected {
     }
 
     fn state_fields(&self, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
+        if let Some(widening) = Widening::of(&self.of, &args.return_field) {
+            return widening.state_fields(&self.of, args);
+        }
         self.of.state_fields(args)
     }
 
@@ -94,10 +105,16 @@ impl AggregateUDFImpl for Corrected {
     }
 
     fn create_groups_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
+        if let Some(widening) = Widening::of(&self.of, &args.return_field) {
+            return widening.groups(&self.of, args);
+        }
         self.of.create_groups_accumulator(args)
     }
 
     fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+        if let Some(widening) = Widening::of(&self.of, &args.return_field) {
+            return widening.sliding(&self.of, args);
+        }
         match self.name() {
             "percentile_cont" => self.accumulator(args),
             _ => self.of.create_sliding_accumulator(args),

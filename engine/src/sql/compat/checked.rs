@@ -4,7 +4,7 @@
 //! rows by it, and a view would keep it. Here overflow is an error in conditions, projections, group keys, the
 //! arguments of aggregates, and everywhere in a view. Constants are checked during planning. In the same places `0.0 /
 //! 0.0` is greater than all numbers, like a stored NaN, and a DECIMAL cannot exceed 38 digits. A NaN that an aggregate
-//! returns is greatest too. Not checked: the sums themselves, and the keys of sorts, joins and window functions.
+//! returns is greatest too. [`sealed`](super::sealed) brings the same checks to sorts, joins and windows.
 //!
 //! DataFusion also usually evaluates both sides of `b <> 0 AND a / b > 1` for all rows, and rewrites a CASE to such an
 //! AND. Here the right side is evaluated only for the rows that need it.

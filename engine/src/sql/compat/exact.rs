@@ -37,10 +37,12 @@ use self::casts::{narrowed, unseen};
 use self::functions::pattern;
 pub(super) use self::times::unit;
 use self::times::{Time, compared, finer, in_unit, is_span, parsed, span_beside};
+use super::conversions::converted;
 use super::subquery::{refuse_condition, refuse_correlated, refuse_lateral};
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
 use crate::sql::budget::Budget;
+use crate::sql::text::Number;
 use crate::types::{ColumnType, widens};
 
 /// The alias of the subquery in `a = ANY (SELECT ..)`.
@@ -205,7 +207,7 @@ pub(in crate::sql) fn folded(expr: Expr, simplifier: &ExprSimplifier) -> Result<
     expr.transform_up(|expr| match expr {
         Expr::BinaryExpr(binary) => of.computed(binary),
         Expr::ScalarFunction(call) => of.function(call),
-        expr => Ok(Transformed::no(expr)),
+        expr => Ok(converted(expr, &schema)),
     })
     .data()
 }
@@ -280,6 +282,9 @@ impl Sides<'_> {
             Expr::ScalarFunction(call) => self.function(call),
             Expr::AggregateFunction(call) => self.aggregate(call),
             // Protect every cast, because a comparison may reach it through a column alias.
+            Expr::Cast(_) | Expr::TryCast(_) if self.version > PlanVersion::THIRD => {
+                converted(expr, self.schema).transform_data(|cast| Ok(narrowed(cast, self.schema)))
+            }
             Expr::Cast(_) | Expr::TryCast(_) => Ok(narrowed(expr, self.schema)),
             Expr::Between(Between { expr, negated, low, high })
                 if self.type_of(&expr).is_some_and(|of| is_span(&of))
@@ -425,10 +430,10 @@ impl Sides<'_> {
             let (left, right) = (Box::new(as_double(*left)), Box::new(as_double(*right)));
             return Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr { left, op, right })));
         }
-        if let Some(right) = decimal_beside(&of_left, &right) {
+        if let Some(right) = self.decimal_beside(&of_left, &right) {
             return Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr { left, op, right: Box::new(right) })));
         }
-        if let Some(left) = decimal_beside(&of_right, &left) {
+        if let Some(left) = self.decimal_beside(&of_right, &left) {
             return Ok(Transformed::yes(Expr::BinaryExpr(BinaryExpr { left: Box::new(left), op, right })));
         }
         if let Some(time) = self.time(&of_left, &right) {
@@ -575,11 +580,28 @@ impl Sides<'_> {
 
     /// Converts a constant to the type `of`. Returns any other expression unchanged.
     fn beside(&self, of: &DataType, expr: Expr, place: impl Fn(Time) -> i64) -> Expr {
-        match (decimal_beside(of, &expr), self.time(of, &expr)) {
+        match (self.decimal_beside(of, &expr), self.time(of, &expr)) {
             (Some(decimal), _) => decimal,
             (None, Some(time)) => lit(in_unit(of, place(time))),
             (None, None) => expr,
         }
+    }
+
+    /// Converts a DOUBLE or string literal that is compared with a DECIMAL to a DECIMAL with the written digits.
+    fn decimal_beside(&self, of: &DataType, expr: &Expr) -> Option<Expr> {
+        let number = match expr {
+            _ if !matches!(of, DataType::Decimal128(..)) => None,
+            // The shortest digits that identify the DOUBLE.
+            Expr::Literal(ScalarValue::Float64(Some(value)), _) => Number::parse(&value.to_string()),
+            Expr::Literal(ScalarValue::Utf8(Some(text)), _) => Number::parse(text),
+            // A literal with more digits than a DOUBLE, see `literals`.
+            Expr::Cast(cast) if *cast.field.data_type() == DataType::Float64 && self.version > PlanVersion::THIRD => {
+                Number::parse(cast.expr.as_literal()?.try_as_str()??)
+            }
+            _ => None,
+        };
+        let (text, precision, scale) = number?.decimal()?;
+        Some(lit(ScalarValue::Decimal128(Some(text.replace('.', "").parse().ok()?), precision, scale)))
     }
 
     /// The constant time `expr`, in the unit of `of`. None if `expr` is not constant or `of` is not a time type.
@@ -721,22 +743,6 @@ fn with_both_zeros(mut list: Vec<Expr>, of: &DataType) -> Vec<Expr> {
         }
     }
     list
-}
-
-/// Converts a DOUBLE or string literal that is compared with a DECIMAL to a DECIMAL with the written digits.
-fn decimal_beside(of: &DataType, expr: &Expr) -> Option<Expr> {
-    let (DataType::Decimal128(..), Expr::Literal(value, _)) = (of, expr) else { return None };
-    let text = match value {
-        // The shortest digits that identify the DOUBLE, without an exponent.
-        ScalarValue::Float64(Some(value)) => format!("{value}"),
-        ScalarValue::Utf8(Some(text)) => text.trim().to_string(),
-        _ => return None,
-    };
-    let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
-    let digits: i128 = format!("{whole}{fraction}").parse().ok()?;
-    let scale = i8::try_from(fraction.len()).ok()?;
-    let precision = u8::try_from(digits.unsigned_abs().to_string().len()).ok()?.max(scale.unsigned_abs()).max(1);
-    (precision <= 38).then(|| lit(ScalarValue::Decimal128(Some(digits), precision, scale)))
 }
 
 /// Computes `a op b` for integers, and fails where DataFusion would wrap. None: the operands are not integers.

@@ -10,6 +10,10 @@
 //! | `subquery` | subqueries that give wrong rows once they are rewritten to joins |
 //! | `optimizer` | logical optimizer rules that change results |
 //! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit |
+//! | `sealed` | the same in sorts, joins, windows and folded constants |
+//! | `sums` | sums that wrap |
+//! | `literals` | numbers that lose digits when they are read |
+//! | `conversions` | casts that convert text differently from an INSERT |
 //! | `aggregates` | aggregates that lose precision or mishandle NaN |
 //! | `buckets` | `date_trunc` and `date_bin` outside the years 1677 to 2262 |
 //! | `chain` | UNION ALL, which would spawn tasks |
@@ -18,7 +22,12 @@ pub(super) mod aggregates;
 pub(super) mod buckets;
 pub(super) mod chain;
 pub(super) mod checked;
+pub(super) mod conversions;
 pub(super) mod exact;
+pub(super) mod literals;
 pub(super) mod optimizer;
+mod parts;
 pub(super) mod refused;
+pub(super) mod sealed;
 mod subquery;
+mod sums;

@@ -29,6 +29,7 @@ use super::{AggregatePlan, Call, Function, LegPlan, ViewPlan};
 use crate::catalog::{PlanVersion, ViewDef, columns};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::compat::optimizer::keeping_case;
+use crate::sql::compat::sealed::seal_constant;
 use crate::sql::error::invalid;
 use crate::sql::{Budget, Planner, Statement, Tables, parse};
 use crate::types::{ColumnType, Schema};
@@ -480,6 +481,10 @@ impl Walk<'_> {
         let context =
             SimplifyContext::builder().with_schema(schema.clone()).with_config_options(self.config.clone()).build();
         self.budget.check_expression(&expr).map_err(invalid)?;
+        let expr = match self.version > PlanVersion::THIRD {
+            true => expr.transform_up(seal_constant).data().map_err(invalid)?,
+            false => expr,
+        };
         keeping_case(expr, schema, |expr| ExprSimplifier::new(context).simplify(expr)).map_err(invalid)
     }
 }

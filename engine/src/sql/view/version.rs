@@ -3,9 +3,10 @@
 //! A view is stored as text and planned again at each open, so a fix to the planner can change what a stored view computes. Its
 //! definition therefore names the [`PlanVersion`] that it was created with, and the planner can still plan as each version did.
 //!
-//! A view of an older version is planned under its own version and under the current one:
+//! A view of version 2 or later keeps the plan of its version until a REFILL. Version 1 computed wrong rows from ordinary
+//! values, so such a view is planned under its own version and under version 3:
 //!
-//! - If both plans compute the same, the view runs the current plan. Nothing that is stored changes.
+//! - If both plans compute the same, the view runs the newer plan. Nothing that is stored changes.
 //! - Otherwise the view is *outdated*. Its regions keep the old plan, because they replay their logs with it. They refuse reads,
 //!   and the leaders of its feeders fail the view before they send it a row. REFILL then creates it with the current version.
 //!
@@ -38,12 +39,11 @@ pub fn stored_plan(view: &ViewDef) -> Result<StoredPlan> {
         return Err(Error::invalid(Invalid::Mismatch, message));
     }
     let plan = plan_as(view, version)?;
-    // Later versions differ only in the layout of rows, which is stored with the view.
     let second = PlanVersion::SECOND;
     if version >= second {
         return Ok(StoredPlan { plan, outdated: None });
     }
-    Ok(match plan_as(view, current) {
+    Ok(match plan_as(view, PlanVersion::THIRD) {
         Ok(now) if meaning(&now) == meaning(&plan) && !had_null_bins(&now) => StoredPlan { plan: now, outdated: None },
         _ => {
             let outdated = format!(

@@ -9,7 +9,7 @@ use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, lit};
 use datafusion::scalar::ScalarValue;
 
-use super::{Sides, are_apart, as_double, decimal_beside, parsed, unseen, unsupported};
+use super::{Sides, are_apart, as_double, parsed, unseen, unsupported};
 use crate::catalog::PlanVersion;
 
 /// Aggregates of one argument that ignore NULL.
@@ -137,7 +137,7 @@ impl Sides<'_> {
         }
         if let Some(decimal) = decimal {
             for value in &mut values {
-                if let Some(constant) = decimal_beside(decimal, value) {
+                if let Some(constant) = self.decimal_beside(decimal, value) {
                     **value = constant;
                 }
             }

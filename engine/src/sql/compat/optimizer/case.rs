@@ -8,10 +8,9 @@
 
 use arrow::datatypes::DataType;
 use datafusion::common::DFSchema;
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::Result;
 use datafusion::logical_expr::expr::{Case, ScalarFunction};
-use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, lit};
@@ -19,6 +18,8 @@ use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
 use super::Rule;
 use crate::sql::compat::exact::reads_rows;
+use crate::sql::compat::parts::{has_part, rewrite_parts};
+use crate::sql::compat::sealed::{is_constant_arithmetic, seal_constant};
 
 /// Runs `simplify` on `expr`, whose types are coerced, and keeps each CASE that guards a branch.
 pub(in crate::sql) fn keeping_case(
@@ -30,7 +31,7 @@ pub(in crate::sql) fn keeping_case(
     Ok(simplify(hidden)?.transform_up(reveal)?.data)
 }
 
-/// DataFusion's rule `simplify_expressions`, which keeps each CASE that guards a branch.
+/// DataFusion's rule `simplify_expressions`, which keeps each CASE that guards a branch, and wraps no constant around.
 #[derive(Debug)]
 pub(super) struct KeepCase(pub(super) Rule);
 
@@ -44,10 +45,11 @@ impl OptimizerRule for KeepCase {
     }
 
     fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        let chooses = |part: &Expr| Ok(matches!(part, Expr::Case(_)) || is_coalesce(part));
-        let search =
-            |expr: &Expr| Ok(if expr.exists(chooses)? { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
-        if plan.apply_expressions(search)? != TreeNodeRecursion::Stop {
+        let plan = match has_part(&plan, &is_constant_arithmetic)? {
+            true => rewrite_parts(plan, &seal_constant)?.data,
+            false => plan,
+        };
+        if !has_part(&plan, &|part| matches!(part, Expr::Case(_)) || is_coalesce(part))? {
             return self.0.rewrite(plan, config);
         }
         let schema = merge_schema(&plan.inputs());
@@ -58,22 +60,6 @@ impl OptimizerRule for KeepCase {
         let simplified = self.0.rewrite(hidden.data, config)?.data;
         Ok(Transformed::yes(rewrite_parts(simplified, &reveal)?.data))
     }
-}
-
-/// Rewrites each part of the expressions of one node. Its columns keep their names.
-fn rewrite_parts(
-    plan: LogicalPlan,
-    rewrite: &dyn Fn(Expr) -> Result<Transformed<Expr>>,
-) -> Result<Transformed<LogicalPlan>> {
-    let names = NamePreserver::new(&plan);
-    let named = |expr: Expr| {
-        let name = names.save(&expr);
-        Ok(expr.transform_up(rewrite)?.update_data(|expr| name.restore(expr)))
-    };
-    plan.map_expressions(|expr| match expr {
-        Expr::GroupingSet(_) => expr.map_children(named),
-        expr => named(expr),
-    })
 }
 
 fn hide(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {

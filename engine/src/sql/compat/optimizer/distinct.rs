@@ -1,14 +1,16 @@
 //! DataFusion computes `count(DISTINCT a), sum(b)` by grouping by `a` first, and then sums the sums. A sum of floats is then
-//! rounded twice, even where it must be exact. Here an aggregate that has such a SUM keeps its plan.
+//! rounded twice, even where it must be exact. A partial sum of integers may overflow although the total fits. Here an
+//! aggregate that has a SUM keeps its plan.
 
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::error::Result;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
 use super::Rule;
+use crate::sql::compat::parts::has_part;
 
-/// DataFusion's rule for one DISTINCT argument, except beside a SUM that is not of integers.
+/// DataFusion's rule for one DISTINCT argument, except beside a SUM.
 #[derive(Debug)]
 pub(super) struct SumOnce(pub(super) Rule);
 
@@ -22,15 +24,9 @@ impl OptimizerRule for SumOnce {
     }
 
     fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        if let LogicalPlan::Aggregate(aggregate) = &plan {
-            let is_sum = |part: &Expr| {
-                Ok(matches!(part, Expr::AggregateFunction(call) if call.func.name() == "sum" && !call.params.distinct))
-            };
-            for (call, field) in aggregate.aggr_expr.iter().rev().zip(aggregate.schema.fields().iter().rev()) {
-                if !field.data_type().is_integer() && call.exists(is_sum)? {
-                    return Ok(Transformed::no(plan));
-                }
-            }
+        let is_sum = |part: &Expr| matches!(part, Expr::AggregateFunction(call) if call.func.name() == "sum" && !call.params.distinct);
+        if matches!(plan, LogicalPlan::Aggregate(_)) && has_part(&plan, &is_sum)? {
+            return Ok(Transformed::no(plan));
         }
         self.0.rewrite(plan, config)
     }

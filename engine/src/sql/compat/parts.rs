@@ -1,0 +1,28 @@
+//! Searches and rewrites the expressions of one node of a logical plan.
+
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::error::Result;
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::{Expr, LogicalPlan};
+
+/// Whether any part of the expressions of one node is wanted.
+pub(super) fn has_part(plan: &LogicalPlan, is_wanted: &dyn Fn(&Expr) -> bool) -> Result<bool> {
+    let search = |part: &Expr| Ok(if is_wanted(part) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
+    Ok(plan.apply_expressions(|expr| expr.apply(search))? == TreeNodeRecursion::Stop)
+}
+
+/// Rewrites each part of the expressions of one node. Its columns keep their names.
+pub(super) fn rewrite_parts(
+    plan: LogicalPlan,
+    rewrite: &dyn Fn(Expr) -> Result<Transformed<Expr>>,
+) -> Result<Transformed<LogicalPlan>> {
+    let names = NamePreserver::new(&plan);
+    let named = |expr: Expr| {
+        let name = names.save(&expr);
+        Ok(expr.transform_up(rewrite)?.update_data(|expr| name.restore(expr)))
+    };
+    plan.map_expressions(|expr| match expr {
+        Expr::GroupingSet(_) => expr.map_children(named),
+        expr => named(expr),
+    })
+}
