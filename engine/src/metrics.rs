@@ -9,6 +9,8 @@
 //! Cost: there is no background work. A counted event occurs at most once for each request, and holds a lock for a few
 //! map updates. Events that occur for each log entry are costly to build and are not counted ([`Events::detail`]).
 
+mod zeros;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -242,15 +244,16 @@ impl Kind {
     }
 }
 
-/// The samples of `node` in the text format of Prometheus.
+/// The samples of `node` in the text format of Prometheus, with a zero for each counter that has no sample yet.
 pub fn prometheus(node: NodeId, samples: &[Sample]) -> String {
     let family = |sample: &Sample| match sample.kind {
         // A histogram is one family of three kinds of lines.
         Kind::Histogram => sample.name.rsplit_once('_').map_or(sample.name.clone(), |(name, _)| name.to_string()),
         _ => sample.name.clone(),
     };
+    let zeros = zeros::missing(samples);
     let mut families: BTreeMap<String, Vec<&Sample>> = BTreeMap::new();
-    for sample in samples {
+    for sample in samples.iter().chain(&zeros) {
         families.entry(family(sample)).or_default().push(sample);
     }
     let mut text = String::new();

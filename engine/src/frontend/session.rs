@@ -141,6 +141,7 @@ impl Session {
 
     async fn run(&self, statement: &Statement, deadline: Deadline) -> Result<Output> {
         self.authorize(statement, deadline).await?;
+        self.guard_source(statement, deadline).await?;
         match statement {
             Statement::CreateTable(table) => {
                 let now = self.frontend.shared.clock.now();

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use arrow::datatypes::SchemaRef;
 use futures::future::join_all;
+use tokio::time::Instant;
 
 use super::deadline::Deadline;
 use super::route::mismatch;
 use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
+use crate::access::Role;
 use crate::catalog::{CreateTable, RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::meta::MetaRequest;
-use crate::protocol::source::{Offsets, SourceStatus};
+use crate::protocol::source::{Ends, Progress, SourceStatus};
 use crate::protocol::{Request, Response};
-use crate::sql::suggest;
+use crate::sql::{Statement, suggest};
 use crate::types::{Alteration, SourceControl, SourceDef, StartAt};
 
 /// A row of `sys.sources`.
@@ -30,7 +32,35 @@ struct Row<'a> {
     error: Option<String>,
 }
 
+/// What the regions of a source report.
+#[derive(Default)]
+struct Status {
+    /// By number.
+    regions: Vec<Progress>,
+    /// See [`SourceStatus::ends`].
+    ends: Vec<Option<u64>>,
+    /// See [`SourceStatus::errors`].
+    errors: Vec<(Option<u32>, String)>,
+}
+
 impl Session {
+    /// Only an admin may drop, truncate or alter a source, also by the statements of tables.
+    pub(super) async fn guard_source(&self, statement: &Statement, deadline: Deadline) -> Result<()> {
+        let name = match statement {
+            _ if self.login().is_none() => return Ok(()),
+            Statement::DropTable { name, .. } | Statement::TruncateTable { name } => name,
+            Statement::AlterTable(alter) => &alter.name,
+            _ => return Ok(()),
+        };
+        match self.frontend().routes().table_now(name, deadline).await {
+            Ok(table) if table.schema.source().is_some() => {
+                self.require(Role::Admin, &format!("{} of a source", statement.class().name), deadline).await
+            }
+            Ok(_) | Err(Error::Invalid { code: Invalid::UnknownTable, .. }) => Ok(()),
+            Err(err) => Err(err),
+        }
+    }
+
     /// Creates the table. With `start = 'latest'` it then waits until the first offsets are stored, so that the source gets every
     /// message that is produced after the statement.
     pub(super) async fn create_source(&self, table: CreateTable, deadline: Deadline) -> Result<Output> {
@@ -65,7 +95,15 @@ impl Session {
         control: SourceControl,
         deadline: Deadline,
     ) -> Result<Output> {
-        self.alter(name, deadline, |table| source_of(table).map(|_| vec![Alteration::ControlSource(control)])).await
+        let alterations = |table: &TableDef| {
+            source_of(table)?;
+            if let SourceControl::Decimals(_) = control {
+                let format = table.schema.source_reading().format;
+                format.check_decimals().map_err(|message| Error::invalid(Invalid::Option, message))?;
+            }
+            Ok(vec![Alteration::ControlSource(control)])
+        };
+        self.alter(name, deadline, alterations).await
     }
 }
 
@@ -73,27 +111,36 @@ impl Frontend {
     /// Waits until the table has every message that the topic has now.
     pub(super) async fn wait_for_source(&self, name: &str, deadline: Deadline) -> Result<Output> {
         let mut backoff = self.options().pauses();
+        let began = Instant::now();
+        let mut last = Status::default();
         let mut ends: Vec<Option<u64>> = Vec::new();
         loop {
             let table = self.routes().table_now(name, deadline).await?;
             let source = source_of(&table)?;
-            let needs_ends = ends.is_empty() || ends.contains(&None);
-            let regions = self.source_status(&table, needs_ends, deadline).await?;
-            // The first end that is known of a partition counts, so a busy topic does not move the goal.
-            ends.resize(ends.len().max(regions[0].ends.len()), None);
-            ends.iter_mut().zip(&regions[0].ends).for_each(|(end, now)| *end = end.or(*now));
-            let offsets = || regions.iter().map(|region| &region.offsets);
-            let is_read =
-                |(partition, end): (u32, &Option<u64>)| end.is_some() && Offsets::least(offsets(), partition) >= *end;
-            if let Some(stopped) = regions[0].offsets.stop_of(source) {
-                let message = format!("source {name} has stopped at {}", stopped.reason);
-                return Err(Error::invalid(Invalid::SourceStopped, message));
-            }
+            let timed_out = |status: &Status| late(format!("source {name} to catch up"), source, status);
+            let asked = Ends::Intact { age_ms_max: began.elapsed().as_millis() as u64 };
+            last = match self.source_status(&table.regions, asked, deadline).await {
+                Err(Error::Deadline { .. }) if !last.errors.is_empty() => return Err(timed_out(&last)),
+                status => status?,
+            };
+            let regions = &last.regions;
+            check_running(name, source, &regions[0])?;
+
+            // The least end counts: a busy topic does not move the goal, but a truncation does.
+            ends.resize(ends.len().max(last.ends.len()), None);
+            ends.iter_mut().zip(&last.ends).for_each(|(end, now)| *end = end.iter().chain(now).min().copied());
+            let is_read = |(partition, end): (u32, &Option<u64>)| {
+                // During a restart, some offsets still count lost messages.
+                let restarts = regions[0].track(partition).restarts;
+                regions.iter().all(|region| region.track(partition).restarts == restarts)
+                    && end.is_some()
+                    && Progress::least(regions, partition) >= *end
+            };
             if !ends.is_empty() && (0..).zip(&ends).all(is_read) {
                 return Ok(Output::Done);
             }
             if !deadline.pause(&mut backoff).await {
-                return Err(late(format!("source {name} to catch up"), source, &regions[0]));
+                return Err(timed_out(&last));
             }
         }
     }
@@ -104,8 +151,10 @@ impl Frontend {
             let table = self.routes().table_now(name, deadline).await?;
             // With IF NOT EXISTS it may be another table.
             let Some(source) = table.schema.source().filter(|source| !source.is_paused) else { return Ok(()) };
-            let status = self.region_status(&table.regions[0], false, deadline).await?;
-            if !status.offsets.partitions.is_empty() {
+            let status = self.source_status(&table.regions[..1], Ends::None, deadline).await?;
+            let first = &status.regions[0];
+            let has_offsets = first.next(0).is_some() && first.tracks.values().all(|track| track.pending.is_none());
+            if has_offsets || first.offsets.stop_of(source).is_some() {
                 return Ok(());
             }
             if !deadline.pause(&mut backoff).await {
@@ -119,7 +168,7 @@ impl Frontend {
         let mut tables = self.routes().tables(deadline).await?;
         tables.retain(|table| table.schema.source().is_some());
         let soon = self.soon(deadline);
-        let answers = join_all(tables.iter().map(|table| self.source_status(table, true, soon))).await;
+        let answers = join_all(tables.iter().map(|table| self.source_status(&table.regions, Ends::Latest, soon))).await;
         let mut rows = Vec::new();
         for (table, answer) in tables.iter().zip(answers) {
             rows.extend(rows_of(table, source_of(table)?, answer));
@@ -140,30 +189,36 @@ impl Frontend {
         ])
     }
 
-    /// The status of each region, by number.
-    async fn source_status(&self, table: &TableDef, with_ends: bool, deadline: Deadline) -> Result<Vec<SourceStatus>> {
-        let asked = table.regions.iter().map(|region| self.region_status(region, with_ends, deadline));
-        join_all(asked).await.into_iter().collect()
-    }
-
-    async fn region_status(&self, region: &RegionDef, with_ends: bool, deadline: Deadline) -> Result<SourceStatus> {
-        match self.routes().region(region, &Request::Offsets { region: region.id, with_ends }, deadline).await.result? {
-            Response::Offsets(status) => Ok(status),
-            other => Err(mismatch(&other)),
+    async fn source_status(&self, regions: &[RegionDef], ends: Ends, deadline: Deadline) -> Result<Status> {
+        let asked = regions.iter().map(|region| async move {
+            self.routes().region(region, &Request::Progress { region: region.id, ends }, deadline).await.result
+        });
+        let mut status = Status::default();
+        for answer in join_all(asked).await {
+            match answer? {
+                // Only region 0 has ends and errors.
+                Response::Progress(SourceStatus { offsets, ends, errors }, tracks) => {
+                    status.regions.push(Progress { offsets, tracks });
+                    status.ends.extend(ends);
+                    status.errors.extend(errors);
+                }
+                other => return Err(mismatch(&other)),
+            }
         }
+        Ok(status)
     }
 }
 
-fn rows_of<'a>(table: &'a TableDef, source: &'a SourceDef, answer: Result<Vec<SourceStatus>>) -> Vec<Row<'a>> {
+fn rows_of<'a>(table: &'a TableDef, source: &'a SourceDef, answer: Result<Status>) -> Vec<Row<'a>> {
     let bare =
         |state, error| Row { table, source, state, partition: None, next: None, end: None, skipped: None, error };
-    let regions = match answer {
-        Ok(regions) => regions,
+    let Status { regions, ends, errors } = match answer {
+        Ok(status) => status,
         Err(err) => return vec![bare("unknown", Some(err.to_string()))],
     };
-    let SourceStatus { offsets, ends, errors } = &regions[0];
+    let offsets = &regions[0].offsets;
     let row = |partition: Option<u32>| {
-        let stored = partition.and_then(|partition| offsets.partitions.get(partition as usize));
+        let stored = partition.filter(|at| regions[0].next(*at).is_some()).map(|at| &offsets.partitions[at as usize]);
         let retried = errors.iter().rfind(|(of, _)| of.is_none() || *of == partition).map(|(_, error)| error.clone());
         let skipped = stored.and_then(|stored| stored.last_skipped.clone());
         let (state, error) = match offsets.stop_of(source) {
@@ -175,7 +230,7 @@ fn rows_of<'a>(table: &'a TableDef, source: &'a SourceDef, answer: Result<Vec<So
         };
         Row {
             partition: partition.map(u64::from),
-            next: partition.and_then(|at| Offsets::least(regions.iter().map(|region| &region.offsets), at)),
+            next: partition.and_then(|at| Progress::least(&regions, at)),
             end: partition.and_then(|at| *ends.get(at as usize)?),
             skipped: stored.map(|stored| stored.skipped),
             ..bare(state, error)
@@ -194,7 +249,13 @@ fn source_of(table: &TableDef) -> Result<&SourceDef> {
     })
 }
 
-fn late(what: String, source: &SourceDef, status: &SourceStatus) -> Error {
+/// An error if region 0 has stored a stop.
+fn check_running(name: &str, source: &SourceDef, first: &Progress) -> Result<()> {
+    let Some(stopped) = first.offsets.stop_of(source) else { return Ok(()) };
+    Err(Error::invalid(Invalid::SourceStopped, format!("source {name} has stopped at {}", stopped.reason)))
+}
+
+fn late(what: String, source: &SourceDef, status: &Status) -> Error {
     let waiting_for = match status.errors.first() {
         _ if source.is_paused => format!("{what} (it is paused)"),
         Some((_, error)) => format!("{what} (last: {error})"),

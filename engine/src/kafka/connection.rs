@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::config::{Broker, Credentials, Mechanism};
 use super::failed;
@@ -38,6 +38,8 @@ pub struct Connection {
     versions: Vec<(i16, RangeInclusive<i16>)>,
     /// The longest silence of the broker.
     timeout: Duration,
+    /// The broker ignores the connection for this long after its last answer, to enforce a quota.
+    pub(super) throttle: Duration,
     answer_bytes_max: u64,
 }
 
@@ -52,6 +54,7 @@ impl Connection {
             last_id: 0,
             versions: Vec::new(),
             timeout: limit + Duration::from_millis(options.source_poll_ms),
+            throttle: Duration::ZERO,
             answer_bytes_max: options.source_batch_bytes.max(options.source_fetch_bytes).saturating_add(ENVELOPE_BYTES),
         };
         let versions = connection.call(&ApiVersionsRequest::default(), &shape::API_VERSIONS).await?;
@@ -114,6 +117,9 @@ impl Connection {
     }
 
     async fn exchange(&mut self, frame: &[u8]) -> io::Result<Bytes> {
+        if !self.throttle.is_zero() {
+            sleep(std::mem::take(&mut self.throttle)).await;
+        }
         within(self.timeout, self.stream.write_all(frame)).await?;
         within(self.timeout, self.stream.flush()).await?;
         let prefix = self.read(4).await?;

@@ -5,7 +5,7 @@
 //! | `config` | the brokers that a node's configuration names |
 //! | `connection` | TLS, version check and the frames of one connection |
 //! | `sasl` | PLAIN and SCRAM; pure |
-//! | `requests` | Metadata, ListOffsets and Fetch |
+//! | `requests` | Metadata, ListOffsets, OffsetForLeaderEpoch and Fetch |
 //! | `shape` | checks the counts in an answer before the codec allocates by them; pure |
 //! | `records` | record batches, compression and aborted transactions; pure |
 //!
@@ -23,6 +23,7 @@ mod shape;
 pub use config::{Broker, BrokerConfig, Brokers, Credentials, Mechanism};
 pub use connection::Connection;
 pub use records::{Message, Messages};
+pub(crate) use requests::{Bound, EpochEnd, Led, Metadata};
 pub use requests::{Edge, Fetched, Topic};
 
 use crate::error::{Error, IoKind};

@@ -51,12 +51,23 @@ pub struct Messages {
     /// The producers that are within an aborted transaction.
     aborting: BTreeSet<i64>,
     batch_bytes_max: u64,
+    origin: Option<(u32, u64)>,
 }
 
 impl Messages {
     pub(super) fn new(batches: Bytes, from: u64, mut aborted: Vec<(i64, i64)>, batch_bytes_max: u64) -> Messages {
         aborted.sort_unstable_by(|a, b| b.cmp(a));
-        Messages { batches, next: from, aborted, aborting: BTreeSet::new(), batch_bytes_max }
+        Messages { batches, next: from, aborted, aborting: BTreeSet::new(), batch_bytes_max, origin: None }
+    }
+
+    /// Whether no bytes are left.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    /// The leader epoch and the first offset of the batch that was returned last. None: it has no epoch.
+    pub(crate) fn origin(&self) -> Option<(u32, u64)> {
+        self.origin
     }
 
     /// The messages of the next batch, and the offset after that batch. None: no whole batch is left.
@@ -104,6 +115,7 @@ impl Messages {
             messages.clear();
         }
         messages.retain(|message| message.offset >= self.next);
+        self.origin = header.partition_leader_epoch.try_into().ok().zip(header.min_offset.try_into().ok());
         // Compaction may have removed the last records, so the header decides where the next batch starts.
         self.next = self.next.max(last as u64 + 1);
         Ok(messages)

@@ -1,11 +1,18 @@
-//! The three requests of a consumer: Metadata, ListOffsets and Fetch. All of them see committed messages only.
+//! The requests of a consumer: Metadata, ListOffsets, OffsetForLeaderEpoch and Fetch.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, MetadataRequest, TopicName};
+use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
+use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use kafka_protocol::messages::{
+    BrokerId, FetchRequest, ListOffsetsRequest, MetadataRequest, OffsetForLeaderEpochRequest, TopicName,
+};
 use kafka_protocol::protocol::StrBytes;
 
 use super::connection::Connection;
@@ -14,6 +21,7 @@ use super::shape;
 use crate::error::{Error, Result};
 use crate::options::Options;
 
+const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
 /// The replica id of a client.
 const CONSUMER: BrokerId = BrokerId(-1);
@@ -47,65 +55,193 @@ pub enum Fetched {
     Failed(Error),
 }
 
+/// A topic with its leader epochs.
+#[derive(Clone, Debug)]
+pub(crate) struct Metadata {
+    /// See [`Topic::id`].
+    pub id: u128,
+    /// By partition.
+    pub leaders: Vec<Leader>,
+    /// The addresses of the cluster's brokers, sorted.
+    pub brokers: Vec<String>,
+}
+
+/// The leader of a partition.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Leader {
+    /// None: there is no leader at present.
+    pub address: Option<String>,
+    /// Grows with each election. None: the broker reports none.
+    pub epoch: Option<u32>,
+}
+
+/// A partition that a broker is thought to lead. The broker refuses a request with another epoch than its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Led {
+    pub partition: u32,
+    pub epoch: Option<u32>,
+}
+
+/// An offset that a broker can be asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bound {
+    /// The log start offset.
+    Start,
+    /// The last stable offset: the end, or the start of the first open transaction.
+    Stable,
+    /// The high watermark.
+    Written,
+}
+
+/// The latest epoch of a log that is not after a given one, and the offset after its messages.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EpochEnd {
+    pub epoch: u32,
+    pub offset: u64,
+}
+
+impl Metadata {
+    /// The partitions, by the address of their leader.
+    pub fn by_leader(&self) -> BTreeMap<Option<String>, Vec<Led>> {
+        let mut groups: BTreeMap<_, Vec<Led>> = BTreeMap::new();
+        for (partition, leader) in (0..).zip(&self.leaders) {
+            groups.entry(leader.address.clone()).or_default().push(Led { partition, epoch: leader.epoch });
+        }
+        groups
+    }
+}
+
+impl Led {
+    fn unfenced(partition: u32) -> Led {
+        Led { partition, epoch: None }
+    }
+
+    fn wire_epoch(self) -> i32 {
+        self.epoch.map_or(-1, |epoch| epoch as i32)
+    }
+}
+
 impl Connection {
     /// Describes a topic. It never creates one.
     pub async fn topic(&mut self, topic: &str) -> Result<Topic> {
+        let Metadata { id, leaders, .. } = self.metadata(topic).await?;
+        Ok(Topic { id, leaders: leaders.into_iter().map(|leader| leader.address).collect() })
+    }
+
+    pub(crate) fn has_topic_ids(&self) -> bool {
+        self.supports::<MetadataRequest>(&shape::METADATA_WITH_IDS)
+    }
+
+    /// As [`Connection::topic`], with the leader epochs.
+    pub(crate) async fn metadata(&mut self, topic: &str) -> Result<Metadata> {
         let request = MetadataRequest::default()
             .with_topics(Some(vec![MetadataRequestTopic::default().with_name(Some(name(topic)))]))
             .with_allow_auto_topic_creation(false);
-        let has_ids = self.supports::<MetadataRequest>(&shape::METADATA_WITH_IDS);
-        let answer = self.call(&request, if has_ids { &shape::METADATA_WITH_IDS } else { &shape::METADATA }).await?;
+        let newer = [&shape::METADATA_WITH_IDS, &shape::METADATA_WITH_EPOCHS];
+        let shape = newer.into_iter().find(|shape| self.supports::<MetadataRequest>(shape));
+        let answer = self.call(&request, shape.unwrap_or(&shape::METADATA)).await?;
         let found = answer.topics.first();
         let Some(found) = found.filter(|found| found.error_code != ResponseError::UnknownTopicOrPartition.code())
         else {
             return Err(self.error(format_args!("there is no topic {topic:?}")));
         };
         self.check(found.error_code, format_args!("the lookup of topic {topic:?}"))?;
-        let mut leaders = vec![None; found.partitions.len()];
+
+        let mut leaders = vec![Leader::default(); found.partitions.len()];
         for partition in &found.partitions {
             let leader = usize::try_from(partition.partition_index).ok().and_then(|at| leaders.get_mut(at));
             let leader = leader.ok_or_else(|| self.error(format_args!("it omits partitions of topic {topic:?}")))?;
-            *leader = answer.brokers.iter().find(|broker| broker.node_id == partition.leader_id).map(|broker| {
-                let (host, port) = (broker.host.as_str(), broker.port);
-                if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-            });
+            leader.address = answer.brokers.iter().find(|broker| broker.node_id == partition.leader_id).map(address);
+            leader.epoch = partition.leader_epoch.try_into().ok();
         }
         if leaders.is_empty() {
             return Err(self.error(format_args!("topic {topic:?} has no partitions yet")));
         }
-        Ok(Topic { id: found.topic_id.as_u128(), leaders })
+
+        let mut brokers: Vec<String> = answer.brokers.iter().map(address).collect();
+        brokers.sort();
+        Ok(Metadata { id: found.topic_id.as_u128(), leaders, brokers })
     }
 
     /// One end of each of `partitions`, which this broker leads.
     pub async fn offsets(&mut self, topic: &str, partitions: &[u32], edge: Edge) -> Result<Vec<u64>> {
-        let timestamp = if edge == Edge::Start { -2 } else { -1 };
-        let one = |partition: &u32| {
+        let led: Vec<Led> = partitions.iter().copied().map(Led::unfenced).collect();
+        let found = self.bounds(topic, &led, if edge == Edge::Start { Bound::Start } else { Bound::Stable }).await?;
+        Ok(partitions.iter().map(|partition| found[partition]).collect())
+    }
+
+    /// An offset of each of `partitions`. The broker does not check their epochs.
+    pub(crate) async fn bounds(&mut self, topic: &str, partitions: &[Led], bound: Bound) -> Result<BTreeMap<u32, u64>> {
+        let timestamp = if bound == Bound::Start { -2 } else { -1 };
+        let one = |Led { partition, .. }: &Led| {
             ListOffsetsPartition::default().with_partition_index(*partition as i32).with_timestamp(timestamp)
         };
         let asked = ListOffsetsTopic::default().with_name(name(topic));
         let request = ListOffsetsRequest::default()
             .with_replica_id(CONSUMER)
-            .with_isolation_level(READ_COMMITTED)
+            .with_isolation_level(if bound == Bound::Written { READ_UNCOMMITTED } else { READ_COMMITTED })
             .with_topics(vec![asked.with_partitions(partitions.iter().map(one).collect())]);
         let answer = self.call(&request, &shape::LIST_OFFSETS).await?;
-        let offset = |partition: &u32| {
+        let offset = |Led { partition, .. }: &Led| {
             let missing = || self.error(format_args!("it reports no offset of partition {partition}"));
             let mut all = answer.topics.iter().flat_map(|topic| &topic.partitions);
             let found = all.find(|found| found.partition_index == *partition as i32).ok_or_else(missing)?;
             self.check(found.error_code, format_args!("the lookup of an offset of partition {partition}"))?;
-            u64::try_from(found.offset).map_err(|_| missing())
+            Ok((*partition, u64::try_from(found.offset).map_err(|_| missing())?))
         };
         partitions.iter().map(offset).collect()
+    }
+
+    /// Where an epoch of each partition ends in this leader's log. None: the broker cannot tell.
+    pub(crate) async fn epoch_ends(&mut self, topic: &str, epochs: &[(Led, u32)]) -> Result<Vec<Option<EpochEnd>>> {
+        if epochs.is_empty() || !self.supports::<OffsetForLeaderEpochRequest>(&shape::EPOCH_ENDS) {
+            return Ok(vec![None; epochs.len()]);
+        }
+        let one = |(led, epoch): &(Led, u32)| {
+            let asked = OffsetForLeaderPartition::default().with_partition(led.partition as i32);
+            asked.with_current_leader_epoch(led.wire_epoch()).with_leader_epoch(*epoch as i32)
+        };
+        let asked = OffsetForLeaderTopic::default().with_topic(name(topic));
+        let topics = vec![asked.with_partitions(epochs.iter().map(one).collect())];
+        let answer = self.call(&OffsetForLeaderEpochRequest::default().with_topics(topics), &shape::EPOCH_ENDS).await?;
+
+        let end = |(Led { partition, .. }, _): &(Led, u32)| {
+            let missing = || self.error(format_args!("it reports no epoch of partition {partition}"));
+            let mut all = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            let found = all.find(|found| found.partition == *partition as i32).ok_or_else(missing)?;
+            // Before Kafka 2.3 this request needs the permissions of a broker.
+            if found.error_code == ResponseError::ClusterAuthorizationFailed.code() {
+                return Ok(None);
+            }
+            self.check(found.error_code, format_args!("the lookup of an epoch of partition {partition}"))?;
+            let known = found.leader_epoch.try_into().ok().zip(found.end_offset.try_into().ok());
+            Ok(known.map(|(epoch, offset)| EpochEnd { epoch, offset }))
+        };
+        epochs.iter().map(end).collect()
     }
 
     /// Fetches from an offset of each partition, and returns one result for each. It waits for `source_poll_ms` if there is no
     /// message. The partitions that come first get the room in the answer.
     pub async fn fetch(&mut self, topic: &str, from: &[(u32, u64)], options: &Options) -> Result<Vec<Fetched>> {
+        let from: Vec<_> = from.iter().map(|(partition, offset)| (Led::unfenced(*partition), *offset)).collect();
+        self.fetch_led(topic, &from, options).await
+    }
+
+    /// As [`Connection::fetch`]. A partition fails if its leader epoch is not the broker's.
+    pub(crate) async fn fetch_led(
+        &mut self,
+        topic: &str,
+        from: &[(Led, u64)],
+        options: &Options,
+    ) -> Result<Vec<Fetched>> {
         let narrow = |number: u64| i32::try_from(number).unwrap_or(i32::MAX);
         let bytes = narrow(options.source_fetch_bytes);
-        let one = |(partition, offset): &(u32, u64)| {
-            let asked = FetchPartition::default().with_partition(*partition as i32);
-            asked.with_fetch_offset(*offset as i64).with_partition_max_bytes(bytes)
+        let one = |(led, offset): &(Led, u64)| {
+            FetchPartition::default()
+                .with_partition(led.partition as i32)
+                .with_current_leader_epoch(led.wire_epoch())
+                .with_fetch_offset(*offset as i64)
+                .with_partition_max_bytes(bytes)
         };
         let asked = FetchTopic::default().with_topic(name(topic)).with_partitions(from.iter().map(one).collect());
         let request = FetchRequest::default()
@@ -117,7 +253,9 @@ impl Connection {
             .with_topics(vec![asked]);
         let answer = self.call(&request, &shape::FETCH).await?;
         self.check(answer.error_code, "a fetch")?;
-        let fetched = |(partition, offset): &(u32, u64)| {
+        self.throttle = Duration::from_millis(answer.throttle_time_ms.try_into().unwrap_or(0));
+
+        let fetched = |(Led { partition, .. }, offset): &(Led, u64)| {
             let mut all = answer.responses.iter().flat_map(|topic| &topic.partitions);
             // A broker that throttles its client answers without partitions.
             let Some(found) = all.find(|found| found.partition_index == *partition as i32) else {
@@ -136,6 +274,11 @@ impl Connection {
         };
         Ok(from.iter().map(fetched).collect())
     }
+}
+
+fn address(broker: &MetadataResponseBroker) -> String {
+    let MetadataResponseBroker { host, port, .. } = broker;
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 fn name(topic: &str) -> TopicName {

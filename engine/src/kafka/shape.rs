@@ -34,24 +34,25 @@ pub(super) const API_VERSIONS: Shape = shape(0, &[Fixed(2), Array(&[Fixed(6)])])
 pub(super) const SASL_HANDSHAKE: Shape = shape(1, &[Fixed(2), Array(&[Text])]);
 pub(super) const SASL_AUTHENTICATE: Shape = shape(0, &[Fixed(2), Text, Blob]);
 pub(super) const LIST_OFFSETS: Shape = shape(2, &[Fixed(4), Array(&[Text, Array(&[Fixed(22)])])]);
+pub(super) const EPOCH_ENDS: Shape = shape(2, &[Fixed(4), Array(&[Text, Array(&[Fixed(18)])])]);
 /// The first version that may carry zstd.
 pub(super) const FETCH: Shape = shape(10, &[Fixed(10), Array(&[Text, Array(&[Fixed(30), Array(&[Fixed(16)]), Blob])])]);
 pub(super) const METADATA: Shape = shape(
     4,
     &[Fixed(4), BROKERS, Text, Fixed(4), Array(&[Fixed(2), Text, Fixed(1), Array(&[Fixed(10), Integers, Integers])])],
 );
+const PARTITIONS: Field = Array(&[Fixed(14), Integers, Integers, Integers]);
+/// Versions 7 and 8 have leader epochs too, but their brokers can report old ones during a reassignment.
+pub(super) const METADATA_WITH_EPOCHS: Shape = Shape {
+    version: 9,
+    is_flexible: true,
+    fields: &[Fixed(4), BROKERS, Text, Fixed(4), Array(&[Fixed(2), Text, Fixed(1), PARTITIONS, Fixed(4)]), Fixed(4)],
+};
 /// The first version with the id of a topic.
 pub(super) const METADATA_WITH_IDS: Shape = Shape {
     version: 10,
     is_flexible: true,
-    fields: &[
-        Fixed(4),
-        BROKERS,
-        Text,
-        Fixed(4),
-        Array(&[Fixed(2), Text, Fixed(17), Array(&[Fixed(14), Integers, Integers, Integers]), Fixed(4)]),
-        Fixed(4),
-    ],
+    fields: &[Fixed(4), BROKERS, Text, Fixed(4), Array(&[Fixed(2), Text, Fixed(17), PARTITIONS, Fixed(4)]), Fixed(4)],
 };
 
 impl Shape {
@@ -121,7 +122,7 @@ mod tests {
         let answer = MetadataResponse::default()
             .with_brokers(vec![MetadataResponseBroker::default().with_host("kafka".into())])
             .with_topics(vec![MetadataResponseTopic::default().with_partitions(vec![partition])]);
-        for shape in [METADATA, METADATA_WITH_IDS] {
+        for shape in [METADATA, METADATA_WITH_EPOCHS, METADATA_WITH_IDS] {
             let mut bytes = Vec::new();
             answer.encode(&mut bytes, shape.version).unwrap();
             assert!(shape.fits(&bytes));

@@ -21,7 +21,7 @@ use self::region::{
     Absorb, Checksum, IndexCheck, IndexStatus, LegStatus, Moment, PinStatus, PositionStatus, ReplicaStatus, ScanAnswer,
     ScanRequest, SnapshotLease, SstStatus, Taken, ViewChange, WriteAnswer, WriteRequest,
 };
-use self::source::{Feed, SourceStatus};
+use self::source::{Ends, Feed, SourceStatus, Track};
 use crate::catalog::TableDef;
 use crate::error::Result;
 use crate::metrics::Sample;
@@ -356,6 +356,13 @@ pub enum Request {
         /// The hold ends after this time, unless another one lasts longer.
         lease_ms: u32,
     },
+    /// As `Offsets`, and of the same kind. It also returns the leader epochs.
+    Progress {
+        /// The region.
+        region: RegionId,
+        /// The ends that region 0 adds. It waits for them for at most half of the timeout.
+        ends: Ends,
+    },
 }
 
 /// A place in the order of the requests that undo each other. A node issues it, and only that node accepts it.
@@ -445,6 +452,8 @@ pub enum Response {
     Ingested(Option<FileProgress>),
     Offsets(SourceStatus),
     Ticket(Ticket),
+    /// The tracks are by partition.
+    Progress(SourceStatus, BTreeMap<u32, Track>),
 }
 
 /// The result of a client's statement.
@@ -617,7 +626,7 @@ impl Request {
             Request::Close { .. } => Kind::Close,
             Request::Open { .. } => Kind::Open,
             Request::Feed { .. } => Kind::Feed,
-            Request::Offsets { .. } => Kind::Offsets,
+            Request::Offsets { .. } | Request::Progress { .. } => Kind::Offsets,
             Request::Ticketed { request, .. } => request.kind(),
         }
     }

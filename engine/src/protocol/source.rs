@@ -1,14 +1,16 @@
 //! What the reader of a source sends to the regions of its table, and what they store of the topic.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::region::WriteRequest;
-use crate::types::SourceDef;
+use crate::types::{SourceDef, StartAt};
 
 /// A change to a region of a source. Each is conditional on the region's offsets, so a resent or late one has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Feed {
-    /// Adds partitions. It has no effect unless the region has exactly `first` partitions.
+    /// In logs of format 3: adds partitions. It has no effect unless the region has exactly `first` partitions.
     Begin {
         /// The id of the topic, or 0 if the broker reports none.
         topic_id: u128,
@@ -17,10 +19,91 @@ pub enum Feed {
         /// The first offset to read in each new partition.
         starts: Vec<u64>,
     },
-    /// Rows and offsets.
+    /// In logs of format 3: rows and offsets.
     Rows(Delivery),
     /// In region 0: an error has stopped the source.
     Stop(Stopped),
+    /// In region 0: the topic's id and size. New partitions have no offset yet. It has no effect under another id.
+    Topic {
+        /// 0 if the brokers report none.
+        id: u128,
+        /// The number of partitions.
+        partitions: u32,
+    },
+    /// Sets offsets without reading. It has no effect under another version of the table.
+    Seek {
+        /// The version of the reader's table.
+        schema_version: u64,
+        /// At most one for each partition.
+        seeks: Vec<Seek>,
+    },
+    /// Rows, offsets and leader epochs.
+    Read {
+        /// The rows and the offsets.
+        delivery: Delivery,
+        /// The epoch at the end of each span, by partition.
+        epochs: BTreeMap<u32, Epoch>,
+    },
+}
+
+/// Sets the first offset of a partition, or moves the offset once for each restart.
+///
+/// An offset can move back here. A restart raises the table's version, so no earlier delivery can apply afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Seek {
+    /// The partition.
+    pub partition: u32,
+    /// See [`Reading::restarts`](crate::types::Reading::restarts).
+    pub restarts: u64,
+    /// The next offset to read.
+    pub to: u64,
+    /// The epoch of the leader that reported the offset.
+    pub epoch: Option<Epoch>,
+}
+
+/// The Kafka leader epoch in whose log a region's offset is valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Epoch {
+    /// The epoch.
+    pub number: u32,
+    /// The messages from this offset up to the region's were written in this epoch.
+    pub since: u64,
+}
+
+/// What a region stores of a partition besides its [`PartitionOffsets`]. A store of format 3 has the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Track {
+    /// Where reading will begin. None: the partition has its offset.
+    pub pending: Option<StartAt>,
+    /// That of the last [`Seek`].
+    pub restarts: u64,
+    /// None: unknown.
+    pub epoch: Option<Epoch>,
+}
+
+/// All that a region stores of its topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    pub offsets: Offsets,
+    pub tracks: BTreeMap<u32, Track>,
+}
+
+/// Which ends of partitions a [`Request::Progress`](super::Request::Progress) asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Ends {
+    /// No ends.
+    None,
+    /// The current ones. For a broker that is slow but has not failed, the last known ones.
+    Latest,
+    /// Only the ends of logs that still have what the source has read.
+    Intact {
+        /// The broker was asked at most this long ago.
+        age_ms_max: u64,
+    },
 }
 
 /// A region's share of some messages. The region refuses it as a conflict unless each span starts at its stored offset.
@@ -99,7 +182,7 @@ impl Feed {
     /// The rows that it carries, with their offsets.
     pub fn delivery(&self) -> Option<&Delivery> {
         match self {
-            Feed::Rows(delivery) => Some(delivery),
+            Feed::Rows(delivery) | Feed::Read { delivery, .. } => Some(delivery),
             _ => None,
         }
     }
@@ -150,5 +233,69 @@ impl Offsets {
         }
         let new = |start: &u64| PartitionOffsets { start: *start, next: *start, skipped: 0, last_skipped: None };
         self.partitions.extend(starts.iter().map(new));
+    }
+}
+
+impl Progress {
+    pub fn track(&self, partition: u32) -> Track {
+        self.tracks.get(&partition).copied().unwrap_or_default()
+    }
+
+    /// The next offset of `partition`, if it has one.
+    pub fn next(&self, partition: u32) -> Option<u64> {
+        self.offsets.next(partition).filter(|_| self.track(partition).pending.is_none())
+    }
+
+    /// The offset before which all of `regions` have the partition. Reading resumes there.
+    pub fn least(regions: &[Progress], partition: u32) -> Option<u64> {
+        regions.iter().map(|region| region.next(partition)).min().flatten()
+    }
+
+    /// Applies a [`Feed::Topic`] for a source that begins at `start`.
+    pub fn learn(&mut self, id: u128, partitions: u32, start: StartAt) {
+        if self.offsets.topic_id == 0 {
+            self.offsets.topic_id = id;
+        }
+        if id == 0 || id == self.offsets.topic_id {
+            // All messages of a partition that is added later are newer than the source.
+            self.extend(partitions, if self.offsets.partitions.is_empty() { start } else { StartAt::Earliest });
+        }
+    }
+
+    pub fn seek(&mut self, Seek { partition, restarts, to, epoch }: Seek) {
+        self.extend(partition.saturating_add(1), StartAt::Earliest);
+        let track = self.tracks.entry(partition).or_default();
+        let offsets = &mut self.offsets.partitions[partition as usize];
+        if track.pending.is_some() {
+            offsets.start = to;
+        } else if restarts <= track.restarts {
+            return;
+        } else if to != offsets.next {
+            offsets.last_skipped = Some(format!("ALTER SOURCE moved the offset from {} to {to}", offsets.next));
+        }
+        offsets.next = to;
+        *track = Track { pending: None, restarts, epoch };
+    }
+
+    /// Moves to the end of `spans`, which have no conflict.
+    pub fn advance(&mut self, spans: &[Span], epochs: &BTreeMap<u32, Epoch>) {
+        self.offsets.advance(spans);
+        for span in spans {
+            let track = self.track(span.partition);
+            let epoch = epochs
+                .get(&span.partition)
+                .map(|new| track.epoch.filter(|old| old.number == new.number && old.since < span.from).unwrap_or(*new));
+            // An entry of format 3 must leave the state that it left under that format.
+            if epoch != track.epoch {
+                self.tracks.insert(span.partition, Track { epoch, ..track });
+            }
+        }
+    }
+
+    fn extend(&mut self, partitions: u32, start: StartAt) {
+        for partition in self.offsets.partitions.len() as u32..partitions {
+            self.offsets.begin(0, partition, &[0]);
+            self.tracks.insert(partition, Track { pending: Some(start), ..Track::default() });
+        }
     }
 }

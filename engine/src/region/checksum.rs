@@ -27,7 +27,7 @@ impl Region {
     /// The last entry that was applied, and the CRC-32 of all that the log made of the region but rows.
     pub fn side_checksum(&self) -> (Option<LogId>, Option<u32>) {
         let state = self.state.lock().expect("no panic holds the lock");
-        (state.side.applied, Some(crc32fast::hash(&state.side.encode())))
+        (state.side.applied, Some(crc32fast::hash(&state.side.encode_with(&state.sections))))
     }
 
     /// The checksum of the rows at `moment`, which the caller has made sure that this replica has applied.

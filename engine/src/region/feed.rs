@@ -1,10 +1,12 @@
 //! The receiving side of a source: a region stores each partition's offset in the same entry as its rows.
 //!
 //! A delivery applies only if it starts at the stored offsets. That one check makes resent deliveries, and those of a deposed reader,
-//! harmless. So a source needs neither sessions nor epochs.
+//! harmless. So a source needs neither sessions nor fences.
 //!
 //! Not here: how messages are fetched and decoded (`source`).
 
+use std::collections::BTreeMap;
+use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,7 +19,7 @@ use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
 use crate::protocol::region::WriteAnswer;
-use crate::protocol::source::{Delivery, Feed, Offsets};
+use crate::protocol::source::{Delivery, Epoch, Feed, Offsets, Progress};
 use crate::types::LogId;
 
 impl Region {
@@ -32,17 +34,21 @@ impl Region {
         self.state.lock().expect("no panic holds the lock").side.source.clone()
     }
 
+    pub(crate) fn progress(&self) -> Progress {
+        self.state.lock().expect("no panic holds the lock").with_progress(|progress| progress.clone())
+    }
+
     /// The command to propose for `feed`.
     pub fn validate_feed(&self, feed: Feed) -> Result<Bytes> {
         let schema = self.version().schema().clone();
         if schema.source().is_none() {
             return Err(Error::invalid(Invalid::Request, format!("region {} does not belong to a source", self.id)));
         }
-        match &feed {
-            Feed::Rows(Delivery { write, .. }) if write.schema_version != schema.version => {
+        match feed.delivery() {
+            Some(Delivery { write, .. }) if write.schema_version != schema.version => {
                 return Err(Error::SchemaChanged { region: self.id, version: schema.version });
             }
-            Feed::Rows(Delivery { write, .. }) if !write.rows.is_empty() => _ = check_rows(&schema, write)?,
+            Some(Delivery { write, .. }) if !write.rows.is_empty() => _ = check_rows(&schema, write)?,
             _ => {}
         }
         Ok(Command::Feed(feed).encode())
@@ -51,7 +57,21 @@ impl Region {
     /// Applies the entry `id`.
     pub(super) async fn apply_feed(&self, id: LogId, command: Bytes, feed: Feed) -> Result<Bytes> {
         Ok(match feed {
-            Feed::Rows(delivery) => return self.apply_delivery(id, command, delivery).await,
+            Feed::Rows(delivery) => return self.apply_delivery(id, command, delivery, BTreeMap::new()).await,
+            Feed::Read { delivery, epochs } => return self.apply_delivery(id, command, delivery, epochs).await,
+            Feed::Topic { id: topic_id, partitions } => self.finish(id, command, |state| {
+                let start = state.table.schema.source().map(|source| source.start).unwrap_or_default();
+                state.with_progress(|progress| progress.learn(topic_id, partitions, start));
+                encode_outcome(&Ok(state.no_rows()))
+            }),
+            Feed::Seek { schema_version, seeks } => self.finish(id, command, |state| {
+                let version = state.table.schema.version;
+                if schema_version != version {
+                    return encode_outcome(&Err(Error::SchemaChanged { region: self.id, version }));
+                }
+                state.with_progress(|progress| seeks.into_iter().for_each(|seek| progress.seek(seek)));
+                encode_outcome(&Ok(state.no_rows()))
+            }),
             Feed::Begin { topic_id, first, starts } => self.finish(id, command, |state| {
                 state.side.source.begin(topic_id, first, &starts);
                 encode_outcome(&Ok(state.no_rows()))
@@ -63,7 +83,13 @@ impl Region {
         })
     }
 
-    async fn apply_delivery(&self, id: LogId, command: Bytes, Delivery { spans, write }: Delivery) -> Result<Bytes> {
+    async fn apply_delivery(
+        &self,
+        id: LogId,
+        command: Bytes,
+        Delivery { spans, write }: Delivery,
+        epochs: BTreeMap<u32, Epoch>,
+    ) -> Result<Bytes> {
         let (region, replica) = (self.id, self.spec.replica);
         let version = self.version().schema().version;
         let conflicts = self.state.lock().expect("no panic holds the lock").side.source.conflicts(&spans);
@@ -84,7 +110,7 @@ impl Region {
                 Some(Verdict::Write { rows, keys, ops, entries }) => state.write(rows, keys, &ops, entries),
                 None => state.no_rows(),
             };
-            state.side.source.advance(&spans);
+            state.with_progress(|progress| progress.advance(&spans, &epochs));
             stored = Some(answer.rows);
             encode_outcome(&Ok(answer))
         });
@@ -97,6 +123,15 @@ impl Region {
 }
 
 impl State {
+    /// Lends the offsets and the tracks, which are stored apart, as one value.
+    fn with_progress<T>(&mut self, change: impl FnOnce(&mut Progress) -> T) -> T {
+        let mut progress = Progress { offsets: take(&mut self.side.source), tracks: take(&mut self.sections.tracks) };
+        let result = change(&mut progress);
+        self.side.source = progress.offsets;
+        self.sections.tracks = progress.tracks;
+        result
+    }
+
     fn no_rows(&self) -> WriteAnswer {
         WriteAnswer { rows: 0, sequence: self.side.sequence }
     }

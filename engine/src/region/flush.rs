@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use super::files::Pending;
-use super::side::Side;
+use super::side::{Sections, Side};
 use super::{Region, encode_definition};
 use crate::catalog::TableDef;
 use crate::error::Result;
@@ -125,7 +125,7 @@ impl Region {
         let _flushing = self.part.flushing();
         let frozen = self.freeze();
         self.note_memory();
-        let Some((mut flush, side)) = frozen else { return Ok(()) };
+        let Some((mut flush, side, sections)) = frozen else { return Ok(()) };
         let mut left = Left(Some(self.full.as_ref()));
         let (region, replica) = (self.id, self.spec.replica);
         let (upto, rows) = (flush.upto, flush.rows);
@@ -149,7 +149,7 @@ impl Region {
             writing.push(file);
         }
         flush.past.definition = encode_definition(&flush.table);
-        flush.past.side = side.encode();
+        flush.past.side = side.encode_with(&sections);
         let edit = Edit {
             add: flush.files.clone(),
             remove: flush.truncated.clone(),
@@ -165,7 +165,7 @@ impl Region {
     }
 
     /// Step 1. None: everything is in files.
-    fn freeze(&self) -> Option<(Flush, Side)> {
+    fn freeze(&self) -> Option<(Flush, Side, Sections)> {
         let mut state = self.state.lock().expect("no panic holds the lock");
         let upto = state.side.applied.filter(|applied| Some(*applied) != state.version.flushed.log_id)?;
         let frozen = state.version.with_frozen();
@@ -186,7 +186,8 @@ impl Region {
         let flushed = Flushed { log_id: Some(upto), sequence: side.sequence, rules, pinned };
         let files = Vec::new();
         let started = Instant::now();
-        Some((Flush { trees, files, past, upto, flushed, rows, truncated, oldest, generation, table, started }, side))
+        let flush = Flush { trees, files, past, upto, flushed, rows, truncated, oldest, generation, table, started };
+        Some((flush, side, state.sections.clone()))
     }
 
     /// Step 4.

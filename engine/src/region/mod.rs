@@ -25,6 +25,7 @@ pub mod expire;
 mod feed;
 mod files;
 mod flush;
+mod gauges;
 pub mod index;
 mod ingested;
 mod pin;
@@ -56,7 +57,7 @@ use self::compact::{Compacting, Horizon};
 use self::files::{FileIds, Files, Retired};
 use self::fill::ends::Ends;
 pub use self::repair::{Repair, Want, Wanted};
-use self::side::Side;
+use self::side::{Sections, Side};
 use crate::catalog::TableDef;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
@@ -197,6 +198,7 @@ struct State {
     /// What the manifest said when `version` got its files: a snapshot is made of it, and waits for no flush.
     manifest: Arc<ManifestState>,
     side: Side,
+    sections: Sections,
     horizon: Horizon,
     ends: Ends,
     /// See `ManifestState::window`.
@@ -252,7 +254,7 @@ impl Region {
                 err => Err(err),
             })?);
         }
-        let side = Side::decode(&state.past.side)?;
+        let (side, sections) = Side::decode_with_sections(&state.past.side)?;
         let (id, flushed, sequence) = (state.region, state.past.flushed, state.past.sequence);
         let time_window = state.window;
         let rules = Arc::new(side.rules(&schema));
@@ -273,6 +275,7 @@ impl Region {
                 version: Arc::new(version),
                 manifest: Arc::new(state.clone()),
                 side,
+                sections,
                 horizon,
                 ends: Ends::new(sequence, spec.options.fill_reach()),
                 window: time_window,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::fill::progress::Leg;
@@ -12,7 +13,7 @@ use super::fill::progress::{FillState, Filled};
 use super::index::Backfill;
 use crate::error::Error;
 use crate::format;
-use crate::protocol::source::Offsets;
+use crate::protocol::source::{Offsets, Track};
 use crate::raft::Membership;
 use crate::storage::range::RangeTombstones;
 use crate::storage::rules::Rules;
@@ -62,6 +63,14 @@ pub struct Side {
 #[derive(Serialize, Deserialize)]
 enum Section {
     Source(Offsets),
+    Tracks(BTreeMap<u32, Track>),
+}
+
+/// The replicated metadata that was added after format 3. It is stored with the [`Side`], whose public fields are fixed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sections {
+    /// In a region of a source: the leader epoch and the restarts of each partition.
+    pub tracks: BTreeMap<u32, Track>,
 }
 
 /// A sequence that stays readable on every replica, as do all later ones.
@@ -98,26 +107,36 @@ impl Side {
 
     /// Encodes the state for a manifest.
     pub fn encode(&self) -> Bytes {
-        let mut bytes = postcard::to_allocvec(self).expect("the side state has an encoding");
-        if self.source != Offsets::default() {
-            bytes =
-                postcard::to_extend(&Section::Source(self.source.clone()), bytes).expect("offsets have an encoding");
+        self.encode_with(&Sections::default())
+    }
+
+    pub(super) fn encode_with(&self, sections: &Sections) -> Bytes {
+        let present = [
+            (self.source != Offsets::default()).then(|| Section::Source(self.source.clone())),
+            (!sections.tracks.is_empty()).then(|| Section::Tracks(sections.tracks.clone())),
+        ];
+        let mut bytes = postcard::to_allocvec(self).expect("the replicated metadata has an encoding");
+        for section in present.iter().flatten() {
+            bytes = postcard::to_extend(section, bytes).expect("a section has an encoding");
         }
         bytes.into()
     }
 
     /// Decodes the output of [`Side::encode`]. Empty input gives the state of a region without entries.
     pub fn decode(bytes: &Bytes) -> Result<Side, Error> {
-        if bytes.is_empty() {
-            return Ok(Side::default());
+        Side::decode_with_sections(bytes).map(|(side, _)| side)
+    }
+
+    pub(super) fn decode_with_sections(mut bytes: &[u8]) -> Result<(Side, Sections), Error> {
+        let mut side = if bytes.is_empty() { Side::default() } else { take(&mut bytes)? };
+        let mut sections = Sections::default();
+        while !bytes.is_empty() {
+            match take(&mut bytes)? {
+                Section::Source(offsets) => side.source = offsets,
+                Section::Tracks(tracks) => sections.tracks = tracks,
+            }
         }
-        const WHAT: &str = "the replicated metadata in a manifest";
-        let Ok((mut side, rest @ [_, ..])) = postcard::take_from_bytes::<Side>(bytes) else {
-            return format::decode(bytes, WHAT);
-        };
-        let Section::Source(offsets) = format::decode(rest, WHAT)?;
-        side.source = offsets;
-        Ok(side)
+        Ok((side, sections))
     }
 
     /// Mixes an entry and its outcome into the digest.
@@ -134,6 +153,16 @@ impl Side {
             self.digest = (self.digest ^ part).wrapping_mul(ODD).rotate_left(29);
         }
     }
+}
+
+/// Takes a value from the start of `bytes`.
+fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, Error> {
+    let Ok((value, rest)) = postcard::take_from_bytes(bytes) else {
+        // This fails too, with the error for another format.
+        return format::decode(std::mem::take(bytes), "the replicated metadata in a manifest");
+    };
+    *bytes = rest;
+    Ok(value)
 }
 
 #[cfg(test)]

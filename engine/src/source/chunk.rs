@@ -14,7 +14,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::frontend::split;
 use crate::options::Options;
 use crate::protocol::region::WriteRequest;
-use crate::protocol::source::{Delivery, Offsets, Span};
+use crate::protocol::source::{Delivery, Epoch, Offsets, Span};
 use crate::types::{Op, RegionId, Schema, Value, encode_batch};
 
 /// The rows of consecutive messages of some partitions, one partition after the other.
@@ -29,6 +29,8 @@ pub(super) struct Chunk {
 struct Covered {
     /// The offsets of each partition, in the order of the rows.
     ranges: Vec<(u32, Range<u64>)>,
+    /// The leader epoch at the end of each range, by partition.
+    epochs: BTreeMap<u32, Epoch>,
     /// The partition, the offset and the operation of each row.
     rows: Vec<(u32, u64, Op)>,
     /// The cause for each message that could not be decoded.
@@ -49,7 +51,7 @@ impl Chunk {
         Chunk { columns: vec![Vec::new(); schema.columns().len()], bytes: 0, covered: Covered::default() }
     }
 
-    /// Adds the row of a message.
+    /// Adds a row of a message.
     pub fn push(&mut self, partition: u32, offset: u64, row: Decoded) {
         self.bytes += row.bytes();
         self.covered.rows.push((partition, offset, row.op));
@@ -63,10 +65,18 @@ impl Chunk {
     }
 
     /// Declares that the chunk holds every message of `offsets`. They continue the partition's earlier ones.
-    pub fn cover(&mut self, partition: u32, offsets: Range<u64>) {
+    pub fn cover(&mut self, partition: u32, offsets: Range<u64>, epoch: Option<Epoch>) {
+        if offsets.is_empty() {
+            return;
+        }
+        let epochs = &mut self.covered.epochs;
+        match epoch {
+            Some(new) if epochs.get(&partition).is_some_and(|old| old.number == new.number) => {}
+            Some(new) => _ = epochs.insert(partition, new),
+            None => _ = epochs.remove(&partition),
+        }
         match self.covered.ranges.last_mut() {
             Some((last, range)) if *last == partition => range.end = offsets.end,
-            _ if offsets.is_empty() => {}
             _ => self.covered.ranges.push((partition, offsets)),
         }
     }
@@ -97,9 +107,13 @@ impl Chunk {
 }
 
 impl Rows {
+    pub fn epochs(&self) -> &BTreeMap<u32, Epoch> {
+        &self.covered.epochs
+    }
+
     /// What `region` lacks of the chunk, if it is at `stored`. None: it has everything.
     pub fn share(&self, region: RegionId, stored: &Offsets) -> Result<Option<Delivery>> {
-        let Covered { ranges, rows, skipped } = &self.covered;
+        let Covered { ranges, rows, skipped, .. } = &self.covered;
         let mut spans = Vec::new();
         for &(partition, Range { start, end: to }) in ranges {
             let Some(from) = stored.next(partition).filter(|from| *from >= start) else {

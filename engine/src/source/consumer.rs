@@ -1,5 +1,7 @@
 //! Fetches some partitions from the broker that leads them, and delivers their messages to the regions.
 
+mod position;
+
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -8,18 +10,27 @@ use tokio::time::{Instant, sleep};
 use super::chunk::{Chunk, Rows};
 use super::decode::Decoder;
 use super::reader::Reader;
+use super::reports::busy;
+use super::survey;
 use crate::catalog::RegionDef;
 use crate::error::{Error, Result};
 use crate::event::Event;
-use crate::kafka::{Connection, Edge, Fetched, Messages};
-use crate::protocol::source::{Feed, Offsets, Stopped};
+use crate::kafka::{Connection, Fetched, Led, Messages};
+use crate::options::Pauses;
+use crate::protocol::source::{Epoch, Feed, Progress, Stopped};
 use crate::types::OnError;
 
+/// The consumer of one connection.
 struct Consumer<'a> {
     reader: &'a Reader<'a>,
+    connection: Connection,
+    /// All partitions that the broker leads.
+    led: &'a [Led],
+    /// Those of `led` that are fetched, in the order of the next fetch. The others have failed, and wait for a backoff.
+    active: Vec<Led>,
     decoder: Decoder<'a>,
-    /// The offsets of each region. Those of this consumer's partitions may be out of date only if another reader is running.
-    stored: Vec<Offsets>,
+    /// By region. The offsets of `led` are out of date only after a delivery of another consumer.
+    stored: Vec<Progress>,
     chunk: Chunk,
 }
 
@@ -30,73 +41,110 @@ enum Interrupted {
     Stop(Stopped),
 }
 
-/// Consumes `partitions` until each has failed and was released to the reader, or until an error stops the source.
-pub(super) async fn consume<'a>(reader: &'a Reader<'a>, leader: String, mut partitions: Vec<u32>) -> Option<Stopped> {
-    let (decoder, chunk) = (Decoder::new(&reader.table, reader.options), Chunk::new(&reader.table.schema));
-    let mut consumer = Consumer { reader, decoder, stored: Vec::new(), chunk };
-    consumer.run(&leader, &mut partitions).await.unwrap_or_else(|err| {
-        reader.release(&partitions, &err);
-        None
-    })
+/// Consumes `led` from the broker at `address` until an error stops the source.
+pub(super) async fn consume<'a>(reader: &'a Reader<'a>, address: String, led: Vec<Led>) -> Stopped {
+    let mut backoff = reader.options.pauses();
+    loop {
+        let attempt = async { Consumer::open(reader, &address, &led).await?.run(&mut backoff).await };
+        match attempt.await {
+            Ok(stopped) => return stopped,
+            Err(err) => reader.retry(&led, &err),
+        }
+        reader.survey.request();
+        sleep(backoff.next_pause()).await;
+    }
 }
 
-impl Consumer<'_> {
-    async fn run(&mut self, leader: &str, partitions: &mut Vec<u32>) -> Result<Option<Stopped>> {
-        let Reader { sources, options, broker, source, .. } = *self.reader;
-        let mut connection = Connection::open(broker, leader, options).await?;
-        self.read_offsets().await?;
-        for (partition, offset) in self.positions(partitions)? {
-            let (region, partition) = (self.reader.id(), partition.into());
-            sources.events.emit(|| Event::SourceResumed { region, partition, offset });
+impl<'a> Consumer<'a> {
+    async fn open(reader: &'a Reader<'a>, address: &str, led: &'a [Led]) -> Result<Consumer<'a>> {
+        let connection = Connection::open(reader.broker, address, reader.options).await?;
+        let decoder = Decoder::new(&reader.table, reader.options);
+        let chunk = Chunk::new(&reader.table.schema);
+        Ok(Consumer { reader, connection, led, active: Vec::new(), decoder, stored: Vec::new(), chunk })
+    }
+
+    async fn run(&mut self, backoff: &mut Pauses) -> Result<Stopped> {
+        let Reader { sources, options, .. } = *self.reader;
+        loop {
+            // This repeats even without an error: a delayed delivery of a deposed reader can hold lost messages.
+            if let Some(stopped) = self.take_positions().await? {
+                return Ok(stopped);
+            }
+            for (led, offset) in self.positions(self.led)? {
+                if !self.active.contains(&led) {
+                    self.active.push(led);
+                    let region = self.reader.id();
+                    sources.events.emit(|| Event::SourceResumed { region, partition: led.partition.into(), offset });
+                }
+            }
+
+            // Fetch until the next check is due, or until a failed partition may try again.
+            let checked = Instant::now();
+            let mut due = survey::interval(options);
+            while checked.elapsed() < due && !self.active.is_empty() {
+                let before = self.active.len();
+                if let Some(stopped) = self.poll().await? {
+                    return Ok(stopped);
+                }
+                if self.active.len() < before {
+                    self.reader.survey.request();
+                    due = due.min(checked.elapsed() + backoff.next_pause());
+                } else if before == self.led.len() {
+                    *backoff = options.pauses();
+                }
+            }
+            sleep(due.saturating_sub(checked.elapsed())).await;
         }
-        while !partitions.is_empty() {
-            let (from, asked) = (self.positions(partitions)?, Instant::now());
-            let answers = connection.fetch(&source.topic, &from, options).await?;
-            for (&(partition, offset), fetched) in from.iter().zip(answers) {
-                let interrupted = match fetched {
-                    Fetched::Messages(messages) => self.take(partition, offset, messages).await?,
-                    Fetched::OutOfRange => Some(self.out_of_range(&mut connection, partition, offset).await?),
-                    Fetched::Failed(err) => Some(Interrupted::Partition(err)),
-                };
-                // The next consumer of the partition starts at what is stored.
-                if interrupted.is_some() {
-                    self.deliver().await?;
-                }
-                match interrupted {
-                    None => {}
-                    Some(Interrupted::Stop(stopped)) => return Ok(Some(stopped)),
-                    Some(Interrupted::Partition(err)) => {
-                        partitions.retain(|kept| *kept != partition);
-                        self.reader.release(&[partition], &err);
-                    }
+    }
+
+    /// Fetches the active partitions once, and delivers their messages.
+    async fn poll(&mut self) -> Result<Option<Stopped>> {
+        let Reader { options, source, .. } = *self.reader;
+        let from = self.positions(&self.active)?;
+        let asked = Instant::now();
+        let answers = self.connection.fetch_led(&source.topic, &from, options).await?;
+        if answers.iter().any(|fetched| matches!(fetched, Fetched::Messages(messages) if !messages.is_empty())) {
+            self.confirm_topic(&[]).await?;
+        }
+
+        for (&(led, offset), fetched) in from.iter().zip(answers) {
+            let interrupted = match fetched {
+                Fetched::Messages(messages) => self.take(led.partition, offset, messages).await?,
+                Fetched::OutOfRange => Some(self.out_of_range(led, offset).await?),
+                Fetched::Failed(err) => Some(Interrupted::Partition(err)),
+            };
+            match interrupted {
+                None => {}
+                Some(Interrupted::Stop(stopped)) => return self.deliver().await.map(|()| Some(stopped)),
+                Some(Interrupted::Partition(err)) => {
+                    self.active.retain(|kept| *kept != led);
+                    self.reader.retry(&[led], &err);
                 }
             }
-            self.deliver().await?;
-            partitions.iter().for_each(|partition| self.reader.recovered(*partition));
-            // A broker that answers at once without messages must not cause a busy loop.
-            if self.positions(partitions)? == from && asked.elapsed().as_millis() < u128::from(options.retry_min_ms) {
-                sleep(Duration::from_millis(options.retry_min_ms)).await;
-            }
-            // The first partition gets the room in the next answer, so they take turns.
-            let turn = partitions.len().min(1);
-            partitions.rotate_left(turn);
+        }
+        self.deliver().await?;
+        self.active.iter().for_each(|led| self.reader.recovered(led.partition));
+
+        // The first partitions get the room in the next answer, so those that were served move to the end.
+        let mut positions = self.positions(&self.active)?;
+        positions.sort_by_cached_key(|position| !from.contains(position));
+        self.active = positions.iter().map(|(led, _)| *led).collect();
+
+        // A broker that answers at once without messages must not cause a busy loop.
+        let least = Duration::from_millis(options.retry_min_ms);
+        if positions == from && asked.elapsed() < least {
+            sleep(least).await;
         }
         Ok(None)
     }
 
-    async fn read_offsets(&mut self) -> Result<()> {
-        let reader = self.reader;
-        self.stored = try_join_all(reader.table.regions.iter().map(|region| reader.offsets(region))).await?;
-        Ok(())
-    }
-
     /// The least offset of the regions, for each partition.
-    fn positions(&self, partitions: &[u32]) -> Result<Vec<(u32, u64)>> {
-        let position = |partition: &u32| match Offsets::least(&self.stored, *partition) {
-            Some(offset) => Ok((*partition, offset)),
-            None => Err(Error::Busy { what: format!("a region has no offset of partition {partition} yet") }),
+    fn positions(&self, led: &[Led]) -> Result<Vec<(Led, u64)>> {
+        let position = |led: &Led| match Progress::least(&self.stored, led.partition) {
+            Some(offset) => Ok((*led, offset)),
+            None => Err(busy(format!("a region has no offset of partition {} yet", led.partition))),
         };
-        partitions.iter().map(position).collect()
+        led.iter().map(position).collect()
     }
 
     /// Decodes the messages that were fetched from `offset`, and delivers each chunk that fills up.
@@ -107,66 +155,59 @@ impl Consumer<'_> {
                 Ok(None) => return Ok(None),
                 Err(err) => return Ok(Some(Interrupted::Partition(err))),
             };
+            let epoch = messages.origin().map(|(number, since)| Epoch { number, since });
             for message in batch {
-                match self.decoder.decode(partition, &message) {
-                    Ok(row) => self.chunk.push(partition, message.offset, row),
+                match self.decoder.rows(partition, &message) {
+                    Ok(rows) => rows.into_iter().for_each(|row| self.chunk.push(partition, message.offset, row)),
                     Err(cause) if self.reader.source.on_error == OnError::Skip => {
                         self.chunk.skip(partition, message.offset, &cause);
                     }
                     Err(cause) => {
-                        self.chunk.cover(partition, offset..message.offset);
+                        self.chunk.cover(partition, offset..message.offset, epoch);
                         return Ok(Some(Interrupted::Stop(self.reader.stopped(partition, message.offset, &cause))));
                     }
                 }
-                self.chunk.cover(partition, offset..message.offset + 1);
+                self.chunk.cover(partition, offset..message.offset + 1, epoch);
                 offset = message.offset + 1;
                 if self.chunk.is_full(self.reader.options) {
                     self.deliver().await?;
                 }
             }
-            self.chunk.cover(partition, offset..end);
+            self.chunk.cover(partition, offset..end, epoch);
             offset = end;
         }
     }
 
-    /// Stops the source, unless the offset is in range by now or another reader has passed it.
-    async fn out_of_range(&mut self, connection: &mut Connection, partition: u32, offset: u64) -> Result<Interrupted> {
-        let topic = &self.reader.source.topic;
-        let start = connection.offsets(topic, &[partition], Edge::Start).await?[0];
-        let end = connection.offsets(topic, &[partition], Edge::End).await?[0];
-        self.read_offsets().await?;
-        if (start..=end).contains(&offset) || Offsets::least(&self.stored, partition) != Some(offset) {
-            let what = format!("offset {offset} of partition {partition} was out of range for a moment");
-            return Ok(Interrupted::Partition(Error::Busy { what }));
-        }
-        let cause = match offset < start {
-            true => format!("the broker has deleted the messages before offset {start}"),
-            false => format!("the partition ends at offset {end}, so the broker has lost messages that were read"),
-        };
-        Ok(Interrupted::Stop(self.reader.stopped(partition, offset, &cause)))
-    }
-
     /// Returns when every region has stored its share of the chunk.
     async fn deliver(&mut self) -> Result<()> {
-        let (reader, table) = (self.reader, &self.reader.table);
-        let Some(rows) = self.chunk.take(table)? else { return Ok(()) };
-        let mut sent = Vec::new();
-        for (region, stored) in table.regions.iter().zip(&mut self.stored) {
-            sent.push(deliver_to(reader, region, stored, &rows));
+        let reader = self.reader;
+        let Some(rows) = self.chunk.take(&reader.table)? else { return Ok(()) };
+        loop {
+            let mut sent = Vec::new();
+            for (region, stored) in reader.table.regions.iter().zip(&mut self.stored) {
+                sent.push(deliver_to(reader, region, stored, &rows));
+            }
+            if !try_join_all(sent).await?.contains(&false) {
+                return Ok(());
+            }
+
+            // An earlier copy of a delivery was applied, or one of another reader. That one may have read another log.
+            self.read_progress().await?;
+            if !self.losses().await?.is_empty() {
+                return Err(busy("another reader has stored messages that this broker lacks".into()));
+            }
         }
-        try_join_all(sent).await.map(drop)
     }
 }
 
-async fn deliver_to(reader: &Reader<'_>, region: &RegionDef, stored: &mut Offsets, rows: &Rows) -> Result<()> {
-    while let Some(delivery) = rows.share(region.id, stored)? {
-        let spans = delivery.spans.clone();
-        match reader.send(region, Feed::Rows(delivery)).await {
-            Ok(()) => stored.advance(&spans),
-            // An earlier copy of this delivery was applied, or one of another reader.
-            Err(Error::Conflict { .. }) => *stored = reader.offsets(region).await?,
-            Err(err) => return Err(err),
-        }
+/// Returns false if the region is not at `stored`.
+async fn deliver_to(reader: &Reader<'_>, region: &RegionDef, stored: &mut Progress, rows: &Rows) -> Result<bool> {
+    let Some(delivery) = rows.share(region.id, &stored.offsets)? else { return Ok(true) };
+    let spans = delivery.spans.clone();
+    match reader.send(region, Feed::Read { delivery, epochs: rows.epochs().clone() }).await {
+        Ok(()) => stored.advance(&spans, rows.epochs()),
+        Err(Error::Conflict { .. }) => return Ok(false),
+        Err(err) => return Err(err),
     }
-    Ok(())
+    Ok(true)
 }

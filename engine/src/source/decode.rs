@@ -2,17 +2,27 @@
 //! to the same region.
 
 use super::cell;
+use super::connect::Typed;
+use super::debezium::{self, Change, Image};
 use super::json::Document;
 use crate::catalog::TableDef;
 use crate::kafka::Message;
 use crate::options::Options;
-use crate::types::{Column, ColumnDefault, MergeMode, Op, ROW_BYTES, Schema, Selector, Value};
+use crate::types::{
+    Column, ColumnDefault, ColumnType, Format, JsonPath, MergeMode, Op, ROW_BYTES, Reading, Schema, Selector, Value,
+};
+
+/// The seconds since 1970 of the years 1 to 9999.
+const PLAUSIBLE_SECONDS: std::ops::Range<i64> = -62_135_596_800..253_402_300_800;
 
 /// Decodes the messages of one source.
 pub struct Decoder<'a> {
     schema: &'a Schema,
     /// By column.
     selectors: Vec<Selector>,
+    reading: Reading,
+    /// The key contains the offset, so each message is a new row and none deletes one.
+    is_log: bool,
     row_bytes_max: u64,
 }
 
@@ -31,6 +41,8 @@ struct Parts<'m> {
     message: &'m Message,
     key: Option<Document<'m>>,
     value: Option<Document<'m>>,
+    /// The value, if it is a change event.
+    change: Option<Change<'m>>,
 }
 
 impl<'a> Decoder<'a> {
@@ -41,22 +53,63 @@ impl<'a> Decoder<'a> {
     pub fn new(table: &'a TableDef, options: &Options) -> Decoder<'a> {
         let schema = &table.schema;
         let source = schema.source().expect("only a source has messages");
-        let selectors = schema.columns().iter().map(|column| source.selector(column)).collect();
-        Decoder { schema, selectors, row_bytes_max: (options.rpc_frame_bytes / 4).min(ROW_BYTES as u64) }
+        let selectors: Vec<_> = schema.columns().iter().map(|column| source.selector(column)).collect();
+        let is_log = selectors.iter().enumerate().any(|(at, from)| *from == Selector::Offset && schema.is_key(at));
+        let row_bytes_max = (options.rpc_frame_bytes / 4).min(ROW_BYTES as u64);
+        Decoder { schema, selectors, reading: schema.source_reading(), is_log, row_bytes_max }
     }
 
-    /// The row of a message of `partition`, or the cause why it has none.
+    /// The last of the message's [rows](Decoder::rows). With `format = 'json'` that is its only row.
     pub fn decode(&self, partition: u32, message: &Message) -> Result<Decoded, String> {
-        let op = if message.value.is_some() { Op::Put } else { Op::Delete };
-        if op == Op::Delete && self.schema.options().merge_mode == MergeMode::Append {
-            return Err("the value is null, and a table with merge_mode = append cannot delete rows".to_string());
+        self.rows(partition, message)?.pop().ok_or_else(|| "the message changes no row".to_string())
+    }
+
+    /// The rows that a message of `partition` writes and deletes, or the cause why it cannot be decoded.
+    pub fn rows(&self, partition: u32, message: &Message) -> Result<Vec<Decoded>, String> {
+        let mut parts = Parts { partition, message, key: None, value: None, change: None };
+        let rows = match self.reading.format {
+            Format::Json if message.value.is_some() => vec![self.row(&mut parts, Image::After)?],
+            Format::Json => vec![self.row(&mut parts, Image::Before)?],
+            Format::Debezium => self.changed_rows(&mut parts)?,
+        };
+        match rows.iter().map(Decoded::bytes).sum::<u64>() {
+            bytes if bytes <= self.row_bytes_max => Ok(rows),
+            bytes => Err(format!("the row has {bytes} bytes, and the limit is {}", self.row_bytes_max)),
         }
-        let mut parts = Parts { partition, message, key: None, value: None };
+    }
+
+    fn changed_rows(&self, parts: &mut Parts) -> Result<Vec<Decoded>, String> {
+        if let Some(value) = parts.message.value.as_deref() {
+            parts.change = Change::parse(Document::parse(value).map_err(|cause| format!("the value {cause}"))?)?;
+        }
+        let Some(change) = &parts.change else {
+            // A tombstone repeats the deletion before it, so it need not name a row. After compaction it is all that is left.
+            return Ok(self.row(parts, Image::Before).into_iter().filter(|_| !self.is_log).collect());
+        };
+        if change.is_delete {
+            return Ok(vec![self.row(parts, Image::Before)?]);
+        }
+
+        // If the table's key is not the upstream table's, an update can change it.
+        let text = |image, at: usize| change.find(image, &self.selectors[at]).map(|found| found.json());
+        let differs =
+            |at| text(Image::Before, at).is_some_and(|old| old != "null" && Some(old) != text(Image::After, at));
+        let has_moved = !self.is_log && (0..self.selectors.len()).any(|at| self.schema.is_key(at) && differs(at));
+        let images: &[Image] = if has_moved { &[Image::Before, Image::After] } else { &[Image::After] };
+        images.iter().map(|image| self.row(parts, *image)).collect()
+    }
+
+    /// The new row, or the deletion of the old one.
+    fn row(&self, parts: &mut Parts, image: Image) -> Result<Decoded, String> {
+        let op = if image == Image::After || self.is_log { Op::Put } else { Op::Delete };
+        if op == Op::Delete && self.schema.options().merge_mode == MergeMode::Append {
+            return Err(format!("{}, and a table with merge_mode = append cannot delete rows", parts.deletion()));
+        }
         let mut cells = Vec::with_capacity(self.selectors.len());
         for (at, (column, selector)) in self.schema.columns().iter().zip(&self.selectors).enumerate() {
             let found = match op {
-                Op::Put => parts.select(selector, column)?,
-                Op::Delete if self.schema.is_key(at) => self.deleted_key(&mut parts, selector, column)?,
+                _ if image == Image::Before && self.schema.is_key(at) => self.deleted_key(parts, selector, column)?,
+                Op::Put => self.select(parts, image, selector, column)?,
                 Op::Delete => {
                     cells.push(Value::Null);
                     continue;
@@ -72,38 +125,81 @@ impl<'a> Decoder<'a> {
             }
             cells.push(cell);
         }
-        let row = Decoded { op, cells };
-        match row.bytes() {
-            bytes if bytes <= self.row_bytes_max => Ok(row),
-            bytes => Err(format!("the row has {bytes} bytes, and the limit is {}", self.row_bytes_max)),
+        Ok(Decoded { op, cells })
+    }
+
+    /// The cell that `selector` names. None: the message lacks it.
+    fn select(
+        &self,
+        parts: &mut Parts,
+        image: Image,
+        selector: &Selector,
+        column: &Column,
+    ) -> Result<Option<Value>, String> {
+        let found = match (self.reading.format, selector) {
+            (Format::Debezium, Selector::KeyField(path)) => {
+                let Some(key) = parts.message.key.as_deref() else { return Ok(None) };
+                let key = Typed::unwrap(Document::parse(key).map_err(|cause| format!("the key {cause}"))?)?;
+                let Some(found) = key.at(&path.0) else { return parts.select(selector, column) };
+                Some(found)
+            }
+            (Format::Debezium, Selector::Named(_) | Selector::Value(_)) => parts.change.as_ref().and_then(|change| {
+                let old = || change.find(Image::Before, selector).filter(|old| old.json() != "null");
+                change.find(image, selector).map(|new| if new.is_unavailable() { old().unwrap_or(new) } else { new })
+            }),
+            _ => return parts.select(selector, column),
+        };
+        found.map(|found| self.convert(&found, column)).transpose()
+    }
+
+    fn convert(&self, value: &Typed, column: &Column) -> Result<Value, String> {
+        match self.reading.format {
+            Format::Json => of_json(value.json(), column),
+            Format::Debezium if !value.is_unavailable() => {
+                value.logical_cell(column, self.reading.decimals)?.map_or_else(|| of_json(value.json(), column), Ok)
+            }
+            // NULL keeps the stored value.
+            Format::Debezium if self.schema.options().merge_mode == MergeMode::LastNonNull => Ok(Value::Null),
+            Format::Debezium => Err(format!(
+                "the change event omits the unchanged value of column {:?}; the upstream table needs REPLICA IDENTITY FULL",
+                column.name
+            )),
         }
     }
 
-    /// A key column of a message whose value is null. What would come from the value comes from the message's key.
+    /// A key column of a deleted row. If the value lacks it, it comes from the message's key.
     fn deleted_key(&self, parts: &mut Parts, selector: &Selector, column: &Column) -> Result<Option<Value>, String> {
-        let cannot = |why: &str| format!("the value is null, and key column {:?} {why}", column.name);
-        let find = |key: &Document<'_>| match selector {
-            Selector::Named(name) => key.named(name).map(|json| cell::of_json(json, column)),
-            Selector::Value(path) => key.at(&path.0).map(|json| cell::of_json(json, column)),
-            _ => None,
-        };
-        match selector {
-            Selector::Timestamp | Selector::Offset => {
-                Err(cannot(&format!("comes from the {selector}, so the message names no earlier row")))
-            }
-            Selector::Named(_) | Selector::Value(_) => {
-                let bytes =
-                    parts.message.key.as_deref().ok_or_else(|| cannot("needs the message's key, which is null"))?;
-                let cell = match Document::parse(bytes) {
-                    Ok(key) if key.is_object() => find(&key),
-                    _ if self.schema.key().len() > 1 => None,
-                    Ok(key) if bytes.starts_with(b"\"") => key.at(&[]).map(|json| cell::of_json(json, column)),
-                    _ => Some(cell::of_bytes(bytes, column)),
-                };
-                cell.ok_or_else(|| cannot("is not a field of the message's key"))?.map(Some)
-            }
-            _ => parts.select(selector, column),
+        let deletion = parts.deletion();
+        let cannot = |why: &str| format!("{deletion}, and key column {:?} {why}", column.name);
+        if *selector == Selector::Timestamp && !self.is_log {
+            return Err(cannot(&format!("comes from the {selector}, so the message names no earlier row")));
         }
+        let found = self.select(parts, Image::Before, selector, column)?.filter(|cell| !cell.is_null());
+        if found.is_some() || !matches!(selector, Selector::Named(_) | Selector::Value(_)) {
+            return Ok(found);
+        }
+
+        let bytes = parts.message.key.as_deref().ok_or_else(|| cannot("needs the message's key, which is null"))?;
+        let is_only = self.schema.key().len() == 1;
+        let cell = match Document::parse(bytes) {
+            Ok(key) if key.is_object() => self.key_field(key, selector, column),
+            Ok(key) if is_only && bytes.starts_with(b"\"") => Some(of_json(key.text(), column)),
+            _ => is_only.then(|| cell::of_bytes(bytes, column)),
+        };
+        cell.ok_or_else(|| cannot("is not a field of the message's key"))?.map(Some)
+    }
+
+    /// The field of a message's key that corresponds to `selector` in its value.
+    fn key_field(&self, key: Document, selector: &Selector, column: &Column) -> Option<Result<Value, String>> {
+        let find = |key: Typed| {
+            let found = match selector {
+                Selector::Named(name) => key.named(name),
+                Selector::Value(path) => key.at(&path.0).or_else(|| key.at(debezium::in_row(&path.0)?)),
+                _ => None,
+            };
+            found.map(|found| self.convert(&found, column))
+        };
+        find(Typed::plain(Document::of_part(key.text()))).or_else(|| find(Typed::unwrap(key).ok()?))
     }
 }
 
@@ -120,7 +216,12 @@ impl Decoded {
 }
 
 impl<'m> Parts<'m> {
-    /// The cell that `selector` names. None: the message lacks it.
+    /// Why the message deletes a row, for an error.
+    fn deletion(&self) -> &'static str {
+        if self.change.is_some() { "the change event deletes a row" } else { "the value is null" }
+    }
+
+    /// The cell that `selector` names in plain JSON. None: the message lacks it.
     fn select(&mut self, selector: &Selector, column: &Column) -> Result<Option<Value>, String> {
         let message = self.message;
         let json = match selector {
@@ -128,12 +229,8 @@ impl<'m> Parts<'m> {
                 Some(value) if !value.is_object() => return Err("the value is not a JSON object".to_string()),
                 value => value.and_then(|value| value.named(name)),
             },
-            Selector::Value(path) => {
-                parsed(&mut self.value, message.value.as_deref(), "value")?.and_then(|value| value.at(&path.0))
-            }
-            Selector::KeyField(path) => {
-                parsed(&mut self.key, message.key.as_deref(), "key")?.and_then(|key| key.at(&path.0))
-            }
+            Selector::Value(path) => at(&mut self.value, message.value.as_deref(), "value", path)?,
+            Selector::KeyField(path) => at(&mut self.key, message.key.as_deref(), "key", path)?,
             Selector::Key => return message.key.as_ref().map(|key| cell::of_bytes(key, column)).transpose(),
             Selector::Header(name) => {
                 let header = message.headers.iter().rfind(|(found, _)| found == name.as_bytes());
@@ -145,8 +242,35 @@ impl<'m> Parts<'m> {
             Selector::Partition => return cell::of_json(&self.partition.to_string(), column).map(Some),
             Selector::Offset => return cell::of_json(&message.offset.to_string(), column).map(Some),
         };
-        json.map(|json| cell::of_json(json, column)).transpose()
+        json.map(|json| of_json(json, column)).transpose()
     }
+}
+
+/// As [`cell::of_json`]. A number that gives an implausible time counts a finer unit than its column, and is refused.
+fn of_json(json: &str, column: &Column) -> Result<Value, String> {
+    let cell = cell::of_json(json, column)?;
+    let seconds = match (&cell, column.column_type) {
+        (Value::Timestamp(count), ColumnType::Timestamp(unit)) => count.div_euclid(unit.per_second()),
+        (Value::Date(days), _) => i64::from(*days) * 86_400,
+        _ => return Ok(cell),
+    };
+    if PLAUSIBLE_SECONDS.contains(&seconds) || json.trim_matches('"').parse::<f64>().is_err() {
+        return Ok(cell);
+    }
+    let Column { name, column_type, .. } = column;
+    Err(format!("{json:.60} is outside the years 1 to 9999 in the unit of column {name:?}, which is {column_type}"))
+}
+
+/// The text at `path` in a document that is [`parsed`].
+fn at<'m>(
+    cache: &mut Option<Document<'m>>,
+    bytes: Option<&'m [u8]>,
+    part: &str,
+    path: &JsonPath,
+) -> Result<Option<&'m str>, String> {
+    let Some(document) = parsed(cache, bytes, part)? else { return Ok(None) };
+    document.check_root(&path.0).map_err(|cause| format!("the {part} {cause}"))?;
+    Ok(document.at(&path.0))
 }
 
 /// The document in `bytes`, which is parsed into `cache` once. `part` names it in an error.
@@ -162,114 +286,4 @@ fn parsed<'c, 'm>(
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use bytes::Bytes;
-
-    use super::*;
-    use crate::sql::{Planner, Statement, parse, show_value};
-    use crate::types::{TableId, Timestamp};
-
-    /// The row as SQL writes it, or the cause.
-    fn decoded(columns: &str, key: Option<&str>, value: Option<&[u8]>) -> String {
-        let sql = format!("CREATE SOURCE s ({columns}) WITH (broker = 'b', topic = 't')");
-        let Statement::CreateTable(written) = parse(&sql).unwrap() else { panic!("{sql}") };
-        let made = written.resolve(&Planner::new().evaluator(Timestamp(0))).unwrap();
-        let (name, schema, partition, indexes) = (made.name, made.schema, made.partition, BTreeMap::new());
-        let table = TableDef { id: TableId(1), name, schema, partition, regions: Vec::new(), view: None, indexes };
-        let message = Message {
-            offset: 7,
-            timestamp: Some(1_500),
-            key: key.map(|key| Bytes::copy_from_slice(key.as_bytes())),
-            value: value.map(Bytes::copy_from_slice),
-            headers: vec![("h".into(), Some("old".into())), ("h".into(), Some("12".into()))],
-        };
-        match Decoder::new(&table, &Options::default()).decode(2, &message) {
-            Err(cause) => cause,
-            Ok(Decoded { op, cells }) => {
-                let cells = cells.iter().zip(table.schema.columns()).map(|(cell, of)| show_value(cell, of.column_type));
-                format!("{op:?} {}", cells.collect::<Vec<_>>().join(" "))
-            }
-        }
-    }
-
-    #[test]
-    fn each_selector_finds_its_part() {
-        let columns = "k INT FROM KEY '$.id' PRIMARY KEY, orderId INT, dest STRING FROM '$.legs[1].to', \
-            raw STRING FROM KEY, h INT FROM HEADER 'h', at TIMESTAMP(0) FROM TIMESTAMP, p INT FROM PARTITION, \
-            o BIGINT FROM OFFSET, absent INT DEFAULT 5, nothing INT DEFAULT 5, deep INT FROM 'orderId.x'";
-        let value = "\u{feff} {\"orderId\": 3, \"legs\": [{}, {\"t\\u006f\": \"a\\\"b\"}], \"nothing\": null}\r\n";
-        assert_eq!(
-            decoded(columns, Some("{\"id\":1}"), Some(value.as_bytes())),
-            "Put 1 3 'a\"b' '{\"id\":1}' 12 '1970-01-01T00:00:01' 2 7 5 NULL NULL"
-        );
-    }
-
-    #[test]
-    fn a_value_converts_exactly_or_not_at_all() {
-        for (of, json, expected) in [
-            ("BIGINT", "9007199254740993.0", Some("9007199254740993")),
-            ("INT", "1.2e3", Some("1200")),
-            ("INT", "\"-12\"", Some("-12")),
-            ("INT", "1.5", None),
-            ("INT", "1e99", None),
-            ("INT", "true", None),
-            ("INT", "\"\"", None),
-            ("TINYINT", "128", None),
-            ("BIGINT UNSIGNED", "18446744073709551615", Some("18446744073709551615")),
-            ("DOUBLE", "-0.0", Some("0.0")),
-            ("FLOAT", "1e39", None),
-            ("FLOAT", "\"NaN\"", Some("NaN")),
-            ("DECIMAL(30, 2)", "1234567890123456789012.34", Some("1234567890123456789012.34")),
-            ("DECIMAL(5, 2)", "1.5e1", Some("15.00")),
-            ("DECIMAL(3, 2)", "10", None),
-            ("BOOLEAN", "false", Some("false")),
-            ("STRING", "{\"a\": [1]}", Some("'{\"a\": [1]}'")),
-            ("STRING", "\"\\ud800\"", None),
-            ("BINARY", "\"AQI=\"", Some("x'0102'")),
-            ("DATE", "\"2013-01-31\"", Some("'2013-01-31'")),
-            ("DATE", "1981", None),
-            ("TIMESTAMP(3)", "1500", Some("'1970-01-01T00:00:01.500'")),
-            ("TIMESTAMP(3)", "\"2013-01-01T10:00:00+01:00\"", Some("'2013-01-01T09:00:00'")),
-            ("TIMESTAMP(0)", "1357034400000000", None),
-        ] {
-            let value = format!("{{\"k\": 1, \"v\": {json}}}");
-            let found = decoded(&format!("k INT PRIMARY KEY, v {of}"), None, Some(value.as_bytes()));
-            match expected {
-                Some(cell) => assert_eq!(found, format!("Put 1 {cell}"), "{of} {json}"),
-                None => assert_eq!(found, format!("{json} does not fit column \"v\", which is {of}")),
-            }
-        }
-    }
-
-    #[test]
-    fn a_null_value_deletes_the_row_of_its_key() {
-        let (one, two) = ("k STRING PRIMARY KEY, v INT NOT NULL", "a INT, b INT, PRIMARY KEY (a, b)");
-        for key in ["x", "\"x\"", "{\"k\": \"x\"}"] {
-            assert_eq!(decoded(one, Some(key), None), "Delete 'x' NULL");
-        }
-        assert_eq!(decoded(two, Some("{\"b\": 2, \"a\": 1}"), None), "Delete 1 2");
-        assert!(decoded(two, Some("1"), None).contains("is not a field of the message's key"));
-        assert!(decoded(one, None, None).contains("needs the message's key"));
-        assert!(decoded("o BIGINT FROM OFFSET PRIMARY KEY", None, None).contains("names no earlier row"));
-    }
-
-    #[test]
-    fn a_message_without_a_row_names_its_cause() {
-        let (large, deep) = (format!("{{\"k\": \"{}\"}}", "x".repeat(ROW_BYTES)), "[".repeat(100_000));
-        for (value, cause) in [
-            (&b""[..], "is not JSON"),
-            (b"{\"k\": \"a\"} x", "is not JSON"),
-            (deep.as_bytes(), "is not JSON"),
-            (b"\xff\xfe{\0", "is not UTF-8"),
-            (b"\0\0\0\0\x01{}", "schema registry"),
-            (b"[1]", "not a JSON object"),
-            (b"{}", "column \"k\" is NOT NULL, and the message has no value at FIELD 'k'"),
-            (large.as_bytes(), "the limit is 1048576"),
-        ] {
-            let found = decoded("k STRING PRIMARY KEY", None, Some(value));
-            assert!(found.contains(cause), "{cause}: {found}");
-        }
-    }
-}
+mod tests;

@@ -39,6 +39,28 @@ impl<'a> Document<'a> {
         Ok(Document { text, fields: fields.map_err(|err| format!("is not JSON: {err}"))? })
     }
 
+    /// A value that was found in a valid document.
+    pub fn of_part(text: &'a str) -> Document<'a> {
+        Document { text, fields: text.starts_with('{').then(|| serde_json::from_str(text).ok()).flatten() }
+    }
+
+    pub fn text(&self) -> &'a str {
+        self.text
+    }
+
+    pub fn field_count(&self) -> usize {
+        self.fields.as_ref().map_or(0, |fields| fields.0.len())
+    }
+
+    /// An error if no document of this kind has a value at `path`. It completes a sentence as that of `parse` does.
+    pub fn check_root(&self, path: &[PathStep]) -> Result<(), &'static str> {
+        match path.first() {
+            Some(PathStep::Field(_)) if !self.is_object() => Err("is not a JSON object"),
+            Some(PathStep::Index(_)) if !self.text.starts_with('[') => Err("is not a JSON array"),
+            _ => Ok(()),
+        }
+    }
+
     pub fn is_object(&self) -> bool {
         self.fields.is_some()
     }

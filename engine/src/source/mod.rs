@@ -2,10 +2,11 @@
 //!
 //! The path of a message:
 //!
-//! 1. The leader of the table's region 0 runs [`Sources::run_as_leader`]. It asks a broker for the topic's partitions, and logs the
-//!    first offset of each new one ([`Feed::Begin`](crate::protocol::source::Feed::Begin)). Region 0 decides, and the others copy.
-//! 2. For each broker, a `consumer` reads the offsets of all regions and fetches from the least of them.
-//! 3. [`Decoder::decode`] turns a message into a row, or names the cause why it cannot.
+//! 1. The leader of the table's region 0 runs [`Sources::run_as_leader`]. Its `survey` asks the brokers for the topic's
+//!    id, leaders and ends. Its `reader` logs the id and the partitions, and runs a `consumer` for each leader.
+//! 2. A consumer logs the first offset of each new partition: region 0 decides, and the others copy. It checks that the
+//!    leader's log still has what the regions have read (`loss`), and fetches from the least of their offsets.
+//! 3. [`Decoder::rows`] turns a message into rows, or names the cause why it cannot.
 //! 4. A `Chunk` collects rows. Each region gets its rows after its own offsets, and the new offsets, as one
 //!    [`Delivery`](crate::protocol::source::Delivery). A region without rows gets the offsets alone.
 //! 5. The region's leader waits for memory as for a write, and proposes the delivery. Every replica applies it only if it starts at
@@ -17,32 +18,38 @@
 //! * A region's rows are those of the messages before its offsets. Nothing is kept in the reader's memory or at the broker.
 //! * The reader can be dropped at any point, and two readers can run at once.
 //! * An offset is passed over only if its message is a control record, aborted, compacted away, or skipped and counted.
+//! * A gap or a truncation stops the source. Only an `ALTER SOURCE` moves an offset past it.
 //!
 //! Not here: the Kafka protocol ([`kafka`](crate::kafka)), and the statements (`frontend::source`).
 
 mod cell;
 mod chunk;
+mod connect;
 mod consumer;
+mod debezium;
 mod decode;
 mod json;
+mod loss;
 mod reader;
-mod topic;
+mod reports;
+mod survey;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 pub use self::decode::{Decoded, Decoder};
 use self::reader::Reader;
-use self::topic::Lookup;
+use self::reports::{End, Reports, busy};
+use self::survey::{Subject, Survey};
 use crate::error::{Error, Invalid, Result};
 use crate::event::Events;
 use crate::frontend::Frontend;
-use crate::kafka::{Broker, Brokers, Edge};
+use crate::kafka::{Broker, Brokers};
 use crate::options::Options;
-use crate::protocol::source::SourceStatus;
+use crate::protocol::source::{Ends, Progress, SourceStatus, Track};
 use crate::raft::Group;
 use crate::region::Region;
 use crate::types::{RegionId, SourceDef};
@@ -57,16 +64,30 @@ pub struct Sources {
     frontend: Frontend,
     events: Events,
     errors: Mutex<Errors>,
+    /// By region 0 of each source that is led here.
+    surveys: Mutex<BTreeMap<RegionId, Weak<Survey>>>,
 }
 
 impl Sources {
     /// Readers reach the regions through `frontend`.
     pub fn new(brokers: Brokers, options: Arc<Options>, frontend: Frontend, events: Events) -> Sources {
-        Sources { brokers, options, frontend, events, errors: Mutex::default() }
+        Sources { brokers, options, frontend, events, errors: Mutex::default(), surveys: Mutex::default() }
     }
 
     /// Reads the topic of `region` for as long as `group` leads. It starts again whenever the table's definition changes.
     pub async fn run_as_leader(&self, group: &Group, region: &Region) {
+        // The survey also runs for a paused or stopped source, whose lag is still reported.
+        let survey = self.survey(region.region());
+        let surveying = async {
+            if let Some(table) = region.source_table()
+                && let Some(source) = table.schema.source()
+                && let Ok(broker) = self.broker(source)
+            {
+                survey.run(Subject { broker, topic: &source.topic, region, options: &self.options }).await;
+            }
+            std::future::pending().await
+        };
+
         let mut changes = region.watch_legs();
         let reading = async {
             // A new leader may not have applied the last PAUSE or stop yet.
@@ -80,35 +101,99 @@ impl Sources {
                 tokio::select! {
                     biased;
                     () = altered => {}
-                    () = Reader::run(self, group, region, &table) => return,
+                    () = Reader::run(self, group, region, &survey, &table) => return,
                 }
             }
         };
         tokio::select! {
             biased;
             () = group.deposed() => {}
+            () = surveying => {}
             () = reading => {}
         }
     }
 
     /// The offsets of `region`. With `ends_within`, region 0 also asks the brokers for the end of each partition.
     pub async fn status(&self, region: &Region, ends_within: Option<Duration>) -> SourceStatus {
-        let (table, id) = (region.source_table(), region.region());
-        let mut status = SourceStatus { offsets: region.offsets(), ..SourceStatus::default() };
-        let own = (id, None)..=(id, Some(u32::MAX));
-        status.errors = self.errors().range(own).map(|((_, partition), error)| (*partition, error.clone())).collect();
-        if let Some((source, within)) = table.as_ref().and_then(|table| table.schema.source()).zip(ends_within) {
-            // What is missing after an error or the timeout stays unknown.
-            let _ = timeout(within, self.find_ends(source, &mut status.ends)).await;
-        }
-        status
+        let ends = if ends_within.is_some() { Ends::Latest } else { Ends::None };
+        self.progress(region, ends, ends_within.unwrap_or_default()).await.0
     }
 
-    async fn find_ends(&self, source: &SourceDef, ends: &mut Vec<Option<u64>>) -> Result<()> {
-        let mut lookup = Lookup::new(self.broker(source)?, &source.topic, &self.options);
-        let topic = lookup.topic().await?;
-        ends.resize(topic.leaders.len(), None);
-        lookup.offsets(&topic, 0, Edge::End, ends).await
+    /// The offsets and the tracks of `region`. Region 0 waits for `ends` for at most `within`.
+    pub(crate) async fn progress(
+        &self,
+        region: &Region,
+        ends: Ends,
+        within: Duration,
+    ) -> (SourceStatus, BTreeMap<u32, Track>) {
+        let found = match region.source_table() {
+            Some(_) if ends != Ends::None => self.find_ends(region, ends, within).await,
+            _ => Ok(Vec::new()),
+        };
+        let mut errors = self.errors_of(region.region());
+        if let Ends::Intact { .. } = ends {
+            let cause = found.as_ref().map_or_else(Some, |found| found.iter().find_map(|end| end.as_ref().err()));
+            errors.extend(cause.map(|err| (None, err.to_string())));
+        }
+        let ends = found.unwrap_or_default().into_iter().map(Result::ok).collect();
+        let Progress { offsets, tracks } = region.progress();
+        (SourceStatus { offsets, ends, errors }, tracks)
+    }
+
+    /// The names and values of the gauges of a source that is read here.
+    pub(crate) fn gauges(&self, region: &Region) -> Vec<(&'static str, u64)> {
+        let Some(survey) = self.surveys().get(&region.region()).and_then(Weak::upgrade) else { return Vec::new() };
+        let stored = region.progress();
+        let ends = survey.read(|reports| reports.ends(stored.offsets.topic_id, None)).unwrap_or_default();
+        let lags = (0..).zip(ends).filter_map(|(at, end)| Some(end.ok()?.offset.saturating_sub(stored.next(at)?)));
+        let mut gauges = vec![("seedbed_source_retrying", u64::from(!self.errors_of(region.region()).is_empty()))];
+        gauges.extend(lags.reduce(u64::saturating_add).map(|lag| ("seedbed_source_lag", lag)));
+        gauges
+    }
+
+    async fn find_ends(&self, region: &Region, ends: Ends, within: Duration) -> Result<Vec<Result<u64>>> {
+        let now = Instant::now();
+        let since = match ends {
+            Ends::Intact { age_ms_max } => Some(now.checked_sub(Duration::from_millis(age_ms_max)).unwrap_or(now)),
+            _ => None,
+        };
+        let id = region.offsets().topic_id;
+        let usable = |end: Result<End>| match end? {
+            End { is_intact: false, .. } if since.is_some() => {
+                Err(busy("a broker lacks messages that were read".into()))
+            }
+            End { offset, .. } => Ok(offset),
+        };
+        let read =
+            |reports: &Reports| reports.ends(id, since).map(|ends| ends.into_iter().map(usable).collect::<Vec<_>>());
+        let is_complete = |reports: &Reports| {
+            reports.is_fresh(since.unwrap_or(now)) && read(reports).is_ok_and(|ends| ends.iter().all(Result::is_ok))
+        };
+
+        // The probes outlast the timeout, so a later request finds the answers of a slow broker.
+        let survey = self.survey(region.region());
+        if !survey.read(is_complete) {
+            let _ = timeout(within, survey.refresh(is_complete)).await;
+        }
+        survey.read(read)
+    }
+
+    /// The survey of a source. A request can wait on it before the new leader has started it.
+    fn survey(&self, region: RegionId) -> Arc<Survey> {
+        let mut surveys = self.surveys();
+        surveys.retain(|_, survey| survey.strong_count() > 0);
+        let survey = surveys.get(&region).and_then(Weak::upgrade).unwrap_or_default();
+        surveys.insert(region, Arc::downgrade(&survey));
+        survey
+    }
+
+    fn surveys(&self) -> MutexGuard<'_, BTreeMap<RegionId, Weak<Survey>>> {
+        self.surveys.lock().expect("no panic holds the lock")
+    }
+
+    fn errors_of(&self, region: RegionId) -> Vec<(Option<u32>, String)> {
+        let own = (region, None)..=(region, Some(u32::MAX));
+        self.errors().range(own).map(|((_, partition), error)| (*partition, error.clone())).collect()
     }
 
     fn broker(&self, source: &SourceDef) -> Result<&Broker> {

@@ -1,34 +1,30 @@
-//! The reader of one source under one definition. It keeps a consumer running for every partition that has a leader.
+//! The reader of one source under one definition. It keeps one consumer running for each leading broker.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::future::{AbortHandle, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Sources;
 use super::consumer::consume;
-use super::topic::{Lookup, by_leader, no_leader};
+use super::reports::{busy, no_leader};
+use super::survey::Survey;
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Result};
 use crate::event::Event;
-use crate::kafka::{Broker, Edge, Topic};
-use crate::options::{Options, Pauses};
+use crate::kafka::{Broker, Led};
+use crate::options::Options;
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
-use crate::protocol::source::{Feed, Offsets, Stopped};
+use crate::protocol::source::{Ends, Feed, Progress, Stopped};
 use crate::protocol::{Request, Response};
 use crate::raft::Group;
 use crate::region::Region;
 use crate::region::command::Command;
-use crate::types::{RegionId, SourceDef, StartAt};
-
-/// The reader looks for new partitions once in this many times `source_poll_ms`.
-const POLLS_PER_LOOKUP: u32 = 10;
+use crate::types::{RegionId, SourceDef};
 
 /// See the module.
 pub(super) struct Reader<'a> {
@@ -38,10 +34,16 @@ pub(super) struct Reader<'a> {
     pub source: &'a SourceDef,
     /// The table with all its regions.
     pub table: TableDef,
-    /// The partitions that have a consumer.
-    consumed: Mutex<BTreeSet<u32>>,
-    /// Notified when a consumer gives a partition up.
-    released: Notify,
+    /// Region 0.
+    pub region: &'a Region,
+    pub survey: &'a Survey,
+}
+
+/// What the reports of the brokers call for.
+enum Plan {
+    /// The partitions to consume, by the address of their leader.
+    Consume(BTreeMap<Option<String>, Vec<Led>>),
+    Stop(Stopped),
 }
 
 /// Removes a reader's errors from the status when the reader ends.
@@ -49,7 +51,7 @@ struct Reported<'a>(&'a Sources, RegionId);
 
 impl Reader<'_> {
     /// Reads the topic of `table`, whose region 0 is led here. It returns only if it cannot log the error that stops the source.
-    pub async fn run(sources: &Sources, group: &Group, region: &Region, table: &TableDef) {
+    pub async fn run(sources: &Sources, group: &Group, region: &Region, survey: &Survey, table: &TableDef) {
         let id = region.region();
         let source = table.schema.source().filter(|source| !source.is_paused);
         let Some(source) = source.filter(|source| region.offsets().stop_of(source).is_none()) else {
@@ -64,8 +66,7 @@ impl Reader<'_> {
             }
         };
         let table = placed(sources, id, table).await;
-        let (consumed, released) = (Mutex::default(), Notify::new());
-        let reader = Reader { sources, options: &sources.options, broker, source, table, consumed, released };
+        let reader = Reader { sources, options: &sources.options, broker, source, table, region, survey };
         let stopped = reader.supervise().await;
         // Proposed here and not routed, so that a deposed reader cannot stop its successor.
         if group.propose(Command::Feed(Feed::Stop(stopped.clone())).encode()).await.is_ok() {
@@ -76,120 +77,97 @@ impl Reader<'_> {
         }
     }
 
-    /// Starts consumers until an error stops the source.
+    /// Keeps the consumers in line with the survey until an error stops the source.
     async fn supervise(&self) -> Stopped {
-        let mut lookup = Lookup::new(self.broker, &self.source.topic, self.options);
+        let now = Instant::now();
+        let within = Duration::from_millis(self.options.rpc_timeout_ms);
+        let _ = timeout(within, self.survey.refresh(|reports| reports.is_fresh(now))).await;
+
+        let mut changes = self.survey.changes();
+        changes.mark_changed();
         let mut consumers = FuturesUnordered::new();
+        let mut running: BTreeMap<String, (Vec<Led>, AbortHandle)> = BTreeMap::new();
         let mut backoff = self.options.pauses();
-        let mut begun = Offsets::default();
-        let mut is_first = true;
+        let mut pause = None;
         loop {
-            let found = {
-                let mut finding = pin!(async {
-                    if !std::mem::take(&mut is_first) {
-                        self.until_lookup_is_due(&mut backoff).await;
-                    }
-                    let topic = lookup.topic().await?;
-                    let outcome = self.begin(&mut lookup, &topic, &mut begun).await;
-                    Ok::<_, Error>((topic, outcome))
-                });
-                loop {
-                    tokio::select! {
-                        biased;
-                        Some(ended) = consumers.next() => if let Some(stopped) = ended { return stopped },
-                        found = &mut finding => break found,
-                    }
+            // The consumers run while the next plan is made.
+            let changes = &mut changes;
+            let mut planning = pin!(async move {
+                if let Some(pause) = pause {
+                    sleep(pause).await;
+                    changes.mark_unchanged();
+                    self.survey.request();
+                }
+                let _ = changes.changed().await;
+                self.plan().await
+            });
+            let plan = loop {
+                tokio::select! {
+                    biased;
+                    Some(ended) = consumers.next() => if let Ok(stopped) = ended { return stopped },
+                    plan = &mut planning => break plan,
                 }
             };
-            let topic = match found {
-                Ok((topic, Ok(()))) => {
-                    self.sources.errors().remove(&(self.id(), None));
-                    topic
-                }
-                // The partitions that are begun can be read without the new ones.
-                Ok((topic, Err(err))) => {
-                    self.retry(&[None], &err);
-                    topic
-                }
+            let leaders = match plan {
+                Ok(Plan::Consume(leaders)) => leaders,
+                Ok(Plan::Stop(stopped)) => return stopped,
                 Err(err) => {
-                    self.retry(&[None], &err);
+                    report(self.sources, self.id(), &[None], &err);
+                    pause = Some(backoff.next_pause());
                     continue;
                 }
             };
-            if let Some(stopped) = self.replaced(&topic, &begun).await {
-                return stopped;
+            self.sources.errors().remove(&(self.id(), None));
+            pause = leaders.contains_key(&None).then(|| backoff.next_pause());
+            if pause.is_none() {
+                backoff = self.options.pauses();
             }
-            let is_idle = |partition| begun.next(partition).is_some() && !self.consumed().contains(&partition);
-            for (leader, partitions) in by_leader(&topic, is_idle) {
-                let Some(leader) = leader else {
-                    partitions.iter().for_each(|partition| self.release(&[*partition], &no_leader(*partition)));
+
+            // A consumer is replaced when its partitions or their epochs change.
+            running.retain(|address, (led, consumer)| {
+                let is_current = leaders.get(&Some(address.clone())) == Some(led);
+                if !is_current {
+                    consumer.abort();
+                }
+                is_current
+            });
+            for (leader, led) in leaders {
+                let Some(address) = leader else {
+                    led.iter().for_each(|one| self.retry(&[*one], &no_leader(one.partition)));
                     continue;
                 };
-                self.consumed().extend(&partitions);
-                consumers.push(consume(self, leader, partitions));
+                running.entry(address.clone()).or_insert_with(|| {
+                    let (consumer, handle) = abortable(consume(self, address, led.clone()));
+                    consumers.push(consumer);
+                    (led, handle)
+                });
             }
         }
     }
 
-    async fn until_lookup_is_due(&self, backoff: &mut Pauses) {
-        let interval = Duration::from_millis(self.options.source_poll_ms).saturating_mul(POLLS_PER_LOOKUP);
-        match timeout(interval, self.released.notified()).await {
-            Ok(()) => sleep(backoff.next_pause()).await,
-            Err(_) => *backoff = self.options.pauses(),
+    /// Logs the topic's id and its new partitions in region 0, and returns what to read.
+    async fn plan(&self) -> Result<Plan> {
+        let stored = self.region.offsets();
+        let topic = self.survey.read(|reports| reports.merged(stored.topic_id))?;
+        let has_new_id = topic.id != 0 && topic.id != stored.topic_id;
+        if has_new_id && stored.topic_id != 0 {
+            let cause = "the topic was deleted and created again; DROP the source and CREATE it again";
+            return Ok(Plan::Stop(self.stopped(0, stored.next(0).unwrap_or(0), cause)));
         }
+        if has_new_id && self.survey.read(|reports| reports.ids(None).len() > 1) {
+            return Err(busy("the brokers report different ids of the topic".into()));
+        }
+        if has_new_id || topic.leaders.len() > stored.partitions.len() {
+            let feed = Feed::Topic { id: topic.id, partitions: topic.leaders.len() as u32 };
+            self.send(&self.table.regions[0], feed).await?;
+        }
+        Ok(Plan::Consume(topic.by_leader()))
     }
 
-    /// Logs the first offset of each new partition in all regions. Then `begun` has region 0's offsets.
-    async fn begin(&self, lookup: &mut Lookup<'_>, topic: &Topic, begun: &mut Offsets) -> Result<()> {
-        if begun.partitions.is_empty() {
-            *begun = self.spread_starts().await?;
-        }
-        let first = begun.partitions.len();
-        if first >= topic.leaders.len() {
-            return Ok(());
-        }
-        // All messages of a partition that is added later are newer than the source.
-        let edge = if first == 0 && self.source.start == StartAt::Latest { Edge::End } else { Edge::Start };
-        let mut starts = vec![None; topic.leaders.len()];
-        lookup.offsets(topic, first as u32, edge, &mut starts).await?;
-        let starts = starts.into_iter().flatten().collect();
-        self.send(&self.table.regions[0], Feed::Begin { topic_id: topic.id, first: first as u32, starts }).await?;
-        *begun = self.spread_starts().await?;
-        Ok(())
-    }
-
-    /// Copies region 0's partitions to the regions that lack some, and returns region 0's offsets.
-    async fn spread_starts(&self) -> Result<Offsets> {
-        let decided = self.offsets(&self.table.regions[0]).await?;
-        try_join_all(self.table.regions[1..].iter().map(|region| self.copy_starts(&decided, region))).await?;
-        Ok(decided)
-    }
-
-    async fn copy_starts(&self, decided: &Offsets, region: &RegionDef) -> Result<()> {
-        loop {
-            let first = self.offsets(region).await?.partitions.len();
-            if first >= decided.partitions.len() {
-                return Ok(());
-            }
-            let starts = decided.partitions[first..].iter().map(|partition| partition.start).collect();
-            self.send(region, Feed::Begin { topic_id: decided.topic_id, first: first as u32, starts }).await?;
-        }
-    }
-
-    /// The stop for a topic that was deleted and created again. Its offsets then name other messages.
-    async fn replaced(&self, topic: &Topic, begun: &Offsets) -> Option<Stopped> {
-        if topic.id == 0 || begun.topic_id == 0 || topic.id == begun.topic_id {
-            return None;
-        }
-        let offset = self.offsets(&self.table.regions[0]).await.as_ref().unwrap_or(begun).next(0)?;
-        let cause = "the topic was deleted and created again; DROP the source and CREATE it again";
-        Some(self.stopped(0, offset, cause))
-    }
-
-    /// The stored offsets of a region.
-    pub async fn offsets(&self, region: &RegionDef) -> Result<Offsets> {
-        match self.ask(region, Request::Offsets { region: region.id, with_ends: false }).await? {
-            Response::Offsets(status) => Ok(status.offsets),
+    /// What a region has stored.
+    pub async fn progress(&self, region: &RegionDef) -> Result<Progress> {
+        match self.ask(region, Request::Progress { region: region.id, ends: Ends::None }).await? {
+            Response::Progress(status, tracks) => Ok(Progress { offsets: status.offsets, tracks }),
             _ => Err(Error::Unknown { message: format!("region {} did not answer with its offsets", region.id) }),
         }
     }
@@ -209,10 +187,10 @@ impl Reader<'_> {
         Stopped { resumes: self.source.resumes, partition, offset, reason }
     }
 
-    /// A consumer gives `partitions` up because of `err`. They get another one after a backoff.
-    pub fn release(&self, partitions: &[u32], err: &Error) {
-        self.consumed().retain(|partition| !partitions.contains(partition));
-        self.retry(&partitions.iter().copied().map(Some).collect::<Vec<_>>(), err);
+    /// Reports that `err` delays these partitions.
+    pub fn retry(&self, led: &[Led], err: &Error) {
+        let partitions: Vec<_> = led.iter().map(|one| Some(one.partition)).collect();
+        report(self.sources, self.id(), &partitions, err);
     }
 
     /// A fetch of `partition` has succeeded, and its messages are stored.
@@ -223,15 +201,6 @@ impl Reader<'_> {
     /// Region 0.
     pub fn id(&self) -> RegionId {
         self.table.regions[0].id
-    }
-
-    fn retry(&self, partitions: &[Option<u32>], err: &Error) {
-        report(self.sources, self.id(), partitions, err);
-        self.released.notify_one();
-    }
-
-    fn consumed(&self) -> MutexGuard<'_, BTreeSet<u32>> {
-        self.consumed.lock().expect("no panic holds the lock")
     }
 }
 

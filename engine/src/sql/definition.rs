@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use super::cast::show_value;
 use super::partition::show_with;
 use crate::catalog::{PartitionRule, TableDef, columns};
-use crate::types::{Column, ColumnDefault, ColumnType, IndexDef, Schema, SourceDef, Value};
+use crate::types::{Column, ColumnDefault, ColumnType, Format, IndexDef, Reading, Schema, SourceDef, Value};
 
 /// Words beyond sqlparser's reserved ones that begin a constraint, an expression or a clause where a name may stand.
 const AMBIGUOUS: &str = "all and any array as between by case cast check collate column constraint convert create \
@@ -48,6 +48,9 @@ pub fn create_statement_with_replicas(table: &TableDef, replicas: Option<usize>)
     if let Some(SourceDef { broker, topic, start, on_error, .. }) = schema.source() {
         let broker = broker.replace('\'', "''");
         options.push(format!("broker = '{broker}', topic = '{topic}', start = '{start}', on_error = '{on_error}'"));
+        let Reading { format, decimals, .. } = schema.source_reading();
+        options.extend((format != Format::Json).then(|| format!("format = '{format}'")));
+        options.extend(decimals.map(|decimals| format!("decimals = '{decimals}'")));
     }
     options.extend(replicas.map(|replicas| format!("replicas = {replicas}")));
     match &table.view {

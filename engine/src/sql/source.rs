@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use crate::error::{Error, Invalid, Result};
-use crate::types::{ColumnType, OnError, Schema, Selector, SourceDef, StartAt};
+use crate::types::{
+    ColumnType, Decimals, Format, OnError, Reading, Schema, Selector, SourceControl, SourceDef, StartAt,
+};
 
 /// The options of a source. All others are those of its table.
-pub(super) const OPTIONS: [&str; 5] = ["broker", "topic", "start", "on_error", "format"];
+pub(super) const OPTIONS: [&str; 6] = ["broker", "topic", "start", "on_error", "format", "decimals"];
 
 /// Kafka's limit.
 const TOPIC_CHARS_MAX: usize = 249;
@@ -27,8 +29,14 @@ pub(super) fn resolve(schema: Schema, written: &[(String, Selector)], options: &
     if topic.len() > TOPIC_CHARS_MAX || !topic.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
         return Err(wrong("topic", &topic, "up to 249 ASCII letters, digits, dots, underscores and hyphens"));
     }
-    if let Some(format) = option("format").filter(|format| *format != "json") {
-        return Err(wrong("format", format, "json"));
+    let format = match option("format") {
+        None | Some("json") => Format::Json,
+        Some("debezium") => Format::Debezium,
+        Some(other) => return Err(wrong("format", other, "json or debezium")),
+    };
+    let reading = Reading { format, decimals: option("decimals").map(decimals).transpose()?, restarts: 0 };
+    if reading.decimals.is_some() {
+        format.check_decimals().map_err(|message| Error::invalid(Invalid::Option, message))?;
     }
     let start = match option("start") {
         None | Some("earliest") => StartAt::Earliest,
@@ -36,6 +44,7 @@ pub(super) fn resolve(schema: Schema, written: &[(String, Selector)], options: &
         Some(other) => return Err(wrong("start", other, "earliest or latest")),
     };
     let on_error = option("on_error").map(on_error).transpose()?.unwrap_or_default();
+
     let mut selectors = BTreeMap::new();
     for (name, selector) in written {
         let unknown = || Error::invalid(Invalid::UnknownColumn, format!("there is no column {name:?}"));
@@ -48,10 +57,29 @@ pub(super) fn resolve(schema: Schema, written: &[(String, Selector)], options: &
             return Err(Error::invalid(Invalid::Schema, format!("FROM of column {name:?} is given twice")));
         }
     }
-    Ok(schema.with_source(SourceDef { broker, topic, start, on_error, selectors, is_paused: false, resumes: 0 })?)
+    let source = SourceDef { broker, topic, start, on_error, selectors, is_paused: false, resumes: 0 };
+    Ok(schema.with_source(source)?.with_source_reading(reading))
 }
 
-pub(super) fn on_error(value: &str) -> Result<OnError> {
+/// What `ALTER SOURCE .. SET (option = value)` does. None: the option cannot change.
+pub(super) fn control(option: &str, value: &str) -> Result<Option<SourceControl>> {
+    Ok(match (option, value) {
+        ("on_error", _) => Some(SourceControl::OnError(on_error(value)?)),
+        ("decimals", _) => Some(SourceControl::Decimals(decimals(value)?)),
+        ("start", "earliest") => Some(SourceControl::Restart),
+        _ => None,
+    })
+}
+
+fn decimals(value: &str) -> Result<Decimals> {
+    match value {
+        "base64" => Ok(Decimals::Base64),
+        "string" => Ok(Decimals::String),
+        other => Err(wrong("decimals", other, "base64 or string")),
+    }
+}
+
+fn on_error(value: &str) -> Result<OnError> {
     match value {
         "stop" => Ok(OnError::Stop),
         "skip" => Ok(OnError::Skip),

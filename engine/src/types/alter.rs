@@ -85,7 +85,7 @@ pub enum Alteration {
         /// Rows a second; none: as fast as it goes.
         rate_limit: Option<u64>,
     },
-    /// Pauses or resumes a source, or changes what it does with bad messages.
+    /// Pauses or resumes a source, or changes one of its options.
     ControlSource(SourceControl),
 }
 
@@ -211,7 +211,7 @@ impl Schema {
                 let at = self.index_position(name)?;
                 self.indexes_mut().remove(at);
             }
-            Alteration::ControlSource(control) => self.source_mut().ok_or(AlterError::NoSource)?.control(*control),
+            Alteration::ControlSource(control) => self.control_source(*control)?,
             Alteration::ControlIndex { name, is_paused, rate_limit } => {
                 let at = self.index_position(name)?;
                 let index = &mut self.indexes_mut()[at];

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::alter::AlterError;
 use super::options::{OptionError, TableOptions};
-use super::source::{Settings, SourceDef};
+use super::source::{Reading, Settings, SourceControl, SourceDef};
 use super::{IndexId, Value};
 
 /// Names a column for its whole life: a column dropped and added again under the same name has another id.
@@ -401,6 +401,20 @@ impl Schema {
     /// The topic that feeds the table. None: statements write its rows.
     pub fn source(&self) -> Option<&SourceDef> {
         self.options.source.as_ref()
+    }
+
+    /// The further settings of a source. Any other table has the default.
+    pub fn source_reading(&self) -> Reading {
+        self.options.reading
+    }
+
+    pub(crate) fn with_source_reading(mut self, reading: Reading) -> Schema {
+        self.options.reading = reading;
+        self
+    }
+
+    pub(super) fn control_source(&mut self, control: SourceControl) -> Result<(), AlterError> {
+        self.options.control(control).ok_or(AlterError::NoSource)
     }
 
     pub(super) fn source_mut(&mut self) -> Option<&mut SourceDef> {

@@ -30,5 +30,5 @@ pub(crate) use key::FlatKeys;
 pub use key::{Key, KeyError, Position, ReadOrder, decode_key, encode_key, encode_keys};
 pub use options::{MergeMode, OptionError, TableOptions};
 pub use predicate::{Condition, Predicate};
-pub use source::{JsonPath, OnError, PathStep, Selector, SourceControl, SourceDef, StartAt};
+pub use source::{Decimals, Format, JsonPath, OnError, PathStep, Reading, Selector, SourceControl, SourceDef, StartAt};
 pub use value::Value;

@@ -31,6 +31,39 @@ pub struct SourceDef {
     pub resumes: u64,
 }
 
+/// The settings of a source that were added after format 3.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Reading {
+    /// What the value of a message is.
+    pub format: Format,
+    /// None: a string that can be read both ways is an error.
+    pub decimals: Option<Decimals>,
+    /// The number of `ALTER SOURCE .. SET (start = ..)` statements so far. Each lets every partition pass one gap.
+    pub restarts: u64,
+}
+
+/// What the value of a message is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Format {
+    /// A row in JSON.
+    #[default]
+    Json,
+    /// A change event of Debezium in JSON.
+    Debezium,
+}
+
+/// What a string for a DECIMAL column holds, in a change event without a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Decimals {
+    /// The bytes of the unscaled value.
+    Base64,
+    /// Digits.
+    String,
+}
+
 /// The first offset that a source reads in the partitions that exist when it starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StartAt {
@@ -60,6 +93,10 @@ pub enum SourceControl {
     Resume,
     /// `ALTER SOURCE .. SET (on_error = ..)`
     OnError(OnError),
+    /// `ALTER SOURCE .. SET (start = 'earliest')`: continue at the earliest message that was not read.
+    Restart,
+    /// `ALTER SOURCE .. SET (decimals = ..)`
+    Decimals(Decimals),
 }
 
 /// The part of a message that a column comes from.
@@ -101,13 +138,24 @@ impl SourceDef {
     pub fn selector(&self, column: &Column) -> Selector {
         self.selectors.get(&column.id).cloned().unwrap_or_else(|| Selector::Named(column.name.clone()))
     }
+}
 
-    pub(super) fn control(&mut self, control: SourceControl) {
-        match control {
-            SourceControl::Pause => self.is_paused = true,
-            SourceControl::Resume => (self.is_paused, self.resumes) = (false, self.resumes + 1),
-            SourceControl::OnError(on_error) => self.on_error = on_error,
-        }
+impl Format {
+    /// An error unless the option `decimals` applies to this format.
+    pub(crate) fn check_decimals(self) -> Result<(), &'static str> {
+        if self == Format::Debezium { Ok(()) } else { Err("source option decimals needs format = 'debezium'") }
+    }
+}
+
+impl fmt::Display for Format {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Format::Json { "json" } else { "debezium" })
+    }
+}
+
+impl fmt::Display for Decimals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Decimals::Base64 { "base64" } else { "string" })
     }
 }
 
@@ -202,6 +250,28 @@ impl fmt::Display for JsonPath {
 pub(super) struct Settings {
     pub options: TableOptions,
     pub source: Option<SourceDef>,
+    pub reading: Reading,
+}
+
+impl Settings {
+    /// None: the table is not a source.
+    pub fn control(&mut self, control: SourceControl) -> Option<()> {
+        let source = self.source.as_mut()?;
+        match control {
+            SourceControl::Pause => source.is_paused = true,
+            SourceControl::Resume => {
+                source.is_paused = false;
+                source.resumes += 1;
+            }
+            SourceControl::OnError(on_error) => source.on_error = on_error,
+            SourceControl::Restart => {
+                source.start = StartAt::Earliest;
+                self.reading.restarts += 1;
+            }
+            SourceControl::Decimals(decimals) => self.reading.decimals = Some(decimals),
+        }
+        Some(())
+    }
 }
 
 /// The stored form of [`Settings`]. postcard can extend only an enum, so the source is a variant of the merge mode. A table without
@@ -226,13 +296,15 @@ enum StoredMode {
     LastNonNull,
     Append,
     Source(MergeMode, SourceDef),
+    SourceWith(MergeMode, SourceDef, Reading),
 }
 
 impl From<Settings> for StoredOptions {
-    fn from(Settings { options, source }: Settings) -> StoredOptions {
+    fn from(Settings { options, source, reading }: Settings) -> StoredOptions {
         StoredOptions {
             merge_mode: match (options.merge_mode, source) {
-                (mode, Some(source)) => StoredMode::Source(mode, source),
+                (mode, Some(source)) if reading == Reading::default() => StoredMode::Source(mode, source),
+                (mode, Some(source)) => StoredMode::SourceWith(mode, source, reading),
                 (MergeMode::LastRow, None) => StoredMode::LastRow,
                 (MergeMode::LastNonNull, None) => StoredMode::LastNonNull,
                 (MergeMode::Append, None) => StoredMode::Append,
@@ -250,11 +322,13 @@ impl From<Settings> for StoredOptions {
 
 impl From<StoredOptions> for Settings {
     fn from(stored: StoredOptions) -> Settings {
+        let reading =
+            if let StoredMode::SourceWith(.., reading) = stored.merge_mode { reading } else { Reading::default() };
         let (merge_mode, source) = match stored.merge_mode {
             StoredMode::LastRow => (MergeMode::LastRow, None),
             StoredMode::LastNonNull => (MergeMode::LastNonNull, None),
             StoredMode::Append => (MergeMode::Append, None),
-            StoredMode::Source(mode, source) => (mode, Some(source)),
+            StoredMode::Source(mode, source) | StoredMode::SourceWith(mode, source, _) => (mode, Some(source)),
         };
         let options = TableOptions {
             merge_mode,
@@ -266,7 +340,7 @@ impl From<StoredOptions> for Settings {
             memtable_bytes: stored.memtable_bytes,
             flush_interval_ms: stored.flush_interval_ms,
         };
-        Settings { options, source }
+        Settings { options, source, reading }
     }
 }
 

@@ -69,11 +69,11 @@ pub struct BrokerFault {
     pub effect: BrokerEffect,
     /// The topic that is affected. None: all.
     pub topic: Option<String>,
-    /// The broker that goes down, from 1. None: all.
+    /// The broker that is affected, from 1. None: all.
     pub number: Option<u32>,
-    /// The number of answers that are lost or cut. None: one.
+    /// The number of answers that are lost or cut, or of batches that an election loses. None: one.
     pub times: Option<u64>,
-    /// How long the brokers are down, or the partitions have no leader.
+    /// How long the brokers are affected, or the partitions have no leader.
     #[serde(rename = "for")]
     pub lasts: Option<Period>,
 }
@@ -85,6 +85,8 @@ words! {
         Commit = "commit",
         /// Its messages stay in the log, and a consumer must ignore them.
         Abort = "abort",
+        /// It stays open until `commit_open` or `abort_open`. A consumer sees nothing from its first message on.
+        Open = "open",
     }
     /// What a [`BrokerFault`] does.
     BrokerEffect("an effect on the brokers") {
@@ -104,6 +106,22 @@ words! {
         AddPartition = "add_partition",
         /// The topic gets another id, as if it was deleted and created again.
         ChangeId = "change_id",
+        /// Brokers accept connections and answer nothing.
+        Silent = "silent",
+        /// Brokers lose their controller. Their partitions get new leaders, and they keep serving their old state.
+        Stale = "stale",
+        /// Each partition gets a leader that lacks the last batches.
+        UncleanElection = "unclean_election",
+        /// The next fetch exceeds a quota, and its connection is ignored for a time.
+        Throttle = "throttle",
+        /// Compaction removes each message whose key has a later one.
+        Compact = "compact",
+        /// The topic is deleted and created again, empty.
+        Recreate = "recreate",
+        /// The open transactions commit.
+        CommitOpen = "commit_open",
+        /// The open transactions abort.
+        AbortOpen = "abort_open",
     }
 }
 
@@ -126,7 +144,9 @@ impl BrokerEffect {
         match self {
             BrokerEffect::MoveLeaders => &["topic", "for"],
             BrokerEffect::LoseAnswers | BrokerEffect::CutAnswers => &["times"],
-            BrokerEffect::Down => &["number", "for"],
+            BrokerEffect::Down | BrokerEffect::Silent | BrokerEffect::Stale => &["number", "for"],
+            BrokerEffect::UncleanElection => &["topic", "times"],
+            BrokerEffect::Throttle => &["for"],
             _ => &["topic"],
         }
     }

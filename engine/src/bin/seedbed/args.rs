@@ -168,6 +168,9 @@ pub enum Command {
         /// Do not create the backup's users.
         #[arg(long)]
         no_users: bool,
+        /// Do not create the backup's sources, or the indexes and views that need them.
+        #[arg(long)]
+        no_sources: bool,
         /// The folder that `backup` wrote.
         #[arg(value_name = "DIR")]
         folder: PathBuf,

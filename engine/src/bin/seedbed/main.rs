@@ -101,8 +101,9 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Backup { cluster, timeout, folder } => {
             backup::save(&Client::new(&config_of(&cluster)?)?, &folder, timeout).await
         }
-        Command::Restore { cluster, timeout, no_wait, no_users, folder } => {
-            let settings = backup::Restore { within: timeout, waits: !no_wait, has_users: !no_users };
+        Command::Restore { cluster, timeout, no_wait, no_users, no_sources, folder } => {
+            let settings =
+                backup::Restore { within: timeout, waits: !no_wait, has_users: !no_users, has_sources: !no_sources };
             settings.run(&Client::new(&config_of(&cluster)?)?, &folder).await
         }
         Command::Ingest { cluster, table, timeout, skip_unknown_columns, files } => {

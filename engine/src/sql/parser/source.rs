@@ -8,8 +8,8 @@ use super::table::{option_name, option_value};
 use super::{expected, is_word, syntax, unsupported, word, written_table};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::Statement;
-use crate::sql::source::on_error;
-use crate::types::{JsonPath, Selector, SourceControl};
+use crate::sql::source::control;
+use crate::types::{JsonPath, Selector};
 
 /// Takes the word SOURCE if it comes next.
 pub(super) fn follows(parser: &mut Parser) -> bool {
@@ -50,17 +50,16 @@ pub(super) fn drop_source(parser: &mut Parser) -> Result<Statement> {
     Ok(Statement::DropSource { name: name(parser)?, if_exists, cascade: parser.parse_keyword(Keyword::CASCADE) })
 }
 
-/// After ALTER SOURCE: `name SET (on_error = ..)`. The parentheses are optional.
+/// After ALTER SOURCE: `name SET (option = ..)`. The parentheses are optional.
 pub(super) fn alter_source(parser: &mut Parser) -> Result<Statement> {
-    const INSTEAD: &str = "it can SET (on_error = ..); use ALTER TABLE for columns and table options";
+    const INSTEAD: &str =
+        "it can SET on_error, decimals or start = 'earliest'; use ALTER TABLE for columns and table options";
     let name = name(parser)?;
     word(parser, "SET").map_err(|_| unsupported("this ALTER SOURCE", INSTEAD))?;
     let is_parenthesized = parser.consume_token(&Token::LParen);
     let option = option_name(parser)?;
-    if option != "on_error" {
-        return Err(unsupported(format!("ALTER SOURCE of option {option}"), INSTEAD));
-    }
-    let control = SourceControl::OnError(on_error(&option_value(parser, &option)?)?);
+    let control = control(&option, &option_value(parser, &option)?)?;
+    let control = control.ok_or_else(|| unsupported(format!("this ALTER SOURCE of option {option}"), INSTEAD))?;
     if is_parenthesized {
         parser.expect_token(&Token::RParen).map_err(syntax)?;
     }

@@ -3,9 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Kafka, host};
+use super::log::Log;
+use super::{Kafka, Partition, State, host};
+use crate::oracle::SourceOracle;
 use crate::run::hub::now;
-use crate::scenario::kafka::{BrokerEffect, BrokerFault};
+use crate::scenario::kafka::{BrokerEffect, BrokerFault, Transaction};
+
+const USUAL_THROTTLE: Duration = Duration::from_secs(1);
 
 /// Called each time that a fault has an effect.
 pub(in crate::run) type Credit = Arc<dyn Fn() + Send + Sync>;
@@ -30,12 +34,16 @@ impl Kafka {
                 let left = fault.times.unwrap_or(1).max(1);
                 return self.state().spoilers.push_back(Spoiler { effect, left, credit });
             }
-            BrokerEffect::Down => {
+            BrokerEffect::Throttle => {
+                self.state().throttle = Some((lasts.unwrap_or(USUAL_THROTTLE), credit));
+                return;
+            }
+            BrokerEffect::Down | BrokerEffect::Silent | BrokerEffect::Stale => {
                 for broker in (1..=self.0.brokers).filter(|broker| fault.number.is_none_or(|one| one == *broker)) {
-                    has_effect |= self.stop(broker, lasts);
+                    has_effect |= self.impair(broker, effect, lasts);
                 }
             }
-            _ => topics.iter().for_each(|topic| has_effect |= self.change(topic, effect, lasts)),
+            _ => topics.iter().for_each(|topic| has_effect |= self.change(topic, fault)),
         }
         self.0.changed.send_replace(());
         if has_effect {
@@ -48,6 +56,9 @@ impl Kafka {
         (1..=self.0.brokers).for_each(|broker| self.boot(broker));
         let mut state = self.state();
         state.spoilers.clear();
+        state.silent.clear();
+        state.stale.clear();
+        state.throttle = None;
         state
             .topics
             .values_mut()
@@ -69,53 +80,107 @@ impl Kafka {
         Some(effect)
     }
 
-    /// Returns whether the broker was running.
-    fn stop(&self, broker: u32, lasts: Option<Duration>) -> bool {
-        let was_up = self.state().up.remove(&broker);
-        if was_up {
+    /// Makes a broker down, silent or stale. Returns false if it already was.
+    fn impair(&self, broker: u32, effect: BrokerEffect, lasts: Option<Duration>) -> bool {
+        let is_new = match effect {
+            BrokerEffect::Silent => self.state().silent.insert(broker),
+            BrokerEffect::Stale => self.depose(broker),
+            _ => self.state().up.remove(&broker),
+        };
+        if is_new && effect == BrokerEffect::Down {
             self.0.net.crash(host(broker));
         }
         if let Some(lasts) = lasts {
             let kafka = self.clone();
             madsim::task::spawn(async move {
                 madsim::time::sleep(lasts).await;
-                kafka.boot(broker);
+                match effect {
+                    BrokerEffect::Silent => _ = kafka.state().silent.remove(&broker),
+                    BrokerEffect::Stale => _ = kafka.state().stale.remove(&broker),
+                    _ => kafka.boot(broker),
+                }
             });
         }
-        was_up
+        is_new
+    }
+
+    /// Gives the broker's partitions to the next broker, without telling it.
+    fn depose(&self, broker: u32) -> bool {
+        let State { topics, stale, .. } = &mut *self.state();
+        if stale.contains_key(&broker) {
+            return false;
+        }
+        stale.insert(broker, topics.clone());
+        let oracle = &mut self.0.hub.state().sources;
+        for (name, topic) in topics {
+            oracle.copied(name);
+            for (number, partition) in (0..).zip(&mut topic.partitions).filter(|(_, one)| one.leader == broker) {
+                self.elect(oracle, name, number, partition, 0);
+            }
+        }
+        true
+    }
+
+    fn elect(&self, oracle: &mut SourceOracle, topic: &str, number: u32, partition: &mut Partition, lost: u64) {
+        partition.leader = partition.leader % self.0.brokers + 1;
+        partition.log.elect(lost as usize);
+        oracle.elected(topic, number, partition.log.end(), partition.log.stable());
     }
 
     /// Returns whether the topic has changed.
-    fn change(&self, name: &str, effect: BrokerEffect, lasts: Option<Duration>) -> bool {
+    fn change(&self, name: &str, fault: &BrokerFault) -> bool {
+        let effect = fault.effect;
         if effect == BrokerEffect::AddPartition {
             self.add_partition(name);
             return true;
         }
-        let (mut state, mut hub) = (self.state(), self.0.hub.state());
-        let topic = state.topics.get_mut(name).expect("the caller has the name from the state");
-        match effect {
-            BrokerEffect::MoveLeaders => {
-                for partition in &mut topic.partitions {
-                    partition.leader = partition.leader % self.0.brokers + 1;
-                    partition.elected_at = now() + lasts.unwrap_or_default();
-                }
-                self.0.brokers > 1 || lasts.is_some()
-            }
-            BrokerEffect::ChangeId => {
-                topic.id += 1 << 64;
-                hub.sources.id_changed(name);
-                true
-            }
-            _ => {
-                let mut has_deleted = false;
-                for (number, partition) in (0..).zip(&mut topic.partitions) {
-                    let unread = hub.first_unread(name, number).filter(|_| effect == BrokerEffect::Expire);
-                    let start = unread.unwrap_or(partition.log.end()).max(partition.log.start);
-                    has_deleted |= start > std::mem::replace(&mut partition.log.start, start);
-                    hub.sources.expired(name, number, start);
-                }
-                has_deleted
-            }
+        let State { topics, stale, .. } = &mut *self.state();
+        let mut hub = self.0.hub.state();
+        let topic = topics.get_mut(name).expect("the caller has the name from the state");
+        if matches!(effect, BrokerEffect::ChangeId | BrokerEffect::Recreate) {
+            // A deletion waits for all replicas.
+            stale.clear();
+            topic.id += 1 << 64;
+            hub.sources.created(name, topic.id);
+        } else if matches!(effect, BrokerEffect::UncleanElection | BrokerEffect::Compact) {
+            hub.sources.keep_version(name);
         }
+
+        let mut has_changed = false;
+        for (number, partition) in (0..).zip(&mut topic.partitions) {
+            let log = &mut partition.log;
+            has_changed |= match effect {
+                BrokerEffect::MoveLeaders | BrokerEffect::UncleanElection => {
+                    let lost = if effect == BrokerEffect::MoveLeaders { 0 } else { fault.times.unwrap_or(1) };
+                    self.elect(&mut hub.sources, name, number, partition, lost);
+                    partition.elected_at = now() + fault.lasts.map(|lasts| lasts.duration()).unwrap_or_default();
+                    true
+                }
+                BrokerEffect::Recreate => {
+                    *log = Log::new();
+                    hub.sources.emptied(name, number);
+                    true
+                }
+                BrokerEffect::Compact => {
+                    let removed = log.compact();
+                    hub.sources.compacted(name, number, &removed);
+                    !removed.is_empty()
+                }
+                BrokerEffect::CommitOpen | BrokerEffect::AbortOpen => {
+                    let was_open = log.stable() < log.end();
+                    let end = if effect == BrokerEffect::CommitOpen { Transaction::Commit } else { Transaction::Abort };
+                    hub.sources.produced(name, number, log.close_all(end), log.stable());
+                    was_open
+                }
+                BrokerEffect::Expire | BrokerEffect::ExpireAll => {
+                    let unread = hub.first_unread(name, number).filter(|_| effect == BrokerEffect::Expire);
+                    let start = unread.unwrap_or(u64::MAX).min(log.stable()).max(log.start);
+                    hub.sources.expired(name, number, start);
+                    start > std::mem::replace(&mut log.start, start)
+                }
+                _ => effect == BrokerEffect::ChangeId,
+            };
+        }
+        has_changed
     }
 }

@@ -1,5 +1,6 @@
 //! The log of one partition, as the record batches that a broker stores and sends.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -9,35 +10,75 @@ use kafka_protocol::records::{Compression, Record, RecordBatchEncoder, RecordEnc
 
 use crate::scenario::kafka::{Message, Transaction};
 
-/// All transactions have one producer, so a consumer has to tell them apart by their markers.
-pub(super) const PRODUCER: i64 = 7;
+/// A transaction takes the first idle producer from this one on. So only markers tell its transactions apart.
+const FIRST_PRODUCER: i64 = 7;
 
 /// 2013-01-01.
 const USUAL_TIMESTAMP: i64 = 1_356_998_400_000;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Log {
     /// The oldest offset that can be fetched. It may be in the middle of a batch.
     pub start: u64,
-    /// Each batch, after the offset that follows it.
-    batches: Vec<(u64, Bytes)>,
-    /// The first offset of each aborted transaction, and that of its marker.
-    aborted: Vec<(u64, u64)>,
+    batches: Vec<Batch>,
+    /// In the order of their first offsets.
+    transactions: Vec<Span>,
+    /// The leader epoch cache: the first offset of each epoch. The last one is the current epoch.
+    epochs: Vec<(i32, u64)>,
+    /// Compaction has run up to this offset.
+    cleaned: u64,
+}
+
+#[derive(Clone, Default)]
+struct Batch {
+    /// Never empty.
+    messages: Vec<engine::kafka::Message>,
+    epoch: i32,
+    /// None: it is in no transaction.
+    producer: Option<i64>,
+    is_marker: bool,
+    gzip: bool,
+    bytes: Bytes,
+}
+
+/// A transaction, which has one batch.
+#[derive(Clone)]
+struct Span {
+    producer: i64,
+    first: u64,
+    /// The offset of its marker. None: it is open.
+    marker: Option<u64>,
+    state: Transaction,
 }
 
 impl Log {
-    pub fn end(&self) -> u64 {
-        self.batches.last().map_or(0, |(end, _)| *end)
+    pub fn new() -> Log {
+        Log { epochs: vec![(0, 0)], ..Log::default() }
     }
 
-    /// Appends one batch, and the marker of its transaction. Returns the messages as a consumer must decode them.
+    /// The high watermark.
+    pub fn end(&self) -> u64 {
+        self.batches.last().map_or(0, Batch::end)
+    }
+
+    /// The last stable offset.
+    pub fn stable(&self) -> u64 {
+        self.transactions.iter().find(|span| span.marker.is_none()).map_or(self.end(), |open| open.first)
+    }
+
+    pub fn epoch(&self) -> i32 {
+        self.epochs.last().map_or(0, |(epoch, _)| *epoch)
+    }
+
+    /// Appends one batch, and the marker of its transaction. Returns the messages if they are committed.
     pub fn append(
         &mut self,
         messages: &[&Message],
         gzip: bool,
         transaction: Option<Transaction>,
     ) -> Vec<engine::kafka::Message> {
-        let (first, bytes) = (self.end(), |text: &String| Bytes::from(text.clone()));
+        let first = self.end();
+        let bytes = |text: &String| Bytes::from(text.clone());
         let appended = (first..).zip(messages).map(|(offset, message)| engine::kafka::Message {
             offset,
             timestamp: Some(message.timestamp.unwrap_or(USUAL_TIMESTAMP)).filter(|ms| *ms >= 0),
@@ -46,30 +87,70 @@ impl Log {
             headers: message.headers.iter().map(|(name, value)| (bytes(name), Some(bytes(value)))).collect(),
         });
         let appended: Vec<_> = appended.collect();
-        let records: Vec<Record> = appended.iter().map(|message| record(message, transaction.is_some())).collect();
-        self.push(&records, gzip);
-        if let Some(transaction) = transaction {
-            let offset = self.end();
-            // The key has a version and the marker's type. The value has a version and the coordinator's epoch.
-            let (key, value) = (vec![0, 0, 0, u8::from(transaction == Transaction::Commit)], vec![0; 6]);
-            let marker = engine::kafka::Message {
-                offset,
-                key: Some(key.into()),
-                value: Some(value.into()),
-                ..Default::default()
-            };
-            self.push(&[Record { control: true, ..record(&marker, true) }], false);
-            self.aborted.extend((transaction == Transaction::Abort).then_some((first, offset)));
-        }
-        appended
+
+        let is_idle = |id: &i64| !self.transactions.iter().any(|span| span.producer == *id && span.marker.is_none());
+        let producer = transaction.and_then(|_| (FIRST_PRODUCER..).find(is_idle));
+        self.push(Batch { messages: appended.clone(), producer, gzip, ..Batch::default() });
+        let Some((producer, state)) = producer.zip(transaction) else { return appended };
+        self.transactions.push(Span { producer, first, marker: None, state: Transaction::Open });
+        self.close(self.transactions.len() - 1, state)
     }
 
-    /// The log from the batch that holds `offset`, cut after `limit` bytes. With `is_first`, that batch is whole whatever its size.
-    pub fn read(&self, offset: u64, limit: usize, is_first: bool) -> Bytes {
-        let batches = &self.batches[self.batches.partition_point(|(end, _)| *end <= offset)..];
-        let limit = batches.first().filter(|_| is_first).map_or(limit, |(_, batch)| limit.max(batch.len()));
+    /// Ends all open transactions. Returns the messages that this commits.
+    pub fn close_all(&mut self, state: Transaction) -> Vec<engine::kafka::Message> {
+        (0..self.transactions.len()).flat_map(|at| self.close(at, state)).collect()
+    }
+
+    /// Starts the next leader epoch, in a log that lacks the last `lost` batches.
+    ///
+    /// A marker is lost together with its transaction. What retention or compaction has passed is on every replica.
+    pub fn elect(&mut self, lost: usize) {
+        let splits = |at: u64| self.transactions.iter().any(|span| span.first < at && span.marker >= Some(at));
+        let cuts = self.batches.iter().rev().map(Batch::first).take_while(|at| *at >= self.start.max(self.cleaned));
+        let end = cuts.filter(|at| !splits(*at)).take(lost).last().unwrap_or(self.end());
+
+        let epoch = self.epoch() + 1;
+        self.batches.retain(|batch| batch.end() <= end);
+        self.transactions.retain(|span| span.first < end);
+        self.epochs.retain(|(_, first)| *first < end);
+        self.epochs.push((epoch, end));
+    }
+
+    /// The answer to OffsetForLeaderEpoch: the latest epoch that is not after `asked`, and its end.
+    pub fn epoch_end(&self, asked: i32) -> Option<(i32, u64)> {
+        if asked == self.epoch() {
+            return Some((asked, self.end()));
+        }
+        // Retention also removes epochs.
+        let cached = &self.epochs[self.epochs.partition_point(|(_, first)| *first <= self.start).saturating_sub(1)..];
+        let (_, end) = cached.iter().find(|(epoch, _)| *epoch > asked)?;
+        let epoch = cached.iter().rfind(|(epoch, _)| *epoch <= asked).map_or(asked, |(epoch, _)| *epoch);
+        Some((epoch, self.start.max(*end)))
+    }
+
+    /// Removes each committed message whose key has a later one. Returns their offsets.
+    pub fn compact(&mut self) -> BTreeSet<u64> {
+        self.cleaned = self.stable();
+        let aborted: BTreeSet<u64> = self.aborted(0).map(|(_, first)| first).collect();
+        let counts =
+            |batch: &&Batch| !batch.is_marker && batch.end() <= self.cleaned && !aborted.contains(&batch.first());
+        let mut latest = BTreeMap::new();
+        let messages = self.batches.iter().filter(counts).flat_map(|batch| &batch.messages);
+        let removed: BTreeSet<u64> = messages.filter_map(|one| latest.insert(one.key.clone()?, one.offset)).collect();
+
+        self.batches.iter_mut().for_each(|batch| batch.messages.retain(|one| !removed.contains(&one.offset)));
+        self.batches.retain(|batch| !batch.messages.is_empty());
+        self.batches.iter_mut().for_each(Batch::encode);
+        removed
+    }
+
+    /// The log from the batch that holds `offset` up to `upto`, cut after `limit` bytes. With `is_first`, that batch is whole whatever its size.
+    pub fn read(&self, offset: u64, upto: u64, limit: usize, is_first: bool) -> Bytes {
+        let batches = &self.batches[self.batches.partition_point(|batch| batch.end() <= offset)..];
+        let batches = &batches[..batches.partition_point(|batch| batch.end() <= upto)];
+        let limit = batches.first().filter(|_| is_first).map_or(limit, |batch| limit.max(batch.bytes.len()));
         let mut bytes = BytesMut::new();
-        for (_, batch) in batches {
+        for Batch { bytes: batch, .. } in batches {
             bytes.put_slice(&batch[..batch.len().min(limit - bytes.len())]);
             if bytes.len() == limit {
                 break;
@@ -78,12 +159,48 @@ impl Log {
         bytes.freeze()
     }
 
-    /// The first offsets of the aborted transactions that end at `offset` or later.
-    pub fn aborted(&self, offset: u64) -> impl Iterator<Item = u64> {
-        self.aborted.iter().filter(move |(_, marker)| *marker >= offset).map(|(first, _)| *first)
+    /// The producer and the first offset of the aborted transactions that end at `offset` or later.
+    pub fn aborted(&self, offset: u64) -> impl Iterator<Item = (i64, u64)> {
+        let is_listed = move |span: &&Span| span.state == Transaction::Abort && span.marker >= Some(offset);
+        self.transactions.iter().filter(is_listed).map(|span| (span.producer, span.first))
     }
 
-    fn push(&mut self, records: &[Record], gzip: bool) {
+    /// Appends the marker of a transaction that is open. Returns its messages if it commits.
+    fn close(&mut self, at: usize, state: Transaction) -> Vec<engine::kafka::Message> {
+        let Span { producer, first, marker, .. } = self.transactions[at];
+        if marker.is_some() || state == Transaction::Open {
+            return Vec::new();
+        }
+        let offset = self.end();
+        self.transactions[at] = Span { producer, first, marker: Some(offset), state };
+
+        // The key has a version and the marker's type. The value has a version and the coordinator's epoch.
+        let key = Some(vec![0, 0, 0, u8::from(state == Transaction::Commit)].into());
+        let marker = engine::kafka::Message { offset, key, value: Some(vec![0; 6].into()), ..Default::default() };
+        self.push(Batch { messages: vec![marker], producer: Some(producer), is_marker: true, ..Batch::default() });
+        let batch = self.batches.iter().rfind(|batch| batch.first() == first);
+        batch.filter(|_| state == Transaction::Commit).map(|batch| batch.messages.clone()).unwrap_or_default()
+    }
+
+    fn push(&mut self, mut batch: Batch) {
+        batch.epoch = self.epoch();
+        batch.encode();
+        self.batches.push(batch);
+    }
+}
+
+impl Batch {
+    fn first(&self) -> u64 {
+        self.messages[0].offset
+    }
+
+    fn end(&self) -> u64 {
+        self.messages[self.messages.len() - 1].offset + 1
+    }
+
+    fn encode(&mut self) {
+        let gzip = self.gzip;
+        let records: Vec<Record> = self.messages.iter().map(|message| record(message, self)).collect();
         let compress = |plain: &mut BytesMut, out: &mut BytesMut, _| {
             let mut encoder = GzEncoder::new(out.writer(), flate2::Compression::fast());
             encoder.write_all(plain)?;
@@ -93,22 +210,22 @@ impl Log {
         let options =
             RecordEncodeOptions { version: 2, compression: if gzip { Compression::Gzip } else { Compression::None } };
         let mut bytes = BytesMut::new();
-        RecordBatchEncoder::encode_with_custom_compression(&mut bytes, records, &options, gzip.then_some(compress))
+        RecordBatchEncoder::encode_with_custom_compression(&mut bytes, &records, &options, gzip.then_some(compress))
             .expect("a scenario's messages fit into a batch");
-        self.batches.push((self.end() + records.len() as u64, bytes.freeze()));
+        self.bytes = bytes.freeze();
     }
 }
 
-fn record(message: &engine::kafka::Message, transactional: bool) -> Record {
+fn record(message: &engine::kafka::Message, batch: &Batch) -> Record {
     let header = |(name, value): &(Bytes, Option<Bytes>)| {
         (StrBytes::from_utf8(name.clone()).expect("the name was a string"), value.clone())
     };
     Record {
-        transactional,
-        control: false,
+        transactional: batch.producer.is_some(),
+        control: batch.is_marker,
         delete_horizon: false,
-        partition_leader_epoch: 0,
-        producer_id: if transactional { PRODUCER } else { -1 },
+        partition_leader_epoch: batch.epoch,
+        producer_id: batch.producer.unwrap_or(-1),
         producer_epoch: 0,
         timestamp_type: TimestampType::Creation,
         offset: message.offset as i64,

@@ -1,7 +1,7 @@
 //! The simulated Kafka cluster. The nodes reach it over the simulated network, with the shipped client and Kafka's own bytes.
 //!
-//! Producers append to its logs directly, and the oracle `sources` is told of each change. The brokers share one copy of each log, so
-//! they never lose or reorder a message.
+//! Producers append to its logs directly, and the oracle `sources` is told of each change.
+//! The brokers share the controller's state, except that a stale broker serves an old copy of it.
 //!
 //! | module | job |
 //! |---|---|
@@ -26,11 +26,11 @@ use engine::net::Net;
 use engine::types::{NodeId, Op, Value};
 use tokio::sync::watch;
 
-use self::faults::Spoiler;
+use self::faults::{Credit, Spoiler};
 use self::log::Log;
 use super::hub::Hub;
 use crate::net::SimNet;
-use crate::scenario::kafka::{self, BROKER, Message, Produce, Transaction};
+use crate::scenario::kafka::{self, BROKER, Message, Produce};
 
 /// The host of broker 1 has the next number.
 pub(super) const HOSTS: NodeId = NodeId(2_000);
@@ -58,10 +58,17 @@ struct State {
     topics: BTreeMap<String, Topic>,
     /// The brokers that run.
     up: BTreeSet<u32>,
+    /// The brokers that answer nothing.
+    silent: BTreeSet<u32>,
+    /// The brokers that are cut off from the controller, with the topics as they last saw them.
+    stale: BTreeMap<u32, BTreeMap<String, Topic>>,
+    /// The delay of the next fetch's connection.
+    throttle: Option<(Duration, Credit)>,
     /// What happens to the next answers.
     spoilers: VecDeque<Spoiler>,
 }
 
+#[derive(Clone)]
 struct Topic {
     id: u128,
     /// Keys are spread over the partitions that the topic started with, so that a key keeps its partition.
@@ -69,6 +76,7 @@ struct Topic {
     partitions: Vec<Partition>,
 }
 
+#[derive(Clone)]
 struct Partition {
     log: Log,
     leader: u32,
@@ -84,6 +92,7 @@ impl Kafka {
         for (id, (name, partitions)) in (1..).zip(&wanted.topics) {
             let topic = Topic { id, keyed_partitions: *partitions, partitions: Vec::new() };
             kafka.state().topics.insert(name.clone(), topic);
+            kafka.0.hub.state().sources.created(name, id);
             (0..*partitions).for_each(|_| kafka.add_partition(name));
         }
         (1..=wanted.brokers).for_each(|broker| kafka.boot(broker));
@@ -109,9 +118,8 @@ impl Kafka {
         for (number, messages) in batches {
             let partition = topic.partitions.get_mut(number as usize);
             let log = &mut partition.ok_or_else(|| format!("topic {name} has no partition {number}"))?.log;
-            let mut appended = log.append(&messages, *gzip, *transaction);
-            appended.retain(|_| *transaction != Some(Transaction::Abort));
-            self.0.hub.state().sources.produced(name, number, appended, log.end());
+            let appended = log.append(&messages, *gzip, *transaction);
+            self.0.hub.state().sources.produced(name, number, appended, log.stable());
         }
         self.0.changed.send_replace(());
         Ok(())
@@ -137,7 +145,7 @@ impl Kafka {
         let mut state = self.state();
         let partitions = &mut state.topics.get_mut(name).expect("the caller has the name from the state").partitions;
         let leader = partitions.len() as u32 % self.0.brokers + 1;
-        partitions.push(Partition { log: Log::default(), leader, elected_at: Duration::ZERO });
+        partitions.push(Partition { log: Log::new(), leader, elected_at: Duration::ZERO });
         self.0.hub.state().sources.partition_added(name);
     }
 

@@ -3,13 +3,15 @@
 use arrow::util::display::array_value_to_string;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use engine::types::{ColumnType, Op, PathStep, Schema, Selector, SourceDef, Value};
-use serde_json::Value as Json;
+use engine::types::{ColumnType, Decimals, Format, Op, PathStep, Schema, Selector, SourceDef, Value};
+use serde_json::{Value as Json, json};
 
 use crate::scenario::kafka::Message;
 
 /// The message that puts or deletes the row with these cells. Key columns that come from the value are in the key too.
 pub(super) fn message(schema: &Schema, source: &SourceDef, op: Op, cells: &[Value]) -> Message {
+    let reading = schema.source_reading();
+    let is_change = reading.format == Format::Debezium;
     let mut message = Message::default();
     let (mut key, mut value) = (Json::Null, Json::Object(Default::default()));
     for (at, (column, cell)) in schema.columns().iter().zip(cells).enumerate() {
@@ -20,7 +22,16 @@ pub(super) fn message(schema: &Schema, source: &SourceDef, op: Op, cells: &[Valu
             (_, Json::String(text)) => Some(text.clone()),
             (_, other) => Some(other.to_string()),
         };
+        let json = match (cell, column.column_type) {
+            (Value::Decimal(unscaled), ColumnType::Decimal { scale, .. })
+                if is_change && reading.decimals != Some(Decimals::String) =>
+            {
+                json!({ "scale": scale, "value": STANDARD.encode(unscaled.to_be_bytes()) })
+            }
+            _ => json.clone(),
+        };
         let mut in_value = |path: &[PathStep]| {
+            let path = path.strip_prefix(&[PathStep::Field("after".into())]).filter(|_| is_change).unwrap_or(path);
             put(&mut value, path, json.clone());
             if schema.is_key(at) {
                 put(&mut key, path, json.clone());
@@ -37,7 +48,12 @@ pub(super) fn message(schema: &Schema, source: &SourceDef, op: Op, cells: &[Valu
         }
     }
     message.key = message.key.or_else(|| (!key.is_null()).then(|| key.to_string()));
-    message.value = (op == Op::Put).then(|| value.to_string());
+    message.value = match op {
+        Op::Put if is_change => Some(json!({ "op": "u", "before": null, "after": value }).to_string()),
+        Op::Delete if is_change => Some(json!({ "op": "d", "before": value, "after": null }).to_string()),
+        Op::Put => Some(value.to_string()),
+        Op::Delete => None,
+    };
     message
 }
 

@@ -1,4 +1,5 @@
-//! A broker's side of ApiVersions, Metadata, ListOffsets and Fetch. A request that it cannot decode is a bug of the client, and panics.
+//! A broker's side of ApiVersions, Metadata, ListOffsets, OffsetForLeaderEpoch and Fetch.
+//! A request that it cannot decode is a bug of the client, and panics.
 
 use std::io;
 use std::sync::Arc;
@@ -13,20 +14,24 @@ use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionRespon
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
+use kafka_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
-    MetadataRequest, MetadataResponse, ProducerId, RequestHeader, ResponseHeader,
+    MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProducerId,
+    RequestHeader, ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, decode_request_header_from_buffer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::log::{Log, PRODUCER};
-use super::{Kafka, PORT, Partition, State, address, host};
+use super::log::Log;
+use super::{Kafka, PORT, Partition, State, Topic, address, host};
 use crate::run::hub::now;
 use crate::scenario::kafka::BrokerEffect;
 
 /// The timestamp that asks ListOffsets for the start of a log.
 const EARLIEST: i64 = -2;
+
+const READ_COMMITTED: i8 = 1;
 
 impl Kafka {
     /// Accepts connections until the broker goes down.
@@ -41,24 +46,42 @@ impl Kafka {
         loop {
             let mut request = vec![0; stream.read_u32().await? as usize];
             stream.read_exact(&mut request).await?;
-            let answer = self.answer(broker, request.into()).await;
+            let (answer, muted) = self.answer(broker, request.into()).await;
+            if self.state().silent.contains(&broker) {
+                continue;
+            }
             match self.next_spoiler() {
                 None => stream.write_all(&answer).await?,
                 Some(BrokerEffect::CutAnswers) => return stream.write_all(&answer[..answer.len() / 2]).await,
                 Some(_) => {}
             }
+            if let Some(muted) = muted {
+                madsim::time::sleep(muted).await;
+            }
         }
     }
 
-    async fn answer(&self, broker: u32, mut request: Bytes) -> Bytes {
+    /// The answer, and how long the connection is ignored after it.
+    async fn answer(&self, broker: u32, mut request: Bytes) -> (Bytes, Option<Duration>) {
         let header = decode_request_header_from_buffer(&mut request).expect("the client sends a valid header");
-        match ApiKey::try_from(header.request_api_key) {
+        let throttle = self.state().throttle.take_if(|_| header.request_api_key == ApiKey::Fetch as i16);
+        if let Some((muted, credit)) = throttle {
+            credit();
+            let empty =
+                FetchResponse::default().with_throttle_time_ms(muted.as_millis().try_into().unwrap_or(i32::MAX));
+            return (framed(&header, &empty), Some(muted));
+        }
+        let answer = match ApiKey::try_from(header.request_api_key) {
             Ok(ApiKey::ApiVersions) => framed(&header, &versions(broker)),
-            Ok(ApiKey::Metadata) => framed(&header, &self.state().metadata(&decoded(&header, request))),
+            Ok(ApiKey::Metadata) => framed(&header, &self.state().metadata(broker, &decoded(&header, request))),
             Ok(ApiKey::ListOffsets) => framed(&header, &self.state().offsets(broker, &decoded(&header, request))),
+            Ok(ApiKey::OffsetForLeaderEpoch) => {
+                framed(&header, &self.state().epoch_ends(broker, &decoded(&header, request)))
+            }
             Ok(ApiKey::Fetch) => framed(&header, &self.fetch(broker, &decoded(&header, request)).await),
             other => panic!("the client sends {other:?}, which the broker has not offered"),
-        }
+        };
+        (answer, None)
     }
 
     /// Waits until there is a message or an error, or until the request's time is over.
@@ -71,6 +94,9 @@ impl Kafka {
                 data.error_code != 0 || data.records.as_ref().is_some_and(|bytes| !bytes.is_empty())
             };
             if now() >= deadline || answer.responses.iter().flat_map(|topic| &topic.partitions).any(is_news) {
+                for topic in request.topics.iter().filter(|_| !has_topic_ids(broker)) {
+                    self.0.hub.state().sources.served_without_id(topic.topic.as_str());
+                }
                 return answer;
             }
             let _ = madsim::time::timeout(deadline - now(), changed.changed()).await;
@@ -79,13 +105,15 @@ impl Kafka {
 }
 
 impl State {
-    fn metadata(&self, request: &MetadataRequest) -> MetadataResponse {
+    fn metadata(&self, asked_broker: u32, request: &MetadataRequest) -> MetadataResponse {
         let broker = |number: &u32| {
             let described = MetadataResponseBroker::default().with_node_id(BrokerId(*number as i32));
             described.with_host(host(*number).to_string().into()).with_port(PORT.into())
         };
         let partition = |(number, partition): (i32, &Partition)| {
-            let described = MetadataResponsePartition::default().with_partition_index(number);
+            let described = MetadataResponsePartition::default()
+                .with_partition_index(number)
+                .with_leader_epoch(partition.log.epoch());
             match partition.leader().filter(|leader| self.up.contains(leader)) {
                 Some(leader) => described.with_leader_id(BrokerId(leader as i32)),
                 None => {
@@ -95,7 +123,7 @@ impl State {
         };
         let topics = request.topics.iter().flatten().map(|asked| {
             let mut described = MetadataResponseTopic::default().with_name(asked.name.clone());
-            let Some(topic) = asked.name.as_ref().and_then(|name| self.topics.get(name.as_str())) else {
+            let Some(topic) = asked.name.as_ref().and_then(|name| self.topic(asked_broker, name.as_str())) else {
                 return described.with_error_code(ResponseError::UnknownTopicOrPartition.code());
             };
             described.topic_id = format!("{:032x}", topic.id).parse().expect("32 hex digits are a UUID");
@@ -108,16 +136,34 @@ impl State {
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|asked| {
                 let found = ListOffsetsPartitionResponse::default().with_partition_index(asked.partition_index);
-                match self.led(broker, topic.name.as_str(), asked.partition_index) {
-                    Ok(log) => {
-                        found.with_offset(if asked.timestamp == EARLIEST { log.start } else { log.end() } as i64)
-                    }
+                match self.led(broker, topic.name.as_str(), asked.partition_index, asked.current_leader_epoch) {
+                    Ok(log) => found.with_offset(if asked.timestamp == EARLIEST {
+                        log.start
+                    } else {
+                        visible(log, request.isolation_level)
+                    } as i64),
                     Err(err) => found.with_error_code(err.code()),
                 }
             });
             ListOffsetsTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions.collect())
         });
         ListOffsetsResponse::default().with_topics(topics.collect())
+    }
+
+    fn epoch_ends(&self, broker: u32, request: &OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+        let topics = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|asked| {
+                let unknown = EpochEndOffset::default().with_partition(asked.partition);
+                let log = self.led(broker, topic.topic.as_str(), asked.partition, asked.current_leader_epoch);
+                match log.map(|log| log.epoch_end(asked.leader_epoch)) {
+                    Ok(Some((epoch, end))) => unknown.with_leader_epoch(epoch).with_end_offset(end as i64),
+                    Ok(None) => unknown,
+                    Err(err) => unknown.with_error_code(err.code()),
+                }
+            });
+            OffsetForLeaderTopicResult::default().with_topic(topic.topic.clone()).with_partitions(partitions.collect())
+        });
+        OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
     }
 
     fn fetch(&self, broker: u32, request: &FetchRequest) -> FetchResponse {
@@ -127,19 +173,23 @@ impl State {
             let partitions = topic.partitions.iter().map(|asked| {
                 let (data, offset) =
                     (PartitionData::default().with_partition_index(asked.partition), asked.fetch_offset as u64);
-                let log = match self.led(broker, topic.topic.as_str(), asked.partition) {
+                let log = match self.led(broker, topic.topic.as_str(), asked.partition, asked.current_leader_epoch) {
                     Ok(log) if (log.start..=log.end()).contains(&offset) => log,
                     Ok(_) => return data.with_error_code(ResponseError::OffsetOutOfRange.code()),
                     Err(err) => return data.with_error_code(err.code()),
                 };
                 let room = (request.max_bytes as usize).saturating_sub(sent).min(asked.partition_max_bytes as usize);
-                let records = log.read(offset, room, sent == 0);
+                let records = log.read(offset, visible(log, request.isolation_level), room, sent == 0);
                 sent += records.len();
-                let aborted = log.aborted(offset).filter(|_| request.isolation_level == 1).map(|first| {
-                    AbortedTransaction::default().with_producer_id(ProducerId(PRODUCER)).with_first_offset(first as i64)
-                });
+                let aborted = log.aborted(offset).filter(|_| request.isolation_level == READ_COMMITTED).map(
+                    |(producer, first)| {
+                        AbortedTransaction::default()
+                            .with_producer_id(ProducerId(producer))
+                            .with_first_offset(first as i64)
+                    },
+                );
                 data.with_high_watermark(log.end() as i64)
-                    .with_last_stable_offset(log.end() as i64)
+                    .with_last_stable_offset(log.stable() as i64)
                     .with_log_start_offset(log.start as i64)
                     .with_aborted_transactions(Some(aborted.collect()))
                     .with_records(Some(records))
@@ -151,9 +201,16 @@ impl State {
         FetchResponse::default().with_responses(topics)
     }
 
-    /// The log of a partition that `broker` leads.
-    fn led(&self, broker: u32, topic: &str, partition: i32) -> Result<&Log, ResponseError> {
-        match self.topics.get(topic).and_then(|topic| topic.partitions.get(partition as usize)) {
+    /// A topic as `broker` knows it.
+    fn topic(&self, broker: u32, name: &str) -> Option<&Topic> {
+        self.stale.get(&broker).unwrap_or(&self.topics).get(name)
+    }
+
+    /// The log of a partition that `broker` believes it leads in `epoch`. A negative epoch is not checked.
+    fn led(&self, broker: u32, topic: &str, partition: i32, epoch: i32) -> Result<&Log, ResponseError> {
+        match self.topic(broker, topic).and_then(|topic| topic.partitions.get(partition as usize)) {
+            Some(partition) if epoch > partition.log.epoch() => Err(ResponseError::UnknownLeaderEpoch),
+            Some(partition) if (0..partition.log.epoch()).contains(&epoch) => Err(ResponseError::FencedLeaderEpoch),
             Some(partition) if partition.leader() == Some(broker) => Ok(&partition.log),
             Some(_) => Err(ResponseError::NotLeaderOrFollower),
             None => Err(ResponseError::UnknownTopicOrPartition),
@@ -167,14 +224,24 @@ impl Partition {
     }
 }
 
+/// The end of the log for a consumer.
+fn visible(log: &Log, isolation_level: i8) -> u64 {
+    if isolation_level == READ_COMMITTED { log.stable() } else { log.end() }
+}
+
 /// Every second broker is of a release without topic ids, as during an upgrade.
+fn has_topic_ids(broker: u32) -> bool {
+    !broker.is_multiple_of(2)
+}
+
 fn versions(broker: u32) -> ApiVersionsResponse {
-    let metadata = if broker.is_multiple_of(2) { 7 } else { 12 };
+    let metadata = if has_topic_ids(broker) { 12 } else { 9 };
     let apis = [
         (ApiKey::ApiVersions, 0, 2),
         (ApiKey::Metadata, 0, metadata),
         (ApiKey::ListOffsets, 1, 4),
         (ApiKey::Fetch, 4, 10),
+        (ApiKey::OffsetForLeaderEpoch, 2, 3),
     ];
     let api = |(key, least, most): (ApiKey, i16, i16)| {
         ApiVersion::default().with_api_key(key as i16).with_min_version(least).with_max_version(most)

@@ -1,14 +1,14 @@
 //! `seedbed restore`
 //!
 //! It changes nothing until it has verified every file and found every name free. Then it creates and loads the tables, and
-//! creates the users, the indexes and the views. It never drops or replaces anything.
+//! creates the users, the sources, the indexes and the views. It never drops or replaces anything.
 
 use std::path::Path;
 use std::time::Duration;
 
 use engine::error::{Error, Invalid, Result};
 use engine::frontend::Frontend;
-use engine::sql::{self, quote_name};
+use engine::sql::{self, Planner, Statement, quote_name};
 
 use super::manifest::{Definition, Manifest, Table};
 use super::{catalog, rows};
@@ -23,6 +23,7 @@ pub struct Restore {
     /// Whether it waits for the fills.
     pub waits: bool,
     pub has_users: bool,
+    pub has_sources: bool,
 }
 
 impl Restore {
@@ -30,6 +31,9 @@ impl Restore {
         let mut manifest = Manifest::read(folder)?;
         manifest.files().try_for_each(|file| rows::verify(folder, file))?;
         check_statements(&manifest)?;
+        if !self.has_sources {
+            leave_out_sources(&mut manifest);
+        }
         client.check_reachable().await?;
         let frontend = client.frontend();
         let existing = catalog(&frontend, self.within).await?;
@@ -39,7 +43,7 @@ impl Restore {
             return Err(Error::invalid(Invalid::DuplicateTable, message));
         }
         let run = Run { settings: self, client, frontend, folder };
-        for table in &manifest.tables {
+        for table in manifest.tables.iter().filter(|table| !is_source(table)) {
             run.load(table).await.inspect_err(|_| {
                 let name = &table.definition.name;
                 console::note(format!("table {name} is incomplete. Drop the backup's tables before you restore again"));
@@ -69,6 +73,24 @@ fn check_statements(manifest: &Manifest) -> Result<()> {
         definition.placed.iter().try_for_each(|placed| check(kind, &definition.name, &placed.statement))?;
     }
     manifest.indexes.iter().try_for_each(|index| check("CREATE INDEX", &index.name, &index.statement))
+}
+
+fn is_source(table: &Table) -> bool {
+    matches!(sql::parse(&table.definition.statement), Ok(Statement::CreateTable(table)) if table.source.is_some())
+}
+
+/// Removes the sources and all that reads them. A view follows its inputs in the manifest.
+fn leave_out_sources(manifest: &mut Manifest) {
+    let sources = manifest.tables.extract_if(.., |table| is_source(table));
+    let mut left_out: Vec<String> = sources.map(|source| source.definition.name).collect();
+    manifest.views.retain(|view| {
+        let Ok(Statement::CreateView(parsed)) = sql::parse(&view.statement) else { return true };
+        let is_fed = Planner::tables(&parsed.query).unwrap_or_default().iter().any(|input| left_out.contains(input));
+        left_out.extend(is_fed.then(|| view.name.clone()));
+        !is_fed
+    });
+    manifest.indexes.retain(|index| !left_out.contains(&index.table));
+    left_out.iter().for_each(|name| console::note(format!("{name} is left out")));
 }
 
 struct Run<'a> {
@@ -126,8 +148,27 @@ impl Run<'_> {
         Ok(created)
     }
 
-    /// Creates the indexes and views. One that fails does not stop the others.
+    /// With `start = 'latest'`, CREATE times out without a broker. The source exists then, and keeps trying.
+    async fn create_source(&self, source: &Definition) -> Result<()> {
+        let Err(err) = self.create(source).await else { return console::print(format!("{}: 0 rows\n", source.name)) };
+        let tables = catalog(&self.frontend, self.settings.within).await?;
+        if matches!(err, Error::Invalid { .. }) || !tables.iter().any(|table| table.name == source.name) {
+            return Err(err);
+        }
+        console::warn(err.to_string());
+        Ok(())
+    }
+
+    /// Creates the sources, indexes and views. One that fails does not stop the others.
     async fn fill(&self, manifest: &Manifest) -> Result<()> {
+        let mut failures = Vec::new();
+        for source in manifest.tables.iter().filter(|table| is_source(table)) {
+            if let Err(err) = self.create_source(&source.definition).await {
+                console::note(format!("SOURCE {} was not restored: {err}", quote_name(&source.definition.name)));
+                failures.push(err);
+            }
+        }
+
         let mut created = Vec::new();
         for index in &manifest.indexes {
             let what = format!("INDEX {} ON {}", quote_name(&index.name), quote_name(&index.table));
@@ -136,7 +177,7 @@ impl Run<'_> {
         for view in &manifest.views {
             created.push((format!("MATERIALIZED VIEW {}", quote_name(&view.name)), self.create(view).await));
         }
-        let mut failures = Vec::new();
+
         for (what, mut result) in created {
             if result.is_ok() && self.settings.waits {
                 result = self.wait_for(&what).await;

@@ -1,0 +1,91 @@
+//! The envelope of a Debezium change event, as Kafka Connect's JSON converter writes it. Pure.
+
+use super::connect::Typed;
+use super::json::Document;
+use crate::types::{PathStep, Selector};
+
+/// The fields of the envelope. A path that starts with another name is a path in the row.
+const ENVELOPE: [&str; 8] = ["before", "after", "op", "source", "transaction", "ts_ms", "ts_us", "ts_ns"];
+
+/// One change of a row.
+pub(super) struct Change<'a> {
+    pub is_delete: bool,
+    /// None: the connector has unwrapped the event, so the value is just the row.
+    envelope: Option<Typed<'a>>,
+    before: Option<Typed<'a>>,
+    after: Option<Typed<'a>>,
+}
+
+/// The state of a row on one side of a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Image {
+    Before,
+    After,
+}
+
+impl<'a> Change<'a> {
+    /// Reads a message's value. None: it is null.
+    pub fn parse(value: Document<'a>) -> Result<Option<Change<'a>>, String> {
+        let value = Typed::unwrap(value)?;
+        if value.json() == "null" {
+            return Ok(None);
+        }
+        if !value.document.is_object() {
+            return Err("the value is not a JSON object".to_string());
+        }
+
+        let text = |name| value.document.named(name).map(|json| json.trim_matches('"'));
+        let has_images = text("before").or(text("after")).is_some();
+        let has_source = text("source").is_some_and(|json| json.starts_with('{'));
+        let Some(op) = text("op").filter(|_| has_images || has_source) else {
+            let is_delete = text("__deleted") == Some("true") || text("__op") == Some("d");
+            let (before, after) = if is_delete { (Some(value), None) } else { (None, Some(value)) };
+            return Ok(Some(Change { is_delete, envelope: None, before, after }));
+        };
+
+        let image = |name| value.named(name).filter(|row| row.document.is_object());
+        let before = image("before");
+        let after = image("after");
+        match op {
+            "c" | "r" | "u" if after.is_none() => Err("the change event has no object in \"after\"".to_string()),
+            "c" | "r" | "u" | "d" => Ok(Some(Change { is_delete: op == "d", envelope: Some(value), before, after })),
+            "t" => Err("the upstream table was truncated; TRUNCATE the source and skip this message".to_string()),
+            _ => Err(format!("the change event has the operation \"{op:.20}\"; expected c, r, u or d")),
+        }
+    }
+
+    /// The value that `selector` names. A selector of the new row reads `image`.
+    pub fn find(&self, image: Image, selector: &Selector) -> Option<Typed<'a>> {
+        let row = if image == Image::Before { &self.before } else { &self.after };
+        match (selector, &self.envelope) {
+            (Selector::Named(name), _) => row.as_ref()?.named(name),
+            (Selector::Value(path), Some(envelope)) => match without_payload(&path.0) {
+                [PathStep::Field(first), rest @ ..] if first == "after" => row.as_ref()?.at(rest),
+                path if path.first().is_none_or(is_of_envelope) => envelope.at(path),
+                path => row.as_ref()?.at(path),
+            },
+            (Selector::Value(path), None) => row.as_ref()?.at(&path.0),
+            _ => None,
+        }
+    }
+}
+
+/// The path in the row, if `path` leads into the new row of an envelope. A message's key has the field there.
+pub(super) fn in_row(path: &[PathStep]) -> Option<&[PathStep]> {
+    match without_payload(path) {
+        [PathStep::Field(first), rest @ ..] if first == "after" => Some(rest),
+        _ => None,
+    }
+}
+
+/// A path may name the converter's wrapper, which is already removed.
+fn without_payload(path: &[PathStep]) -> &[PathStep] {
+    match path {
+        [PathStep::Field(first), second, ..] if first == "payload" && is_of_envelope(second) => &path[1..],
+        _ => path,
+    }
+}
+
+fn is_of_envelope(step: &PathStep) -> bool {
+    matches!(step, PathStep::Field(name) if ENVELOPE.contains(&name.as_str()))
+}

@@ -1,0 +1,138 @@
+//! Asks several brokers about one topic, again and again.
+//!
+//! Each broker has its own probe and connection, so a silent one delays no other. A broker that is cut off from its
+//! controller reports old leaders, so no single answer is trusted: [`Reports`] merges them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::loss::find_losses;
+use super::reports::{Answer, End, Reports};
+use crate::error::Result;
+use crate::kafka::{Bound, Broker, Connection, Led, Metadata};
+use crate::options::Options;
+use crate::region::Region;
+
+/// The latest reports on a source's topic.
+#[derive(Default)]
+pub(super) struct Survey {
+    reports: watch::Sender<Reports>,
+    /// Wakes the probes.
+    requested: watch::Sender<()>,
+}
+
+/// What the probes of a survey ask about.
+pub(super) struct Subject<'a> {
+    pub broker: &'a Broker,
+    pub topic: &'a str,
+    /// Region 0 of the source.
+    pub region: &'a Region,
+    pub options: &'a Options,
+}
+
+/// The time between two probes of a broker while nothing fails.
+pub(super) fn interval(options: &Options) -> Duration {
+    Duration::from_millis(options.source_poll_ms).saturating_mul(10)
+}
+
+impl Survey {
+    /// Runs a probe for each broker that the reports name. It never returns.
+    pub async fn run(&self, subject: Subject<'_>) {
+        self.reports.send_replace(Reports::new(&subject.broker.addresses));
+        let mut changes = self.changes();
+        let mut running = BTreeSet::new();
+        let mut probes = FuturesUnordered::new();
+        loop {
+            for address in self.read(Reports::addresses) {
+                if running.insert(address.clone()) {
+                    probes.push(self.probe(&subject, address));
+                }
+            }
+            tokio::select! {
+                biased;
+                Some(address) = probes.next() => {
+                    running.remove(&address);
+                }
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
+    pub fn read<T>(&self, read: impl FnOnce(&Reports) -> T) -> T {
+        read(&self.reports.borrow())
+    }
+
+    /// Changes whenever a probe ends.
+    pub fn changes(&self) -> watch::Receiver<Reports> {
+        self.reports.subscribe()
+    }
+
+    /// Probes all brokers now.
+    pub fn request(&self) {
+        self.requested.send_replace(());
+    }
+
+    /// Probes all brokers, and waits until each has answered or failed, or until the reports are `enough`.
+    pub async fn refresh(&self, enough: impl Fn(&Reports) -> bool) {
+        let now = Instant::now();
+        let mut changes = self.changes();
+        self.request();
+        while !self.read(|reports| reports.all_tried(now) || enough(reports)) {
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Returns `address` when that broker is no longer needed.
+    async fn probe(&self, subject: &Subject<'_>, address: String) -> String {
+        let mut connection = None;
+        while self.read(|reports| reports.addresses().contains(&address)) {
+            let mut requested = self.requested.subscribe();
+            let asked = Instant::now();
+            let answer = subject.ask(&address, &mut connection).await;
+            self.reports.send_modify(|reports| reports.record(&address, asked, answer));
+            let _ = timeout(interval(subject.options), requested.changed()).await;
+        }
+        address
+    }
+}
+
+impl Subject<'_> {
+    /// `kept` holds the connection between probes, unless a request fails.
+    async fn ask(&self, address: &str, kept: &mut Option<Connection>) -> Result<Answer> {
+        let (mut connection, metadata) = self.describe(address, kept.take()).await?;
+        let led = metadata.by_leader().remove(&Some(address.to_string()));
+        let ends = match led {
+            Some(led) => self.ends(&mut connection, &led).await,
+            None => Ok(BTreeMap::new()),
+        };
+        *kept = ends.is_ok().then_some(connection);
+        Ok(Answer { metadata, ends })
+    }
+
+    async fn describe(&self, address: &str, kept: Option<Connection>) -> Result<(Connection, Metadata)> {
+        // A broker closes an idle connection, which is not an error of the source.
+        if let Some(mut connection) = kept
+            && let Ok(metadata) = connection.metadata(self.topic).await
+        {
+            return Ok((connection, metadata));
+        }
+        let mut connection = Connection::open(self.broker, address, self.options).await?;
+        let metadata = connection.metadata(self.topic).await?;
+        Ok((connection, metadata))
+    }
+
+    async fn ends(&self, connection: &mut Connection, led: &[Led]) -> Result<BTreeMap<u32, End>> {
+        let stored = [self.region.progress()];
+        let ends = connection.bounds(self.topic, led, Bound::Stable).await?;
+        let losses = find_losses(connection, self.topic, led, &stored).await?;
+        let end = |(partition, offset)| {
+            let is_intact = !losses.contains_key(&(0, partition)) && stored[0].next(partition) <= Some(offset);
+            (partition, End { offset, is_intact })
+        };
+        Ok(ends.into_iter().map(end).collect())
+    }
+}
