@@ -17,7 +17,7 @@ use crate::types::{Key, LogId, Op, ProcedureId, Sequence, decode_batch, encode_k
 #[async_trait]
 impl Machine for Region {
     fn flushed(&self) -> (Option<LogId>, Membership) {
-        // Asked before anything is applied, when the side state is that of the manifest, and for the snapshot's id.
+        // Raft calls this at the start, when the metadata is the manifest's, and for a snapshot's id.
         let state = self.state.lock().expect("no panic holds the lock");
         (state.version.flushed.log_id, state.side.membership.clone())
     }
@@ -51,11 +51,11 @@ impl Machine for Region {
     }
 }
 
-/// What a write comes to.
+/// The decision on a write.
 pub(super) enum Verdict {
     /// Its rows are to be written.
     Write { rows: RecordBatch, keys: Vec<Key>, ops: Vec<Op>, entries: Vec<Entries> },
-    /// Nothing is.
+    /// It writes nothing, and has this outcome.
     Decided(Outcome),
 }
 
@@ -114,8 +114,8 @@ impl Region {
         })
     }
 
-    /// Whether the rows are to be written: unless the request was applied before or its conditions do not hold. The
-    /// verdict depends on nothing but the log: not on what is in memory here and in files there.
+    /// Accepts a write unless it is a duplicate or its conditions fail. The verdict depends only on the log, so it is
+    /// the same whichever rows a replica has flushed.
     pub(super) async fn judge(&self, write: &WriteRequest) -> Result<Verdict> {
         let replica = self.spec.replica;
         if let Some(request) = write.request {
@@ -174,7 +174,7 @@ impl Region {
             Err(err) => return Err(self.until_repaired(err).await),
             Ok(newest) => newest,
         };
-        // A deleted row is none: whoever read it saw none.
+        // A deleted row counts as absent, as it did for its reader.
         let found = newest.into_iter().map(|newest| match newest {
             Some((sequence, Op::Put)) => sequence,
             Some((_, Op::Delete)) | None => Sequence(0),
@@ -183,8 +183,8 @@ impl Region {
         Ok(rows.filter(|(_, (found, expected))| found != *expected).map(|(row, _)| row as u32).collect())
     }
 
-    /// Makes of the entry what `change` does, in one step of the state: a flush sees all of an entry or nothing, on
-    /// whatever thread it runs. Publishes the rows and says so; answers the outcome, which `change` encoded.
+    /// Applies `change` under the state's lock, so a flush sees all of an entry or none of it. Then publishes the rows,
+    /// emits the event, and returns the outcome that `change` encoded.
     pub(super) fn finish(&self, id: LogId, command: Bytes, change: impl FnOnce(&mut State) -> Bytes) -> Bytes {
         let (outcome, sequence, digest, is_full) = {
             let mut state = self.state.lock().expect("no panic holds the lock");

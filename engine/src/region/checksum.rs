@@ -1,8 +1,8 @@
 //! Checksums: what all replicas of a region must agree on, as of one entry of its log.
 //!
-//! The rows that are visible at a sequence are a function of the log, whatever memtables and files a replica has them in. So the
-//! leader names a moment (the last entry that it applied, and the newest sequence then), and every replica that has come that far
-//! reads the rows as of that sequence. All of them count: of a view those too that SELECT does not show.
+//! The rows that are visible at a sequence depend only on the log, and not on a replica's files. The leader chooses a
+//! moment: its last applied entry and that entry's sequence. Each replica that has applied the entry hashes the rows
+//! at that sequence. The hidden rows of a view count too.
 
 use super::Region;
 use crate::error::{Error, Result};
@@ -10,11 +10,11 @@ use crate::protocol::region::{Checksum, Moment};
 use crate::storage::scan::Scan;
 use crate::types::{LogId, Value};
 
-/// Rows that are read in one go.
+/// The rows of one batch of the scan.
 const ROWS: usize = 1_000;
 
 impl Region {
-    /// What it has applied.
+    /// The last applied entry and its sequence.
     pub fn moment(&self) -> Moment {
         let state = self.state.lock().expect("no panic holds the lock");
         Moment {
@@ -24,15 +24,15 @@ impl Region {
         }
     }
 
-    /// The last entry that was applied, and the CRC-32 of all that the log made of the region but rows.
+    /// The last applied entry, and the CRC-32 of the replicated metadata.
     pub fn side_checksum(&self) -> (Option<LogId>, Option<u32>) {
         let state = self.state.lock().expect("no panic holds the lock");
         (state.side.applied, Some(crc32fast::hash(&state.side.encode_with(&state.sections))))
     }
 
-    /// The checksum of the rows at `moment`, which the caller has made sure that this replica has applied.
+    /// The checksum of the rows at `moment`. The replica must have applied that entry.
     pub async fn checksum(&self, moment: Moment) -> Result<Checksum> {
-        // First the sequence, then the version: it has at least what was visible before.
+        // Read the sequence first, so that the version has all rows up to it.
         let visible = self.visible();
         let version = self.version();
         if version.schema().version != moment.schema_version {
@@ -64,7 +64,7 @@ impl Region {
     }
 }
 
-/// 64-bit FNV-1a of cells: each says how long it is, so no two rows run into each other.
+/// 64-bit FNV-1a of cells. Each cell's length is hashed too, so the boundaries of cells matter.
 struct Hash(u64);
 
 impl Default for Hash {

@@ -1,4 +1,4 @@
-//! What stands in a region's log, and what applying it gives.
+//! The entries of a region's log, and their outcomes.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::protocol::region::{Absorb, ViewChange, WriteAnswer, WriteRequest};
 use crate::protocol::source::Feed;
 use crate::types::{LegId, ProcedureId, Schema, Sequence, Source, Timestamp};
 
-/// An entry of a region's log. Everything that its effect depends on stands in it or in the replicated state, never in
+/// An entry of a region's log. Its effect depends only on the entry and the replicated state, and never on
 /// the options of the node that applies it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -22,67 +22,67 @@ pub enum Command {
     Write {
         /// The rows.
         write: WriteRequest,
-        /// Sessions that the region remembers at most, as the proposer's options say.
+        /// The most sessions to remember, from the proposer's options.
         sessions: u64,
-        /// Names of files that the region remembers at most, as the proposer's options say.
+        /// The most file names to remember, from the proposer's options.
         files: u64,
     },
-    /// The columns change. Resent by the same procedure, or by an earlier one that comes late, it does nothing.
+    /// Changes the schema. It has no effect if this procedure or a later one was already applied.
     Alter {
-        /// On whose behalf.
+        /// The procedure that sent it.
         by: ProcedureId,
         /// The schema from now on.
         schema: Box<Schema>,
     },
-    /// All rows go. Resent by the same procedure, or by an earlier one that comes late, it does nothing.
+    /// Removes all rows. It has no effect if this procedure or a later one was already applied.
     Truncate {
-        /// On whose behalf.
+        /// The procedure that sent it.
         by: ProcedureId,
     },
-    /// Rows of an earlier time go. With a watermark that is not later than the one before, or made for another version of the
-    /// schema, which has the ttl, it does nothing.
+    /// Removes the rows before a watermark. It has no effect unless the watermark advances and the schema version,
+    /// which decides the TTL, is current.
     Expire {
         /// The version of the schema.
         schema_version: u64,
         /// The watermark, in the unit of the TIME INDEX.
         before: i64,
     },
-    /// What is visible now stays readable, with everything behind it. Under a name that is pinned it does nothing.
+    /// Keeps the current sequence and all later ones readable. It has no effect if the name is taken.
     Pin {
         /// Its name.
         name: String,
         /// When, by the clock of the leader that proposes it.
         at: Timestamp,
     },
-    /// A pin goes. Fine if it is gone.
+    /// Removes a pin, if it exists.
     Unpin {
         /// Its name.
         name: String,
     },
-    /// What becomes of a view that reads this region, or whose region this is.
+    /// Changes a view that reads or owns this region.
     View {
-        /// What.
+        /// The change.
         change: ViewChange,
-        /// On whose behalf.
+        /// The procedure that sent it.
         by: ProcedureId,
     },
-    /// What becomes of a leg, as the leader that reads for it says.
+    /// Changes a leg. The leader that scans for the leg proposes it.
     Leg {
         /// The leg.
         leg: LegId,
         /// The term of that leader.
         epoch: u64,
-        /// What.
+        /// The change.
         step: LegStep,
     },
-    /// How far the views are that follow what is written here: one entry for all of them.
+    /// Records the progress of all live legs in one entry.
     Advance {
-        /// By leg: the epoch of whoever reads for it, and the sequence of which all destinations have what was visible.
+        /// By leg: its reader's epoch, and the sequence that all its destinations have reached.
         legs: BTreeMap<LegId, (u64, Sequence)>,
         /// By the leader's clock.
         at: Timestamp,
     },
-    /// At a region of a view: the leader of a feeder's region says hello. Nothing is taken of leaders before it.
+    /// In a view's region: a feeder's new leader fences the earlier ones.
     Greet {
         /// Where it reads.
         source: Source,
@@ -98,14 +98,14 @@ pub enum Command {
 }
 
 impl ViewChange {
-    /// The entry that says so.
+    /// The entry for this change.
     pub fn by(self, by: ProcedureId) -> Command {
         Command::View { change: self, by }
     }
 }
 
 impl Command {
-    /// The command as it stands in the log.
+    /// Encodes the command for the log.
     pub fn encode(&self) -> Bytes {
         postcard::to_allocvec(self).expect("every command has an encoding").into()
     }
@@ -116,7 +116,7 @@ impl Command {
     }
 }
 
-/// What applying [`Command::Leg`] gave: the same on every replica.
+/// The outcome of a [`Command::Leg`]. It is the same on every replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LegAnswer {
     /// The leg as it is now.
@@ -130,7 +130,7 @@ pub enum LegAnswer {
     Gone,
 }
 
-/// What applying [`Command::Leg`], [`Command::Advance`], [`Command::Greet`] and [`Command::Absorb`] gave, as raft carries it.
+/// Encodes the outcome of [`Command::Leg`], [`Command::Advance`], [`Command::Greet`] or [`Command::Absorb`].
 pub fn encode_answer<T: Serialize>(answer: &T) -> Bytes {
     postcard::to_allocvec(answer).expect("every answer has an encoding").into()
 }
@@ -141,7 +141,7 @@ pub fn decode_answer<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Error> {
         .map_err(|err| Error::Unknown { message: format!("the outcome of an entry is damaged: {err}") })
 }
 
-/// What applying any other command gave: the same on every replica.
+/// The outcome of any other command. It is the same on every replica.
 pub type Outcome = Result<WriteAnswer, Error>;
 
 /// The outcome as raft carries it.

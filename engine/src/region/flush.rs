@@ -1,9 +1,9 @@
-//! Memtables to files. The steps and what a crash between two of them leaves:
+//! Writes memtables to files, in four steps:
 //!
-//! 1. freeze the memtable, note the last entry E, its sequence and the side state, in one step of the state;
-//! 2. write the frozen rows to an SST, content and name durable. Crash: an orphan file, collected at open;
-//! 3. commit {file, E, sequence, side state} to the manifest. Crash: replay begins behind E;
-//! 4. exchange the version, tell raft that the log may be purged up to E.
+//! 1. Freeze the memtable. Atomically with that, record the last entry E, its sequence and the replicated metadata.
+//! 2. Write the frozen rows to a durable SST. A crash now leaves an orphan file, which the next open removes.
+//! 3. Commit the file and the record of step 1 to the manifest. After a crash, replay now begins after E.
+//! 4. Publish the new version, and tell raft that it may purge the log up to E.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -29,26 +29,26 @@ use crate::types::{IndexId, LogId, Sequence};
 
 /// A flush between freeze and publication.
 pub(super) struct Flush {
-    /// Of each tree what is to be written, and the rules that it was written by.
+    /// The frozen memtables of each tree, with their merge rules.
     trees: Vec<Frozen>,
     files: Vec<FileMeta>,
     past: Past,
     upto: LogId,
-    /// What the version says of itself afterwards.
+    /// The flushed state of the new version.
     flushed: Flushed,
     rows: u64,
     /// Files that a truncation before `upto` hid.
     truncated: Vec<FileId>,
     /// The oldest sequence that can be read as of `upto`.
     oldest: Sequence,
-    /// Of the version whose memtables they are.
+    /// The generation of the version that was frozen.
     generation: u64,
     /// The table as of `upto`.
     table: Arc<TableDef>,
     started: Instant,
 }
 
-/// Whoever froze a memtable and could not write it, or was stopped, leaves it to the worker.
+/// Wakes the worker if a flush fails or is dropped, so that the frozen memtable is still written.
 struct Left<'a>(Option<&'a Notify>);
 
 impl Drop for Left<'_> {
@@ -70,8 +70,8 @@ impl Flush {
     }
 }
 
-/// Flushes when the memtable is full, and at the interval whatever there is: an idle region must not hold the log. Deletes
-/// retired files when there are new ones, and now and then while somebody reads them.
+/// Flushes when the memtable is full, and at each interval so that an idle region does not pin the log. Also deletes
+/// retired files, and retries those that are still being read.
 pub(super) async fn work(region: Weak<Region>) {
     let Some(options) = region.upgrade().map(|region| region.spec.options.clone()) else { return };
     let mut interval = Duration::from_millis(options.flush_interval_ms);
@@ -81,7 +81,7 @@ pub(super) async fn work(region: Weak<Region>) {
         let Some(region) = region.upgrade() else { return };
         let now = Duration::from_millis(region.flush_interval_ms());
         if interval != now {
-            // After a failure it is due after a pause, however long the interval.
+            // After a failure, retry after the backoff and not after the interval.
             if failing.is_none() {
                 due = due + now - interval;
             }
@@ -90,7 +90,7 @@ pub(super) async fn work(region: Weak<Region>) {
         let is_due = tokio::select! {
             biased;
             () = region.closed() => return,
-            // After a failure the pause counts: a full memtable alone is no reason to hurry.
+            // A full memtable does not shorten the backoff.
             () = region.full.notified(), if failing.is_none() => true,
             () = sleep_until(due) => true,
             () = region.retired.wait(Duration::from_millis(options.retry_max_ms)) => false,
@@ -114,12 +114,12 @@ pub(super) async fn work(region: Weak<Region>) {
 }
 
 impl Region {
-    /// As the table says, or else the node.
+    /// The table's option, or else the node's.
     fn flush_interval_ms(&self) -> u64 {
         self.version().schema().options().flush_interval_ms.unwrap_or(self.spec.options.flush_interval_ms)
     }
 
-    /// Writes everything that was applied until now to files. Answers when it is there; at once if there was nothing.
+    /// Returns when all entries that are applied by now are in files.
     pub async fn flush(&self) -> Result<()> {
         let mut files = self.files().await?;
         let _flushing = self.part.flushing();
@@ -139,7 +139,7 @@ impl Region {
             match sst::write(disk, folder, file.id, &rules.schema, options, u64::MAX, &mut merged).await {
                 Ok(written) => flush.files.extend(written.map(|meta| FileMeta { index: *index, ..meta })),
                 Err(err) => {
-                    // The next attempt writes those of the other trees again.
+                    // The next attempt writes the files of all trees again.
                     for file in &flush.files {
                         self.remove_file(file.id).await;
                     }
@@ -212,7 +212,7 @@ impl Region {
                 .filter(|tree| is_there(tree.index))
                 .flat_map(|tree| tree.memtables.clone())
                 .collect();
-            // Truncated, or the index dropped, meanwhile: the manifest names the file until the next flush.
+            // A TRUNCATE or DROP INDEX has overtaken the flush. The manifest lists the file until the next one.
             let (added, hidden): (Vec<_>, Vec<_>) = added.into_iter().partition(|sst| is_there(sst.meta().index));
             state.truncated.extend(hidden.into_iter().map(Arc::new));
             let next = state.version.with_flushed(&written, added, flush.flushed.clone());

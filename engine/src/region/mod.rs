@@ -1,15 +1,15 @@
-//! A region's replica on this node: its rows and side state, driven by the committed entries of its raft group.
+//! A region's replica on this node: its rows and replicated metadata, driven by its raft group's committed entries.
 //!
 //! * [`apply`](Region) assigns sequences, writes the memtable, remembers the request and publishes the sequence, in this
 //!   order and in the order of the log. It never waits for memory or for a flush.
-//! * A flush freezes the memtable, notes in the same step which entry and side state that is, writes it to a file and
-//!   commits all of it in one manifest edit. Nothing else makes state durable; the log is purged behind it.
+//! * A flush freezes the memtable together with the last entry and the metadata. It writes the rows to a file, and
+//!   commits all three in one manifest edit. Only that makes state durable, and lets the log be purged.
 //! * A scan takes the current [`Version`](crate::storage::version::Version) and reads it without any lock.
 //!
-//! Two locks: `state` (short, never across an await) for what apply and freeze change together, and `manifest` (long)
-//! for what makes files: one flush or install at a time. A compaction takes it only for its commit.
+//! There are two locks. `state` guards what apply and freeze change together, and is never held across an await.
+//! `files` admits one flush or snapshot install at a time. A compaction takes it only for its commit.
 //!
-//! Not here: who leads and what is committed (`raft`), how files look (`storage`).
+//! Not here: leadership and commitment (`raft`), and the file formats (`storage`).
 
 pub mod command;
 pub mod fill;
@@ -86,28 +86,28 @@ pub mod leg {
     pub use super::fill::source::{LegPage, Limit};
 }
 
-/// Where and how a replica lives.
+/// A replica's folder, and the resources that it shares with its node.
 #[derive(Clone)]
 pub struct ReplicaSpec {
     /// The replica.
     pub replica: ReplicaId,
     /// Its folder on the disk.
     pub folder: String,
-    /// The node's.
+    /// The node's incarnation.
     pub incarnation: Incarnation,
-    /// The node's.
+    /// The node's disk.
     pub disk: Arc<dyn Disk>,
-    /// The node's.
+    /// The node's options.
     pub options: Arc<Options>,
-    /// The node's.
+    /// The node's events.
     pub events: Events,
-    /// The node's: a place for each compaction that may run at the same time.
+    /// One permit for each compaction that the node may run at once.
     pub compactions: Arc<Semaphore>,
-    /// The node's: memory for writes.
+    /// The node's memory for writes.
     pub buffer: Arc<Buffer>,
-    /// The node's: what is decoded of files.
+    /// The node's cache of decoded blocks.
     pub blocks: Arc<BlockCache>,
-    /// The node's: notified when a leg of a view begins, ends or changes.
+    /// Notified when a leg of a view on this node begins, ends or changes.
     pub fills: Arc<Notify>,
 }
 
@@ -118,7 +118,7 @@ pub struct Region {
     state: Mutex<State>,
     files: AsyncMutex<Files>,
     ids: FileIds,
-    /// Counts the snapshots that were begun to be received.
+    /// Numbers the incoming snapshots.
     incoming: AtomicU64,
     retired: Retired,
     compacting: Compacting,
@@ -130,11 +130,11 @@ pub struct Region {
     full: Arc<Notify>,
     /// Its part of the node's memory for writes.
     part: Part,
-    /// Writes under way at most.
+    /// Limits the writes in flight.
     window: Arc<Semaphore>,
-    /// Writes that wait for that at most: each has a place on the connection that it came by, and others need some too.
+    /// Limits the writes that wait for `window`. Each occupies a slot of its connection, which other requests need too.
     queue: Semaphore,
-    /// Of a view: its query.
+    /// In a view's region: the compiled query.
     program: Option<Program>,
     /// How long a write waits, for each leg that writes outrun.
     slow: Mutex<BTreeMap<LegId, Duration>>,
@@ -145,32 +145,32 @@ pub struct Region {
     /// Until when the legs of each view start no window.
     holds: Mutex<BTreeMap<TableId, Instant>>,
     workers: Mutex<Vec<JoinHandle<()>>>,
-    /// A file that is damaged, once one is found that other replicas can help with.
+    /// The first damaged file that a peer can repair.
     damaged: watch::Sender<Option<String>>,
-    /// A file that this replica could not read, and no other one can help with.
+    /// An unreadable file that no peer can repair.
     unread: watch::Sender<Option<String>>,
-    /// Whether somebody looks after it: mends it when it is found damaged.
+    /// Whether a task repairs this replica when it is damaged.
     is_tended: AtomicBool,
-    /// What kept an entry from being applied.
+    /// The error that kept an entry from being applied.
     stuck: Mutex<Option<Error>>,
     /// Set when the region is closed: workers end at the next point where nothing is half done.
     closing: watch::Sender<bool>,
 }
 
-/// A write that may be proposed. It counts until this is dropped.
+/// A write that may be proposed. It holds its memory and its permit until this is dropped.
 pub struct Admitted {
     _memory: Place,
     _place: OwnedSemaphorePermit,
 }
 
-/// As long as this is there, writes may be made to wait for a leg.
+/// Lets a leg delay writes until this is dropped.
 pub struct Slow<'a> {
     region: &'a Region,
     leg: LegId,
 }
 
 impl Slow<'_> {
-    /// From now on each write waits for so long.
+    /// Sets the delay of each write.
     pub fn wait(&self, delay: Duration) {
         let Region { slow, id, spec, .. } = self.region;
         let before = slow.lock().expect("no panic holds the lock").insert(self.leg, delay);
@@ -190,12 +190,12 @@ impl Drop for Slow<'_> {
     }
 }
 
-/// What changes together.
+/// The state that an entry changes atomically.
 struct State {
     /// As of the last entry that was applied.
     table: Arc<TableDef>,
     version: Arc<Version>,
-    /// What the manifest said when `version` got its files: a snapshot is made of it, and waits for no flush.
+    /// The manifest that lists the files of `version`. A snapshot is built from it, so it waits for no flush.
     manifest: Arc<ManifestState>,
     side: Side,
     sections: Sections,
@@ -203,16 +203,16 @@ struct State {
     ends: Ends,
     /// See `ManifestState::window`.
     window: Option<i64>,
-    /// Files that the manifest names and the version does not: a truncation hid them, the next flush takes them out.
+    /// Files that a truncation has hidden. The manifest lists them until the next flush.
     truncated: Vec<Arc<Sst>>,
 }
 
 impl Region {
-    /// Makes the replica's folder and manifest. Finds them made if that was interrupted before the answer.
+    /// Creates the replica's folder and manifest. Idempotent.
     pub async fn create(spec: ReplicaSpec, region: RegionId, table: &TableDef) -> Result<Arc<Region>> {
         let open = Manifest::open(spec.disk.clone(), &spec.folder, &spec.options, spec.events.clone()).await?;
         if open.is_none() {
-            // Nothing is made that could not be opened again.
+            // Do not create a replica that could not be opened again.
             compiled(table)?;
             let past = Past { definition: encode_definition(table), ..Past::default() };
             let (disk, events) = (spec.disk.clone(), spec.events.clone());
@@ -224,7 +224,7 @@ impl Region {
         })
     }
 
-    /// Opens the replica as its manifest says; its log is replayed by raft. None if there is no manifest: its creation
+    /// Opens the replica from its manifest. Raft then replays its log. None: there is no manifest, because its creation
     /// was interrupted.
     pub async fn open(spec: ReplicaSpec) -> Result<Option<Arc<Region>>> {
         let manifest = Manifest::open(spec.disk.clone(), &spec.folder, &spec.options, spec.events.clone()).await?;
@@ -234,7 +234,7 @@ impl Region {
         let state = manifest.state();
         let table = decode_definition(&state.past.definition)?;
         let schema = Arc::new(table.schema.clone());
-        // It could be run when it was made: by another version of the engine. The node goes on, and the view can be dropped.
+        // Another release may have created a view that this one cannot run. Only this replica fails then.
         let program = compiled(&table).map_err(|err| Error::Busy {
             what: format!(
                 "the query of materialized view {} cannot be run: {err}; DROP the view, or run the previous release",
@@ -246,7 +246,7 @@ impl Region {
         for meta in state.files.values() {
             let opened = Sst::open(spec.disk.as_ref(), &spec.folder, meta.clone(), &spec.blocks).await;
             ssts.push(opened.or_else(|err| match err {
-                // Who is alone can read the other files, and who is not gets all of them from another replica.
+                // A sole replica can still read its other files. Any other replica is repaired from a peer.
                 Error::Damaged { .. } => {
                     damage.push(err.clone());
                     Ok(Sst::unreadable(meta.clone(), err))
@@ -313,7 +313,7 @@ impl Region {
         for err in damage {
             region.noticed(err);
         }
-        // It may have been closed before it was through with what was due.
+        // The replica may have been closed with work pending.
         region.compacting.due.notify_one();
         Ok(Some(region))
     }
@@ -323,8 +323,8 @@ impl Region {
         self.id
     }
 
-    /// Whether the replica was made for this region of this table, which may have been altered since, and whose replicas may
-    /// be others by now.
+    /// Whether the replica was created for this region of this table. The table's columns and replicas may have changed
+    /// since then.
     pub fn is_made_for(&self, region: RegionId, table: &TableDef) -> bool {
         let here = self.state.lock().expect("no panic holds the lock").table.clone();
         let is_same = here.schema.version != table.schema.version
@@ -363,8 +363,8 @@ impl Region {
         self.flushed.subscribe()
     }
 
-    /// Waits for memory for a write of so many bytes and for a place among the writes under way; for each at most `within`, and
-    /// for memory not when `ended` says why it must not.
+    /// Waits for memory for a write, and then for a permit. Each wait lasts at most `within`. The wait for memory fails
+    /// early with the error of `ended`.
     pub async fn admit(&self, bytes: usize, within: Duration, ended: impl Future<Output = Error>) -> Result<Admitted> {
         let memory = self.part.write(bytes as u64, within, ended).await?;
         let place = match self.window.clone().try_acquire_owned() {
@@ -395,13 +395,13 @@ impl Region {
         self.part.until_room_for_fill(regions, within).await;
     }
 
-    /// For a fill that is to catch up, by way of the leg that reads here.
+    /// Lets a leg of this region delay writes, so that its fill can catch up.
     pub fn slow_writes(&self, leg: LegId) -> Slow<'_> {
         Slow { region: self, leg }
     }
 
-    /// Has a write that was admitted wait for the fills that are to catch up: a quarter of the time `within` which it is to be done, at
-    /// most. It has its place meanwhile, so that more clients do not write more.
+    /// Delays an admitted write so that fills can catch up, by at most a quarter of `within`. The write keeps its permit
+    /// meanwhile, so more clients do not raise the rate.
     pub async fn slow_down(&self, within: Duration) {
         let delay = self.slow.lock().expect("no panic holds the lock").values().max().copied().unwrap_or_default();
         if !delay.is_zero() {
@@ -455,8 +455,8 @@ impl Region {
         self.version().files().map(|sst| status(sst.meta())).collect()
     }
 
-    /// Ends the workers and whatever else changes files, at points where nothing is half done: afterwards the folder may be
-    /// opened anew, or removed. Later requests end with an error.
+    /// Stops all work on files at safe points. Afterwards the folder may be opened again or removed, and requests to
+    /// this replica fail.
     pub async fn close(&self) {
         self.window.close();
         self.part.close();
@@ -466,11 +466,11 @@ impl Region {
         for worker in workers {
             let _ = worker.await;
         }
-        // Who waits for this lock finds the region closed when it gets it.
+        // A task that waits for this lock finds the region closed.
         drop(self.files.lock().await);
     }
 
-    /// The right to change files, unless the region is closed; what was begun last is published or gone.
+    /// Locks the files, after publishing or discarding an interrupted change. Fails if the region is closed.
     async fn files(&self) -> Result<MutexGuard<'_, Files>> {
         let mut files = self.files.lock().await;
         if *self.closing.borrow() {
@@ -480,7 +480,7 @@ impl Region {
         Ok(files)
     }
 
-    /// Says what the memtables hold.
+    /// Reports the size of the memtables to the write buffer.
     fn note_memory(&self) {
         let version = self.version();
         let mutable = version.mutable_bytes();
@@ -496,7 +496,7 @@ impl Region {
         self.state.lock().expect("no panic holds the lock").version.clone()
     }
 
-    /// Exchanges what readers see. The manifest says the same already.
+    /// Replaces the version that readers see. The manifest must already have the change.
     fn swap(&self, why: &str, change: impl FnOnce(&mut State)) {
         change(&mut self.state.lock().expect("no panic holds the lock"));
         self.note_memory();
@@ -505,7 +505,7 @@ impl Region {
     }
 }
 
-/// The query of a view, ready to run; none of a table.
+/// Compiles the query of a view. None for a table.
 fn compiled(table: &TableDef) -> Result<Option<Program>> {
     table.view.as_ref().map(|_| Program::compile(table)).transpose()
 }
