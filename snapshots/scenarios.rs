@@ -6,6 +6,7 @@
 //! every story and fill again under another schedule, one scenario with 20 seeds and three sets of options against its snapshots,
 //! and one of which every answer to every client is the same under nineteen unusual sets of options (a test each).
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -115,12 +116,8 @@ const OPTION_SETS: [&[(&str, i64)]; 3] = [
 ];
 
 fn one_result(project: &Project, name: &str) -> Result<(), Failed> {
-    let text = std::fs::read_to_string(project.root.join(format!("scenarios/{name}.toml")))?;
     for changes in OPTION_SETS {
-        let mut scenario: toml::Table = text.parse()?;
-        let options = scenario["cluster"]["options"].as_table_mut().ok_or("the scenario has no options")?;
-        options.extend(changes.iter().map(|(option, value)| ((*option).to_string(), toml::Value::Integer(*value))));
-        let elsewhere = copy(project, name, &scenario)?;
+        let elsewhere = copy(project, name, changes)?;
         let lines = sim(elsewhere.path(), &["run", name, "--seeds", "1..20"])?;
         let passed = lines.iter().filter(|line| line["outcome"] == "pass").count();
         if passed != 20 {
@@ -131,15 +128,20 @@ fn one_result(project: &Project, name: &str) -> Result<(), Failed> {
     Ok(())
 }
 
-/// A project of its own with `scenario` as `name` and the reviewed result and fill of that name.
-fn copy(project: &Project, name: &str, scenario: &toml::Table) -> Result<tempfile::TempDir, Failed> {
+/// A new project with the scenario `name` under changed options, and with its reviewed result and fill.
+fn copy(project: &Project, name: &str, changes: &[(&str, i64)]) -> Result<TempDir, Failed> {
+    let file = project.select(&[name.to_string()])?;
+    let mut scenario: toml::Table = std::fs::read_to_string(&file[0])?.parse()?;
+    let options = scenario["cluster"]["options"].as_table_mut().ok_or("the scenario has no options")?;
+    options.extend(changes.iter().map(|(option, value)| ((*option).to_string(), toml::Value::Integer(*value))));
+
     let elsewhere = tempfile::tempdir()?;
     let at = |path: &str| elsewhere.path().join(path);
     std::fs::create_dir(at("scenarios"))?;
     std::fs::create_dir(at("snapshots"))?;
     std::os::unix::fs::symlink(project.root.join("scenarios/data"), at("scenarios/data"))?;
     std::fs::write(at(&format!("scenarios/{name}.toml")), format!("# As the original.\n{scenario}"))?;
-    let original = project.read(&project.select(&[name.to_string()])?).map_err(|problems| problems.to_string())?;
+    let original = project.read(&file)?;
     let files = [Kind::Result, Kind::Fill].map(|kind| kind.file(&project.snapshots(), &original[0], 1));
     for reviewed in files.into_iter().flatten().filter(|file| file.is_file()) {
         std::fs::copy(&reviewed, at("snapshots").join(reviewed.file_name().unwrap_or_default()))?;
@@ -190,62 +192,44 @@ const UNUSUAL: [Unusual; 19] = [
 /// Of this scenario.
 const HISTORY: &str = "one_history_under_all_options";
 
-/// What the clients were told with options as they are. Whoever needs it first runs it.
-type Usual = Arc<OnceLock<Result<serde_json::Value, String>>>;
+/// The checksums of each client's answers.
+type History = BTreeMap<String, Vec<u32>>;
 
 /// What every client is told, and what is in the tables at the end, is the same under every set of options: a test for each
 /// set, all at one seed.
 fn same_answers(project: &Project) -> Vec<Trial> {
-    let usual = Usual::default();
+    let usual = Arc::new(OnceLock::new());
     let trial = |(what, changes): &Unusual| {
         let what = what.replace(", ", "_").replace(' ', "_");
         let name = format!("every_set_of_options_gives_the_same_answers@{what}");
         let (project, usual, changes) = (project.clone(), usual.clone(), *changes);
         Trial::test(name, move || {
-            let usual = usual.get_or_init(|| history(&project, &[]).map_err(|err| format!("as it is: {err}")));
+            let usual = usual.get_or_init(|| history(&project, &[])).clone()?;
             let other = history(&project, changes)?;
-            first_difference(usual.as_ref()?, &other).map_or(Ok(()), |difference| Err(difference.into()))
+            first_difference(&usual, &other).map_or(Ok(()), |difference| Err(difference.into()))
         })
     };
     UNUSUAL.iter().map(trial).collect()
 }
 
 /// What the clients are told with these options.
-fn history(project: &Project, changes: &[(&str, i64)]) -> Result<serde_json::Value, String> {
-    let text = |err: &dyn std::fmt::Display| err.to_string();
-    let of =
-        |path: std::path::PathBuf| std::fs::read_to_string(&path).map_err(|err| format!("{}: {err}", path.display()));
-    let mut scenario: toml::Table = of(project.root.join(format!("scenarios/{HISTORY}.toml")))?
-        .parse()
-        .map_err(|err: toml::de::Error| text(&err))?;
-    let options = scenario["cluster"]["options"].as_table_mut().ok_or("the scenario has no options")?;
-    options.extend(changes.iter().map(|(option, value)| ((*option).to_string(), toml::Value::Integer(*value))));
-    let failed = |failed: Failed| failed.message().unwrap_or("it cannot be run").to_string();
-    let elsewhere = copy(project, HISTORY, &scenario).map_err(failed)?;
-    let lines = sim(elsewhere.path(), &["replay", HISTORY, "--seed", "1", "--out", "out"]);
-    let lines = lines.map_err(failed)?;
+fn history(project: &Project, changes: &[(&str, i64)]) -> Result<History, Failed> {
+    let elsewhere = copy(project, HISTORY, changes)?;
+    let lines = sim(elsewhere.path(), &["replay", HISTORY, "--seed", "1", "--out", "out"])?;
     if lines[0]["outcome"] != "pass" {
-        return Err(format!("{:#}", lines[0]));
+        return Err(format!("with {changes:?}: {:#}", lines[0]).into());
     }
-    let repro = of(elsewhere.path().join(format!("out/{HISTORY}@1/repro.json")))?;
-    let repro: serde_json::Value = serde_json::from_str(&repro).map_err(|err| text(&err))?;
-    let history = repro["report"]["history"].clone();
-    let answers: usize =
-        history.as_object().into_iter().flatten().filter_map(|(_, of)| Some(of.as_array()?.len())).sum();
-    if answers < 360 {
-        return Err(format!("only {answers} answers"));
-    }
-    Ok(history)
+    let history = read_repro(&elsewhere.path().join(format!("out/{HISTORY}@1")))?.report.history;
+    let answers: usize = history.values().map(Vec::len).sum();
+    if answers < 360 { Err(format!("only {answers} answers").into()) } else { Ok(history) }
 }
 
 /// The client, and the number of its answer from 1, where two histories part.
-fn first_difference(one: &serde_json::Value, other: &serde_json::Value) -> Option<String> {
-    let (one, other) = (one.as_object()?, other.as_object()?);
+fn first_difference(one: &History, other: &History) -> Option<String> {
     if !one.keys().eq(other.keys()) {
         return Some(format!("the clients are {:?}, not {:?}", other.keys(), one.keys()));
     }
-    one.iter().find_map(|(client, answers)| {
-        let (answers, others) = (answers.as_array()?, other[client].as_array()?);
+    one.iter().zip(other.values()).find_map(|((client, answers), others)| {
         let at = answers.iter().zip(others).position(|(a, b)| a != b);
         let at = at.or_else(|| (answers.len() != others.len()).then(|| answers.len().min(others.len())))?;
         Some(format!("answer {} of {} to client {client} is another one", at + 1, answers.len()))
@@ -277,7 +261,7 @@ fn assert_snapshot(snapshot: &Snapshot) -> Result<(), Failed> {
     let name = snapshot.file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_string();
     let found = &snapshot.text;
     let mut settings = insta::Settings::new();
-    settings.set_snapshot_path(".");
+    settings.set_snapshot_path(snapshot.file.parent().ok_or("a snapshot has no folder")?);
     settings.set_prepend_module_to_snapshot(false);
     settings.set_omit_expression(true);
     settings.set_description(format!("cargo sim {}", snapshot.arguments));

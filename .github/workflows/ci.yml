@@ -39,7 +39,7 @@ jobs:
           name: failures
           path: |
             target/sim
-            snapshots/*.snap.new
+            snapshots/**/*.snap.new
           if-no-files-found: ignore
 
   # Builds both programs, and replays a seed twice: the second replay fails if its fingerprint differs.

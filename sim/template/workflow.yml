@@ -62,5 +62,5 @@ jobs:
           path: |
             target/sim
             target/report.xml
-            snapshots/*.snap.new
+            snapshots/**/*.snap.new
           if-no-files-found: ignore

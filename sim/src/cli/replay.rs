@@ -16,6 +16,7 @@ use crate::report::text::{counted, seconds};
 use crate::run::log;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
+use crate::scenario::folders::data_file;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::sweep::batch::{Recording, argument, compared};
@@ -205,7 +206,7 @@ impl Replay {
                 read_repro(&beside).ok().filter(|repro| repro.scenario == plan.scenario).map(|repro| repro.source);
             let scenario = scenario_of(project, &plan, kept.as_deref());
             let beside =
-                kept.and_then(|source| Some(project.root.join(source).parent()?.to_path_buf())).unwrap_or(beside);
+                kept.and_then(|source| Some(project.locate(&source).parent()?.to_path_buf())).unwrap_or(beside);
             return Ok(Subject {
                 data: scenario.as_ref().map_or(beside, |(scenario, _)| scenario.directory.clone()),
                 source: scenario.as_ref().map_or(self.what.clone(), |(_, file)| file.clone()),
@@ -251,7 +252,7 @@ impl Replay {
         let repro = read_repro(&directory).map_err(Failure::usage)?;
         let plan = plan::read(&directory.join(PLAN)).map_err(Failure::usage)?;
         let scenario = scenario_of(project, &plan, Some(&repro.source)).map(|(scenario, _)| scenario);
-        let source = project.root.join(&repro.source);
+        let source = project.locate(&repro.source);
         let data = source.parent().unwrap_or(&project.root).to_path_buf();
         let same = scenario.filter(|one| is_of(&plan, one));
         if same.is_none() && fuzz::Generator::named(&plan.scenario).is_none() {
@@ -298,12 +299,12 @@ impl Replay {
 impl Subject {
     /// That the data is where the plan looks for it.
     fn check_data(&self) -> Result<(), Failure> {
-        let store = self.plan.cluster.store.as_ref().map(|store| self.data.join(&store.file));
+        let store = self.plan.cluster.store.as_ref().map(|store| data_file(&self.data, &store.file));
         if let Some(path) = store.filter(|path| !path.is_file()) {
             let (path, source) = (path.display(), &self.source);
             return Err(Failure::usage(format!("there is no file {path}: the nodes of {source} start from it")));
         }
-        let missing = self.plan.loads().into_iter().find(|(_, file)| !self.data.join(file).is_file());
+        let missing = self.plan.loads().into_iter().find(|(_, file)| !data_file(&self.data, file).is_file());
         let Some((line, file)) = missing else { return Ok(()) };
         let message = format!(
             "there is no file {}: the step of line {line} of {} loads it; data files are relative to the scenario",
@@ -322,7 +323,7 @@ fn is_of(plan: &Plan, scenario: &Scenario) -> bool {
 /// The scenario that a plan was made of, if it is still there, and its file.
 fn scenario_of(project: &Project, plan: &Plan, source: Option<&str>) -> Option<(Scenario, String)> {
     let named = match source {
-        Some(source) => project.root.join(source).display().to_string(),
+        Some(source) => project.locate(source).display().to_string(),
         None => plan.scenario.clone(),
     };
     let files = project.select(&[named]).ok()?;

@@ -1,7 +1,6 @@
 //! `sim review`: shows the diff of each pending snapshot, and accepts, rejects or skips it.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver};
@@ -13,7 +12,7 @@ use super::{Ended, Failure, note, project_for, say};
 use crate::outcome::Outcome;
 use crate::report::diff::diff;
 use crate::report::snapshot::{self, PENDING, Stored, is_pending_of};
-use crate::sweep::project::{Project, absolute};
+use crate::sweep::project::{Project, absolute, files_below};
 use crate::text::{command, near, printable, printable_line};
 
 /// Unchanged lines around each difference.
@@ -182,12 +181,8 @@ impl Answer {
 
 fn pending_in(project: &Project) -> Result<BTreeSet<PathBuf>, Failure> {
     let folder = project.snapshots();
-    let entries = match fs::read_dir(&folder) {
-        Ok(entries) => entries,
-        Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
-        Err(err) => return Err(Failure::harness(format!("{} cannot be read: {err}", near(&folder)))),
-    };
-    Ok(entries.flatten().map(|entry| entry.path()).filter(|path| path.to_string_lossy().ends_with(PENDING)).collect())
+    let files = if folder.exists() { files_below(&folder, "new").map_err(Failure::harness)? } else { Vec::new() };
+    Ok(files.into_iter().filter(|path| path.to_string_lossy().ends_with(PENDING)).collect())
 }
 
 /// Prints a diff, in colour on a terminal.

@@ -103,7 +103,7 @@ fn shrink_to(
         kept.directory.join(
             crate::fuzz::Generator::named(&kept.repro.scenario).map_or(crate::fuzz::FILE, crate::fuzz::Generator::file),
         ),
-        project.root.join(&kept.repro.source),
+        project.locate(&kept.repro.source),
     ];
     let source = sources.iter().find_map(|source| crate::scenario::read_quickly(source, &kept.repro.source).ok());
     let shrunk = shrink(kept, source.as_ref(), trials, time.duration(), file);

@@ -148,5 +148,5 @@ impl<'a> Collector<'a> {
 
 fn outside(produced: &Produced<'_>) -> String {
     let file = near(&file_of(produced.scenario));
-    format!("{file} has no snapshots, because it is not a scenario of a project: move it into a folder `scenarios`")
+    format!("{file} has no snapshots: it must be in a folder `scenarios`, under a name that no other scenario has")
 }

@@ -19,6 +19,7 @@ use super::text::{result_text, story_text};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
+use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::{Scenario, Trigger};
 use crate::text::{near, printable_line, quoted};
 
@@ -83,7 +84,7 @@ impl Kind {
         }
     }
 
-    /// The reviewed file in the folder `snapshots`. None if the seed cannot have a snapshot of this kind.
+    /// The reviewed file in or below `snapshots`. None if the seed cannot have a snapshot of this kind.
     ///
     /// Only a run shows whether it has a fill snapshot: see [`of_run`].
     pub fn file(self, snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
@@ -96,8 +97,26 @@ impl Kind {
                 (must_pass && is_pinned && scenario.storms.is_empty()).then(|| format!("@seed-{seed}"))
             }
         };
-        Some(snapshots.join(format!("{}{}.snap", scenario.name, suffix?)))
+        Some(place(snapshots, scenario, &format!("{}{}.snap", scenario.name, suffix?)))
     }
+}
+
+/// The path of a scenario's snapshot file `name`. The folders of `snapshots/` mirror those of `scenarios/`.
+///
+/// An existing file in a folder above the mirror counts too, so a scenario is still compared after it moves down. New
+/// snapshots of regressions stay at the top until the project has a folder for them.
+fn place(snapshots: &Path, scenario: &Scenario, name: &str) -> PathBuf {
+    let top = snapshots.with_file_name(SCENARIOS);
+    let through_links = || {
+        let file = fs::canonicalize(scenario.directory.join(format!("{}.toml", scenario.name))).ok()?;
+        Some(file.parent()?.strip_prefix(fs::canonicalize(&top).ok()?).ok()?.to_path_buf())
+    };
+    let below = scenario.directory.strip_prefix(&top).ok().map(Path::to_path_buf);
+    let below = below.or_else(through_links).unwrap_or_default();
+
+    let mirror = snapshots.join(&below);
+    let new = if is_flat(&below) && !mirror.is_dir() { snapshots.join(name) } else { mirror.join(name) };
+    below.ancestors().map(|folder| snapshots.join(folder).join(name)).find(|file| file.exists()).unwrap_or(new)
 }
 
 impl fmt::Display for Kind {

@@ -35,6 +35,7 @@ use crate::net::{NetConfig, SimNet};
 use crate::run::hub::{Hub, now};
 use crate::run::kafka::{self, Kafka};
 use crate::scenario;
+use crate::scenario::folders::data_file;
 use crate::trace::Trace;
 
 /// The host that clients live on: no node of the cluster has this number.
@@ -192,7 +193,7 @@ impl Cluster {
             machines.insert(*id, Machine { id: host.id(), disk, clock, state: Mutex::default() });
         }
         let name = match store {
-            Some(store) => restore(&directory.join(&store.file), &store.folder, &machines, hub).await?,
+            Some(store) => restore(&data_file(directory, &store.file), &store.folder, &machines, hub).await?,
             None => CLUSTER.to_string(),
         };
         let host = Handle::current().create_node().name("clients").build();

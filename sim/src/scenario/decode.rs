@@ -207,7 +207,7 @@ impl Decoder<'_> {
         let file = self.required(&raw.file, span.clone(), "`file`: a .tar.gz with the stores of the nodes")?;
         let archive = match Path::new(&file).is_absolute() {
             true => Err("expected a path relative to the scenario".to_string()),
-            false => Archive::read(&self.directory.join(&file)),
+            false => Archive::read(&super::folders::data_file(self.directory, &file)),
         };
         let archive = self.source.take(text_span(&raw.file), archive)?;
         let folder = raw.folder.map(Spanned::into_inner).unwrap_or_default();

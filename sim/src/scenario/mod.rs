@@ -12,6 +12,7 @@ mod dry_run;
 pub mod durable;
 pub mod fault;
 mod file;
+pub(crate) mod folders;
 pub mod happened;
 pub mod job;
 pub mod kafka;

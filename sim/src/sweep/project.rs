@@ -1,18 +1,16 @@
 //! A project is a folder with `scenarios/` and `snapshots/`. This module finds it, and the scenarios that a user names.
 
+use std::collections::{BTreeSet, VecDeque};
 use std::fs;
 use std::path::{self, Component, Path, PathBuf};
 use std::process::Command;
 
-use crate::report::directory::{read_repro, seed_directories};
+use crate::report::directory::{REPRO, read_repro, seed_directories};
+pub use crate::scenario::folders::REGRESSIONS;
+use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::position::{Problems, beside, one_of};
 use crate::scenario::{Scenario, read};
 use crate::text::near;
-
-/// The folder of scenarios.
-const SCENARIOS: &str = "scenarios";
-/// The scenarios in and below a subfolder of this name run with all others.
-pub const REGRESSIONS: &str = "regressions";
 
 /// A directory with `scenarios/`.
 #[derive(Clone, Debug)]
@@ -38,14 +36,16 @@ impl Project {
 
     /// The project that has this scenario file in `scenarios/` or below it.
     ///
-    /// Snapshots are found by name. So a file in a subfolder has no project if it takes the name of a listed scenario.
+    /// Snapshots are found by name. So a file in a subfolder has no project if another scenario has its name.
     pub fn of_file(file: &Path) -> Option<Project> {
         let file = absolute(file);
         let owner = |file: &Path| {
             let project = Project::find(file.parent()?).ok()?;
-            let below = file.parent()?.strip_prefix(project.root.join(SCENARIOS)).ok()?;
-            let is_taken = || project.files().unwrap_or_default().iter().any(|one| one.file_stem() == file.file_stem());
-            (is_listed(below) || !is_taken()).then_some(project)
+            let top = project.root.join(SCENARIOS);
+            let below = file.parent()?.strip_prefix(&top).ok()?;
+            let is_namesake = |other: &PathBuf| other.file_name() == file.file_name() && !is_same(other, file);
+            (is_flat(below) || !files_below(&top, "toml").unwrap_or_default().iter().any(is_namesake))
+                .then_some(project)
         };
         owner(&file).or_else(|| owner(&fs::canonicalize(&file).ok()?))
     }
@@ -58,31 +58,22 @@ impl Project {
         // The project around the directory is first: it may be a copy of the recorded one.
         let recorded = (!repro.project.is_empty()).then(|| Project { root: PathBuf::from(&repro.project) });
         let mut candidates = Project::find(&seed).ok().into_iter().chain(recorded);
-        candidates.find(|project| project.root.is_dir() && project.root.join(&repro.source).is_file())
+        candidates.find(|project| project.root.is_dir() && project.locate(&repro.source).is_file())
     }
 
-    /// The scenario files, sorted by name: those in `scenarios/`, and those in its subfolders named `regressions`.
-    pub fn files(&self) -> Result<Vec<PathBuf>, String> {
-        let top = self.root.join(SCENARIOS);
-        let mut files = Vec::new();
-        let mut folders = vec![PathBuf::new()];
-        while let Some(below) = folders.pop() {
-            let unread = |err: std::io::Error| format!("{} cannot be read: {err}", top.join(&below).display());
-            let entries = match fs::read_dir(top.join(&below)) {
-                Err(_) if !is_listed(&below) => continue,
-                entries => entries.map_err(unread)?,
-            };
-            for entry in entries {
-                let entry = entry.map_err(unread)?;
-                let (path, inner) = (entry.path(), below.join(entry.file_name()));
-                // Links are not followed, because they may form a loop. `scenarios/regressions` itself may be one.
-                if path.is_dir() && (!path.is_symlink() || inner == Path::new(REGRESSIONS)) {
-                    folders.push(inner);
-                } else if is_listed(&below) && is_toml(&path) {
-                    files.push(path);
-                }
-            }
+    /// The scenario file that a run recorded as `source`. It may have moved to another folder of `scenarios/` since.
+    pub(crate) fn locate(&self, source: &str) -> PathBuf {
+        let recorded = self.root.join(source);
+        if recorded.exists() || !recorded.starts_with(self.root.join(SCENARIOS)) {
+            return recorded;
         }
+        let files = self.files().unwrap_or_default();
+        files.into_iter().find(|file| file.file_name() == recorded.file_name()).unwrap_or(recorded)
+    }
+
+    /// The scenario files in `scenarios/` and its subfolders, sorted by name. Two files of one name are an error.
+    pub fn files(&self) -> Result<Vec<PathBuf>, String> {
+        let mut files = files_below(&self.root.join(SCENARIOS), "toml")?;
         files.sort_by(|one, other| (one.file_name(), one).cmp(&(other.file_name(), other)));
         match files.windows(2).find(|two| two[0].file_name() == two[1].file_name()) {
             Some(two) => Err(self.same_name(&two[0], &two[1])),
@@ -90,7 +81,7 @@ impl Project {
         }
     }
 
-    /// The files that the user names, each by name, pattern or path; all if none is named.
+    /// The files that the user names, each by name, pattern, folder or path; all if none is named.
     pub fn select(&self, named: &[String]) -> Result<Vec<PathBuf>, String> {
         if named.is_empty() {
             return self.files();
@@ -100,7 +91,7 @@ impl Project {
             for file in self.matching(name)? {
                 // Reports, run directories and snapshots go by the name.
                 match selected.iter().find(|other| other.file_stem() == file.file_stem()) {
-                    Some(other) if fs::canonicalize(other).ok() == fs::canonicalize(&file).ok() => {}
+                    Some(other) if is_same(other, &file) => {}
                     Some(other) => return Err(self.same_name(other, &file)),
                     None => selected.push(file),
                 }
@@ -116,44 +107,61 @@ impl Project {
         if is_path(name) && path.is_file() {
             return Ok(vec![absolute(path)]);
         }
+
+        // First the project's own scenarios, then any files, then the project that the path leads into.
+        let mut found = self.listed(name)?;
+        if found.is_empty() && is_path(name) {
+            let on_disk = glob::glob(name).into_iter().flatten().flatten();
+            found = on_disk.filter(|file| is_toml(file)).map(|file| absolute(&file)).collect();
+        }
+        if found.is_empty()
+            && is_path(name)
+            && let Ok(other) = Project::find(&absolute(path))
+        {
+            found = other.listed(&other.relative(&absolute(path)))?;
+        }
+        if !found.is_empty() {
+            return Ok(found);
+        }
+
+        Err(if name.contains(['*', '?', '[']) {
+            format!("no scenario matches the pattern \"{name}\"")
+        } else if !is_path(name) {
+            let files = self.files().unwrap_or_default();
+            one_of("a scenario", name, &Vec::from_iter(files.iter().filter_map(|file| file.file_stem()?.to_str())))
+        } else if path.is_dir() {
+            format!("{name} is a folder: name a file in it, or all with '{}'", path.join("*.toml").display())
+        } else {
+            format!("there is no file {name}{}", beside(path))
+        })
+    }
+
+    /// The project's scenarios that have this name, or else match it as a pattern, or else are in this folder.
+    ///
+    /// A file's names are `x`, `fills/x`, `scenarios/fills/x` and, from before it was sorted into its folder,
+    /// `scenarios/x`. Each may end in `.toml`.
+    fn listed(&self, name: &str) -> Result<Vec<PathBuf>, String> {
         let top = self.root.join(SCENARIOS);
-        let files = if top.is_dir() { self.files()? } else { Vec::new() };
-        // A listed file is `x`, `x.toml`, `regressions/x`, `regressions/x.toml` or `scenarios/regressions/x.toml`.
-        let listed = |matches: &dyn Fn(&Path) -> bool| -> Vec<PathBuf> {
+        let files = if top.is_dir() && !name.is_empty() { self.files()? } else { Vec::new() };
+        let named = |matches: &dyn Fn(&Path) -> bool| {
             let has_name = |file: &&PathBuf| {
-                let bases = [file.parent().unwrap_or(&top), &top, &self.root];
-                let mut names = bases.into_iter().filter_map(|base| file.strip_prefix(base).ok());
-                names.any(|name| matches(name) || matches(&name.with_extension("")))
+                let below = file.strip_prefix(&top).unwrap_or(file);
+                let bare = Path::new(file.file_name().unwrap_or_default());
+                let unsorted = if below.parent().is_some_and(is_flat) { below } else { bare };
+                let names = [bare, below, &Path::new(SCENARIOS).join(below), &Path::new(SCENARIOS).join(unsorted)];
+                names.iter().any(|name| matches(name) || matches(&name.with_extension("")))
             };
-            files.iter().filter(has_name).cloned().collect()
+            Some(Vec::from_iter(files.iter().filter(has_name).cloned())).filter(|found| !found.is_empty())
         };
-        let exact = listed(&|other| other == path);
-        if !exact.is_empty() {
+
+        if let Some(exact) = named(&|other| other == Path::new(name)) {
             return Ok(exact);
         }
-        if name.contains(['*', '?', '[']) {
-            let wrong = |err: glob::PatternError| format!("\"{name}\" is not a valid pattern: {}", err.msg);
-            let pattern = glob::Pattern::new(name).map_err(wrong)?;
-            let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
-            let mut found = listed(&|other| pattern.matches_path_with(other, options));
-            if found.is_empty() && is_path(name) {
-                let on_disk = glob::glob(name).map_err(wrong)?.flatten();
-                found = on_disk.filter(|file| is_toml(file)).map(|file| absolute(&file)).collect();
-            }
-            return if found.is_empty() {
-                Err(format!("no scenario matches the pattern \"{name}\""))
-            } else {
-                Ok(found)
-            };
-        }
-        if !is_path(name) {
-            let stems: Vec<&str> = files.iter().filter_map(|file| file.file_stem()?.to_str()).collect();
-            return Err(one_of("a scenario", name, &stems));
-        }
-        Err(match path.is_dir() {
-            true => format!("{name} is a folder: name a file in it, or all with '{}'", path.join("*.toml").display()),
-            false => format!("there is no file {name}{}", beside(path)),
-        })
+        let wrong = |err: glob::PatternError| format!("\"{name}\" is not a valid pattern: {}", err.msg);
+        let pattern = glob::Pattern::new(name).map_err(wrong)?;
+        let options = glob::MatchOptions { require_literal_separator: true, ..glob::MatchOptions::new() };
+        let matched = named(&|other| pattern.matches_path_with(other, options));
+        Ok(matched.or_else(|| named(&|other| other.starts_with(name))).unwrap_or_default())
     }
 
     fn same_name(&self, one: &Path, other: &Path) -> String {
@@ -187,27 +195,24 @@ impl Project {
 
     /// Whether the scenario is one of the project's: a copy elsewhere is another one, whatever its name.
     pub fn has(&self, scenario: &Scenario) -> bool {
-        Project::of(scenario).is_some_and(|own| self.is(&own))
+        Project::of(scenario).is_some_and(|own| is_same(&self.root, &own.root))
     }
 
     /// Whether a command in the working directory finds this project.
     pub fn is_current(&self) -> bool {
-        std::env::current_dir().is_ok_and(|here| Project::find(&here).is_ok_and(|found| self.is(&found)))
-    }
-
-    fn is(&self, other: &Project) -> bool {
-        fs::canonicalize(&self.root).ok() == fs::canonicalize(&other.root).ok()
+        std::env::current_dir()
+            .is_ok_and(|here| Project::find(&here).is_ok_and(|found| is_same(&self.root, &found.root)))
     }
 
     /// What names the scenario in a command that is typed in the working directory: its name, or else its path.
     pub fn argument(&self, scenario: &Scenario) -> String {
         let (name, file) = (&scenario.name, file_of(scenario));
-        let below = file.parent().and_then(|folder| folder.strip_prefix(self.root.join(SCENARIOS)).ok());
         let is_plain = !name.starts_with('-') && crate::fuzz::Generator::named(name).is_none();
-        if is_plain && below.is_some_and(is_listed) && self.is_current() { name.clone() } else { near(&file) }
+        let is_listed = self.files().is_ok_and(|files| files.contains(&file));
+        if is_plain && is_listed && self.is_current() { name.clone() } else { near(&file) }
     }
 
-    /// Where the reviewed snapshots are.
+    /// The top folder of the reviewed snapshots.
     pub fn snapshots(&self) -> PathBuf {
         self.root.join("snapshots")
     }
@@ -266,9 +271,35 @@ pub fn absolute(path: &Path) -> PathBuf {
     resolved
 }
 
-/// Whether the scenarios of a folder, given relative to `scenarios/`, run without being named.
-fn is_listed(below: &Path) -> bool {
-    below.as_os_str().is_empty() || below.iter().any(|folder| folder == REGRESSIONS)
+/// The files below `top` with this extension, except in hidden folders and run directories.
+pub(crate) fn files_below(top: &Path, extension: &str) -> Result<Vec<PathBuf>, String> {
+    let mut files = Vec::new();
+    let mut folders = VecDeque::from([top.to_path_buf()]);
+    let top = fs::canonicalize(top).unwrap_or_default();
+    let mut visited: BTreeSet<PathBuf> = top.ancestors().skip(1).map(Path::to_path_buf).collect();
+    while let Some(folder) = folders.pop_front() {
+        let unread = |err: std::io::Error| format!("{} cannot be read: {err}", folder.display());
+        // A link may lead to a visited folder, or above the top. Links come last, so files keep real paths.
+        if !visited.insert(fs::canonicalize(&folder).map_err(unread)?) {
+            continue;
+        }
+
+        for entry in fs::read_dir(&folder).map_err(unread)? {
+            let path = entry.map_err(unread)?.path();
+            let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+            match path.is_dir() {
+                true if is_hidden || path.join(REPRO).exists() => {}
+                true if path.is_symlink() => folders.push_back(path),
+                true => folders.push_front(path),
+                false => files.extend((path.extension() == Some(extension.as_ref())).then_some(path)),
+            }
+        }
+    }
+    Ok(files)
+}
+
+fn is_same(one: &Path, other: &Path) -> bool {
+    fs::canonicalize(one).ok() == fs::canonicalize(other).ok()
 }
 
 fn is_toml(path: &Path) -> bool {

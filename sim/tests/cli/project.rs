@@ -64,7 +64,7 @@ fn a_run_directory_is_shown_compared_and_replayed_from_anywhere() {
 fn patterns_and_regressions_select_scenarios() {
     let project = Project::new();
     project.write("scenarios/regressions/old_bug.toml", &sum_of("(4)"));
-    project.write("scenarios/drafts/unfinished.toml", "not a scenario");
+    project.write("scenarios/.drafts/unfinished.toml", "not a scenario");
     assert_eq!(project.sim("list", 0), "old_bug\none\ntwo\n");
     assert_eq!(project.sim("check", 0), "3 scenarios are well-formed\n");
     for (pattern, names) in
@@ -82,6 +82,33 @@ fn patterns_and_regressions_select_scenarios() {
     assert!(installed(&root, &["replay", "o*", "--seed", "1"], 2).contains("matches 2 scenarios"));
     project.write("scenarios/regressions/one.toml", &sum_of("(4)"));
     assert!(installed(&root, &["list"], 2).contains("have the same name"));
+}
+
+#[test]
+fn a_scenario_in_a_subfolder_keeps_its_names_data_snapshots_and_runs() {
+    let project = Project::new();
+    let load = "[[step]]\nload = { table = \"t\", file = \"data/t.csv\" }\n[expect]";
+    project.write("scenarios/data/t.csv", "k\n7\n");
+    project.write("scenarios/x.toml", &sum_of("(4)").replace("[expect]", load));
+    project.write("snapshots/x.snap", WRONG);
+    project.sim("replay x --seed 1 --out old", 15);
+
+    fs::create_dir_all(project.path("scenarios/a/b")).unwrap();
+    fs::rename(project.path("scenarios/x.toml"), project.path("scenarios/a/b/x.toml")).unwrap();
+    std::os::unix::fs::symlink(project.path(""), project.path("scenarios/a/loop")).unwrap();
+    assert_eq!(project.sim("list", 0), "one\ntwo\nx\n");
+    for name in ["x", "a", "a/b/*", "scenarios/a/", "scenarios/x.toml", "./scenarios/x*.toml"] {
+        assert_eq!(project.sim(&format!("list {name}"), 0), "x\n", "{name}");
+    }
+    project.sim("replay old", 15);
+
+    // The old snapshot is updated in its place. A new one goes to the scenario's folder.
+    project.sim("run x --seeds 1..1", 15);
+    assert!(project.sim("review --accept", 0).contains("2 accepted"));
+    assert!(project.path("snapshots/a/b/x@seed-1.snap").is_file() && !project.path("snapshots/a/b/x.snap").exists());
+
+    project.write("scenarios/c/x.toml", &sum_of("(4)"));
+    assert!(installed(&project.path(""), &["run"], 2).contains("scenarios/a/b/x.toml and scenarios/c/x.toml have"));
 }
 
 #[test]

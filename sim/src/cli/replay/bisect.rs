@@ -239,7 +239,9 @@ fn of_directory(path: &Path) -> Result<(Vec<Vec<String>>, String), String> {
     let kept = vec![directory.join(PLAN).display().to_string()];
     // A commit with other options or keys refuses the plan, but may have the scenario.
     let recorded = shlex::split(without_program(&repro.command)).unwrap_or_default();
-    let mut by_seed = words(&[&repro.source]);
+    // It may have it in another folder, so a scenario of the project goes by its file's name.
+    let file = repro.source.strip_prefix("scenarios/").and_then(|below| below.rsplit('/').next());
+    let mut by_seed = words(&[file.unwrap_or(&repro.source)]);
     for option in recorded.windows(2).filter(|option| matches!(option[0].as_str(), "--seed" | "--profile")) {
         by_seed.extend_from_slice(option);
     }

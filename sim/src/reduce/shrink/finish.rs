@@ -238,7 +238,7 @@ fn move_to(scenario: &mut Scenario, folder: &Path) -> Result<(), String> {
     let mut moved = Ok(());
     let mut change = |file: &mut String| {
         // Only the folder is resolved: the file may be a link into a store of large files.
-        let path = old.join(&*file);
+        let path = scenario::folders::data_file(&old, file);
         match real(path.parent().unwrap_or(&old)) {
             Ok(parent) => {
                 *file = relative(&new, &parent).join(path.file_name().unwrap_or_default()).display().to_string()

@@ -125,7 +125,7 @@ pub(super) fn check_rows(wanted: Option<u64>, found: u64) -> Result<(), String> 
 
 /// The format and the content of a file that is within the limits.
 fn open(directory: &Path, file: &str, format: Option<Format>) -> Result<(Format, Vec<u8>), String> {
-    let path = directory.join(file);
+    let path = super::folders::data_file(directory, file);
     let unreadable = |err: std::io::Error| match err.kind() {
         std::io::ErrorKind::NotFound => format!("there is no file {}{}", path.display(), beside(&path)),
         _ => format!("{} cannot be read: {err}", path.display()),
