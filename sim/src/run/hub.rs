@@ -6,6 +6,7 @@
 mod disks;
 mod endings;
 mod explain;
+mod jobs;
 mod oracles;
 mod places;
 mod replies;

@@ -290,10 +290,9 @@ async fn run_statement(
     statement: Statement,
     node: Option<NodeId>,
 ) -> Result<(), Failed> {
-    let sql = hub.state().with_job_id(&statement.sql);
-    let statement = Statement { sql, ..statement };
     let client = statement.client.as_deref().unwrap_or(STEPS);
     let within = deadline_of(&clients, client, statement.within, statement.unknown);
+    let statement = Statement { sql: hub.with_job_id(&statement.sql, within).await, ..statement.clone() };
     let before = Before::now(&clients);
     let answer = match node {
         _ if clients.uses_postgres(client) => clients.execute_by_postgres(client, node, &statement.sql, within).await,

@@ -139,16 +139,6 @@ impl State {
         self.meta.views().map(|(table, view)| (table.clone(), view.clone())).collect()
     }
 
-    /// `sql` with the id of the job that it names by its view or index. Without such a job the id is 0, which the engine refuses.
-    pub fn with_job_id(&self, sql: &str) -> String {
-        let id_of = |name: &str| {
-            let of_view = self.meta.views().find(|(table, _)| table.name == name).map(|(_, view)| view.job);
-            let of_index = |table: &TableDef| Some(table.indexes.get(&table.schema.index(name)?.id)?.job);
-            of_view.or_else(|| self.meta.tables().find_map(of_index)).map_or(0, |job| job.0)
-        };
-        crate::scenario::job::with_id(sql, id_of).into_owned()
-    }
-
     /// Names of the views that may be read.
     pub fn ready_views(&self) -> Vec<String> {
         let ready = self.meta.views().filter(|(_, view)| view.state == ViewState::Ready);

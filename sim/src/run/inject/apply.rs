@@ -216,7 +216,7 @@ impl Injector {
     }
 
     async fn send_statement(self, label: String, sql: String) -> Result<(), Failed> {
-        let sql = self.hub.state().with_job_id(&sql);
+        let sql = self.hub.with_job_id(&sql, PATIENCE).await;
         let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
         let before = crate::run::refusal::Before::now(&self.clients);
         let refused = |err| before.failure(&self.clients, &sql, &err, format!("{label}: {sql}: {err}"));

@@ -1,0 +1,51 @@
+//! Finds the job that a scenario names by its view or index, as in `PAUSE JOB OF delays`.
+
+use std::time::Duration;
+
+use engine::catalog::TableDef;
+use engine::meta::ProcedureState;
+
+use super::{Hub, State};
+use crate::scenario::job::with_id;
+
+impl Hub {
+    /// As [`State::with_job_id`], but waits up to `timeout` for a job that meta is about to start.
+    pub(crate) async fn with_job_id(&self, sql: &str, timeout: Duration) -> String {
+        let mut pulse = self.pulse();
+        let is_early = || self.state().precedes_its_job(sql);
+        if is_early() {
+            let started = async { while is_early() && pulse.changed().await.is_ok() {} };
+            // After the timeout the engine refuses the statement.
+            let _ = madsim::time::timeout(timeout, started).await;
+        }
+        self.state().with_job_id(sql)
+    }
+}
+
+impl State {
+    /// `sql` with the id of the job that it names. Without such a job the id is 0, which the engine refuses.
+    pub fn with_job_id(&self, sql: &str) -> String {
+        with_id(sql, |name| self.job_of(name).unwrap_or(0)).into_owned()
+    }
+
+    fn job_of(&self, name: &str) -> Option<u64> {
+        let of_view = self.meta.views().find(|(table, _)| table.name == name).map(|(_, view)| view.job);
+        let of_index = |table: &TableDef| Some(table.indexes.get(&table.schema.index(name)?.id)?.job);
+        of_view.or_else(|| self.meta.tables().find_map(of_index)).map(|job| job.0)
+    }
+
+    /// Whether `sql` names a view or an index that is being created and has no job yet. A region begins its backfill
+    /// as soon as it has the index, but the job starts only when all regions have it.
+    fn precedes_its_job(&self, sql: &str) -> bool {
+        let mut is_early = false;
+        with_id(sql, |name| {
+            let is_created = self.meta.procedures().any(|procedure| match &procedure.state {
+                ProcedureState::Altering { schema, .. } => schema.index(name).is_some(),
+                _ => procedure.kind() == "create_table" && procedure.subject.name() == name,
+            });
+            is_early = is_created && self.job_of(name).is_none();
+            0
+        });
+        is_early
+    }
+}
