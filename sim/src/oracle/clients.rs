@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use engine::meta::catalog::TableDef;
+use engine::catalog::TableDef;
 use engine::types::{Key, MergeMode, RegionId, Schema, Sequence, TableId};
 
 use super::Violation;

@@ -14,13 +14,15 @@
 //!
 //! A failed write or sync explains no damage. A disk that lied about a sync and then lost power explains everything on its node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use engine::event::Event;
+use engine::meta::Command;
 use engine::types::{NodeId, ReplicaId};
 
-use super::Violation;
 use super::images::NAME;
+use super::{Notice, Oracle, Violation};
 use crate::disk::{Class, Harm, SimDisk};
 
 /// Evidence lists this many of the files that faults have hit.
@@ -35,32 +37,61 @@ enum Report<'a> {
     Stopped(&'a str),
 }
 
-/// Checks an event of `node` against what faults have done to its disk.
-pub fn check(node: NodeId, event: &Event, disk: &SimDisk) -> Result<(), Violation> {
-    let report = match event {
-        Event::FileDamaged { file, .. } | Event::ReplicaLost { file, .. } | Event::NodeRejoined { file, .. } => {
-            Report::Damaged(file)
-        }
-        Event::LogOpened { rotten: 1.., .. } => Report::Damaged("log"),
-        Event::ReplicaMended { replica, .. } => Report::Repaired(*replica),
-        Event::ReplicaReopening { replica, reason, .. } => Report::Reopening(*replica, reason),
-        // A scenario may give a node options that it refuses.
-        Event::NodeStopped { reason } if reason.starts_with('[') && !reason.starts_with("[option]") => {
-            Report::Stopped(reason)
-        }
-        _ => return Ok(()),
-    };
-    let (effects, harms) = (disk.effects(), disk.harms());
-    if effects.lies > 0 && effects.power_losses > 0 || harms.iter().any(|(path, harm)| report.follows(path, *harm)) {
-        return Ok(());
-    }
-    Err(report.unexplained(node, &harms))
+/// Compares reports of damage with the faults that hit each disk.
+#[derive(Default)]
+pub struct Damage {
+    disks: BTreeMap<NodeId, SimDisk>,
+    has_faults: bool,
 }
 
-/// A replica is rebuilt on another node in a run without any fault.
-pub fn rebuilt_without_fault(from: NodeId) -> Violation {
-    let evidence = vec![format!("meta replaces a replica on {from}, and no fault has been injected")];
-    Violation { oracle: NAME, signature: "a replica is rebuilt, and no fault explains it".to_string(), evidence }
+impl Oracle for Damage {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    /// Stored data may have been damaged before the run.
+    fn needs_history(&self) -> bool {
+        true
+    }
+
+    fn on_event(&mut self, _: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
+        let report = match event {
+            Event::FileDamaged { file, .. } | Event::ReplicaLost { file, .. } | Event::NodeRejoined { file, .. } => {
+                Report::Damaged(file)
+            }
+            Event::LogOpened { rotten: 1.., .. } => Report::Damaged("log"),
+            Event::ReplicaMended { replica, .. } => Report::Repaired(*replica),
+            Event::ReplicaReopening { replica, reason, .. } => Report::Reopening(*replica, reason),
+            // A scenario may give a node options that it refuses.
+            Event::NodeStopped { reason } if reason.starts_with('[') && !reason.starts_with("[option]") => {
+                Report::Stopped(reason)
+            }
+            _ => return Ok(()),
+        };
+
+        let Some(disk) = self.disks.get(&node) else { return Ok(()) };
+        let (effects, harms) = (disk.effects(), disk.harms());
+        if effects.lies > 0 && effects.power_losses > 0 || harms.iter().any(|(path, harm)| report.follows(path, *harm))
+        {
+            return Ok(());
+        }
+        Err(report.unexplained(node, &harms))
+    }
+
+    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        let is_unharmed = || !self.has_faults && self.disks.values().all(|disk| disk.harms().is_empty());
+        match notice {
+            Notice::MetaApplied(Command::StartRepair { from, .. }, ..) if is_unharmed() => {
+                let evidence = vec![format!("meta replaces a replica on {from}, and no fault has been injected")];
+                let signature = "a replica is rebuilt, and no fault explains it";
+                return Err(Violation { oracle: NAME, signature: signature.to_string(), evidence });
+            }
+            Notice::Started(node, disk) => drop(self.disks.insert(node, disk.clone())),
+            Notice::Fault => self.has_faults = true,
+            _ => {}
+        }
+        Ok(())
+    }
 }
 
 impl Report<'_> {

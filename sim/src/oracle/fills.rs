@@ -18,12 +18,12 @@ mod text;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use engine::catalog::TableDef;
 use engine::event::Event;
-use engine::meta::catalog::TableDef;
 use engine::meta::view::View;
+use engine::protocol::region::{Absorb, LegStatus, Taken, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
-use engine::region::leg::LegStep;
-use engine::region::request::{Absorb, LegStatus, Taken, ViewChange};
+use engine::region::fill::progress::LegStep;
 use engine::types::{FillPosition, LegId, LogId, RegionId, Sequence, Source, TableId};
 
 use self::text::{At, fill_name, leg_answer};

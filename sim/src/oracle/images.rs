@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::Error;
@@ -26,7 +27,7 @@ use engine::storage::sst;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
 use super::evidence::{list, vote_text};
-use super::{Violation, or_nothing};
+use super::{Notice, Violation, or_nothing};
 
 pub(super) const NAME: &str = "disk_images";
 
@@ -64,6 +65,18 @@ impl super::Oracle for DiskImageOracle {
 
     fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
         self.on_event(context.node, event);
+        Ok(())
+    }
+
+    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            Notice::DiskWiped(node) => self.on_wipe(node),
+            Notice::ReplicaWiped(node, replica) => self.release(node, replica),
+            Notice::LogEndLost(node, replica, last) => {
+                self.on_event(node, &Event::Truncated { replica, last: Some(last) })
+            }
+            _ => {}
+        }
         Ok(())
     }
 

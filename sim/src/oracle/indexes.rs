@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use engine::event::Event;
-use engine::region::request::IndexCheck;
+use engine::protocol::region::IndexCheck;
 use engine::types::{ColumnId, NodeId, RegionId, ReplicaId, Sequence, TableId, Value};
 
 use super::evidence::{pairs, rows_diff, value_text};

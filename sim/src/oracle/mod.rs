@@ -20,6 +20,8 @@ mod replicas;
 mod scans;
 mod sources;
 pub(crate) mod statements;
+#[cfg(test)]
+pub(crate) mod testing;
 mod views;
 
 use std::any::Any;
@@ -27,8 +29,11 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use engine::event::Event;
-use engine::types::NodeId;
+use engine::meta::{Command, MetaState, Outcome};
+use engine::protocol::region::WriteAnswer;
+use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 
+use crate::disk::SimDisk;
 pub use clients::ClientOracle;
 pub(crate) use fills::EPOCH_ATTEMPTS;
 pub use fills::{FillOracle, Job};
@@ -37,6 +42,7 @@ pub use indexes::IndexOracle;
 pub use liveness::LivenessOracle;
 pub use meaning::meaning;
 use model::Model;
+pub use promises::Promise;
 pub use raft::RaftOracle;
 pub use replicas::{ReplicaOracle, SILENT, judge_checksums};
 pub use scans::{ScanOracle, Scanned};
@@ -101,6 +107,28 @@ impl Context<'_> {
     }
 }
 
+/// A fact that the harness knows and that no [`Event`] reports.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub enum Notice<'a> {
+    /// A process starts on the node, with this disk.
+    Started(NodeId, &'a SimDisk),
+    /// A fault of any kind was injected.
+    Fault,
+    /// The node's whole disk is gone.
+    DiskWiped(NodeId),
+    /// The replica's files or its log are gone.
+    ReplicaWiped(NodeId, ReplicaId),
+    /// A fault has cut off the replica's log after this entry.
+    LogEndLost(NodeId, ReplicaId, LogId),
+    /// A frame with a promise of the replica leaves the node.
+    Promised(NodeId, ReplicaId, Promise),
+    /// A frame that acknowledges a write leaves the node.
+    Acknowledged(NodeId, RegionId, WriteAnswer),
+    /// An entry of meta was applied for the first time: its command, its outcome and the new catalog.
+    MetaApplied(&'a Command, &'a Outcome, &'a MetaState),
+}
+
 /// What a run contained. It decides which oracles must have checked something.
 #[derive(Clone, Copy, Debug)]
 pub struct Contents {
@@ -114,7 +142,7 @@ pub struct Contents {
 
 /// Checks one promise.
 pub trait Oracle: Any + Send {
-    /// Its name in reports, exemptions and planted bugs: one of [`NAMES`].
+    /// Its name in reports, exemptions and planted bugs: one of [`NAMES`]. Several checkers may share a name.
     fn name(&self) -> &'static str;
 
     /// Checks an event of `node` at virtual time `at`. For an oracle that needs nothing but the events.
@@ -130,8 +158,21 @@ pub trait Oracle: Any + Send {
     /// The node lost its process, and with `power` also what its disk had not synced.
     fn on_crash(&mut self, _node: NodeId, _power: bool) {}
 
-    /// The number of checks that it made.
-    fn evaluations(&self) -> u64;
+    /// Checks or notes a fact from the harness, at virtual time `at`.
+    fn on_notice(&mut self, _at: Duration, _notice: Notice<'_>) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    /// Whether it needs every entry since the cluster was created. If so, a run from stored data leaves it out.
+    fn needs_history(&self) -> bool {
+        NEED_HISTORY.contains(&self.name())
+    }
+
+    /// The number of checks that it made. Only the first checker of a name counts, so that the others cannot hide that it
+    /// was idle.
+    fn evaluations(&self) -> u64 {
+        0
+    }
 
     /// Whether it must have checked something in a run with these contents.
     fn is_required(&self, _contents: Contents) -> bool {

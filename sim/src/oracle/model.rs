@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
+use engine::catalog::TableDef;
 use engine::event::Event;
-use engine::meta::catalog::TableDef;
+use engine::protocol::region::ViewChange;
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
-use engine::region::request::ViewChange;
 use engine::types::{
     ColumnId, ColumnType, IndexId, Key, LegId, MergeMode, Op, Position, RegionId, Schema, Sequence, TableId, Value,
     decode_batch, encode_keys,

@@ -9,12 +9,13 @@
 //! Does not check: the payloads of entries, dropped replicas, and a disk that has lied or whose log a fault has corrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use engine::event::Event;
 use engine::types::{LogId, NodeId, ReplicaId};
 
-use super::Violation;
 use super::images::NAME;
+use super::{Notice, Oracle, Violation};
 use crate::disk::{Class, SimDisk};
 
 /// The length of a record without its payload. `engine/src/log/record.rs` has the layout.
@@ -28,6 +29,7 @@ const COMMITTED: u8 = 2;
 
 /// What a replica says is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Promise {
     /// It votes for no other candidate in this term.
     Vote {
@@ -48,7 +50,7 @@ pub enum Promise {
 /// Checks promises against the disks.
 #[derive(Default)]
 pub struct Promises {
-    logs: BTreeMap<NodeId, DurableLog>,
+    logs: BTreeMap<NodeId, (SimDisk, DurableLog)>,
     /// The index up to which a replica needs no log.
     flushed: BTreeMap<ReplicaId, u64>,
     dropped: BTreeSet<ReplicaId>,
@@ -76,14 +78,12 @@ struct Held {
     purged: Option<u64>,
 }
 
-impl Promises {
-    /// A process starts on `node`. Its log may have lost records.
-    pub fn on_start(&mut self, node: NodeId) {
-        self.logs.remove(&node);
+impl Oracle for Promises {
+    fn name(&self) -> &'static str {
+        NAME
     }
 
-    /// Notes an event, and checks it if it is a promise.
-    pub fn on_event(&mut self, node: NodeId, event: &Event, disk: &SimDisk) -> Result<(), Violation> {
+    fn on_event(&mut self, _: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
         let (replica, promise) = match event {
             Event::VoteSaved { replica, vote } => {
                 (*replica, Promise::Vote { term: vote.term, candidate: vote.voted_for })
@@ -102,29 +102,23 @@ impl Promises {
             }
             _ => return Ok(()),
         };
-        self.check(node, replica, promise, disk, "reported as durable")
+        self.check(node, replica, promise, "reported as durable")
     }
 
-    /// Checks a promise in a frame that leaves `node`.
-    pub fn on_frame(
-        &mut self,
-        node: NodeId,
-        replica: ReplicaId,
-        promise: Promise,
-        disk: &SimDisk,
-    ) -> Result<(), Violation> {
-        self.check(node, replica, promise, disk, "acknowledged")
+    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            // The log may have lost records, so it is read again.
+            Notice::Started(node, disk) => drop(self.logs.insert(node, (disk.clone(), DurableLog::default()))),
+            Notice::Promised(node, replica, promise) => self.check(node, replica, promise, "acknowledged")?,
+            _ => {}
+        }
+        Ok(())
     }
+}
 
-    fn check(
-        &mut self,
-        node: NodeId,
-        replica: ReplicaId,
-        promise: Promise,
-        disk: &SimDisk,
-        how: &str,
-    ) -> Result<(), Violation> {
-        let log = self.logs.entry(node).or_default();
+impl Promises {
+    fn check(&mut self, node: NodeId, replica: ReplicaId, promise: Promise, how: &str) -> Result<(), Violation> {
+        let Some((disk, log)) = self.logs.get_mut(&node) else { return Ok(()) };
         let is_flushed = |entry: LogId| self.flushed.get(&replica).is_some_and(|flushed| *flushed >= entry.index);
         let needs_no_log = matches!(promise, Promise::Entry { entry, .. } if is_flushed(entry));
         if needs_no_log || log.keeps(replica, promise) || log.read(disk).keeps(replica, promise) {
@@ -247,7 +241,9 @@ mod tests {
             (NodeId(1), ReplicaId(4), SimDisk::new(1, Draws::new(1), None, DiskOptions::default()));
         let log = Log::open(disk.mount(), "log", &Options::default(), Events::of(node)).await.unwrap();
         let mut promises = Promises::default();
-        let mut is_kept = |promise| promises.on_frame(node, replica, promise, &disk).is_ok();
+        promises.on_notice(Duration::ZERO, Notice::Started(node, &disk)).unwrap();
+        let mut is_kept =
+            |promise| promises.on_notice(Duration::ZERO, Notice::Promised(node, replica, promise)).is_ok();
         let vote = |candidate| Promise::Vote { term: 2, candidate: ReplicaId(candidate) };
         let id = LogId { term: 2, index: 0 };
         let entry = Promise::Entry { entry: id, to_term: Some(2) };

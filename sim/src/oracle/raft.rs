@@ -18,7 +18,7 @@ use engine::event::Event;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId, Vote};
 
 use super::evidence::{list, vote_text};
-use super::{Oracle, Violation, or_nothing};
+use super::{Notice, Oracle, Violation, or_nothing};
 
 pub(super) const NAME: &str = "raft";
 
@@ -133,6 +133,16 @@ impl Oracle for RaftOracle {
             replica.applied = None;
             replica.committed = None;
         }
+    }
+
+    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            Notice::ReplicaWiped(node, replica) => self.release(node, replica),
+            Notice::LogEndLost(node, replica, last) => self.log_end_lost(node, replica, last),
+            Notice::MetaApplied(.., meta) => self.stand(meta.tables().map(|table| table.id).collect()),
+            _ => {}
+        }
+        Ok(())
     }
 
     fn evaluations(&self) -> u64 {

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::event::Event;
+use engine::protocol::region::{ReplicaStatus, ViewChange};
 use engine::region::command::{Command, decode_outcome};
-use engine::region::request::{ReplicaStatus, ViewChange};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, RequestId, Sequence};
 
 use super::evidence::list;
@@ -234,8 +234,8 @@ fn violation(signature: &str, evidence: Vec<String>) -> Result<(), Violation> {
 
 #[cfg(test)]
 mod tests {
+    use engine::protocol::region::{WriteAnswer, WriteRequest};
     use engine::region::command::encode_outcome;
-    use engine::region::request::{WriteAnswer, WriteRequest};
     use engine::types::{Incarnation, SessionId, TableId};
 
     use super::*;

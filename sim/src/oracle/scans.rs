@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use engine::region::request::{ReplicaStatus, SstStatus};
+use engine::protocol::region::{ReplicaStatus, SstStatus};
 use engine::types::{ColumnId, Key, MergeMode, NodeId, RegionId, ReplicaId, Sequence, Value};
 
 use super::evidence::{key_text, list, row_text, rows_diff, schema_of};
@@ -224,13 +224,11 @@ fn violation(signature: &str, evidence: Vec<String>) -> Violation {
 
 #[cfg(test)]
 mod tests {
-    use engine::event::Event;
-    use engine::meta::catalog::{PartitionRule, TableDef};
-    use engine::region::command::{Command, encode_outcome};
-    use engine::region::request::WriteAnswer;
-    use engine::types::{Alteration, Column, ColumnId, ColumnType, Incarnation, LogId, ProcedureId, Schema, TableId};
+    use engine::region::command::Command;
+    use engine::types::{Alteration, LogId};
 
     use super::*;
+    use crate::oracle::testing::{BY, FEEDER, applied, done, table};
 
     fn scanned(rows: &[u8]) -> Scanned {
         Scanned {
@@ -258,41 +256,14 @@ mod tests {
 
     #[test]
     fn columns_that_are_not_those_of_the_log_are_seen() {
-        let column = Column {
-            id: ColumnId(1),
-            name: "a".into(),
-            column_type: ColumnType::Int64,
-            nullable: false,
-            default: None,
-        };
-        let first = Schema::new(1, vec![column], &["a".into()], None).unwrap();
-        let renamed = Alteration::Rename { column: "a".into(), to: "b".into() };
-        let second = Box::new(first.altered(&[renamed]).unwrap());
-        let (region, replica) = (RegionId::new(TableId(1), 0), ReplicaId(1));
+        let renamed = Alteration::Rename { column: "n".into(), to: "m".into() };
+        let alter = Command::Alter { by: BY, schema: Box::new(table().schema.altered(&[renamed]).unwrap()) };
         let mut model = Model::default();
-        model.learn(&TableDef {
-            id: TableId(1),
-            name: "t".into(),
-            schema: first,
-            partition: PartitionRule::Hash { columns: vec!["a".into()], regions: 1 },
-            regions: Vec::new(),
-            view: None,
-            indexes: Default::default(),
-        });
-        let log_id = LogId { term: 1, index: 7 };
-        model.on_event(&Event::Applied {
-            region,
-            replica,
-            incarnation: Incarnation(1),
-            log_id,
-            command: Command::Alter { by: ProcedureId(1), schema: second }.encode(),
-            outcome: encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: Sequence(0) })),
-            sequence: Sequence(0),
-            digest: 0,
-        });
+        model.learn(&table());
+        model.on_event(&applied(FEEDER, LogId { term: 1, index: 7 }, &alter, done(), 0));
         let judged = |applied: u64, schema_version| {
             let applied = Some(LogId { term: 1, index: applied });
-            let status = ReplicaStatus { region, applied, schema_version, ..ReplicaStatus::default() };
+            let status = ReplicaStatus { region: FEEDER, applied, schema_version, ..ReplicaStatus::default() };
             ScanOracle::default().judge_columns(&model, &status).map_err(|violation| violation.signature)
         };
         assert_eq!((judged(7, 2), judged(6, 1)), (Ok(()), Ok(())));

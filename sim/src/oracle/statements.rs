@@ -31,11 +31,11 @@ use engine::types::{Key, NodeId, ProcedureId, RegionId, Sequence};
 
 use self::history::History;
 use self::results::{Comparison, Write};
-use super::Violation;
 use super::clients::NAME;
 use super::evidence::{key_text, schema_of};
 use super::model::Model;
 use super::reference::{Reference, Skip, Tally};
+use super::{Context, Notice, Oracle, Violation};
 use crate::text::counted;
 
 /// The codes of errors after which a statement may have been applied, from `engine/docs/errors.md`.
@@ -146,7 +146,7 @@ enum Decided {
 }
 
 /// The statement that an entry of meta asks for.
-pub struct Ddl {
+struct Ddl {
     name: StatementId,
     table: Option<String>,
     is_truncate: bool,
@@ -154,7 +154,7 @@ pub struct Ddl {
 
 impl Ddl {
     /// None: no statement of a client asks for `command`.
-    pub fn of(command: &meta::Command) -> Option<Ddl> {
+    fn of(command: &meta::Command) -> Option<Ddl> {
         use meta::Command::*;
         let (name, table) = match command {
             StartCreate { table, request } | StartRedefine { table, request, .. } => (request, Some(&table.name)),
@@ -167,6 +167,57 @@ impl Ddl {
             _ => return None,
         };
         Some(Ddl { name: *name, table: table.cloned(), is_truncate: matches!(command, StartTruncate { .. }) })
+    }
+}
+
+impl Oracle for Statements {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, &Context { at, model, .. }: &Context<'_>, event: &Event) -> Result<(), Violation> {
+        let Event::Applied { region, command, sequence, .. } = event else { return Ok(()) };
+        let Some(before) = self.history.advance(at, *region, *sequence) else { return Ok(()) };
+        let Some(table) = model.table(region.table()).filter(|table| table.view.is_none()) else { return Ok(()) };
+        let write = match Command::decode(command) {
+            Ok(Command::Write { write, files, .. }) => {
+                write
+                    .file
+                    .iter()
+                    .try_for_each(|file| self.files.written(table.id, file, sequence.0 - before.0, files))?;
+                write
+            }
+            Ok(Command::Truncate { by }) if !self.truncated.insert((*region, by)) => {
+                let evidence = vec![format!("procedure {by} emptied region {region} of table {} again", table.name)];
+                return Err(violation("a DDL statement was applied twice", evidence));
+            }
+            Ok(Command::Truncate { .. }) => {
+                self.files.truncated(table.id);
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        let name = write.request.map(|request| (request.session, request.statement));
+        let Some(ticket) = name.and_then(|name| self.owner(name, || Some(Subject::Rows(table.name.clone())))) else {
+            return Ok(());
+        };
+        let record = self.record(ticket);
+        record.writes.push(Write { at, region: *region, before, after: *sequence });
+        if let Some(rows) = model.region(*region).filter(|_| !write.expected.is_empty())
+            && let Some(key) = rows.written(before, *sequence).find(|key| !record.changed.insert((*key).clone()))
+        {
+            let key = key_text(schema_of(model, *region), key);
+            return Err(record.violation("a write was applied again", format!("it changed the row {key} twice")));
+        }
+        record.check()
+    }
+
+    fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            Notice::Acknowledged(node, region, answer) => self.check_acknowledgement(node, region, answer),
+            Notice::MetaApplied(command, outcome, meta) => self.on_meta(at, meta, Ddl::of(command), outcome),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -234,7 +285,7 @@ impl Statements {
     }
 
     /// The statement sends requests under `name`.
-    pub fn name(&mut self, ticket: Ticket, name: StatementId) {
+    pub fn add_name(&mut self, ticket: Ticket, name: StatementId) {
         self.record(ticket).is_named = true;
         self.owners.insert(name, Some(ticket));
     }
@@ -261,46 +312,8 @@ impl Statements {
         checked
     }
 
-    /// Notes an event that the model has received.
-    pub fn on_event(&mut self, at: Duration, event: &Event, model: &Model) -> Result<(), Violation> {
-        let Event::Applied { region, command, sequence, .. } = event else { return Ok(()) };
-        let Some(before) = self.history.advance(at, *region, *sequence) else { return Ok(()) };
-        let Some(table) = model.table(region.table()).filter(|table| table.view.is_none()) else { return Ok(()) };
-        let write = match Command::decode(command) {
-            Ok(Command::Write { write, files, .. }) => {
-                write
-                    .file
-                    .iter()
-                    .try_for_each(|file| self.files.written(table.id, file, sequence.0 - before.0, files))?;
-                write
-            }
-            Ok(Command::Truncate { by }) if !self.truncated.insert((*region, by)) => {
-                let evidence = vec![format!("procedure {by} emptied region {region} of table {} again", table.name)];
-                return Err(violation("a DDL statement was applied twice", evidence));
-            }
-            Ok(Command::Truncate { .. }) => {
-                self.files.truncated(table.id);
-                return Ok(());
-            }
-            _ => return Ok(()),
-        };
-        let name = write.request.map(|request| (request.session, request.statement));
-        let Some(ticket) = name.and_then(|name| self.owner(name, || Some(Subject::Rows(table.name.clone())))) else {
-            return Ok(());
-        };
-        let record = self.record(ticket);
-        record.writes.push(Write { at, region: *region, before, after: *sequence });
-        if let Some(rows) = model.region(*region).filter(|_| !write.expected.is_empty())
-            && let Some(key) = rows.written(before, *sequence).find(|key| !record.changed.insert((*key).clone()))
-        {
-            let key = key_text(schema_of(model, *region), key);
-            return Err(record.violation("a write was applied again", format!("it changed the row {key} twice")));
-        }
-        record.check()
-    }
-
     /// Meta has applied an entry, which asked for `ddl` and had this outcome.
-    pub fn on_meta(
+    fn on_meta(
         &mut self,
         at: Duration,
         meta: &MetaState,
@@ -328,7 +341,7 @@ impl Statements {
     }
 
     /// A frame that acknowledges a write to `region` leaves `node`.
-    pub fn check_acknowledgement(&self, node: NodeId, region: RegionId, answer: WriteAnswer) -> Result<(), Violation> {
+    fn check_acknowledgement(&self, node: NodeId, region: RegionId, answer: WriteAnswer) -> Result<(), Violation> {
         let committed = self.history.newest(region);
         if answer.sequence <= committed && answer.rows <= committed.0 {
             return Ok(());

@@ -28,11 +28,11 @@ use std::collections::BTreeMap;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::cast;
+use engine::catalog::{LegDef, TableDef, columns};
 use engine::event::Event;
 use engine::frontend::split;
-use engine::meta::catalog::{LegDef, TableDef, columns};
+use engine::protocol::region::ViewChange;
 use engine::region::command::Command;
-use engine::region::request::ViewChange;
 use engine::sql::{Planner, Statement, parse};
 use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Source, Value};
 

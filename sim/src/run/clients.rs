@@ -16,12 +16,12 @@ use arrow::error::ArrowError;
 use arrow::ipc::reader::StreamReader;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::common::utils::normalize_float_zero;
+use engine::catalog::{TableDef, columns};
 use engine::frontend::{Output, Session};
-use engine::meta::catalog::{TableDef, columns};
-use engine::meta::request::{MetaAnswer, MetaRequest};
 use engine::meta::view::ViewState;
 use engine::options::Options;
-use engine::server::message::{Request, Response};
+use engine::protocol::meta::{MetaAnswer, MetaRequest};
+use engine::protocol::{Request, Response};
 use engine::sql::{Statement, parse};
 use engine::types::{Key, NodeId, RegionId, Sequence, Value, encode_keys};
 use engine::{Error, Result};
@@ -172,12 +172,10 @@ impl Clients {
             self.shared().sessions.done(client, sql);
         }
         if let Ok(Output::Affected(rows)) = &output {
-            let judged = {
-                let mut state = self.hub.state();
+            self.hub.check(|state| {
                 let committed = state.rows() - before;
                 state.clients.counted(sql, *rows, committed)
-            };
-            self.fail_on(judged);
+            });
         }
         followed.answered(output.as_ref());
         output
@@ -198,14 +196,11 @@ impl Clients {
 
     /// A client was told how far the fills are.
     fn told_of_jobs(&self, batches: &[RecordBatch]) {
-        let judged = {
-            let mut state = self.hub.state();
-            let state = &mut *state;
+        self.hub.check(|state| {
             let jobs: Vec<Job> = batches.iter().flat_map(jobs).collect();
             let judged = state.fills.judge_jobs(&state.model, &jobs);
             judged.and_then(|()| jobs.iter().try_for_each(|job| state.indexes.judge_job(&state.model, job)))
-        };
-        self.fail_on(judged);
+        });
     }
 
     /// A client got rows.
@@ -214,12 +209,7 @@ impl Clients {
         if rows <= 1 && sql.split_whitespace().any(|word| ["WHERE", "HAVING"].contains(&word.to_uppercase().as_str())) {
             return;
         }
-        let judged = {
-            let mut state = self.hub.state();
-            let state = &mut *state;
-            state.views.judge_select(&state.model, sql)
-        };
-        self.fail_on(judged);
+        self.hub.check(|state| state.views.judge_select(&state.model, sql));
     }
 
     /// Tells the hub which tables there are now.
@@ -358,20 +348,15 @@ impl Clients {
 
     /// At the end of a client that nobody else's rows have the keys of: nothing that it wrote came back later.
     pub fn judge_own(&self, table: &TableDef, key: &Key) {
-        let judged = {
-            let mut state = self.hub.state();
-            let state = &mut *state;
+        self.hub.check(|state| {
             let region = place(&state.model, table, key);
             state.clients.judge_sent(&state.model, region, key, table.schema.options().merge_mode)
-        };
-        self.fail_on(judged);
+        });
     }
 
     /// The client was answered to a write of `row` (none: a delete) under `key`.
     pub fn told(&self, table: &TableDef, key: &Key, row: Option<&Row>, answer: &Result<()>) {
-        let judged = {
-            let mut state = self.hub.state();
-            let state = &mut *state;
+        self.hub.check(|state| {
             let region = place(&state.model, table, key);
             state.clients.sent(region, key, row);
             match answer {
@@ -382,8 +367,7 @@ impl Clients {
                     Ok(())
                 }
             }
-        };
-        self.fail_on(judged);
+        });
     }
 
     /// What a read of `key` that begins now, and may be so old, must at least see.
@@ -394,13 +378,10 @@ impl Clients {
 
     /// A read of `key` found `found`.
     pub fn saw(&self, table: &TableDef, key: &Key, floor: Sequence, found: &[(Key, Row)]) {
-        let judged = {
-            let mut state = self.hub.state();
-            let state = &mut *state;
+        self.hub.check(|state| {
             let region = place(&state.model, table, key);
             state.clients.read(&state.model, now(), region, key, floor, found)
-        };
-        self.fail_on(judged);
+        });
     }
 
     /// At the end: reads each table whole and holds it against the model.
@@ -437,13 +418,10 @@ impl Clients {
                 let rows = as_rows(&table, batch).map_err(|err| Error::Unknown { message: err.to_string() })?;
                 found.extend(keyed(&table, &rows));
             }
-            let judged = {
-                let mut state = self.hub.state();
-                let state = &mut *state;
+            self.hub.check(|state| {
                 let expected = state.model.rows(&table);
                 state.clients.end_of(&table, &expected, &found)
-            };
-            self.fail_on(judged);
+            });
         }
         self.compare_views().await?;
         self.compare_replicas().await
@@ -457,11 +435,7 @@ impl Clients {
         };
         let found: Vec<Row> =
             batches.iter().flat_map(|batch| (0..batch.num_rows()).map(move |at| row(batch, at))).collect();
-        let judged = {
-            let state = &mut *self.hub.state();
-            state.clients.end_of_keyless(table, &state.model.rows(table), &found)
-        };
-        self.fail_on(judged);
+        self.hub.check(|state| state.clients.end_of_keyless(table, &state.model.rows(table), &found));
     }
 
     /// Has the replicas of each table and view say what they have.
@@ -517,12 +491,7 @@ impl Clients {
                 if !rest.has_lasted(&self.hub.state().model, &table) {
                     continue;
                 }
-                let judged = {
-                    let mut state = self.hub.state();
-                    let state = &mut *state;
-                    state.views.judge_read(&state.model, &table, &found)
-                };
-                self.fail_on(judged);
+                self.hub.check(|state| state.views.judge_read(&state.model, &table, &found));
                 break;
             }
         }
@@ -531,9 +500,7 @@ impl Clients {
 
     /// Ends the run if something is wrong.
     pub fn fail_on(&self, judged: Result<(), Violation>) {
-        if let Err(violation) = judged {
-            self.hub.fail(violation);
-        }
+        self.hub.check(|_| judged);
     }
 }
 
@@ -556,7 +523,7 @@ pub(super) fn quoted(name: &str) -> String {
 
 /// The region that holds (or held) `key`; any one of the table for a key that nobody ever wrote.
 fn place(model: &crate::oracle::model::Model, table: &TableDef, key: &Key) -> RegionId {
-    let has = |region: &&engine::meta::catalog::RegionDef| {
+    let has = |region: &&engine::catalog::RegionDef| {
         model.region(region.id).is_some_and(|region| region.history(key).next().is_some())
     };
     table.regions.iter().find(has).or(table.regions.first()).map(|region| region.id).unwrap_or_default()

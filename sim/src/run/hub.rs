@@ -3,7 +3,6 @@
 //!
 //! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Strike`] for the injector.
 
-mod disks;
 mod endings;
 mod explain;
 mod jobs;
@@ -15,21 +14,24 @@ mod rules;
 mod sources;
 mod stall;
 mod statements;
+mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use engine::catalog::TableDef;
 use engine::event::{Event, Listen};
-use engine::meta::catalog::TableDef;
-use engine::meta::{Command, Entry, MetaState, Outcome, Step};
-use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
+use engine::meta::{Entry, MetaState, Outcome, Step};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 use tokio::sync::{mpsc, watch};
 
-use self::disks::Disks;
 pub(super) use self::endings::Ending;
-use self::rules::Armed;
+use self::oracles::Checkers;
+use self::places::Places;
+use self::rules::Rules;
 pub use self::rules::{Executor, It, Strike};
+use self::verdict::Verdict;
 use super::curves::Curves;
 use super::fills::Journal;
 use super::logbook::Logbook;
@@ -38,17 +40,12 @@ use super::story::Story;
 use crate::draw::Draws;
 use crate::net::Frame;
 use crate::oracle::model::Model;
-use crate::oracle::statements::{Ddl, Statements};
 use crate::oracle::{
-    ClientOracle, DiskImageOracle, FillOracle, IndexOracle, LivenessOracle, RaftOracle, ReplicaOracle, ScanOracle,
-    SourceOracle, ViewOracle, Violation, damage, meaning,
+    ClientOracle, DiskImageOracle, FillOracle, IndexOracle, Notice, ScanOracle, SourceOracle, ViewOracle, Violation,
 };
-use crate::outcome::report::{Exempted, Failure};
 use crate::plan::Plan;
 use crate::scenario::Trigger;
-use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
-use crate::scenario::fault::Profile;
 use crate::scenario::happened::{Role, Tally};
 use crate::trace::Trace;
 
@@ -93,43 +90,30 @@ pub struct State {
     pub story: Story,
     /// How far each fill is, if the plan needs to know.
     pub(super) journal: Option<Journal>,
-    statements: Statements,
-    disks: Disks,
-    /// A fault has been injected.
-    has_faults: bool,
-    raft: RaftOracle,
-    states: ReplicaOracle,
-    liveness: LivenessOracle,
-    leaders: BTreeMap<RegionId, (u64, ReplicaId)>,
-    replicas: BTreeMap<ReplicaId, (RegionId, NodeId)>,
-    /// Where replicas were made, those too that are not in the catalog yet.
-    places: BTreeMap<ReplicaId, NodeId>,
-    tables: BTreeMap<u32, String>,
-    /// The catalog, by the same entries as on the nodes: names and places are known when they are decided.
-    meta: MetaState,
-    meta_applied: Option<u64>,
-    /// Rows proposed by the leader and not answered, by region.
-    pending: BTreeMap<(RegionId, NodeId), u64>,
-    rules: Vec<Armed>,
-    waits: Vec<(Condition, u64)>,
     /// The events that a failure may show.
     pub(super) logbook: Logbook,
+    /// What the scenario is doing now. A run that does not end reports it.
+    pub under_way: BTreeSet<String>,
+    /// The catalog, built from the same entries as on the nodes.
+    meta: MetaState,
+    /// The run began with empty disks. Otherwise the model stays empty, and the oracles that need it are left out.
+    knows_history: bool,
+    checkers: Checkers,
+    places: Places,
+    rules: Rules,
+    verdict: Verdict,
+    progress: Progress,
+}
+
+/// How far the run has come.
+#[derive(Default)]
+struct Progress {
+    /// The last entry of each region that any replica has applied.
+    applied: BTreeMap<RegionId, u64>,
+    rows: u64,
+    marks: Marks,
     /// The progress of fills. Only a recorded run follows it.
     curves: Option<Curves>,
-    /// What the scenario does now: a run that does not end says what it waits for.
-    pub under_way: BTreeSet<String>,
-    failure: Option<(Failure, String)>,
-    /// Oracles that do not count, with what they found.
-    exempted: BTreeMap<String, Exempted>,
-    /// Since when views have been asked to be up to their feeders, and to what is there then.
-    due: Option<(Duration, BTreeMap<RegionId, Sequence>)>,
-    rows: u64,
-    applied: BTreeMap<RegionId, u64>,
-    marks: Marks,
-    /// Damage may be more than replicas can repair: it must be found, and nobody can do without what it hit.
-    beyond_repair: bool,
-    /// The run began with empty disks. Otherwise the model stays empty, and the oracles that need it hear nothing.
-    knows_history: bool,
 }
 
 impl Hub {
@@ -153,38 +137,14 @@ impl Hub {
             tally: Tally::new(&plan.expect.happened),
             story: Story::default(),
             journal: Journal::of(plan),
-            statements: Statements::new(plan.workloads.iter().map(|workload| workload.name.clone()).collect()),
-            disks: Disks::default(),
-            has_faults: false,
-            raft: RaftOracle::default(),
-            states: ReplicaOracle::default(),
-            liveness: LivenessOracle::default(),
-            leaders: BTreeMap::new(),
-            replicas: (1..=u64::from(plan.cluster.nodes))
-                .map(|node| (ReplicaId(node), (RegionId::META, NodeId(node))))
-                .collect(),
-            places: BTreeMap::new(),
-            tables: BTreeMap::new(),
-            meta: MetaState::new(),
-            meta_applied: None,
-            pending: BTreeMap::new(),
-            rules: plan.rules.iter().map(Armed::new).collect(),
-            waits: plan.awaited().into_iter().map(|condition| (condition.clone(), 0)).collect(),
             logbook: Logbook::default(),
-            curves: trace.is_heard().then(Curves::default),
             under_way: BTreeSet::new(),
-            failure: None,
-            exempted: plan
-                .expect
-                .exempt
-                .iter()
-                .map(|one| (one.oracle.clone(), Exempted { reason: one.reason.clone(), ..Exempted::default() }))
-                .collect(),
-            due: None,
-            rows: 0,
-            applied: BTreeMap::new(),
-            marks: Marks::default(),
-            beyond_repair: plan.profile == Profile::Unbounded,
+            meta: MetaState::new(),
+            checkers: Checkers::new(plan),
+            places: Places::new(plan),
+            rules: Rules::new(plan),
+            verdict: Verdict::new(plan),
+            progress: Progress { curves: trace.is_heard().then(Curves::default), ..Progress::default() },
             knows_history: plan.cluster.store.is_none(),
         };
         let pulse = watch::Sender::new(0);
@@ -213,10 +173,10 @@ impl Hub {
     pub fn note(&self, kind: &'static str, text: &str) {
         let at = now();
         self.0.trace.event(at, 0, kind, text.as_bytes(), format_args!("{text}"));
-        let mut state = self.state();
-        state.has_faults |= kind == "fault";
-        state.logbook.note(at, 0, kind, text);
-        drop(state);
+        if kind == "fault" {
+            self.notify(Notice::Fault);
+        }
+        self.state().logbook.note(at, 0, kind, text);
         self.0.pulse.send_modify(|count| *count += 1);
     }
 
@@ -241,21 +201,32 @@ impl Hub {
         let mut state = self.state();
         let made = meta.procedures().filter_map(|procedure| procedure.subject.table());
         let tables: Vec<TableDef> = meta.tables().chain(made).cloned().collect();
-        (state.meta, state.meta_applied) = (meta, Some(last.index));
+        state.meta = meta;
+        state.progress.applied.insert(RegionId::META, last.index);
         tables.iter().for_each(|table| state.learn(table));
         state.moved();
     }
 
     /// An oracle found something: the run has failed, unless the oracle is exempt. The first failure counts.
     pub fn fail(&self, violation: Violation) {
-        let at = now();
-        self.state().fail(at, violation);
+        self.state().fail(now(), violation);
         self.0.pulse.send_modify(|count| *count += 1);
+    }
+
+    /// Runs a check on the state, and reports its violation as [`Hub::fail`] does. Returns whether it passed.
+    pub(crate) fn check(&self, check: impl FnOnce(&mut State) -> Result<(), Violation>) -> bool {
+        let checked = check(&mut self.state());
+        checked.map_err(|violation| self.fail(violation)).is_ok()
+    }
+
+    fn notify(&self, notice: Notice<'_>) {
+        let violations = self.state().check_notice(now(), notice);
+        violations.into_iter().for_each(|violation| self.fail(violation));
     }
 
     /// Whether a rule waits for a durable step: else nobody needs to tell of them.
     pub fn waits_for_durable_steps(&self) -> bool {
-        self.state().rules.iter().any(|armed| matches!(armed.rule.on, Trigger::Durable(_)))
+        self.state().rules.armed.iter().any(|armed| matches!(armed.rule.on, Trigger::Durable(_)))
     }
 
     /// A durable step on the disk of `node`: what the rules want done that waited for it. Whoever calls sees to it, for a
@@ -266,7 +237,7 @@ impl Hub {
 
     /// Whether a rule waits for a sending.
     pub fn waits_for_sendings(&self) -> bool {
-        self.state().rules.iter().any(|armed| matches!(armed.rule.on, Trigger::Sending(_)))
+        self.state().rules.armed.iter().any(|armed| matches!(armed.rule.on, Trigger::Sending(_)))
     }
 
     /// As [`Hub::durable`], for a frame that a node is about to send, or has sent.
@@ -287,46 +258,42 @@ impl Hub {
 
     /// All that was on the disk of a node is gone.
     pub fn wiped(&self, node: NodeId) {
-        self.state().images.on_wipe(node);
+        self.notify(Notice::DiskWiped(node));
     }
 
     /// The files or the log of one replica are gone.
     pub fn replica_wiped(&self, node: NodeId, replica: ReplicaId) {
-        let mut state = self.state();
-        state.images.release(node, replica);
-        state.raft.release(node, replica);
+        self.notify(Notice::ReplicaWiped(node, replica));
     }
 
     /// A fault has cut the entries after `last` off the replica's log.
-    pub fn log_end_lost(&self, node: NodeId, replica: ReplicaId, last: engine::types::LogId) {
-        let mut state = self.state();
-        state.images.on_event(node, &Event::Truncated { replica, last: Some(last) });
-        state.raft.log_end_lost(node, replica, last);
+    pub fn log_end_lost(&self, node: NodeId, replica: ReplicaId, last: LogId) {
+        self.notify(Notice::LogEndLost(node, replica, last));
     }
 
     /// A node lost its processes, and with `power` what its disk had not synced.
     pub fn lost(&self, node: NodeId, power: bool) {
+        self.notify(Notice::Fault);
         let mut state = self.state();
-        let tables = state.tables.clone();
+        let tables = state.places.tables.clone();
         let table = |id: u32| tables.get(&id).cloned();
         let led: Vec<RegionId> = state.led_by(node);
-        let regions: BTreeSet<RegionId> = state.pending.keys().map(|(region, _)| *region).collect();
+        let regions: BTreeSet<RegionId> = state.places.pending.keys().map(|(region, _)| *region).collect();
         let pending: Vec<(RegionId, u64)> =
             regions.into_iter().map(|region| (region, state.unanswered(region))).collect();
         let orphaned = pending.iter().filter(|(region, rows)| *rows > 0 && led.contains(region));
         let orphaned: Vec<RegionId> = orphaned.map(|(region, _)| *region).collect();
-        state.marks.lost(node, power, &orphaned);
+        state.progress.marks.lost(node, power, &orphaned);
         for (region, rows) in pending {
-            let follows = state.replicas.values().any(|place| *place == (region, node));
+            let follows = state.places.replicas.values().any(|place| *place == (region, node));
             if led.contains(&region) {
                 state.tally.lost(Role::Leader, &region.to_string(), rows, &table);
             } else if follows {
                 state.tally.lost(Role::Follower, &region.to_string(), rows, &table);
             }
         }
-        state.pending.retain(|(_, at), _| *at != node);
+        state.places.pending.retain(|(_, at), _| *at != node);
         state.logbook.lost(now(), node, power);
-        state.has_faults = true;
         state.tell_crash(node, power);
         state.journal.iter_mut().for_each(|journal| journal.crashed(node));
         drop(state);
@@ -365,45 +332,45 @@ impl State {
             is_read: region.is_some_and(|region| self.fills.is_read(region)),
             is_filled: region.is_some_and(|region| self.fills.is_filled(region)),
         };
-        self.marks.hear(node, event, scene);
+        self.progress.marks.hear(node, event, scene);
+
+        // Update what is known, then check the event against it.
+        self.places.on_event(node, event);
         match event {
-            Event::BecameLeader { region, replica, term } => {
-                let newest = self.leaders.entry(*region).or_default();
-                *newest = (*term, *replica).max(*newest);
+            Event::ReplicaDropping { replica, .. } if self.is_lost(node, *replica) => {
+                self.checkers.raft.release(node, *replica)
             }
-            Event::ReplicaCreated { replica, .. } => drop(self.places.insert(*replica, node)),
-            Event::ReplicaDropping { replica, .. } if self.is_lost(node, *replica) => self.raft.release(node, *replica),
-            Event::WriteProposed { region, rows, .. } => *self.pending.entry((*region, node)).or_default() += rows,
-            Event::WriteAnswered { region, rows, .. } => {
-                let pending = self.pending.entry((*region, node)).or_default();
-                *pending = pending.saturating_sub(*rows);
-            }
-            Event::Applied { region, log_id, sequence, .. } if *region != RegionId::META && self.knows_history => {
-                let before = self.model.region(*region).map_or(0, |model| model.sequence().0);
-                if self.applied.get(region).is_none_or(|last| *last < log_id.index) {
-                    self.applied.insert(*region, log_id.index);
-                    self.rows += sequence.0.saturating_sub(before);
+            Event::Applied { region, log_id, command, sequence, .. }
+                if self.progress.applied.get(region) < Some(&log_id.index) =>
+            {
+                self.progress.applied.insert(*region, log_id.index);
+                if *region == RegionId::META {
+                    self.follow_meta(at, command);
+                } else if self.knows_history {
+                    let before = self.model.region(*region).map_or(0, |model| model.sequence().0);
+                    self.progress.rows += sequence.0.saturating_sub(before);
                 }
             }
             _ => {}
         }
-        self.follow_meta(at, event);
         if self.knows_history {
             self.model.on_event(event);
         }
         self.keep(at, node, event);
         self.check_event(at, node, event);
-        let tables = std::mem::take(&mut self.tables);
+
+        // Count it for the claims, the story, the waits and the rules.
+        let tables = std::mem::take(&mut self.places.tables);
         let table = |id: u32| tables.get(&id).cloned();
         self.tally.event(node, event, &table);
         self.story.hear(node, event, &table);
-        for (condition, count) in &mut self.waits {
+        for (condition, count) in &mut self.rules.waits {
             *count += u64::from(condition.matches(node, event, &table, None));
         }
         let mut strikes: Vec<Strike> =
-            self.rules.iter_mut().filter_map(|armed| armed.hear(node, event, &table)).collect();
+            self.rules.armed.iter_mut().filter_map(|armed| armed.hear(node, event, &table)).collect();
         strikes.extend(self.follow_fills(node, event, &table));
-        self.tables = tables;
+        self.places.tables = tables;
         for strike in &mut strikes {
             strike.seen = self.hit(strike.it);
         }
@@ -414,32 +381,24 @@ impl State {
         // An answer may have been on its way for long. What meta applies is heard at once.
         let known = self.meta.tables().find(|known| known.id == table.id).cloned();
         let table = known.as_ref().unwrap_or(table);
-        self.tables.insert(table.id.0, table.name.clone());
+        self.places.tables.insert(table.id.0, table.name.clone());
         for region in &table.regions {
-            self.replicas.extend(region.replicas.iter().map(|(replica, node)| (*replica, (region.id, *node))));
+            self.places.replicas.extend(region.replicas.iter().map(|(replica, node)| (*replica, (region.id, *node))));
         }
         self.model.learn(table);
     }
 
-    /// Follows the catalog: each of its entries counts once, whoever applies it first.
-    fn follow_meta(&mut self, at: Duration, event: &Event) {
-        let Event::Applied { region: RegionId::META, log_id, command, .. } = event else { return };
-        if self.meta_applied.is_some_and(|applied| applied >= log_id.index) {
-            return;
-        }
-        self.meta_applied = Some(log_id.index);
-        let Ok(entry) = Entry::decode(command) else { return };
-        let ddl = Ddl::of(&entry.command);
-        let replaced = if let Command::StartRepair { from, .. } = entry.command { Some(from) } else { None };
+    /// Applies a new entry of meta to the catalog.
+    fn follow_meta(&mut self, at: Duration, entry: &[u8]) {
+        let Ok(entry) = Entry::decode(entry) else { return };
+        let command = entry.command.clone();
         let outcome = self.meta.apply_entry(entry);
-        if self.knows_history {
-            if let Err(violation) = self.statements.on_meta(at, &self.meta, ddl, &outcome) {
-                self.fail(at, violation);
-            }
-            if let Some(from) = replaced.filter(|_| !self.has_faults && !self.disks.have_failed()) {
-                self.fail(at, damage::rebuilt_without_fault(from));
-            }
-        }
+        // The oracles are fields too, so the catalog leaves the state while they read it.
+        let meta = std::mem::take(&mut self.meta);
+        let violations = self.check_notice(at, Notice::MetaApplied(&command, &outcome, &meta));
+        self.meta = meta;
+        violations.into_iter().for_each(|violation| self.fail(at, violation));
+
         if let Outcome::Advanced { reached } = outcome
             && reached.iter().any(|reached| reached.step == Step::Leaving)
         {
@@ -451,12 +410,11 @@ impl State {
             let made = self.meta.procedures().any(|procedure| procedure.subject.id() == id);
             *region == RegionId::META || made || self.meta.tables().any(|table| table.id == id)
         };
-        self.replicas.retain(|_, (region, _)| is_there(region));
-        self.raft.stand(self.meta.tables().map(|table| table.id).collect());
+        self.places.replicas.retain(|_, (region, _)| is_there(region));
         let tables: Vec<TableDef> =
             self.meta.procedures().filter_map(|procedure| procedure.subject.table().cloned()).collect();
         for table in tables {
-            if !self.tables.contains_key(&table.id.0) {
+            if !self.places.tables.contains_key(&table.id.0) {
                 self.learn(&table);
             }
         }
@@ -465,46 +423,14 @@ impl State {
     /// A replica has taken the place of another one.
     fn moved(&mut self) {
         for def in self.meta.regions() {
-            self.replicas.retain(|_, (region, _)| *region != def.id);
-            self.replicas.extend(def.replicas.iter().map(|(replica, node)| (*replica, (def.id, *node))));
+            self.places.replicas.retain(|_, (region, _)| *region != def.id);
+            self.places.replicas.extend(def.replicas.iter().map(|(replica, node)| (*replica, (def.id, *node))));
         }
-    }
-
-    fn fail(&mut self, at: Duration, violation: Violation) {
-        if self.excuse(&violation) || self.failure.is_some() {
-            return;
-        }
-        let Violation { oracle, signature, evidence } = violation;
-        let failure = Failure {
-            oracle: oracle.to_string(),
-            what: meaning(&signature).to_string(),
-            at_ms: Some(at.as_millis() as u64),
-            evidence,
-            ..Failure::default()
-        };
-        self.logbook.close();
-        self.failure = Some((failure, format!("{oracle}: {signature}")));
-    }
-
-    /// Takes the finding of an oracle that is exempt; false if it is not.
-    pub fn excuse(&mut self, violation: &Violation) -> bool {
-        let Some(exempted) = self.exempted.get_mut(violation.oracle) else { return false };
-        exempted.findings += 1;
-        if exempted.first.is_empty() {
-            exempted.first.push(violation.signature.clone());
-            exempted.first.extend(violation.evidence.iter().cloned());
-        }
-        true
-    }
-
-    /// What went wrong, and its signature.
-    pub fn failure(&self) -> Option<&(Failure, String)> {
-        self.failure.as_ref()
     }
 
     /// Situations that were reached.
     pub fn marks(&self) -> BTreeMap<String, u64> {
-        self.marks.counts().into_iter().chain(self.statements.counts()).collect()
+        self.progress.marks.counts().into_iter().chain(self.checkers.statements.counts()).collect()
     }
 
     /// Whether the run began with empty disks, so that the model has every row.
@@ -514,7 +440,7 @@ impl State {
 
     /// Rows committed.
     pub fn rows(&self) -> u64 {
-        self.rows
+        self.progress.rows
     }
 }
 
@@ -526,6 +452,7 @@ pub fn now() -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::oracle::testing::{BY, PLACE, applied, done};
     use crate::oracle::{LIVENESS, NAMES};
     use crate::scenario::parse;
 
@@ -559,20 +486,8 @@ mod tests {
         one.state().asks_for_convergence();
         assert!(!idle().contains(&LIVENESS.to_string()));
         // A view and an index.
-        let region = RegionId::new(engine::types::TableId(1), 0);
-        one.on_event(
-            NodeId(1),
-            &Event::Applied {
-                region,
-                replica: ReplicaId(4),
-                incarnation: engine::types::Incarnation(1),
-                log_id: engine::types::LogId { term: 1, index: 1 },
-                command: engine::region::request::ViewChange::Begin.by(engine::types::ProcedureId(1)).encode(),
-                outcome: Default::default(),
-                sequence: Sequence(0),
-                digest: 0,
-            },
-        );
+        let begin = engine::protocol::region::ViewChange::Begin.by(BY);
+        one.on_event(NodeId(1), &applied(PLACE, LogId { term: 1, index: 1 }, &begin, done(), 0));
         one.state().indexes.note_complete();
         assert!(where_there_is_one.iter().all(|oracle| idle().contains(&oracle.to_string())), "{:?}", idle());
         // The index is gone: no table has one.

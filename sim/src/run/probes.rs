@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use arrow::array::AsArray;
 use arrow::datatypes::{DataType, Field, Int8Type, Schema as ArrowSchema};
-use engine::meta::catalog::TableDef;
-use engine::region::request::{ReplicaStatus, ScanRequest};
-use engine::server::message::{Request, Response};
+use engine::catalog::TableDef;
+use engine::protocol::region::{ReplicaStatus, ScanRequest};
+use engine::protocol::{Request, Response};
 use engine::storage::changes::SIGN_COLUMN;
 use engine::types::{
     Column, ColumnType, Condition, IndexId, Key, NodeId, Predicate, RegionId, ReplicaId, Schema, Sequence, Value,
     decode_batch, encode_keys,
 };
 
-use super::hub::Hub;
+use super::hub::{Hub, State};
 use crate::disk::{FileInfo, Keep};
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::{IndexOracle, ReplicaOracle, Scanned, images, or_nothing};
@@ -46,9 +46,7 @@ pub async fn look_at_disk(cluster: &Cluster, hub: &Hub, node: NodeId) {
     if !promises.is_empty() {
         hub.state().images.evaluated();
     }
-    if let Err(violation) = checked {
-        hub.fail(violation);
-    }
+    hub.check(|_| checked);
 }
 
 /// The replica of `region` on `node`, as it says of itself; none if it cannot answer now.
@@ -90,16 +88,15 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
     let Some(table) = hub.state().model.tables().find(|table| table.id == region.table()).cloned() else { return };
     let Some(status) = status(cluster, node, region).await else { return };
     let Ok(Response::Files(files)) = cluster.ask(node, Request::Files, LOOK).await else { return };
-    let judged = {
-        let mut state = hub.state();
-        let state = &mut *state;
-        let judged = state.scans.judge_columns(&state.model, &status);
-        let judged = judged.and_then(|()| state.scans.judge_files(&state.model, &status, &files));
-        judged.and_then(|()| state.scans.judge_pins(&state.model, &status))
-    };
-    if let Err(violation) = judged {
-        return hub.fail(violation);
+    let is_consistent = hub.check(|state| {
+        state.scans.judge_columns(&state.model, &status)?;
+        state.scans.judge_files(&state.model, &status, &files)?;
+        state.scans.judge_pins(&state.model, &status)
+    });
+    if !is_consistent {
+        return;
     }
+
     compare_at(cluster, hub, node, &table, &status, status.sequence, None).await;
     compare_indexes(cluster, hub, node, &status).await;
     compare_some(cluster, hub, node, &status).await;
@@ -133,9 +130,8 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
         let request = Request::CheckIndex { region, index: index.id, here: true };
         // Its entries cannot be checked while it is being filled. A read that asks for it must be right all the same.
         if let Ok(Response::IndexChecked(found)) = cluster.ask(node, request, LOOK).await {
-            let judged = hub.state().indexes.judge_entries(&index.name, node, replica, &found);
-            if let Err(violation) = judged {
-                return hub.fail(violation);
+            if !hub.check(|state| state.indexes.judge_entries(&index.name, node, replica, &found)) {
+                return;
             }
         }
         let first = index.columns.first();
@@ -144,13 +140,8 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
         for value in [Some(Value::Null), some].into_iter().flatten() {
             let found = find(cluster, node, status, &schema, (column, &value), Some(index.id)).await;
             let Some(scanned) = found else { return };
-            let judged = {
-                let mut state = hub.state();
-                let state = &mut *state;
-                state.indexes.judge_read(&state.model, &index.name, (column.id, &value), &scanned)
-            };
-            if let Err(violation) = judged {
-                return hub.fail(violation);
+            if !hub.check(|state| state.indexes.judge_read(&state.model, &index.name, (column.id, &value), &scanned)) {
+                return;
             }
         }
     }
@@ -170,14 +161,7 @@ async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Repli
     let Some(field) = fields.get(sequence.0 as usize % fields.len().max(1)) else { return };
     let Some(value) = IndexOracle::value_of(&hub.state().model, region, field.id, sequence) else { return };
     let Some(scanned) = find(cluster, node, status, &schema, (field, &value), None).await else { return };
-    let judged = {
-        let mut state = hub.state();
-        let state = &mut *state;
-        state.scans.judge_some(&state.model, (&field.name, field.id, &value), &scanned)
-    };
-    if let Err(violation) = judged {
-        hub.fail(violation);
-    }
+    hub.check(|state| state.scans.judge_some(&state.model, (&field.name, field.id, &value), &scanned));
 }
 
 /// The rows that the replica finds with `value` in `column`, by an index or without; none: it cannot answer now.
@@ -293,24 +277,16 @@ async fn compare_at(
         }
     }
     let scanned = Scanned { region, replica: status.replica, node, sequence, version, rows };
-    let judged = {
-        let mut state = hub.state();
-        let state = &mut *state;
-        match since {
-            None => state.scans.judge(&state.model, &scanned),
-            Some(since) => state.scans.judge_changes(&state.model, since, &scanned, &signs),
-        }
-    };
-    if let Err(violation) = judged {
-        hub.fail(violation);
-    }
+    hub.check(|state| match since {
+        None => state.scans.judge(&state.model, &scanned),
+        Some(since) => state.scans.judge_changes(&state.model, since, &scanned, &signs),
+    });
 }
 
 /// At calm: views are what their queries give, and no region of `regions` has legs that it should not.
 pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
-    let judged = hub.state().judge_whole_views();
-    if let Err(violation) = judged {
-        return hub.fail(violation);
+    if !hub.check(State::judge_whole_views) {
+        return;
     }
     if !hub.state().views.is_due() {
         return;
@@ -322,9 +298,8 @@ pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
         else {
             continue;
         };
-        let judged = hub.state().judge_residue(*region, &legs);
-        if let Err(violation) = judged {
-            return hub.fail(violation);
+        if !hub.check(|state| state.judge_residue(*region, &legs)) {
+            return;
         }
     }
 }
@@ -336,9 +311,8 @@ pub async fn look_at_sources(cluster: &Cluster, hub: &Hub) {
         let Some(leader) = hub.state().leader(region) else { continue };
         let request = Request::Offsets { region, with_ends: false };
         let Ok(Response::Offsets(status)) = cluster.ask(leader, request, LOOK).await else { continue };
-        let checked = hub.state().sources.check_offsets(region, &status.offsets);
-        if let Err(violation) = checked {
-            return hub.fail(violation);
+        if !hub.check(|state| state.sources.check_offsets(region, &status.offsets)) {
+            return;
         }
     }
 }
@@ -353,13 +327,7 @@ pub async fn look_at_pins(cluster: &Cluster, hub: &Hub, region: RegionId) {
     if newest() != before {
         return;
     }
-    let judged = {
-        let state = &mut *hub.state();
-        state.scans.judge_kept(&state.model, region, pins.iter().map(|pin| pin.sequence).collect())
-    };
-    if let Err(violation) = judged {
-        hub.fail(violation);
-    }
+    hub.check(|state| state.scans.judge_kept(&state.model, region, pins.iter().map(|pin| pin.sequence).collect()));
 }
 
 /// A replica on a node that is none of its region's any more, and that nobody has dropped, or files of one that is gone; or a node that

@@ -1,16 +1,9 @@
-use engine::meta::catalog::{LegDef, PartitionRule, RegionDef, ViewDef};
-use engine::region::command::{encode_answer, encode_outcome};
-use engine::region::leg::Leg as Answered;
-use engine::region::request::WriteAnswer;
-use engine::types::{
-    Column, ColumnId, ColumnType, Incarnation, Key, Position, ProcedureId, ReplicaId, Schema, Timestamp,
-};
+use engine::region::command::encode_answer;
+use engine::region::fill::progress::Leg as Answered;
+use engine::types::{Key, Position, ReplicaId, Timestamp};
 
 use super::*;
-
-const PLACE: RegionId = RegionId(9 << 32);
-const FEEDER: RegionId = RegionId(1 << 32);
-const BY: ProcedureId = ProcedureId(1);
+use crate::oracle::testing::{self, BY, FEEDER, PLACE, absorb, applied, done, source, table, view};
 
 /// Entries of a region of a view, each as its only replica applies it.
 #[derive(Default)]
@@ -27,16 +20,7 @@ struct Log {
 impl Log {
     fn apply(&mut self, region: RegionId, command: &Command, outcome: Bytes) -> Result<(), String> {
         self.index += 1;
-        let event = Event::Applied {
-            region,
-            replica: ReplicaId(1),
-            incarnation: Incarnation(1),
-            log_id: LogId { term: self.term, index: self.index },
-            command: command.encode(),
-            outcome,
-            sequence: Sequence(self.index),
-            digest: 0,
-        };
+        let event = applied(region, LogId { term: self.term, index: self.index }, command, outcome, self.index);
         self.oracle.on_event(&self.model, &event).map_err(|violation| violation.signature)
     }
 
@@ -52,7 +36,7 @@ impl Log {
     /// A view of one leg reads the feeder.
     fn attached() -> Log {
         let mut log = Log::default();
-        log.model.learn(&table(FEEDER, None));
+        log.model.learn(&table());
         log.model.learn(&view());
         log.apply(PLACE, &ViewChange::Begin.by(BY), done()).unwrap();
         let attach = ViewChange::Attach { legs: vec![0], view: Box::new(view()) };
@@ -74,22 +58,7 @@ impl Log {
             self.retries += u64::from(self.heard > 0);
             self.heard = heard;
         }
-        let now = Answered {
-            view: Box::new(view()),
-            epoch: heard,
-            takeovers: 0,
-            retries: self.retries,
-            round,
-            rows: 0,
-            done,
-            upto,
-            is_live,
-            is_paused: false,
-            rate_limit: None,
-            told_by: BY,
-            failed: None,
-            at: Timestamp(0),
-        };
+        let now = Answered { epoch: heard, retries: self.retries, round, done, upto, is_live, ..testing::leg() };
         let answer = encode_answer(&LegAnswer::Leg(Box::new(now)));
         self.apply(FEEDER, &Command::Leg { leg: LEG, epoch, step }, answer)
     }
@@ -111,47 +80,14 @@ impl Log {
     }
 
     fn batch(&mut self, epoch: u64, from: FillPosition, to: FillPosition, answer: Taken) -> Result<(), String> {
-        let rows = Bytes::new();
-        let batch = Absorb {
-            source: source(),
-            epoch,
-            from,
-            to,
-            rows: rows.clone(),
-            ops: rows,
-            changes: 0,
-            read: 0,
-            settled: 0,
-        };
         // The feeder goes on meanwhile.
         self.apply(FEEDER, &Command::Unpin { name: "x".into() }, done()).unwrap();
-        self.apply(PLACE, &Command::Absorb(batch), encode_answer(&answer))
+        self.apply(PLACE, &Command::Absorb(absorb(epoch, from, to)), encode_answer(&answer))
     }
 }
 
 const LEG: LegId = LegId { view: TableId(9), leg: 0 };
 const NOT_READ: &str = "a leg is through with what it did not read";
-
-fn table(region: RegionId, view: Option<Box<ViewDef>>) -> TableDef {
-    let (id, nullable) = (ColumnId(1), false);
-    let column = Column { id, name: "a".into(), column_type: ColumnType::Int64, nullable, default: None };
-    TableDef {
-        id: region.table(),
-        name: format!("t{}", region.table()),
-        schema: Schema::new(1, vec![column], &["a".into()], None).unwrap(),
-        partition: PartitionRule::Hash { columns: vec!["a".into()], regions: 1 },
-        regions: vec![RegionDef { id: region, replicas: BTreeMap::new() }],
-        view,
-        indexes: BTreeMap::new(),
-    }
-}
-
-fn view() -> TableDef {
-    let schema = table(FEEDER, None).schema;
-    let leg = LegDef { feeder: FEEDER.table(), name: "t".into(), schema, uses: BTreeSet::new() };
-    let query = "SELECT a FROM t".to_string();
-    table(PLACE, Some(Box::new(ViewDef { query, legs: vec![leg], chunk_rows: None, rate_limit: None })))
-}
 
 /// A leg that the leader of term 1 reads; 0: none.
 fn leg(round: u64, done: u64, upto: u64) -> Leg {
@@ -164,16 +100,8 @@ fn round(done: u64) -> LegStep {
     LegStep::Round { done, goes_live: false, rows: 0, at: Timestamp(0) }
 }
 
-fn source() -> Source {
-    Source { leg: 0, feeder: FEEDER }
-}
-
 fn taken(position: FillPosition) -> Taken {
     Taken::At(position, 0)
-}
-
-fn done() -> Bytes {
-    encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: Sequence(0) }))
 }
 
 /// 0: nothing yet.
@@ -266,12 +194,18 @@ fn more_batches_astray_than_a_window_for_each_hello_are_seen() {
     }
 }
 
-/// One round is through, and the leg is live.
-fn live() -> (Log, Leg) {
+/// Round 1 has begun, and ends at the returned sequence.
+fn in_round_1() -> (Log, u64) {
     let mut log = Log::attached();
     log.step(1, LegStep::Reign, leg(0, 0, 0)).unwrap();
     let upto = log.next();
     log.step(1, round(0), leg(1, 0, upto)).unwrap();
+    (log, upto)
+}
+
+/// One round is through, and the leg is live.
+fn live() -> (Log, Leg) {
+    let (mut log, upto) = in_round_1();
     log.greet(1, at(0)).unwrap();
     log.batch(1, at(0), at(upto), taken(at(upto))).unwrap();
     let now = Leg { is_live: true, ..leg(1, upto, 0) };
@@ -309,10 +243,7 @@ fn a_round_that_ends_elsewhere_than_at_its_entry_is_seen() {
 
 #[test]
 fn a_round_that_ends_elsewhere_afterwards_is_seen() {
-    let mut log = Log::attached();
-    log.step(1, LegStep::Reign, leg(0, 0, 0)).unwrap();
-    let upto = log.next();
-    log.step(1, round(0), leg(1, 0, upto)).unwrap();
+    let (mut log, upto) = in_round_1();
     let signature = log.step(2, LegStep::Reign, Leg { epoch: 2, ..leg(1, 0, upto + 1) }).unwrap_err();
     assert_eq!(signature, "a round's end moves");
 }
@@ -334,10 +265,7 @@ fn a_leg_that_goes_back_is_seen() {
 #[test]
 fn a_leg_that_is_through_with_what_it_did_not_read_is_seen() {
     // A round is through with what its leader had seen by then.
-    let mut log = Log::attached();
-    log.step(1, LegStep::Reign, leg(0, 0, 0)).unwrap();
-    let upto = log.next();
-    log.step(1, round(0), leg(1, 0, upto)).unwrap();
+    let (mut log, _) = in_round_1();
     let next = log.next();
     assert_eq!(log.step(1, round(1), leg(2, next, next)).unwrap_err(), NOT_READ);
     // More than there is, and more than was said.
@@ -377,10 +305,7 @@ fn a_leader_before_the_one_that_reads_is_not_heard() {
 
 #[test]
 fn a_view_that_is_ready_before_it_is_filled_is_seen() {
-    let mut log = Log::attached();
-    log.step(1, LegStep::Reign, leg(0, 0, 0)).unwrap();
-    let upto = log.next();
-    log.step(1, round(0), leg(1, 0, upto)).unwrap();
+    let (mut log, _) = in_round_1();
     assert_eq!(log.apply(PLACE, &ViewChange::Ready.by(BY), done()).unwrap_err(), "a view is READY before it is filled");
     // Of a feeder that is a view it has what that had when it became READY.
     let (mut log, now) = live();
@@ -415,10 +340,7 @@ fn a_batch_that_leaves_before_its_round_has_begun_is_seen() {
     let signature = log.batch(1, at(0), at(upto), taken(at(upto))).unwrap_err();
     assert_eq!(signature, "a batch is of a window that was not begun");
     // Nor is it of an earlier sequence than that at which the round ends.
-    let mut log = Log::attached();
-    log.step(1, LegStep::Reign, leg(0, 0, 0)).unwrap();
-    let upto = log.next();
-    log.step(1, round(0), leg(1, 0, upto)).unwrap();
+    let (mut log, upto) = in_round_1();
     log.greet(1, at(0)).unwrap();
     let signature = log.batch(1, at(0), at(upto - 1), taken(at(upto - 1))).unwrap_err();
     assert_eq!(signature, "a batch is of a window that was not begun");
@@ -472,10 +394,7 @@ fn progress_that_is_told_and_not_there_is_seen() {
         log.oracle.judge_jobs(&log.model, &[job]).map_err(|violation| violation.signature).err()
     };
     // It has nothing, for there is nothing.
-    let mut log = Log::attached();
-    log.step(1, LegStep::Reign, leg(0, 0, 0)).unwrap();
-    let upto = log.next();
-    log.step(1, round(0), leg(1, 0, upto)).unwrap();
+    let (mut log, _) = in_round_1();
     assert_eq!(judge(&mut log, job("filling", 0, 0, 0)), None);
     let further = Some("a fill is said to be further than it is".to_string());
     assert_eq!(judge(&mut log, job("filling", 10, 0, 1)), further);

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use engine::protocol::region::{Absorb, Taken};
 use engine::region::command::LegAnswer;
-use engine::region::leg::LegStep;
-use engine::region::request::{Absorb, Taken};
+use engine::region::fill::progress::LegStep;
 use engine::types::{FillPosition, LegId, LogId, RegionId, Sequence, Source};
 
 use super::{Job, Leg};

@@ -15,8 +15,8 @@ use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
+use engine::catalog::{LegDef, TableDef, columns};
 use engine::frontend::split;
-use engine::meta::catalog::{LegDef, TableDef, columns};
 use engine::sql::{LegPlan, ViewPlan, checked, checked_condition, view_plan};
 use engine::types::{
     ColumnType, Key, MergeMode, RegionId, Sequence, Source, Value, encode_key, encode_keys, with_one_nan,

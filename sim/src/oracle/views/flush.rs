@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::catalog::TableDef;
 use engine::meta::MetaState;
-use engine::meta::catalog::TableDef;
 use engine::meta::view::ViewState;
 use engine::sql::{Statement, parse};
 use engine::types::{RegionId, Sequence, TableId};

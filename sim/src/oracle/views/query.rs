@@ -17,7 +17,7 @@ use datafusion::physical_plan::execution_plan::reset_plan_states;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::physical_plan::{ExecutionPlan, collect};
-use engine::meta::catalog::{LegDef, TableDef, ViewDef};
+use engine::catalog::{LegDef, TableDef, ViewDef};
 use engine::sql::{Statement, Tables, parse};
 use engine::types::{Column, TableId, Timestamp, Value};
 

@@ -1,24 +1,18 @@
 //! The oracle, told of fills that are right and of fills that are wrong.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::Int64Array;
 use bytes::Bytes;
-use engine::meta::catalog::{PartitionRule, RegionDef, ViewDef};
-use engine::region::command::{LegAnswer, encode_answer, encode_outcome};
-use engine::region::leg::{Leg, LegStep};
-use engine::region::request::{Absorb, Taken, WriteAnswer, WriteRequest};
+use engine::protocol::region::{Absorb, Taken, WriteRequest};
+use engine::region::command::{LegAnswer, encode_answer};
+use engine::region::fill::progress::{Leg, LegStep};
 use engine::types::{
-    ColumnId, FillPosition, Incarnation, Key, LegId, LogId, Op, Position, ProcedureId, ReplicaId, Sequence, Timestamp,
-    encode_batch, encode_keys,
+    FillPosition, Key, LegId, LogId, Op, Position, ReplicaId, Sequence, Timestamp, encode_batch, encode_keys,
 };
 
 use super::*;
-
-const FEEDER: RegionId = RegionId(1 << 32);
-const PLACE: RegionId = RegionId(9 << 32);
-const BY: ProcedureId = ProcedureId(1);
+use crate::oracle::testing::{BY, FEEDER, PLACE, absorb, applied, done, leg, source, table, view};
 
 /// A table `t` of one region and the view of its rows whose `n` is more than 5, as one replica of each applies its log.
 struct Logs {
@@ -71,17 +65,7 @@ impl Logs {
 
     fn apply(&mut self, region: RegionId, command: Command, outcome: Bytes) -> Result<(), String> {
         self.index += 1;
-        let event = Event::Applied {
-            region,
-            replica: ReplicaId(1),
-            incarnation: Incarnation(1),
-            log_id: LogId { term: 1, index: self.index },
-            command: command.encode(),
-            outcome,
-            sequence: self.sequence(region),
-            digest: 0,
-        };
-        self.hear(&event)
+        self.hear(&applied(region, LogId { term: 1, index: self.index }, &command, outcome, self.sequence(region).0))
     }
 
     fn leg(&mut self, step: LegStep, now: Leg) {
@@ -104,17 +88,7 @@ impl Logs {
         let (rows, ops) = encoded(changes);
         self.read += changes.len() as u64;
         let answer = encode_answer(&Taken::At(to.clone(), self.read));
-        let batch = Absorb {
-            source: source(),
-            epoch: 1,
-            from,
-            to,
-            rows,
-            ops,
-            changes: changes.len() as u64,
-            read: self.read,
-            settled: 0,
-        };
+        let batch = Absorb { rows, ops, changes: changes.len() as u64, read: self.read, ..absorb(1, from, to) };
         *self.sequences.entry(PLACE).or_default() += changes.len() as u64;
         self.apply(PLACE, Command::Absorb(batch), answer)?;
         self.written(changes)?;
@@ -127,73 +101,6 @@ impl Logs {
         let (sequence, log_id) = (self.sequence(PLACE), LogId { term: 1, index: self.index });
         self.hear(&Event::ViewWritten { region: PLACE, replica: ReplicaId(1), log_id, rows, ops, sequence })
     }
-}
-
-fn columns() -> Vec<Column> {
-    let column = |(at, name): (usize, &&str)| Column {
-        id: ColumnId(at as u32 + 1),
-        name: (*name).into(),
-        column_type: ColumnType::Int64,
-        nullable: at > 0,
-        default: None,
-    };
-    ["k", "n"].iter().enumerate().map(column).collect()
-}
-
-fn table() -> TableDef {
-    let region = RegionDef { id: FEEDER, replicas: BTreeMap::new() };
-    TableDef {
-        id: FEEDER.table(),
-        name: "t".into(),
-        schema: Schema::new(1, columns(), &["k".into()], None).unwrap(),
-        partition: PartitionRule::Hash { columns: vec!["k".into()], regions: 1 },
-        regions: vec![region],
-        view: None,
-        indexes: BTreeMap::new(),
-    }
-}
-
-fn view() -> TableDef {
-    let schema = table().schema;
-    let uses = schema.columns().iter().map(|column| column.id).collect::<BTreeSet<_>>();
-    let leg = LegDef { feeder: FEEDER.table(), name: "t".into(), schema, uses };
-    let query = "SELECT k, n FROM t WHERE n > 5".to_string();
-    TableDef {
-        id: PLACE.table(),
-        name: "v".into(),
-        schema: Schema::of_view(columns(), &["k".into()]),
-        partition: PartitionRule::Hash { columns: vec!["k".into()], regions: 1 },
-        regions: vec![RegionDef { id: PLACE, replicas: BTreeMap::new() }],
-        view: Some(Box::new(ViewDef { query, legs: vec![leg], chunk_rows: None, rate_limit: None })),
-        indexes: BTreeMap::new(),
-    }
-}
-
-fn leg() -> Leg {
-    Leg {
-        view: Box::new(view()),
-        epoch: 0,
-        round: 0,
-        takeovers: 0,
-        retries: 0,
-        rows: 0,
-        done: None,
-        upto: None,
-        is_live: false,
-        is_paused: false,
-        rate_limit: None,
-        told_by: BY,
-        failed: None,
-        at: Timestamp(0),
-    }
-}
-
-fn source() -> Source {
-    Source { leg: 0, feeder: FEEDER }
-}
-
-fn done() -> Bytes {
-    encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: Sequence(0) }))
 }
 
 fn batch(changes: &[Change]) -> RecordBatch {

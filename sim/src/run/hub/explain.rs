@@ -26,27 +26,27 @@ const HAVE_EVENTS: &[&str] = &["crash", "power_loss", "transfer_leader"];
 impl State {
     /// The progress of each fill. Empty unless the run is recorded.
     pub fn curves(&self) -> Vec<FillCurve> {
-        self.curves.as_ref().map(Curves::all).unwrap_or_default()
+        self.progress.curves.as_ref().map(Curves::all).unwrap_or_default()
     }
 
     /// The latest events of the whole cluster.
     pub fn around(&self) -> Vec<StoryLine> {
         let focus = &Focus::default();
         let all = Selection { focus, moment: Duration::MAX, with_log_events: false, notes: Vec::new() };
-        let named = |line: StoryLine| StoryLine { text: with_region_names(&self.tables, &line.text), ..line };
+        let named = |line: StoryLine| StoryLine { text: with_region_names(&self.places.tables, &line.text), ..line };
         select(&self.logbook, &self.model, all).into_iter().map(named).collect()
     }
 
     /// The text of an event in the `events` file. Empty unless the run is recorded.
     pub(super) fn recorded_text(&self, event: &Event) -> String {
-        if self.curves.is_some() { wording::fields(event, &self.model) } else { String::new() }
+        if self.progress.curves.is_some() { wording::fields(event, &self.model) } else { String::new() }
     }
 
     /// Keeps an event for the screen and the timeline.
     pub(super) fn keep(&mut self, at: Duration, node: NodeId, event: &Event) {
-        if self.logbook.hear(at, node, event) && self.curves.is_some() {
+        if self.logbook.hear(at, node, event) && self.progress.curves.is_some() {
             let leader = event.region().and_then(|region| self.leader(region)).unwrap_or(node);
-            self.curves.iter_mut().for_each(|curves| curves.applied(at, leader, &self.model, event));
+            self.progress.curves.iter_mut().for_each(|curves| curves.applied(at, leader, &self.model, event));
         }
     }
 
@@ -91,7 +91,7 @@ impl State {
         let Failure { what, evidence, around, about, stall, .. } = failure;
         let of_stall = stall.iter_mut().flat_map(|stall| stall.waits_for.iter_mut().chain([&mut stall.last_progress]));
         let texts = evidence.iter_mut().chain([what, about]).chain(around.iter_mut().map(|line| &mut line.text));
-        texts.chain(of_stall).for_each(|text| *text = with_region_names(&self.tables, text));
+        texts.chain(of_stall).for_each(|text| *text = with_region_names(&self.places.tables, text));
     }
 
     /// The node and region of the last event, if it came just before `end`: a panic is most likely there.

@@ -1,59 +1,91 @@
 //! The one list of oracles, and what the run asks of all of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use engine::catalog::TableDef;
 use engine::event::Event;
-use engine::meta::catalog::TableDef;
 use engine::meta::view::{View, ViewState};
-use engine::region::request::LegStatus;
-use engine::types::{NodeId, RegionId};
+use engine::protocol::region::LegStatus;
+use engine::types::{NodeId, RegionId, Sequence};
 
 use super::{State, now};
+use crate::oracle::damage::Damage;
 use crate::oracle::model::Model;
-use crate::oracle::{Contents, Context, FillOracle, NEED_HISTORY, Oracle, Violation};
-use crate::outcome::report::Exempted;
+use crate::oracle::promises::Promises;
+use crate::oracle::statements::Statements;
+use crate::oracle::{
+    Contents, Context, FillOracle, LivenessOracle, Notice, Oracle, RaftOracle, ReplicaOracle, Violation,
+};
+use crate::plan::Plan;
 
 /// For this long after the faults, a view must reach the newest rows of its feeders. Afterwards it must reach the rows that were
 /// there at the first check.
 const UP_TO_DATE: Duration = Duration::from_secs(5);
 
+/// The oracles that only the hub calls. The others are public fields of [`State`].
+#[derive(Default)]
+pub(super) struct Checkers {
+    pub(super) raft: RaftOracle,
+    pub(super) statements: Statements,
+    replicas: ReplicaOracle,
+    damage: Damage,
+    promises: Promises,
+    liveness: LivenessOracle,
+    /// The time of the first check that views are up to date, and the sequences that their feeders had then.
+    due: Option<(Duration, BTreeMap<RegionId, Sequence>)>,
+}
+
+impl Checkers {
+    pub(super) fn new(plan: &Plan) -> Checkers {
+        let workloads = plan.workloads.iter().map(|workload| workload.name.clone()).collect();
+        Checkers { statements: Statements::new(workloads), ..Checkers::default() }
+    }
+}
+
 macro_rules! register {
-    ($($field:ident),*) => {
+    ($($($field:ident).+),*) => {
         impl State {
+            /// The first checker of each name.
             fn oracles(&self) -> impl Iterator<Item = &dyn Oracle> {
-                [$(&self.$field as &dyn Oracle),*].into_iter()
+                let mut names = BTreeSet::new();
+                [$(&self.$($field).+ as &dyn Oracle),*].into_iter().filter(move |oracle| names.insert(oracle.name()))
             }
 
+            /// All checkers that apply to this run.
             fn oracles_mut(&mut self) -> (&Model, impl Iterator<Item = &mut dyn Oracle>) {
-                (&self.model, [$(&mut self.$field as &mut dyn Oracle),*].into_iter())
+                let all = [$(&mut self.$($field).+ as &mut dyn Oracle),*].into_iter();
+                (&self.model, all.filter(|oracle| self.knows_history || !oracle.needs_history()))
             }
         }
     };
 }
 
 // Fields of `State`, in the order in which they receive an event. An oracle may read those before it.
-register!(images, raft, states, sources, indexes, fills, views, clients, scans, liveness);
+register! {
+    images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
+    checkers.damage, checkers.promises, checkers.statements
+}
 
 impl State {
     /// Gives an event to every oracle. The model has received it.
     pub(super) fn check_event(&mut self, at: Duration, node: NodeId, event: &Event) {
-        let knows_history = self.knows_history;
         let (model, oracles) = self.oracles_mut();
-        let mut earlier: Vec<&dyn Oracle> = Vec::with_capacity(oracles.size_hint().0);
+        let mut earlier: Vec<&dyn Oracle> = Vec::with_capacity(oracles.size_hint().1.unwrap_or_default());
         let mut violations = Vec::new();
-        for oracle in oracles.filter(|oracle| knows_history || !NEED_HISTORY.contains(&oracle.name())) {
+        for oracle in oracles {
             violations.extend(oracle.observe(&Context { at, node, model, earlier: &earlier }, event).err());
             earlier.push(oracle);
-        }
-        violations.extend(self.disks.check(node, event, knows_history).err());
-        if knows_history {
-            violations.extend(self.statements.on_event(at, event, &self.model).err());
         }
         for (region, at_position) in self.fills.take_resumed() {
             self.story.resumed(region, at_position);
         }
         violations.into_iter().for_each(|violation| self.fail(at, violation));
+    }
+
+    /// Gives a notice to every oracle, and returns their violations.
+    pub(super) fn check_notice(&mut self, at: Duration, notice: Notice<'_>) -> Vec<Violation> {
+        self.oracles_mut().1.filter_map(|oracle| oracle.on_notice(at, notice).err()).collect()
     }
 
     /// Tells every oracle that a node lost its process.
@@ -83,28 +115,14 @@ impl State {
         idle
     }
 
-    /// Whether the scenario exempts this oracle.
-    pub fn is_exempt(&self, oracle: &str) -> bool {
-        self.exempted.contains_key(oracle)
-    }
-
-    /// What the exemptions have excused so far.
-    pub fn exempted(&self) -> BTreeMap<String, Exempted> {
-        let evaluations = self.evaluations();
-        let idle = |oracle: &String| evaluations.get(oracle).is_none_or(|count| *count == 0);
-        let with_idle =
-            |(oracle, one): (&String, &Exempted)| (oracle.clone(), Exempted { idle: idle(oracle), ..one.clone() });
-        self.exempted.iter().map(with_idle).collect()
-    }
-
     /// The run checks whether the replicas have converged.
     pub fn asks_for_convergence(&mut self) {
-        self.liveness.convergence_checked();
+        self.checkers.liveness.convergence_checked();
     }
 
     /// Whether all faults are over.
     pub fn is_calm(&self) -> bool {
-        self.liveness.evaluations() > 0
+        self.checkers.liveness.evaluations() > 0
     }
 
     /// Why a view that is neither paused nor failed is not up to its feeders; none: all are. Rows may expire all the time: then it is
@@ -114,7 +132,7 @@ impl State {
         if let Some(lag) = self.source_lag() {
             return Some(lag);
         }
-        let (since, mut due) = self.due.take().unwrap_or_else(|| (now(), BTreeMap::new()));
+        let (since, mut due) = self.checkers.due.take().unwrap_or_else(|| (now(), BTreeMap::new()));
         let is_patient = now() < since + UP_TO_DATE;
         let mut views = self.views();
         if let Some(frozen) = reads_a_failed_view(&views) {
@@ -140,7 +158,7 @@ impl State {
                 break;
             }
         }
-        self.due = Some((since, due));
+        self.checkers.due = Some((since, due));
         behind
     }
 
@@ -150,7 +168,7 @@ impl State {
             if view.state == ViewState::Ready && self.fills.lag(&self.model, &table, &BTreeMap::new()).is_none() {
                 self.views.judge_whole(&self.model, &table)?;
                 if self.knows_history {
-                    self.views.check_plainly(&self.model, &table, self.statements.tally())?;
+                    self.views.check_plainly(&self.model, &table, self.checkers.statements.tally())?;
                 }
             }
         }

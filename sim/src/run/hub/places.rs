@@ -2,55 +2,90 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::meta::catalog::TableDef;
+use engine::catalog::TableDef;
+use engine::event::Event;
 use engine::meta::view::{View, ViewState};
 use engine::meta::{Action, Procedure, Target};
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::{It, State};
+use crate::plan::Plan;
 use crate::scenario::target::{Region, Regions};
+
+/// The tables, replicas and leaders of the cluster.
+#[derive(Default)]
+pub(super) struct Places {
+    /// The names of all tables that ever existed, by id.
+    pub(super) tables: BTreeMap<u32, String>,
+    /// The replicas in the catalog.
+    pub(super) replicas: BTreeMap<ReplicaId, (RegionId, NodeId)>,
+    /// All replicas that were created, even if they are not in the catalog yet.
+    created: BTreeMap<ReplicaId, NodeId>,
+    /// The latest term of each region, and its leader.
+    pub(super) leaders: BTreeMap<RegionId, (u64, ReplicaId)>,
+    /// Rows that a leader has proposed and not answered.
+    pub(super) pending: BTreeMap<(RegionId, NodeId), u64>,
+}
+
+impl Places {
+    pub(super) fn new(plan: &Plan) -> Places {
+        let of_meta = |node| (ReplicaId(node), (RegionId::META, NodeId(node)));
+        Places { replicas: (1..=u64::from(plan.cluster.nodes)).map(of_meta).collect(), ..Places::default() }
+    }
+
+    pub(super) fn on_event(&mut self, node: NodeId, event: &Event) {
+        match event {
+            Event::BecameLeader { region, replica, term } => {
+                let newest = self.leaders.entry(*region).or_default();
+                *newest = (*term, *replica).max(*newest);
+            }
+            Event::ReplicaCreated { replica, .. } => drop(self.created.insert(*replica, node)),
+            Event::WriteProposed { region, rows, .. } => *self.pending.entry((*region, node)).or_default() += rows,
+            Event::WriteAnswered { region, rows, .. } => {
+                let pending = self.pending.entry((*region, node)).or_default();
+                *pending = pending.saturating_sub(*rows);
+            }
+            _ => {}
+        }
+    }
+}
 
 impl State {
     /// The leader of a region, as far as elections told.
     pub fn leader(&self, region: RegionId) -> Option<NodeId> {
-        let (_, replica) = self.leaders.get(&region)?;
+        let (_, replica) = self.places.leaders.get(&region)?;
         self.node_of(*replica)
     }
 
     /// Where a replica lives.
     pub fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
-        self.replicas.get(&replica).map(|(_, node)| *node).or_else(|| self.places.get(&replica).copied())
+        self.places.replicas.get(&replica).map(|(_, node)| *node).or_else(|| self.places.created.get(&replica).copied())
     }
 
     /// The replicas of a region and their nodes, by node.
     pub fn replicas_of(&self, region: RegionId) -> Vec<(NodeId, ReplicaId)> {
-        let of_region = self.replicas.iter().filter(|(_, (id, _))| *id == region);
+        let of_region = self.places.replicas.iter().filter(|(_, (id, _))| *id == region);
         let mut places: Vec<_> = of_region.map(|(replica, (_, node))| (*node, *replica)).collect();
         places.sort_unstable();
         places
     }
 
-    /// Whether damage may be more than replicas can repair.
-    pub fn is_beyond_repair(&self) -> bool {
-        self.beyond_repair
-    }
-
     /// The region of a replica that is in the catalog.
     pub fn region_of(&self, replica: ReplicaId) -> Option<RegionId> {
-        self.replicas.get(&replica).map(|(region, _)| *region)
+        self.places.replicas.get(&replica).map(|(region, _)| *region)
     }
 
     /// The regions that have a replica on the node.
     pub fn regions_on(&self, node: NodeId) -> Vec<RegionId> {
-        self.replicas.values().filter(|(_, place)| *place == node).map(|(region, _)| *region).collect()
+        self.places.replicas.values().filter(|(_, place)| *place == node).map(|(region, _)| *region).collect()
     }
 
     /// Whether a replica on the node needs a snapshot: the log of its leader begins behind what it has.
     pub fn is_left_behind(&self, node: NodeId) -> bool {
-        let here = self.replicas.iter().filter(|(_, (_, place))| *place == node);
-        let leader = |region: &RegionId| self.leaders.get(region).map(|(_, leader)| *leader);
+        let here = self.places.replicas.iter().filter(|(_, (_, place))| *place == node);
+        let leader = |region: &RegionId| self.places.leaders.get(region).map(|(_, leader)| *leader);
         here.filter_map(|(replica, (region, _))| Some((*replica, leader(region)?)))
-            .any(|(replica, leader)| replica != leader && self.raft.is_left_behind(replica, leader))
+            .any(|(replica, leader)| replica != leader && self.checkers.raft.is_left_behind(replica, leader))
     }
 
     /// A procedure of meta that has not ended, and where it is. One that only waits for replicas to be made or dropped on nodes
@@ -73,22 +108,19 @@ impl State {
 
     /// Rows of a region that its leader has proposed and not answered.
     pub(super) fn unanswered(&self, region: RegionId) -> u64 {
-        let pending = self.leader(region).and_then(|leader| self.pending.get(&(region, leader)));
+        let pending = self.leader(region).and_then(|leader| self.places.pending.get(&(region, leader)));
         pending.copied().unwrap_or_default()
     }
 
     /// How the region of a rule's event stands now, in words that are the same in every run.
     pub(super) fn hit(&self, it: It) -> Option<String> {
         let region = it.region?;
-        let name = match self.tables.get(&region.table().0) {
+        let name = match self.places.tables.get(&region.table().0) {
             Some(table) => format!("{table}/{}", region.number()),
             None => region.to_string(),
         };
-        let waits = self.unanswered(region) > 0;
-        Some(format!(
-            "{name}, {}",
-            if waits { "when rows were unacknowledged" } else { "when no row was unacknowledged" }
-        ))
+        let rows = if self.unanswered(region) > 0 { "rows were" } else { "no row was" };
+        Some(format!("{name}, when {rows} unacknowledged"))
     }
 
     /// The region that a scenario calls so; none: there is no such table (yet).
@@ -97,7 +129,7 @@ impl State {
             Region::Meta => Some(RegionId::META),
             Region::It => it.region,
             Region::Of(table, number) => {
-                let id = self.tables.iter().filter(|(_, name)| *name == table).map(|(id, _)| *id).max()?;
+                let id = self.places.tables.iter().filter(|(_, name)| *name == table).map(|(id, _)| *id).max()?;
                 Some(RegionId::new(TableId(id), *number))
             }
         }
@@ -105,8 +137,8 @@ impl State {
 
     /// The regions that a scenario calls so.
     pub fn regions(&self, names: &Regions) -> Vec<RegionId> {
-        let table = |id: u32| self.tables.get(&id).cloned();
-        let known: BTreeSet<RegionId> = self.replicas.values().map(|(region, _)| *region).collect();
+        let table = |id: u32| self.places.tables.get(&id).cloned();
+        let known: BTreeSet<RegionId> = self.places.replicas.values().map(|(region, _)| *region).collect();
         known.into_iter().filter(|region| names.contain(&region.to_string(), &table, None)).collect()
     }
 
@@ -160,15 +192,15 @@ impl State {
 
     /// Names of all tables that there were, by id.
     pub fn table_names(&self) -> &BTreeMap<u32, String> {
-        &self.tables
+        &self.places.tables
     }
 
     /// Name of the table of a region.
     pub fn table_name(&self, id: u32) -> Option<String> {
-        self.tables.get(&id).cloned()
+        self.places.tables.get(&id).cloned()
     }
 
     pub(super) fn led_by(&self, node: NodeId) -> Vec<RegionId> {
-        self.leaders.keys().copied().filter(|region| self.leader(*region) == Some(node)).collect()
+        self.places.leaders.keys().copied().filter(|region| self.leader(*region) == Some(node)).collect()
     }
 }

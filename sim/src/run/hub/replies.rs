@@ -18,11 +18,15 @@ use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::Hub;
-use crate::oracle::promises::Promise;
+use crate::disk::SimDisk;
+use crate::oracle::{Notice, Promise};
 
-/// `net`, with every accepted connection watched.
-pub(super) fn watched(net: Arc<dyn Net>, node: NodeId, hub: Hub) -> Arc<dyn Net> {
-    Arc::new(Watched { inner: net, node, hub })
+impl Hub {
+    /// A process starts on `node` with `disk`. It must use the returned network in place of `net`.
+    pub fn watch(&self, node: NodeId, disk: &SimDisk, net: Arc<dyn Net>) -> Arc<dyn Net> {
+        self.notify(Notice::Started(node, disk));
+        Arc::new(Watched { inner: net, node, hub: self.clone() })
+    }
 }
 
 /// A network, a listener or a connection of `node`.
@@ -100,11 +104,11 @@ impl AsyncWrite for Watched<Connection> {
             let Some(asked) = open.remove(&header.id) else { return };
             match (asked, postcard::from_bytes::<engine::Result<Response>>(body)) {
                 (Asked::Write(region), Ok(Ok(Response::Write(answer)))) => {
-                    hub.write_acknowledged(*node, region, answer)
+                    hub.notify(Notice::Acknowledged(*node, region, answer))
                 }
                 (asked, Ok(Ok(Response::Raft(answer)))) => {
                     if let Some((replica, promise)) = asked.promise(&answer) {
-                        hub.promised(*node, replica, promise);
+                        hub.notify(Notice::Promised(*node, replica, promise));
                     }
                 }
                 _ => {}

@@ -50,9 +50,9 @@ impl State {
         };
         let name = |region: RegionId| match region == RegionId::META {
             true => Some("meta".to_string()),
-            false => Some(format!("{}/{}", self.tables.get(&region.table().0)?, region.number())),
+            false => Some(format!("{}/{}", self.places.tables.get(&region.table().0)?, region.number())),
         };
-        let regions = self.leaders.keys().copied();
+        let regions = self.places.leaders.keys().copied();
         regions.filter(|region| is_meant(*region) && self.replicas_of(*region).len() > 1).filter_map(name).collect()
     }
 

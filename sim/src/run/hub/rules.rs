@@ -9,6 +9,7 @@ use engine::types::{NodeId, RegionId};
 
 use super::State;
 use crate::net::Frame;
+use crate::plan::Plan;
 use crate::run::fills::Moved;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
@@ -47,6 +48,23 @@ pub struct It {
 /// Carries out a strike before whatever caused it goes on.
 pub type Executor = Arc<dyn Fn(Strike) + Send + Sync>;
 
+/// Looks up the name of a table by its id.
+type TableNames<'a> = &'a dyn Fn(u32) -> Option<String>;
+
+/// The rules of a plan, and the conditions that its steps wait for, with their counts.
+pub(super) struct Rules {
+    pub(super) armed: Vec<Armed>,
+    pub(super) waits: Vec<(Condition, u64)>,
+}
+
+impl Rules {
+    pub(super) fn new(plan: &Plan) -> Rules {
+        let armed = plan.rules.iter().map(|rule| Armed { rule: rule.clone(), met: BTreeMap::new(), struck: 0 });
+        let waits = plan.awaited().into_iter().map(|condition| (condition.clone(), 0));
+        Rules { armed: armed.collect(), waits: waits.collect() }
+    }
+}
+
 /// A rule with what it has counted.
 pub(super) struct Armed {
     pub(super) rule: Rule,
@@ -56,12 +74,7 @@ pub(super) struct Armed {
 
 impl State {
     /// Gives an event to the journal of fills, and fires the rules whose `progress` it completes.
-    pub(super) fn follow_fills(
-        &mut self,
-        node: NodeId,
-        event: &Event,
-        table: &dyn Fn(u32) -> Option<String>,
-    ) -> Vec<Strike> {
+    pub(super) fn follow_fills(&mut self, node: NodeId, event: &Event, table: TableNames) -> Vec<Strike> {
         let Some(mut journal) = self.journal.take() else { return Vec::new() };
         let mut strikes = Vec::new();
         for Moved { id, is_resumed } in journal.record(&self.model, node, event) {
@@ -69,7 +82,7 @@ impl State {
                 self.tally.fill_resumed(node, id.source, table);
             }
             let leader = self.leader(id.source).unwrap_or(node);
-            for armed in &mut self.rules {
+            for armed in &mut self.rules.armed {
                 let Trigger::Fill(place) = &armed.rule.on else { continue };
                 let each = armed.rule.each.is_some();
                 let by = It { node: None, region: each.then_some(id.source) };
@@ -88,7 +101,7 @@ impl State {
     }
 
     pub(super) fn step(&mut self, node: NodeId, seen: &Seen) -> Vec<Strike> {
-        let region = seen.replica.and_then(|replica| self.replicas.get(&replica)).map(|(region, _)| *region);
+        let region = seen.replica.and_then(|replica| self.places.replicas.get(&replica)).map(|(region, _)| *region);
         self.meet(node, region, |trigger, table| match trigger {
             Trigger::Durable(durable) => durable.matches(node, seen, region, table),
             _ => false,
@@ -107,10 +120,10 @@ impl State {
         &mut self,
         node: NodeId,
         region: Option<RegionId>,
-        is_met: impl Fn(&Trigger, &dyn Fn(u32) -> Option<String>) -> bool,
+        is_met: impl Fn(&Trigger, TableNames) -> bool,
     ) -> Vec<Strike> {
-        let table = |id: u32| self.tables.get(&id).cloned();
-        let met = self.rules.iter_mut().filter(|armed| is_met(&armed.rule.on, &table));
+        let table = |id: u32| self.places.tables.get(&id).cloned();
+        let met = self.rules.armed.iter_mut().filter(|armed| is_met(&armed.rule.on, &table));
         let mut strikes: Vec<Strike> = met.filter_map(|armed| armed.count(node, region, &table)).collect();
         for strike in &mut strikes {
             strike.seen = self.hit(strike.it);
@@ -120,21 +133,21 @@ impl State {
 
     /// Begins to count the events of `condition`; answers the counter.
     pub fn count(&mut self, condition: &Condition) -> usize {
-        if let Some(at) = self.waits.iter().position(|(known, _)| known == condition) {
+        if let Some(at) = self.rules.waits.iter().position(|(known, _)| known == condition) {
             return at;
         }
-        self.waits.push((condition.clone(), 0));
-        self.waits.len() - 1
+        self.rules.waits.push((condition.clone(), 0));
+        self.rules.waits.len() - 1
     }
 
     /// How often the condition of the counter was met.
     pub fn counted(&self, counter: usize) -> u64 {
-        self.waits[counter].1
+        self.rules.waits[counter].1
     }
 
     /// How often the rule of that name struck.
     pub fn struck(&self, rule: &str) -> u64 {
-        self.rules.iter().filter(|armed| armed.rule.name == rule).map(|armed| armed.struck).sum()
+        self.rules.armed.iter().filter(|armed| armed.rule.name == rule).map(|armed| armed.struck).sum()
     }
 
     /// A strike came too late: whom it was for had died of something else. The next event of the rule counts in its place.
@@ -142,7 +155,7 @@ impl State {
         if let (Some(journal), Some(source)) = (&mut self.journal, strike.it.region) {
             journal.missed(source, &strike.rule);
         }
-        for armed in self.rules.iter_mut().filter(|armed| armed.rule.name == strike.rule) {
+        for armed in self.rules.armed.iter_mut().filter(|armed| armed.rule.name == strike.rule) {
             armed.struck = armed.struck.saturating_sub(1);
             if let Some(met) = armed.met.get_mut(&strike.by) {
                 *met = met.saturating_sub(1);
@@ -152,7 +165,7 @@ impl State {
 
     /// Rules that never fired, with what was seen.
     pub fn idle_rules(&self) -> Vec<String> {
-        let idle = self.rules.iter().filter(|armed| armed.struck == 0);
+        let idle = self.rules.armed.iter().filter(|armed| armed.struck == 0);
         idle.map(|armed| {
             let Rule { name, line, on, nth, .. } = &armed.rule;
             let why = match (on, &self.journal) {
@@ -170,16 +183,7 @@ impl State {
 }
 
 impl Armed {
-    pub(super) fn new(rule: &Rule) -> Armed {
-        Armed { rule: rule.clone(), met: BTreeMap::new(), struck: 0 }
-    }
-
-    pub(super) fn hear(
-        &mut self,
-        node: NodeId,
-        event: &Event,
-        table: &dyn Fn(u32) -> Option<String>,
-    ) -> Option<Strike> {
+    pub(super) fn hear(&mut self, node: NodeId, event: &Event, table: TableNames) -> Option<Strike> {
         match &self.rule.on {
             Trigger::Event(condition) if condition.matches(node, event, table, None) => {
                 self.count(node, event.region(), table)
@@ -189,12 +193,7 @@ impl Armed {
     }
 
     /// What it waits for has happened on `node`, in `region` if it is of one.
-    fn count(
-        &mut self,
-        node: NodeId,
-        region: Option<RegionId>,
-        table: &dyn Fn(u32) -> Option<String>,
-    ) -> Option<Strike> {
+    fn count(&mut self, node: NodeId, region: Option<RegionId>, table: TableNames) -> Option<Strike> {
         let it = It { node: Some(node), region };
         let by = match &self.rule.each {
             None => It::default(),

@@ -21,7 +21,7 @@ impl Hub {
     /// `client` begins `sql`, in a session of its own or in one of `node`.
     pub fn statement(&self, client: &str, node: Option<NodeId>, sql: &str) -> Followed {
         let state = &mut *self.state();
-        let ticket = state.knows_history.then(|| state.statements.begin(now(), client, node, sql));
+        let ticket = state.knows_history.then(|| state.checkers.statements.begin(now(), client, node, sql));
         if let Some(ticket) = ticket {
             state.views.begin_statement(ticket, sql, &state.meta, &state.model, &state.fills);
         }
@@ -31,17 +31,16 @@ impl Hub {
     /// `client` begins to insert `rows` rows into `table` below the parser. A file may have been ingested before.
     pub fn load(&self, client: &str, table: &str, rows: u64, is_file: bool) -> Followed {
         let mut state = self.state();
-        let ticket = state.knows_history.then(|| state.statements.begin_load(now(), client, table, rows, is_file));
+        let ticket =
+            state.knows_history.then(|| state.checkers.statements.begin_load(now(), client, table, rows, is_file));
         Followed { hub: self.clone(), ticket }
     }
 
     /// A client was told that `table` has all `rows` rows of the file `name`, which came in pieces.
     pub fn ingested(&self, table: TableId, name: &str, rows: u64) {
-        let checked = {
-            let state = self.state();
-            if state.knows_history { state.statements.files.check_complete(table, name, rows) } else { Ok(()) }
-        };
-        self.fail_on(checked);
+        if self.state().knows_history {
+            self.check(|state| state.checkers.statements.files.check_complete(table, name, rows));
+        }
     }
 }
 
@@ -55,7 +54,8 @@ impl Followed {
             let before = session.last_statement().map_or(0, |(_, number)| number);
             let polled = work.as_mut().poll(cx);
             if let (Some(ticket), Some((id, last))) = (self.ticket, session.last_statement()) {
-                (before + 1..=last).for_each(|number| self.hub.state().statements.name(ticket, (id, number)));
+                (before + 1..=last)
+                    .for_each(|number| self.hub.state().checkers.statements.add_name(ticket, (id, number)));
             }
             polled
         })
@@ -65,13 +65,11 @@ impl Followed {
     /// The client has its answer.
     pub fn answered(self, answer: Result<&Output, &Error>) {
         let Some(ticket) = self.ticket else { return };
-        let checked = {
-            let state = &mut *self.hub.state();
+        self.hub.check(|state| {
             let scene =
                 Scene { now: now(), model: &state.model, meta: &state.meta, reference: state.views.reference() };
-            let answered = state.statements.answer(ticket, answer, &scene);
+            let answered = state.checkers.statements.answer(ticket, answer, &scene);
             answered.and(state.views.end_statement(ticket, answer.is_ok(), &state.meta, &state.model, &state.fills))
-        };
-        self.hub.fail_on(checked);
+        });
     }
 }
