@@ -17,9 +17,9 @@ use std::time::Duration;
 use engine::catalog::TableDef;
 use engine::types::{Key, MergeMode, RegionId, Schema, Sequence, TableId};
 
-use super::Violation;
 use super::evidence::{key_text, pairs, row_text, rows_diff, schema_of};
 use super::model::{Model, Row, agree};
+use super::{Violation, fail};
 use crate::text::counted;
 
 pub(super) const NAME: &str = "clients";
@@ -71,16 +71,12 @@ impl ClientOracle {
         self.evaluations += 1;
         let history = model.region(region).into_iter().flat_map(|region| region.history(key));
         let written = history.filter(|(_, version)| same(*version, row)).map(|(sequence, _)| sequence).last();
-        match written {
-            Some(sequence) => {
-                self.raise(now, region, key, sequence);
-                Ok(())
-            }
-            None => violation(
-                "an acknowledged write is not in the log",
-                about_key(model, region, key, [format!("acknowledged: {}", shown(schema_of(model, region), row))]),
-            ),
-        }
+        let Some(sequence) = written else {
+            let written = format!("acknowledged: {}", shown(schema_of(model, region), row));
+            return fail(NAME, "an acknowledged write is not in the log", about_key(model, region, key, [written]));
+        };
+        self.raise(now, region, key, sequence);
+        Ok(())
     }
 
     /// A statement was answered that it wrote so many rows, and so many were committed while it ran, by whomever.
@@ -90,7 +86,7 @@ impl ClientOracle {
             return Ok(());
         }
         let evidence = vec![format!("{rows} rows acknowledged, {committed} committed since it began"), sql.to_string()];
-        violation("an acknowledged statement did not write its rows", evidence)
+        fail(NAME, "an acknowledged statement did not write its rows", evidence)
     }
 
     /// A write of `row` was sent, whatever came of it.
@@ -117,7 +113,7 @@ impl ClientOracle {
             if found > *times {
                 let (sent, row) = (counted(*times as u64, "time"), row_text(schema_of(model, region), row));
                 let evidence = about_key(model, region, key, [format!("sent {sent}, applied {found} times: {row}")]);
-                return violation("a write was applied again", evidence);
+                return fail(NAME, "a write was applied again", evidence);
             }
         }
         Ok(())
@@ -145,33 +141,19 @@ impl ClientOracle {
             [(_, one), (_, other), ..] => {
                 let read = |row| format!("read: {}", row_text(schema_of(model, region), row));
                 let evidence = about_key(model, region, key, [read(one), read(other)]);
-                return violation("a read by key returns several rows", evidence);
+                return fail(NAME, "a read by key returns several rows", evidence);
             }
         };
         let nothing = (floor == Sequence(0) && found.is_none()).then_some(Sequence(0));
         let states = model.region(region).into_iter().flat_map(|region| region.states(key));
         let seen = states.filter(|(sequence, row)| *sequence >= floor && same(row.as_ref(), found));
-        let seen = seen.map(|(sequence, _)| sequence).next().or(nothing);
-        match seen {
-            Some(sequence) => {
-                self.raise(now, region, key, sequence);
-                Ok(())
-            }
-            None => violation(
-                "a read saw what it must not",
-                about_key(
-                    model,
-                    region,
-                    key,
-                    [
-                        format!("read: {}", shown(schema_of(model, region), found)),
-                        format!(
-                            "a client had already seen version {floor}, so the read had to return it or a later one"
-                        ),
-                    ],
-                ),
-            ),
-        }
+        let Some(sequence) = seen.map(|(sequence, _)| sequence).next().or(nothing) else {
+            let read = format!("read: {}", shown(schema_of(model, region), found));
+            let due = format!("a client had already seen version {floor}, so the read had to return it or a later one");
+            return fail(NAME, "a read saw what it must not", about_key(model, region, key, [read, due]));
+        };
+        self.raise(now, region, key, sequence);
+        Ok(())
     }
 
     /// At the end: `rows` were read from a whole table of this merge mode, which must hold `expected`.
@@ -225,22 +207,17 @@ impl ClientOracle {
         if let Some((key, rows)) = found.iter().find(|(_, rows)| rows.len() > 1 && mode != MergeMode::Append) {
             let mut evidence = vec![format!("{} at key {}", counted(rows.len() as u64, "row"), key_text(schema, key))];
             evidence.extend(rows.iter().map(|row| row_text(schema, row)));
-            return violation("the table returns a row twice", evidence);
+            return fail(NAME, "the table returns a row twice", evidence);
         }
         for (key, rows) in &expected {
-            let there = found.get(key);
-            if there == Some(rows) {
-                continue;
+            match found.get(key) {
+                Some(there) if there == rows => {}
+                Some(there) if there.len() > rows.len() => return fail(NAME, "the table returns a row twice", diff()),
+                _ => return fail(NAME, "the table does not hold what was written", diff()),
             }
-            let is_twice = there.is_some_and(|there| there.len() > rows.len());
-            let signature = match is_twice {
-                true => "the table returns a row twice",
-                false => "the table does not hold what was written",
-            };
-            return violation(signature, diff());
         }
         if found.keys().any(|key| !expected.contains_key(key)) {
-            return violation("the table holds what nobody wrote", diff());
+            return fail(NAME, "the table holds what nobody wrote", diff());
         }
         Ok(())
     }
@@ -257,7 +234,7 @@ impl ClientOracle {
                     (known.map_or(table.to_string(), |one| one.name.clone()), known.map(|one| &one.schema));
                 let refused = format!("refused, but in the log: {}", row_text(schema, row));
                 let evidence = vec![format!("table {name}, key {}", key_text(schema, key)), refused];
-                return violation("a refused write was applied", evidence);
+                return fail(NAME, "a refused write was applied", evidence);
             }
         }
         Ok(())
@@ -310,10 +287,6 @@ fn about_key(model: &Model, region: RegionId, key: &Key, lines: impl IntoIterato
 
 fn shown(schema: Option<&Schema>, row: Option<&Row>) -> String {
     row.map_or_else(|| "no row".to_string(), |row| row_text(schema, row))
-}
-
-fn violation(signature: &str, evidence: Vec<String>) -> Result<(), Violation> {
-    Err(Violation { oracle: NAME, signature: signature.to_string(), evidence })
 }
 
 #[cfg(test)]

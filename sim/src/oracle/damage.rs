@@ -22,7 +22,7 @@ use engine::meta::Command;
 use engine::types::{NodeId, ReplicaId};
 
 use super::images::NAME;
-use super::{Notice, Oracle, Violation};
+use super::{Notice, Oracle, Violation, fail, violation};
 use crate::disk::{Class, Harm, SimDisk};
 
 /// Evidence lists this many of the files that faults have hit.
@@ -83,8 +83,7 @@ impl Oracle for Damage {
         match notice {
             Notice::MetaApplied(Command::StartRepair { from, .. }, ..) if is_unharmed() => {
                 let evidence = vec![format!("meta replaces a replica on {from}, and no fault has been injected")];
-                let signature = "a replica is rebuilt, and no fault explains it";
-                return Err(Violation { oracle: NAME, signature: signature.to_string(), evidence });
+                return fail(NAME, "a replica is rebuilt, and no fault explains it", evidence);
             }
             Notice::Started(node, disk) => drop(self.disks.insert(node, disk.clone())),
             Notice::Fault => self.has_faults = true,
@@ -138,7 +137,7 @@ impl Report<'_> {
             Harm::Changed if path.is_empty() => "  the disk was replaced".to_string(),
             Harm::Changed => format!("  {path} was changed or erased"),
         }));
-        Violation { oracle: NAME, signature: signature.to_string(), evidence }
+        violation(NAME, signature, evidence)
     }
 }
 

@@ -27,9 +27,9 @@ use engine::region::fill::progress::LegStep;
 use engine::types::{FillPosition, LegId, LogId, RegionId, Sequence, Source, TableId};
 
 use self::text::{At, fill_name, leg_answer};
-use super::Violation;
 use super::evidence::{epoch_text, list, source_text};
 use super::model::{Frontier, Model, is_before};
+use super::{Violation, fail, violation};
 use crate::text::counted;
 
 pub(super) const NAME: &str = "fills";
@@ -275,7 +275,7 @@ impl FillOracle {
                 let names = |legs: &BTreeSet<LegId>| list(legs.iter().map(|leg| fill_name(model, *leg)));
                 let what = format!("region {region}, according to {whose}, has: {}", names(found));
                 let wanted = format!("the catalog requires: {}", names(&wanted));
-                return Err(violation("a region has other legs than the views have that read it", vec![what, wanted]));
+                return fail(NAME, "a region has other legs than the views have that read it", [what, wanted]);
             }
         }
         for status in leader {
@@ -286,7 +286,7 @@ impl FillOracle {
             if found != *leg {
                 let what = format!("region {region}, {}", fill_name(model, status.leg));
                 let evidence = vec![what, format!("in the log:  {leg}"), format!("its leader:  {found}")];
-                return Err(violation("a leg is not what its log says", evidence));
+                return fail(NAME, "a leg is not what its log says", evidence);
             }
         }
         Ok(())
@@ -300,11 +300,9 @@ impl FillOracle {
         let text = |is_paused: bool, limit: Option<u64>| {
             format!("{}, rate limit {}", if is_paused { "paused" } else { "running" }, super::or_nothing(limit))
         };
-        let evidence = vec![
-            format!("view {} in the catalog: {}", table.name, text(view.is_paused, view.rate_limit)),
-            format!("its fill from {}: {}", leg.feeder, text(leg.is_paused, leg.rate_limit)),
-        ];
-        Err(violation("a fill is not paused or limited as its job is", evidence))
+        let wanted = format!("view {} in the catalog: {}", table.name, text(view.is_paused, view.rate_limit));
+        let found = format!("its fill from {}: {}", leg.feeder, text(leg.is_paused, leg.rate_limit));
+        fail(NAME, "a fill is not paused or limited as its job is", [wanted, found])
     }
 
     /// What a client was told of the fills (SHOW JOBS): no more than there is in the views by now, and all of it if and only if they
@@ -318,22 +316,19 @@ impl FillOracle {
             let (Some(view), None) = (of_name.next(), of_name.next()) else { continue };
             let is_ready = job.state == "ready";
             if is_ready != (job.percent == 100) || job.rows_done > job.rows {
-                let what = "a fill's progress contradicts itself";
-                return Err(violation(
-                    what,
-                    evidence("a fill is at 100 % exactly when it is ready, and has no more rows done than rows".into()),
-                ));
+                let rule = "a fill is at 100 % exactly when it is ready, and has no more rows done than rows";
+                return fail(NAME, "a fill's progress contradicts itself", evidence(rule.into()));
             }
             // It may have failed since.
             if let Some(region) = view.regions.iter().find(|region| is_ready && self.is_filled(region.id)) {
                 let truth = format!("region {} is still filling", region.id);
-                return Err(violation("a fill is said to be ready before it is", evidence(truth)));
+                return fail(NAME, "a fill is said to be ready before it is", evidence(truth));
             }
             let legs = legs_of(model, view);
             let live = legs.iter().filter(|leg| self.leg_at(**leg).is_none_or(|leg| leg.is_live)).count() as u64;
             if job.regions_done > live {
                 let truth = format!("{live} of {} source regions are live", legs.len());
-                return Err(violation("a fill is said to be further than it is", evidence(truth)));
+                return fail(NAME, "a fill is said to be further than it is", evidence(truth));
             }
             // A leg counts as read when its first round is through, and then as what is in its feeder, which may become less.
             if legs.iter().any(|leg| self.leg_at(*leg).is_none_or(|leg| leg.done.is_some())) {
@@ -342,7 +337,7 @@ impl FillOracle {
             let read: u64 = legs.iter().map(|(leg, feeder)| self.rows_read(model, view, *leg, *feeder)).sum();
             if job.rows_done > read {
                 let truth = format!("the view has stored {}", counted(read, "source row"));
-                return Err(violation("a fill is said to be further than it is", evidence(truth)));
+                return fail(NAME, "a fill is said to be further than it is", evidence(truth));
             }
         }
         Ok(())
@@ -394,30 +389,25 @@ impl FillOracle {
                         region.legs.entry(LegId { view: view.id, leg }).or_default();
                     }
                 }
-                Ok(())
             }
             Command::View { change: ViewChange::Detach { view }, .. } if decode_outcome(outcome).is_ok() => {
                 region.ended.insert(view);
                 region.legs.retain(|leg, _| leg.view != view);
-                Ok(())
             }
             Command::Leg { leg, epoch, step } => {
                 self.evaluations += 1;
                 let answer: LegAnswer = answer_of(&at, outcome)?;
                 region.step(&at, leg, epoch, &step, &answer)?;
-                match step {
-                    LegStep::Reign => region.reigns(&at, leg, log_id.term),
-                    _ => Ok(()),
+                if step == LegStep::Reign {
+                    region.reigns(&at, leg, log_id.term)?;
                 }
             }
             Command::Advance { legs, .. } => {
                 self.evaluations += 1;
-                region.advance(&at, &legs, &answer_of(&at, outcome)?)
+                region.advance(&at, &legs, &answer_of(&at, outcome)?)?;
             }
             Command::View { change: ViewChange::Begin, .. } => {
-                let filled = region.filled.get_or_insert_default();
-                filled.writes = Some(log_id.index);
-                Ok(())
+                region.filled.get_or_insert_default().writes = Some(log_id.index);
             }
             Command::View { change: ViewChange::Ready, .. } => {
                 self.evaluations += 1;
@@ -426,20 +416,18 @@ impl FillOracle {
                     return Ok(());
                 }
                 match decode_outcome(outcome) {
-                    Ok(_) => {}
-                    // Groups of it cannot be computed: for now, or for good.
-                    Err(error) if error.is_deterministic() => {
-                        filled.stage = Stage::Failed;
-                        return Ok(());
+                    Ok(_) => {
+                        filled.stage = Stage::Ready;
+                        filled.ready_at = Some(sequence);
+                        self.judge_ready(model, id)?;
                     }
-                    Err(_) => return Ok(()),
+                    // Some groups cannot be computed. Only a deterministic error is final.
+                    Err(error) if error.is_deterministic() => filled.stage = Stage::Failed,
+                    Err(_) => {}
                 }
-                (filled.stage, filled.ready_at) = (Stage::Ready, Some(sequence));
-                self.judge_ready(model, id)
             }
             Command::View { change: ViewChange::Fail { .. }, .. } => {
                 region.filled.get_or_insert_default().stage = Stage::Failed;
-                Ok(())
             }
             Command::Greet { source, epoch } => {
                 self.evaluations += 1;
@@ -447,15 +435,16 @@ impl FillOracle {
                 let expected = region.greet(source, epoch);
                 let what =
                     || vec![format!("{at}: the leader of {} takes over {}", epoch_text(epoch), source_text(source))];
-                same(&at, source, &what, &expected, &answer)
+                same(&at, source, &what, &expected, &answer)?;
             }
             Command::Absorb(batch) => {
                 self.evaluations += 1;
                 let answer: Taken = answer_of(&at, outcome)?;
-                self.absorbed(id, &at, log_id.index, &batch, &answer)
+                self.absorbed(id, &at, log_id.index, &batch, &answer)?;
             }
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 
     fn absorbed(
@@ -474,7 +463,7 @@ impl FillOracle {
         let leg = feeder.and_then(|feeder| feeder.legs.get(&LegId { view: id.table(), leg: source.leg })).cloned();
         let filled = self.regions.get_mut(&id).and_then(|region| region.filled.as_mut());
         let what = || at.batch(batch);
-        let wrong = |signature: &str, lines: Vec<String>| Err(violation(signature, [what(), lines].concat()));
+        let wrong = |signature: &str, lines: Vec<String>| fail(NAME, signature, [what(), lines].concat());
         let Some(filled) = filled else { return same(at, source, &what, &Taken::Gone, answer) };
         if filled.stage == Stage::Failed {
             return match answer {
@@ -503,16 +492,14 @@ impl FillOracle {
                 from.astray.insert(stretch);
             }
             if from.astray.len() as u64 > from.hellos * self.window.max(1) {
-                let evidence = vec![
-                    format!("but the view is at     {}", at.position(source, &from.position)),
-                    format!("{} batches of this leader started at a wrong position", from.astray.len()),
-                    format!(
-                        "it asked for the position {}, and its window is {}",
-                        counted(from.hellos, "time"),
-                        self.window
-                    ),
-                ];
-                return wrong("more is sent again than a window for each hello", evidence);
+                let stored = format!("but the view is at     {}", at.position(source, &from.position));
+                let astray = format!("{} batches of this leader started at a wrong position", from.astray.len());
+                let allowed = format!(
+                    "it asked for the position {}, and its window is {}",
+                    counted(from.hellos, "time"),
+                    self.window
+                );
+                return wrong("more is sent again than a window for each hello", vec![stored, astray, allowed]);
             }
             return same(at, source, &what, &Taken::At(from.position.clone(), from.read), answer);
         }
@@ -560,7 +547,7 @@ impl FillOracle {
             return Ok(());
         }
         let evidence = vec![format!("region {id}, entry {log_id} wrote {}", counted(ops.len() as u64, "row"))];
-        Err(violation("a region of a view writes rows of a batch that it does not take", evidence))
+        fail(NAME, "a region of a view writes rows of a batch that it does not take", evidence)
     }
 
     fn judge_ready(&self, model: &Model, id: RegionId) -> Result<(), Violation> {
@@ -575,20 +562,18 @@ impl FillOracle {
             let is_level =
                 needed.is_some_and(|needed| there.is_some_and(|leg| leg.is_live && leg.done >= Some(needed)));
             if !is_level {
-                let evidence = vec![
-                    format!("{id} of view {} is READY", view.name),
-                    format!(
-                        "its fill from {}: {}",
-                        source_text(Source { leg: leg.leg, feeder }),
-                        super::or_nothing(there)
-                    ),
-                    match needed {
-                        None => "the source is a view that was never READY".to_string(),
-                        Some(Sequence(0)) => "the fill had to be live".to_string(),
-                        Some(needed) => format!("the fill had to be live and finished up to {needed}"),
-                    },
-                ];
-                return Err(violation("a view is READY before it is filled", evidence));
+                let ready = format!("{id} of view {} is READY", view.name);
+                let fill = format!(
+                    "its fill from {}: {}",
+                    source_text(Source { leg: leg.leg, feeder }),
+                    super::or_nothing(there)
+                );
+                let required = match needed {
+                    None => "the source is a view that was never READY".to_string(),
+                    Some(Sequence(0)) => "the fill had to be live".to_string(),
+                    Some(needed) => format!("the fill had to be live and finished up to {needed}"),
+                };
+                return fail(NAME, "a view is READY before it is filled", [ready, fill, required]);
             }
         }
         Ok(())
@@ -605,9 +590,7 @@ impl Region {
         answer: &LegAnswer,
     ) -> Result<(), Violation> {
         let wrong = |signature: &str, lines: Vec<String>| {
-            let mut evidence = vec![at.step(id, epoch, step)];
-            evidence.extend(lines);
-            Err(violation(signature, evidence))
+            fail(NAME, signature, [vec![at.step(id, epoch, step)], lines].concat())
         };
         let Some(before) = self.legs.get_mut(&id) else {
             return match answer {
@@ -712,7 +695,7 @@ impl Region {
             format!("actual answer:   {}", listed(told)),
             format!("the source is at {}", self.sequence),
         ];
-        Err(violation(signature, evidence))
+        fail(NAME, signature, evidence)
     }
 
     /// Whoever leads in `term` has said that it reads for the leg. Each leader has an epoch of its own: else what was sent by the one
@@ -721,11 +704,10 @@ impl Region {
         let Some(epoch) = self.legs.get(&id).map(|leg| leg.epoch) else { return Ok(()) };
         match self.reigns.insert(id, (epoch, term)) {
             Some((before, other)) if before == epoch && other != term => {
-                let evidence = vec![
-                    format!("{at}: the leader of term {term} takes over {}", fill_name(at.model, id)),
-                    format!("it uses the same epoch as the leader of term {other}: that of {}", epoch_text(epoch)),
-                ];
-                Err(violation("two leaders read for a leg under one epoch", evidence))
+                let takeover = format!("{at}: the leader of term {term} takes over {}", fill_name(at.model, id));
+                let reused =
+                    format!("it uses the same epoch as the leader of term {other}: that of {}", epoch_text(epoch));
+                fail(NAME, "two leaders read for a leg under one epoch", [takeover, reused])
             }
             _ => Ok(()),
         }
@@ -751,7 +733,7 @@ impl Region {
 }
 
 /// The legs of a view, each at each region of its feeder.
-fn legs_of(model: &Model, view: &TableDef) -> Vec<(LegId, RegionId)> {
+pub(super) fn legs_of(model: &Model, view: &TableDef) -> Vec<(LegId, RegionId)> {
     let mut legs = Vec::new();
     for (number, leg) in view.view.iter().flat_map(|def| &def.legs).enumerate() {
         let regions = model.table(leg.feeder).into_iter().flat_map(|feeder| &feeder.regions);
@@ -761,7 +743,7 @@ fn legs_of(model: &Model, view: &TableDef) -> Vec<(LegId, RegionId)> {
 }
 
 fn answer_of<T: serde::de::DeserializeOwned>(at: &At<'_>, outcome: &Bytes) -> Result<T, Violation> {
-    decode_answer(outcome).map_err(|err| violation("an outcome cannot be read", vec![format!("{at}: {err}")]))
+    decode_answer(outcome).map_err(|err| violation(NAME, "an outcome cannot be read", [format!("{at}: {err}")]))
 }
 
 fn same(
@@ -780,9 +762,5 @@ fn same(
 
 fn wrong_answer(mut evidence: Vec<String>, expected: &str, answer: &str) -> Result<(), Violation> {
     evidence.extend([format!("expected answer: {expected}"), format!("actual answer:   {answer}")]);
-    Err(violation("a region of a view takes what it must not, or refuses what it must take", evidence))
-}
-
-fn violation(signature: &str, evidence: Vec<String>) -> Violation {
-    Violation { oracle: NAME, signature: signature.to_string(), evidence }
+    fail(NAME, "a region of a view takes what it must not, or refuses what it must take", evidence)
 }

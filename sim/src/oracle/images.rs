@@ -183,13 +183,9 @@ pub async fn check(
 ) -> Result<(), Violation> {
     if disk.list("log").await.is_err() {
         // Or the node was never up.
-        return match promises.keys().next() {
-            None => Ok(()),
-            Some(id) => {
-                let evidence = vec![format!("replica {id} reported durable state, and the disk has no log")];
-                Err(violation("the log is gone after a power loss", node, evidence))
-            }
-        };
+        let Some(id) = promises.keys().next() else { return Ok(()) };
+        let evidence = vec![format!("replica {id} reported durable state, and the disk has no log")];
+        return Err(violation("the log is gone after a power loss", node, evidence));
     }
     let events = Events::of(node);
     let is_set_aside = promises.is_empty() && disk.list("damaged").await.is_ok();
@@ -214,29 +210,17 @@ pub async fn check(
                 Err(err) => return Err(violation("a durable entry cannot be read", node, vec![err.to_string()])),
             },
         };
-        let holds = match entry {
-            None => true,
-            Some((durable, found)) => found == Some(durable) || reaches > Some(durable) && found.is_some(),
-        };
+        let holds =
+            entry.is_none_or(|(durable, found)| found == Some(durable) || reaches > Some(durable) && found.is_some());
         if !holds {
-            return Err(violation(
-                "a durable entry is gone after a power loss",
-                node,
-                vec![
-                    format!("replica {id} reported entry {} as durable", or_nothing(promise.durable)),
-                    state.last.map_or("its log is empty".to_string(), |last| format!("its log ends at {last}")),
-                ],
-            ));
+            let reported = format!("replica {id} reported entry {} as durable", or_nothing(promise.durable));
+            let found = state.last.map_or("its log is empty".to_string(), |last| format!("its log ends at {last}"));
+            return Err(violation("a durable entry is gone after a power loss", node, vec![reported, found]));
         }
         if state.vote.map_or(0, |vote| vote.term) < promise.vote.map_or(0, |vote| vote.term) {
-            return Err(violation(
-                "a vote is gone after a power loss",
-                node,
-                vec![
-                    format!("replica {id} saved {}", vote_text(promise.vote)),
-                    format!("and its disk has {}", vote_text(state.vote)),
-                ],
-            ));
+            let saved = format!("replica {id} saved {}", vote_text(promise.vote));
+            let found = format!("and its disk has {}", vote_text(state.vote));
+            return Err(violation("a vote is gone after a power loss", node, vec![saved, found]));
         }
         if promise.is_meta {
             check_catalog((node, *id), &disk, rotten, promise, state.purged).await?;
@@ -380,17 +364,15 @@ async fn check_files(
     }
     let left = disk.list(&sst::folder(&folder)).await.unwrap_or_default();
     if left.len() != state.files.len() {
-        return Err(wrong(
-            "a file is left that the manifest does not name",
-            format!("the folder has: {}", list(&left)),
-        ));
+        let found = format!("the folder has: {}", list(&left));
+        return Err(wrong("a file is left that the manifest does not name", found));
     }
     Ok(())
 }
 
 fn violation(signature: &str, node: NodeId, mut evidence: Vec<String>) -> Violation {
     evidence.insert(0, format!("the disk of {node}"));
-    Violation { oracle: NAME, signature: signature.to_string(), evidence }
+    super::violation(NAME, signature, evidence)
 }
 
 #[cfg(test)]

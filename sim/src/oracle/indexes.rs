@@ -14,7 +14,7 @@ use engine::types::{ColumnId, NodeId, RegionId, ReplicaId, Sequence, TableId, Va
 
 use super::evidence::{pairs, rows_diff, value_text};
 use super::model::{Model, Row};
-use super::{Job, Scanned, Violation};
+use super::{Job, Scanned, Violation, fail};
 
 pub(super) const NAME: &str = "indexes";
 
@@ -89,7 +89,7 @@ impl IndexOracle {
         }
         let whose = format!("index {name} in replica {replica} of {region} on {node}");
         let what = format!("rows: {rows}, rows without an entry: {missing}, entries without a row: {extra}");
-        Err(violation("an index has other entries than its table has rows", vec![whose, what]))
+        fail(NAME, "an index has other entries than its table has rows", [whose, what])
     }
 
     /// Judges what was found by an index of the rows that have `value` in `column`.
@@ -101,13 +101,9 @@ impl IndexOracle {
         scanned: &Scanned,
     ) -> Result<(), Violation> {
         self.evaluations += 1;
-        match differs(model, (column, value), scanned) {
-            None => Ok(()),
-            Some(mut what) => {
-                what.insert(0, format!("a lookup in the index {name}"));
-                Err(violation("an index finds other rows than there are", what))
-            }
-        }
+        let Some(mut what) = differs(model, (column, value), scanned) else { return Ok(()) };
+        what.insert(0, format!("a lookup in the index {name}"));
+        fail(NAME, "an index finds other rows than there are", what)
     }
 
     /// Judges a row of SHOW JOBS, if it is that of an index. Of several that have had its name the one counts that came furthest.
@@ -131,7 +127,7 @@ impl IndexOracle {
         };
         let truth =
             format!("the logs have {rows} indexed rows, and {through} of {} regions are done", table.regions.len());
-        Err(violation(signature, vec![job.to_string(), truth]))
+        fail(NAME, signature, [job.to_string(), truth])
     }
 
     /// A value that some row of the region has in `column` at `sequence`: the row in the middle.
@@ -162,14 +158,9 @@ pub(super) fn differs(model: &Model, (column, value): (ColumnId, &Value), scanne
     Some([vec![whose], rows_diff(schema, pairs(&expected), pairs(&found))].concat())
 }
 
-fn violation(signature: &str, evidence: Vec<String>) -> Violation {
-    Violation { oracle: NAME, signature: signature.to_string(), evidence }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::types::TableId;
 
     fn check(missing: u64, extra: u64) -> Result<(), Violation> {
         let found = IndexCheck { region: RegionId::new(TableId(1), 0), rows: 3, missing, extra };

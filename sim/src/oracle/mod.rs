@@ -83,6 +83,15 @@ pub struct Violation {
     pub evidence: Vec<String>,
 }
 
+fn violation(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>) -> Violation {
+    Violation { oracle, signature: signature.to_string(), evidence: evidence.into() }
+}
+
+/// The result of a check that has failed.
+fn fail(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>) -> Result<(), Violation> {
+    Err(violation(oracle, signature, evidence))
+}
+
 /// What there may be, as evidence says it.
 pub fn or_nothing(what: Option<impl Display>) -> String {
     what.map_or_else(|| "nothing".to_string(), |what| what.to_string())
@@ -182,17 +191,12 @@ pub trait Oracle: Any + Send {
 
 #[cfg(test)]
 mod tests {
-    use std::path::{Path, PathBuf};
-
     /// What is judged must not be the judge: oracles know what stands in the logs, and expressions are DataFusion's. (That of disk
     /// images opens the files of a node, for that is what it asks.)
     #[test]
     fn oracles_use_nothing_of_how_the_engine_stores_rows_and_keeps_views() {
-        fn files(folder: &Path) -> Vec<PathBuf> {
-            let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-            entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
-        }
-        let all = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/oracle"));
+        let pattern = format!("{}/src/oracle/**/*.rs", glob::Pattern::escape(env!("CARGO_MANIFEST_DIR")));
+        let all: Vec<_> = glob::glob(&pattern).unwrap().map(Result::unwrap).collect();
         assert!(all.len() > 8);
         for path in all.iter().filter(|path| !path.ends_with("images.rs")) {
             let text = std::fs::read_to_string(path).unwrap();

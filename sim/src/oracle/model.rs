@@ -13,7 +13,7 @@ use arrow::array::RecordBatch;
 use bytes::Bytes;
 use engine::catalog::TableDef;
 use engine::event::Event;
-use engine::protocol::region::ViewChange;
+use engine::protocol::region::{ViewChange, WriteRequest};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::types::{
     ColumnId, ColumnType, IndexId, Key, LegId, MergeMode, Op, Position, RegionId, Schema, Sequence, TableId, Value,
@@ -128,8 +128,6 @@ pub struct RegionModel {
     sequence: Sequence,
     /// The last truncation at which nothing was pinned.
     emptied: Sequence,
-    /// Up to here rows expired.
-    watermark: Option<i64>,
     /// What is newer is a row of its own, in a table that appends.
     appends_after: Sequence,
     backfills: BTreeMap<IndexId, Backfilled>,
@@ -477,7 +475,6 @@ impl RegionModel {
 
     /// Rows of an earlier time are gone behind `sequence`.
     fn expire(&mut self, before: i64, sequence: Sequence) {
-        self.watermark = Some(before);
         let Some(time) = self.newest().and_then(|schema| Some(schema.columns()[schema.time_index()?].id)) else {
             return;
         };
@@ -500,75 +497,63 @@ impl RegionModel {
         }
         for (index, command, outcome, sequence) in std::mem::take(&mut self.waiting) {
             let before = std::mem::replace(&mut self.sequence, sequence);
-            let command = match Command::decode(&command) {
-                Ok(Command::Leg { leg, .. }) => {
-                    if let Ok(LegAnswer::Leg(now)) = decode_answer(&outcome) {
-                        self.pin_for(leg, now.done.or(now.upto).filter(|_| now.failed.is_none()), index);
-                    }
-                    continue;
-                }
-                Ok(Command::Advance { .. }) => {
-                    let told: BTreeMap<LegId, Sequence> = decode_answer(&outcome).unwrap_or_default();
-                    told.into_iter().for_each(|(leg, done)| self.pin_for(leg, Some(done), index));
-                    continue;
-                }
-                Ok(Command::View { change: ViewChange::Detach { view }, .. }) => {
-                    self.pins.retain(|pinned, _| !matches!(pinned, Pinned::Leg(leg) if leg.view == view));
-                    continue;
-                }
-                // What they come to is said by another event.
-                Ok(Command::View { .. } | Command::Greet { .. } | Command::Absorb(_)) | Err(_) => continue,
-                Ok(command) => command,
-            };
-            if decode_outcome(&outcome).is_err() {
-                continue;
+            if let Ok(command) = Command::decode(&command) {
+                self.apply(index, command, &outcome, before);
             }
-            let write = match command {
-                // Answered from memory: nothing got a sequence.
-                Command::Write { .. } | Command::Truncate { .. } | Command::Expire { .. } if sequence == before => {
-                    continue;
-                }
-                Command::Feed(feed) if sequence != before => {
-                    feed.delivery().expect("only a delivery writes rows").write.clone()
-                }
-                Command::Write { write, .. } => write,
-                Command::Truncate { .. } => {
-                    self.remove(sequence, |_| true);
-                    if self.pins.is_empty() {
-                        self.emptied = sequence;
-                    }
-                    continue;
-                }
-                Command::Expire { before, .. } => {
-                    self.expire(before, sequence);
-                    continue;
-                }
-                Command::Pin { name, .. } => {
-                    self.pins.entry(Pinned::Name(name)).or_insert((sequence, index));
-                    continue;
-                }
-                Command::Backfill(chunk) => {
-                    let at = self.backfills.entry(chunk.index).or_default();
-                    if !at.is_through && at.cursor == chunk.from {
-                        let rows = at.rows + chunk.sequences.len() as u64;
-                        *at = Backfilled { is_through: chunk.to.is_none(), cursor: chunk.to, rows };
-                    }
-                    continue;
-                }
-                Command::Unpin { name } => {
-                    self.pins.remove(&Pinned::Name(name));
-                    continue;
-                }
-                Command::Alter { schema, .. } => {
-                    self.alter(*schema);
-                    continue;
-                }
-                _ => continue,
-            };
-            let schema = self.schemas.last().expect("the first one is there").clone();
-            let rows = decode_batch(&write.rows, &schema.to_arrow()).expect("an applied write has rows of its table");
-            self.write(&schema, &rows, &write.ops, before);
         }
+    }
+
+    /// Applies the entry at `index`, which has moved the region's sequence on from `before`.
+    fn apply(&mut self, index: u64, command: Command, outcome: &Bytes, before: Sequence) {
+        let sequence = self.sequence;
+        match command {
+            // Fills only move pins here. A view's rows come with the event `ViewWritten`.
+            Command::Leg { leg, .. } => {
+                if let Ok(LegAnswer::Leg(now)) = decode_answer(outcome) {
+                    self.pin_for(leg, now.done.or(now.upto).filter(|_| now.failed.is_none()), index);
+                }
+            }
+            Command::Advance { .. } => {
+                let told: BTreeMap<LegId, Sequence> = decode_answer(outcome).unwrap_or_default();
+                told.into_iter().for_each(|(leg, done)| self.pin_for(leg, Some(done), index));
+            }
+            Command::View { change: ViewChange::Detach { view }, .. } => {
+                self.pins.retain(|pinned, _| !matches!(pinned, Pinned::Leg(leg) if leg.view == view));
+            }
+            Command::View { .. } | Command::Greet { .. } | Command::Absorb(_) => {}
+
+            // A refused command changes nothing.
+            _ if decode_outcome(outcome).is_err() => {}
+            Command::Pin { name, .. } => _ = self.pins.entry(Pinned::Name(name)).or_insert((sequence, index)),
+            Command::Unpin { name } => _ = self.pins.remove(&Pinned::Name(name)),
+            Command::Alter { schema, .. } => self.alter(*schema),
+            Command::Backfill(chunk) => {
+                let at = self.backfills.entry(chunk.index).or_default();
+                if !at.is_through && at.cursor == chunk.from {
+                    let rows = at.rows + chunk.sequences.len() as u64;
+                    *at = Backfilled { is_through: chunk.to.is_none(), cursor: chunk.to, rows };
+                }
+            }
+
+            // A repeated request takes no sequence, and changes no row.
+            _ if sequence == before => {}
+            Command::Write { write, .. } => self.apply_write(&write, before),
+            Command::Feed(feed) => self.apply_write(&feed.delivery().expect("only deliveries write").write, before),
+            Command::Expire { before, .. } => self.expire(before, sequence),
+            Command::Truncate { .. } => {
+                self.remove(sequence, |_| true);
+                if self.pins.is_empty() {
+                    self.emptied = sequence;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn apply_write(&mut self, write: &WriteRequest, before: Sequence) {
+        let schema = self.schemas.last().expect("the first one is there").clone();
+        let rows = decode_batch(&write.rows, &schema.to_arrow()).expect("an applied write has rows of its table");
+        self.write(&schema, &rows, &write.ops, before);
     }
 
     /// What a leg has not got yet must stay readable, and what that is the difference to; none: it has failed, or has not begun.

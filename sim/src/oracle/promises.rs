@@ -15,7 +15,7 @@ use engine::event::Event;
 use engine::types::{LogId, NodeId, ReplicaId};
 
 use super::images::NAME;
-use super::{Notice, Oracle, Violation};
+use super::{Notice, Oracle, Violation, fail};
 use crate::disk::{Class, SimDisk};
 
 /// The length of a record without its payload. `engine/src/log/record.rs` has the layout.
@@ -148,11 +148,9 @@ impl Promises {
                     .map_or("no entry".into(), |(term, index)| format!("entry {term}.{index}")),
             ),
         };
-        let evidence = vec![
-            format!("replica {replica} on {node} {how} {what}"),
-            format!("the synced part of its log ends with {found}"),
-        ];
-        Err(Violation { oracle: NAME, signature: signature.to_string(), evidence })
+        let claim = format!("replica {replica} on {node} {how} {what}");
+        let truth = format!("the synced part of its log ends with {found}");
+        fail(NAME, signature, [claim, truth])
     }
 }
 

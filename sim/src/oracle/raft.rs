@@ -18,7 +18,7 @@ use engine::event::Event;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId, Vote};
 
 use super::evidence::{list, vote_text};
-use super::{Notice, Oracle, Violation, or_nothing};
+use super::{Notice, Oracle, Violation, fail, or_nothing};
 
 pub(super) const NAME: &str = "raft";
 
@@ -84,47 +84,40 @@ impl Oracle for RaftOracle {
 
     fn on_event(&mut self, _at: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
         match event {
-            Event::VoteSaved { replica, vote } => self.voted(node, *replica, *vote),
-            Event::MembershipEffective { replica, log_id, voters } => {
-                self.membership(*replica, *log_id, voters);
-                Ok(())
-            }
+            Event::VoteSaved { replica, vote } => self.voted(node, *replica, *vote)?,
+            Event::MembershipEffective { replica, log_id, voters } => self.membership(*replica, *log_id, voters),
             Event::Appended { replica, entries } => {
-                entries.iter().try_for_each(|(id, digest)| self.appended(node, *replica, *id, *digest))
+                entries.iter().try_for_each(|(id, digest)| self.appended(node, *replica, *id, *digest))?;
             }
             Event::Durable { replica, upto } => {
                 let replica = self.replica(node, *replica);
                 replica.durable = replica.durable.max(Some(*upto));
-                Ok(())
             }
             // What was appended and not durable when the log was closed may be there or not.
-            Event::LogOpened { .. } => {
-                self.on_crash(node, false);
-                Ok(())
-            }
-            Event::Truncated { replica, last } => self.truncated(node, *replica, *last),
-            Event::Purged { replica, upto } => self.purged(node, *replica, *upto),
-            Event::Committed { replica, upto } => self.committed(node, *replica, *upto),
-            Event::BecameLeader { region, replica, term } => self.leads(*region, *replica, *term),
-            Event::Applied { replica, log_id, .. } => self.applied(node, *replica, *log_id),
+            Event::LogOpened { .. } => self.on_crash(node, false),
+            Event::Truncated { replica, last } => self.truncated(node, *replica, *last)?,
+            Event::Purged { replica, upto } => self.purged(node, *replica, *upto)?,
+            Event::Committed { replica, upto } => self.committed(node, *replica, *upto)?,
+            Event::BecameLeader { region, replica, term } => self.leads(*region, *replica, *term)?,
+            Event::Applied { replica, log_id, .. } => self.applied(node, *replica, *log_id)?,
             Event::ReplicaOpened { region, replica, flushed, .. } => {
                 // One that joins later is in no membership yet when it gets its first entries.
                 let first = *self.first_of.entry(*region).or_insert(*replica);
                 let first = *self.group_of.entry(first).or_insert(first);
                 self.group_of.entry(*replica).or_insert(first);
-                self.opened(node, *replica, *flushed)
+                self.opened(node, *replica, *flushed)?;
             }
-            Event::FlushFinished { replica, upto, .. } => self.flushed(node, *replica, *upto),
-            Event::SnapshotInstalled { replica, last, .. } => self.installed(node, *replica, *last),
+            Event::FlushFinished { replica, upto, .. } => self.flushed(node, *replica, *upto)?,
+            Event::SnapshotInstalled { replica, last, .. } => self.installed(node, *replica, *last)?,
             Event::NodeRejoined { first, .. } => {
                 self.rejoined.insert(node, *first);
-                Ok(())
             }
-            Event::LogReverted { replica, missing, .. } => self.reverted(*replica, *missing),
-            Event::ReplicaDropping { replica, .. } => self.dropped(node, *replica),
-            Event::ReplicaMended { replica, last, .. } => self.mended(node, *replica, *last),
-            _ => Ok(()),
+            Event::LogReverted { replica, missing, .. } => self.reverted(*replica, *missing)?,
+            Event::ReplicaDropping { replica, .. } => self.dropped(node, *replica)?,
+            Event::ReplicaMended { replica, last, .. } => self.mended(node, *replica, *last)?,
+            _ => {}
         }
+        Ok(())
     }
 
     fn on_crash(&mut self, node: NodeId, _power: bool) {
@@ -209,13 +202,9 @@ impl RaftOracle {
                     && (before.committed && !vote.committed
                         || vote.voted_for != before.voted_for && (before.committed || !vote.committed));
             if contradicts {
-                return violation(
-                    "a vote contradicts an earlier one",
-                    vec![
-                        format!("replica {id} on {node} saved {}", vote_text(Some(before))),
-                        format!("and later {}", vote_text(Some(vote))),
-                    ],
-                );
+                let first = format!("replica {id} on {node} saved {}", vote_text(Some(before)));
+                let second = format!("and later {}", vote_text(Some(vote)));
+                return fail(NAME, "a vote contradicts an earlier one", [first, second]);
             }
         }
         replica.vote = Some(vote);
@@ -227,20 +216,12 @@ impl RaftOracle {
         let replica = self.replica(node, id);
         let last = replica.log.last_key_value().map(|(index, stored)| LogId { term: stored.term, index: *index });
         let last = last.max(replica.purged);
-        let follows = match last {
-            None => true,
-            Some(last) => entry.index == last.index + 1,
-        };
-        if !follows {
+        if last.is_some_and(|last| entry.index != last.index + 1) {
             let survives = replica.durable.is_some_and(|durable| durable.index >= entry.index);
             if !replica.unsure || survives || entry.index > last.map_or(0, |last| last.index + 1) {
-                return violation(
-                    "an entry does not follow the last one",
-                    vec![
-                        format!("replica {id} on {node} has entries up to {}", shown(last)),
-                        format!("and appended {entry} without truncating"),
-                    ],
-                );
+                let had = format!("replica {id} on {node} has entries up to {}", or_nothing(last));
+                let appended = format!("and appended {entry} without truncating");
+                return fail(NAME, "an entry does not follow the last one", [had, appended]);
             }
             replica.log.split_off(&entry.index);
         }
@@ -248,13 +229,9 @@ impl RaftOracle {
         let before =
             before.or(replica.purged.filter(|purged| purged.index + 1 == entry.index).map(|purged| purged.term));
         if before.is_some_and(|before| before > entry.term) {
-            return violation(
-                "terms in a log go back",
-                vec![
-                    format!("replica {id} on {node} appended {entry}"),
-                    format!("after an entry of term {}", before.unwrap_or_default()),
-                ],
-            );
+            let appended = format!("replica {id} on {node} appended {entry}");
+            let after = format!("after an entry of term {}", before.unwrap_or_default());
+            return fail(NAME, "terms in a log go back", [appended, after]);
         }
         replica.log.insert(entry.index, Stored { term: entry.term, digest });
         // What a restart left of the log is known by what follows it.
@@ -262,20 +239,14 @@ impl RaftOracle {
         let group = self.group(id);
         let known = *group.entries.entry((entry.index, entry.term)).or_insert((digest, before));
         if known.0 != digest || before.is_some() && known.1.is_some() && known.1 != before {
-            return violation(
-                "two logs disagree on an entry",
-                vec![
-                    format!("replica {id} on {node} appended entry {entry}"),
-                    match known.0 == digest {
-                        false => "another replica has a different command in that entry".to_string(),
-                        true => format!(
-                            "it follows term {} here and term {} elsewhere",
-                            or_nothing(before),
-                            or_nothing(known.1)
-                        ),
-                    },
-                ],
-            );
+            let appended = format!("replica {id} on {node} appended entry {entry}");
+            let other = match known.0 == digest {
+                false => "another replica has a different command in that entry".to_string(),
+                true => {
+                    format!("it follows term {} here and term {} elsewhere", or_nothing(before), or_nothing(known.1))
+                }
+            };
+            return fail(NAME, "two logs disagree on an entry", [appended, other]);
         }
         Ok(())
     }
@@ -295,13 +266,9 @@ impl RaftOracle {
         let is_outvoted = cut.iter().any(conflicts);
         for (index, stored) in cut {
             if group.committed.get(&index) == Some(&stored.term) && (!is_outvoted || Some(index) <= known) {
-                return violation(
-                    "a committed entry was truncated",
-                    vec![
-                        format!("replica {id} on {node} truncated its log after {}", shown(last)),
-                        format!("entry {}.{index} was committed", stored.term),
-                    ],
-                );
+                let truncated = format!("replica {id} on {node} truncated its log after {}", or_nothing(last));
+                let lost = format!("entry {}.{index} was committed", stored.term);
+                return fail(NAME, "a committed entry was truncated", [truncated, lost]);
             }
         }
         Ok(())
@@ -313,23 +280,17 @@ impl RaftOracle {
         if self.replicas.get(&id).is_some_and(|replica| replica.is_lost || Some(missing) <= replica.cut_off) {
             return Ok(());
         }
-        violation(
-            "a follower has lost an entry that it acknowledged",
-            vec![format!("the leader found that replica {id} lacks entry {missing}")],
-        )
+        let found = format!("the leader found that replica {id} lacks entry {missing}");
+        fail(NAME, "a follower has lost an entry that it acknowledged", [found])
     }
 
     fn purged(&mut self, node: NodeId, id: ReplicaId, upto: LogId) -> Result<(), Violation> {
         self.evaluations += 1;
         let replica = self.replica(node, id);
         if replica.flushed < Some(upto) {
-            return violation(
-                "the log was purged before its entries were in files",
-                vec![
-                    format!("replica {id} on {node} purged up to {upto}"),
-                    format!("and has flushed up to {}", shown(replica.flushed)),
-                ],
-            );
+            let purged = format!("replica {id} on {node} purged up to {upto}");
+            let flushed = format!("and has flushed up to {}", or_nothing(replica.flushed));
+            return fail(NAME, "the log was purged before its entries were in files", [purged, flushed]);
         }
         replica.purged = replica.purged.max(Some(upto));
         replica.log = replica.log.split_off(&(upto.index + 1));
@@ -340,26 +301,17 @@ impl RaftOracle {
         self.evaluations += 1;
         let replica = self.replica(node, id);
         if replica.committed > Some(upto) {
-            return violation(
-                "the committed index went back",
-                vec![
-                    format!("replica {id} on {node} knew {} as committed", shown(replica.committed)),
-                    format!("and later {upto}"),
-                ],
-            );
+            let knew = format!("replica {id} on {node} knew {} as committed", or_nothing(replica.committed));
+            return fail(NAME, "the committed index went back", [knew, format!("and later {upto}")]);
         }
         replica.committed = Some(upto);
         let newest = self.group(id).committed.last_key_value().map(|(index, _)| *index);
         if newest.is_some_and(|newest| newest >= upto.index) {
             let known = self.group(id).committed.get(&upto.index).copied();
             if known.is_some_and(|known| known != upto.term) {
-                return violation(
-                    "two entries were committed at one index",
-                    vec![
-                        format!("entry {}.{} was committed", known.unwrap_or_default(), upto.index),
-                        format!("replica {id} on {node} treats entry {upto} as committed"),
-                    ],
-                );
+                let first = format!("entry {}.{} was committed", known.unwrap_or_default(), upto.index);
+                let second = format!("replica {id} on {node} treats entry {upto} as committed");
+                return fail(NAME, "two entries were committed at one index", [first, second]);
             }
             return Ok(());
         }
@@ -394,7 +346,7 @@ impl RaftOracle {
             known.find(|(id, _)| is_there(id)).map(|(_, voters)| voters)
         };
         let Some(at_entry) = newest(id, upto.index) else {
-            return violation("an entry is committed in a group without members", vec![format!("entry {upto}")]);
+            return fail(NAME, "an entry is committed in a group without members", [format!("entry {upto}")]);
         };
         let has = |voter: &&ReplicaId| {
             self.replicas.get(voter).is_some_and(|replica| {
@@ -407,13 +359,12 @@ impl RaftOracle {
         let leader = group.leaders.last_key_value().map_or(id, |(_, leader)| *leader);
         let later = [id, leader].into_iter().filter_map(|replica| newest(replica, u64::MAX));
         match at_entry.iter().find(lacks) {
-            Some(set) if !later.into_iter().any(|voters| voters.iter().find(lacks).is_none()) => violation(
-                "an entry is committed without a durable quorum",
-                vec![
-                    format!("replica {id} treats entry {upto} as committed"),
-                    format!("the voters are {}; it is durable on {}", list(set), list(set.iter().filter(has))),
-                ],
-            ),
+            Some(set) if !later.into_iter().any(|voters| voters.iter().find(lacks).is_none()) => {
+                let claim = format!("replica {id} treats entry {upto} as committed");
+                let holders =
+                    format!("the voters are {}; it is durable on {}", list(set), list(set.iter().filter(has)));
+                fail(NAME, "an entry is committed without a durable quorum", [claim, holders])
+            }
             _ => Ok(()),
         }
     }
@@ -423,10 +374,8 @@ impl RaftOracle {
         let group = self.group(id);
         let leader = *group.leaders.entry(term).or_insert(id);
         if leader != id {
-            return violation(
-                "two leaders in one term",
-                vec![format!("region {region}, term {term}: {leader} and {id}")],
-            );
+            let leaders = format!("region {region}, term {term}: {leader} and {id}");
+            return fail(NAME, "two leaders in one term", [leaders]);
         }
         // Of those of earlier terms: who has won late, while a later leader commits already, need not know what that one does.
         let newest = group.committed.iter().rev().find(|(_, of)| **of < term);
@@ -438,13 +387,9 @@ impl RaftOracle {
         if has {
             return Ok(());
         }
-        violation(
-            "a leader lacks a committed entry",
-            vec![
-                format!("region {region}: {id} leads term {term}"),
-                format!("and lacks entry {newest}, which was committed"),
-            ],
-        )
+        let leads = format!("region {region}: {id} leads term {term}");
+        let lacks = format!("and lacks entry {newest}, which was committed");
+        fail(NAME, "a leader lacks a committed entry", [leads, lacks])
     }
 
     fn applied(&mut self, node: NodeId, id: ReplicaId, entry: LogId) -> Result<(), Violation> {
@@ -452,21 +397,15 @@ impl RaftOracle {
         let committed = self.group(id).committed.get(&entry.index).copied();
         let replica = self.replica(node, id);
         if committed.is_some_and(|term| term != entry.term) || replica.committed.is_some_and(|upto| upto < entry) {
-            return violation(
-                "an entry was applied that is not committed",
-                vec![
-                    format!("replica {id} on {node} applied {entry}"),
-                    format!("it knows {} as committed", shown(replica.committed)),
-                ],
-            );
+            let applied = format!("replica {id} on {node} applied {entry}");
+            let known = format!("it knows {} as committed", or_nothing(replica.committed));
+            return fail(NAME, "an entry was applied that is not committed", [applied, known]);
         }
         if let Some(before) = replica.applied
             && before.index + 1 != entry.index
         {
-            return violation(
-                "entries were applied with a gap or out of order",
-                vec![format!("replica {id} on {node} applied entry {entry} after entry {before}")],
-            );
+            let applied = format!("replica {id} on {node} applied entry {entry} after entry {before}");
+            return fail(NAME, "entries were applied with a gap or out of order", [applied]);
         }
         replica.applied = Some(entry);
         Ok(())
@@ -475,18 +414,14 @@ impl RaftOracle {
     fn opened(&mut self, node: NodeId, id: ReplicaId, flushed: Option<LogId>) -> Result<(), Violation> {
         self.evaluations += 1;
         if self.rejoined.get(&node).is_some_and(|first| id < *first) {
-            return violation("a replica runs without its log", vec![format!("{node} had discarded replica {id}")]);
+            return fail(NAME, "a replica runs without its log", [format!("{node} had discarded replica {id}")]);
         }
         let replica = self.replica(node, id);
         if !replica.is_lost && (flushed < replica.flushed || flushed < replica.purged) {
-            return violation(
-                "what was flushed is gone",
-                vec![
-                    format!("replica {id} on {node} had flushed up to {}", shown(replica.flushed)),
-                    format!("purged its log up to {}", shown(replica.purged)),
-                    format!("and opens with {}", shown(flushed)),
-                ],
-            );
+            let had = format!("replica {id} on {node} had flushed up to {}", or_nothing(replica.flushed));
+            let purged = format!("purged its log up to {}", or_nothing(replica.purged));
+            let opens = format!("and opens with {}", or_nothing(flushed));
+            return fail(NAME, "what was flushed is gone", [had, purged, opens]);
         }
         // A manifest edit may be durable although the flush never said so.
         replica.flushed = flushed;
@@ -498,17 +433,13 @@ impl RaftOracle {
         self.evaluations += 1;
         let replica = self.replica(node, id);
         if replica.flushed > Some(upto) || replica.applied < Some(upto) {
-            return violation(
-                "a flush covers what was not applied",
-                vec![
-                    format!("replica {id} on {node} flushed up to {upto}"),
-                    format!(
-                        "applied up to {}, flushed before up to {}",
-                        shown(replica.applied),
-                        shown(replica.flushed)
-                    ),
-                ],
+            let flushed = format!("replica {id} on {node} flushed up to {upto}");
+            let applied = format!(
+                "applied up to {}, flushed before up to {}",
+                or_nothing(replica.applied),
+                or_nothing(replica.flushed)
             );
+            return fail(NAME, "a flush covers what was not applied", [flushed, applied]);
         }
         replica.flushed = Some(upto);
         Ok(())
@@ -532,85 +463,71 @@ impl RaftOracle {
         let is_committed = |((index, term), _): &(&(u64, u64), _)| group.committed.get(index) == Some(term);
         let newest = group.memberships.iter().rev().find(is_committed);
         match newest {
-            Some((at, voters)) if voters.iter().flatten().any(|voter| *voter == id) => violation(
-                "a replica with a vote was dropped",
-                vec![
-                    format!("replica {id} of region {region} was dropped on {node}"),
-                    format!(
-                        "entry {}.{} made the voters {}",
-                        at.1,
-                        at.0,
-                        voters.iter().map(list).collect::<Vec<_>>().join(" and ")
-                    ),
-                ],
-            ),
+            Some(((index, term), voters)) if voters.iter().flatten().any(|voter| *voter == id) => {
+                let dropped = format!("replica {id} of region {region} was dropped on {node}");
+                let change = format!(
+                    "entry {term}.{index} made the voters {}",
+                    voters.iter().map(list).collect::<Vec<_>>().join(" and ")
+                );
+                fail(NAME, "a replica with a vote was dropped", [dropped, change])
+            }
             _ => Ok(()),
         }
     }
 
     fn installed(&mut self, node: NodeId, id: ReplicaId, last: LogId) -> Result<(), Violation> {
         self.evaluations += 1;
-        let committed = self.group(id).committed.get(&last.index).copied();
         let replica = self.replica(node, id);
         if replica.applied > Some(last) {
-            return violation(
-                "a snapshot replaced a newer state",
-                vec![
-                    format!("replica {id} on {node} had applied {}", shown(replica.applied)),
-                    format!("and installed a snapshot up to {last}"),
-                ],
-            );
+            let had = format!("replica {id} on {node} had applied {}", or_nothing(replica.applied));
+            let installed = format!("and installed a snapshot up to {last}");
+            return fail(NAME, "a snapshot replaced a newer state", [had, installed]);
         }
         replica.flushed = replica.flushed.max(Some(last));
         replica.applied = Some(last);
-        self.has_committed(id, committed, last)
+        self.has_committed(id, last)
     }
 
     /// It may have applied more: that is in its log, and applied again.
     fn mended(&mut self, node: NodeId, id: ReplicaId, last: LogId) -> Result<(), Violation> {
         self.evaluations += 1;
-        let committed = self.group(id).committed.get(&last.index).copied();
         let replica = self.replica(node, id);
         if replica.flushed > Some(last) {
-            return violation(
-                "a replica was mended with an older state",
-                vec![
-                    format!("replica {id} on {node} had flushed up to {}", shown(replica.flushed)),
-                    format!("and has files up to {last}"),
-                ],
-            );
+            let had = format!("replica {id} on {node} had flushed up to {}", or_nothing(replica.flushed));
+            let has = format!("and has files up to {last}");
+            return fail(NAME, "a replica was mended with an older state", [had, has]);
         }
         replica.flushed = Some(last);
         replica.applied = None;
-        self.has_committed(id, committed, last)
+        self.has_committed(id, last)
     }
 
-    fn has_committed(&self, id: ReplicaId, committed: Option<u64>, last: LogId) -> Result<(), Violation> {
-        if committed.is_some_and(|term| term != last.term) {
-            return violation("a snapshot contains what was not committed", vec![format!("replica {id}: {last}")]);
+    fn has_committed(&mut self, id: ReplicaId, last: LogId) -> Result<(), Violation> {
+        if self.group(id).committed.get(&last.index).is_some_and(|term| *term != last.term) {
+            return fail(NAME, "a snapshot contains what was not committed", [format!("replica {id}: {last}")]);
         }
         Ok(())
     }
 }
 
-fn shown(id: Option<LogId>) -> String {
-    id.map_or_else(|| "nothing".to_string(), |id| id.to_string())
-}
-
-fn violation(signature: &str, evidence: Vec<String>) -> Result<(), Violation> {
-    Err(Violation { oracle: NAME, signature: signature.to_string(), evidence })
-}
-
 #[cfg(test)]
 mod tests {
+    use engine::types::Sequence;
+
     use super::*;
+    use crate::oracle::testing::FEEDER;
 
     const A: ReplicaId = ReplicaId(1);
     const B: ReplicaId = ReplicaId(2);
     const C: ReplicaId = ReplicaId(3);
+    const D: ReplicaId = ReplicaId(4);
 
     fn id(term: u64, index: u64) -> LogId {
         LogId { term, index }
+    }
+
+    fn opened(replica: ReplicaId) -> Event {
+        Event::ReplicaOpened { region: FEEDER, replica, flushed: None, flushed_sequence: Sequence(0) }
     }
 
     struct Watched(RaftOracle);
@@ -696,28 +613,16 @@ mod tests {
         let err = watched.hear(Event::Committed { replica: A, upto: id(1, 1) });
         assert_eq!(err.unwrap_err(), "an entry is committed without a durable quorum");
         let mut watched = Watched::formed();
-        for replica in [A, B] {
-            watched.append(replica, id(1, 1)).unwrap();
-            watched.fine(Event::Durable { replica, upto: id(1, 1) });
-        }
-        watched.fine(Event::Committed { replica: A, upto: id(1, 1) });
+        watched.commit(&[A, B], id(1, 1)).unwrap();
         let err = watched.hear(Event::Truncated { replica: B, last: Some(id(0, 0)) });
         assert_eq!(err.unwrap_err(), "a committed entry was truncated");
     }
 
     #[test]
     fn while_members_change_commit_needs_both_quorums_and_afterwards_the_new_one() {
-        const D: ReplicaId = ReplicaId(4);
         let mut watched = Watched::formed();
-        let opened = |region, replica| Event::ReplicaOpened {
-            region,
-            replica,
-            flushed: None,
-            flushed_sequence: engine::types::Sequence(0),
-        };
-        let region = RegionId::new(engine::types::TableId(1), 0);
-        watched.fine(opened(region, A));
-        watched.fine(opened(region, D));
+        watched.fine(opened(A));
+        watched.fine(opened(D));
         watched.commit(&[D], id(0, 0)).unwrap();
         let joint =
             Event::MembershipEffective { replica: A, log_id: id(1, 1), voters: vec![vec![A, B, C], vec![A, B, D]] };
@@ -738,20 +643,11 @@ mod tests {
 
     #[test]
     fn who_is_dropped_has_no_vote() {
-        const D: ReplicaId = ReplicaId(4);
-        let table = engine::types::TableId(1);
-        let region = RegionId::new(table, 0);
-        let dropping = |replica| Event::ReplicaDropping { region, replica };
-        let opened = |replica| Event::ReplicaOpened {
-            region,
-            replica,
-            flushed: None,
-            flushed_sequence: engine::types::Sequence(0),
-        };
+        let dropping = |replica| Event::ReplicaDropping { region: FEEDER, replica };
         let formed = || {
             let mut watched = Watched::formed();
             [A, B, C].into_iter().for_each(|replica| watched.fine(opened(replica)));
-            watched.0.stand([table].into());
+            watched.0.stand([FEEDER.table()].into());
             watched
         };
         assert_eq!(formed().hear(dropping(C)).unwrap_err(), "a replica with a vote was dropped");
@@ -785,11 +681,7 @@ mod tests {
     #[test]
     fn a_leader_must_have_what_is_committed() {
         let mut watched = Watched::formed();
-        for replica in [A, B] {
-            watched.append(replica, id(1, 1)).unwrap();
-            watched.fine(Event::Durable { replica, upto: id(1, 1) });
-        }
-        watched.fine(Event::Committed { replica: A, upto: id(1, 1) });
+        watched.commit(&[A, B], id(1, 1)).unwrap();
         let err = watched.hear(Event::BecameLeader { region: RegionId::META, replica: C, term: 2 });
         assert_eq!(err.unwrap_err(), "a leader lacks a committed entry");
 
@@ -838,7 +730,7 @@ mod tests {
             region: RegionId::META,
             replica: A,
             upto: id(0, 0),
-            sequence: engine::types::Sequence(0),
+            sequence: Sequence(0),
             rows: 0,
             took_ms: 0,
         });

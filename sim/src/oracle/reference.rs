@@ -55,7 +55,7 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::planner::{ParserOptions, SqlToRel};
 use datafusion::sql::sqlparser::ast;
 use engine::sql::{Evaluator, Planner, Tables};
-use engine::types::{Schema, Timestamp};
+use engine::types::{Column, Schema, Timestamp};
 use futures::executor::{block_on, block_on_stream};
 
 use self::rows::{Expected, Found, Window};
@@ -228,9 +228,23 @@ struct Planned {
 
 /// The rows that a scan reads.
 #[derive(Debug)]
-struct Feed {
+pub(super) struct Feed {
     schema: SchemaRef,
     rows: Mutex<RecordBatch>,
+}
+
+impl Feed {
+    pub(super) fn new(schema: SchemaRef) -> Arc<Feed> {
+        Arc::new(Feed { rows: Mutex::new(RecordBatch::new_empty(schema.clone())), schema })
+    }
+
+    pub(super) fn source(self: &Arc<Feed>) -> Result<Arc<dyn TableSource>> {
+        Ok(provider_as_source(Arc::new(StreamingTable::try_new(self.schema.clone(), vec![self.clone()])?)))
+    }
+
+    pub(super) fn set(&self, rows: RecordBatch) {
+        *self.rows.lock().unwrap_or_else(PoisonError::into_inner) = rows;
+    }
 }
 
 impl PartitionStream for Feed {
@@ -387,7 +401,8 @@ impl Prepared<'_> {
             return Err(Skip::TooLarge);
         }
         tally.work += PLANNING + self.series + pairs / 10 + inputs.iter().map(|rows| rows.len() as u64).sum::<u64>();
-        let batch = |(name, rows): (&String, &Vec<Row>)| rows::batch(self.schemas[name], &self.traits.columns, rows);
+        let is_used = |column: &Column| self.traits.columns.contains(&column.name);
+        let batch = |(name, rows): (&String, &Vec<Row>)| rows::batch(self.schemas[name], is_used, rows);
         Ok(self.scans().iter().zip(inputs).map(batch).collect())
     }
 
@@ -418,7 +433,7 @@ impl Prepared<'_> {
         found: &Found,
     ) -> Result<Expected, Skip> {
         for (feed, batch) in planned.feeds.iter().zip(batches) {
-            *feed.rows.lock().unwrap_or_else(PoisonError::into_inner) = batch.clone();
+            feed.set(batch.clone());
         }
         let (schema, task) = (physical.schema(), self.reference.planner.task(Arc::new(GreedyMemoryPool::new(MEMORY))));
         let (mut result, mut count) = (Vec::new(), 0);
@@ -452,10 +467,8 @@ impl Planned {
         let fed = plan.and_then(|plan| {
             plan.transform_down_with_subqueries(|node| match node {
                 LogicalPlan::TableScan(mut scan) if schemas.contains_key(scan.table_name.table()) => {
-                    let schema = scan.source.schema();
-                    let feed = Arc::new(Feed { rows: Mutex::new(RecordBatch::new_empty(schema.clone())), schema });
-                    let table = StreamingTable::try_new(feed.schema.clone(), vec![feed.clone()])?;
-                    scan.source = provider_as_source(Arc::new(table));
+                    let feed = Feed::new(scan.source.schema());
+                    scan.source = feed.source()?;
                     scans.push(scan.table_name.table().to_string());
                     feeds.push(feed);
                     Ok(Transformed::yes(LogicalPlan::TableScan(scan)))

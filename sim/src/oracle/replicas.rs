@@ -18,7 +18,7 @@ use engine::region::command::{Command, decode_outcome};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, RequestId, Sequence};
 
 use super::evidence::list;
-use super::{Oracle, Violation};
+use super::{Oracle, Violation, fail};
 use crate::text::counted;
 
 pub(super) const NAME: &str = "replicas";
@@ -109,28 +109,28 @@ impl Oracle for ReplicaOracle {
         let region = self.regions.entry(*id).or_default();
         let now = Applied {
             log_id: *log_id,
-            command: crc32(command),
+            command: crc32fast::hash(command),
             outcome: outcome.clone(),
             sequence: *sequence,
             digest: *digest,
             by: *replica,
         };
-        match region.applied.get(&log_id.index) {
-            Some(first) => same(*id, first, &now, command),
-            None => {
-                let opened = region.opened.range(..log_id.index).next_back().map(|(index, at)| (index, *at));
-                let heard = region.applied.range(..log_id.index).next_back().map(|(index, at)| (index, at.sequence));
-                // Of two at one entry, the one that was heard counts.
-                let before = opened.into_iter().chain(heard).max_by_key(|(index, _)| *index);
-                let before = before.map(|(_, sequence)| sequence).unwrap_or_default();
-                region.applied.insert(log_id.index, now);
-                if *id == RegionId::META {
-                    return Ok(());
-                }
-                follows(*id, *log_id, before, *sequence, command, outcome)?;
-                once(*id, region, *log_id, command, outcome, before < *sequence)
-            }
+        if let Some(first) = region.applied.get(&log_id.index) {
+            return same(*id, first, &now, command);
         }
+
+        // This replica is the first to apply the entry.
+        let opened = region.opened.range(..log_id.index).next_back().map(|(index, at)| (index, *at));
+        let heard = region.applied.range(..log_id.index).next_back().map(|(index, at)| (index, at.sequence));
+        // Of two at one entry, the one that was heard counts.
+        let before = opened.into_iter().chain(heard).max_by_key(|(index, _)| *index);
+        let before = before.map(|(_, sequence)| sequence).unwrap_or_default();
+        region.applied.insert(log_id.index, now);
+        if *id == RegionId::META {
+            return Ok(());
+        }
+        follows(*id, *log_id, before, *sequence, command, outcome)?;
+        once(*id, region, *log_id, command, outcome, before < *sequence)
     }
 
     fn evaluations(&self) -> u64 {
@@ -161,7 +161,7 @@ fn same(id: RegionId, first: &Applied, now: &Applied, command: &Bytes) -> Result
     let differing = list(parts.into_iter().filter(|(_, differs)| *differs).map(|(part, _)| part));
     let again = if first.by == now.by { ", before and after a restart" } else { "" };
     let evidence = vec![format!("region {id}{again}"), line(first), line(now), format!("they differ in: {differing}")];
-    violation("replicas differ at the same entry", evidence)
+    fail(NAME, "replicas differ at the same entry", evidence)
 }
 
 /// Whether `sequence` is what the entry may make of `before`: the same, or one more for each row that it wrote.
@@ -173,30 +173,20 @@ fn follows(
     command: &Bytes,
     outcome: &Bytes,
 ) -> Result<(), Violation> {
-    // What a batch for a view comes to is not its number of rows.
-    if let Ok(Command::Absorb(_) | Command::View { change: ViewChange::Begin, .. }) = Command::decode(command) {
-        return Ok(());
-    }
-    let rows = match (command.is_empty(), decode_outcome(outcome)) {
-        // It has a sequence of its own, behind the rows that it takes away.
-        (false, Ok(_)) if matches!(Command::decode(command), Ok(Command::Truncate { .. } | Command::Expire { .. })) => {
-            1
-        }
-        (false, Ok(answer)) if matches!(Command::decode(command), Ok(Command::Write { .. } | Command::Feed(_))) => {
-            answer.rows
-        }
+    let rows = match (Command::decode(command), decode_outcome(outcome)) {
+        // A batch may write any number of rows to a view.
+        (Ok(Command::Absorb(_) | Command::View { change: ViewChange::Begin, .. }), _) => return Ok(()),
+        // These take one sequence, after the rows that they remove.
+        (Ok(Command::Truncate { .. } | Command::Expire { .. }), Ok(_)) => 1,
+        (Ok(Command::Write { .. } | Command::Feed(_)), Ok(answer)) => answer.rows,
         _ => 0,
     };
     if sequence == before || sequence.0 == before.0 + rows {
         return Ok(());
     }
-    violation(
-        "an entry gives its rows other sequences than the next ones",
-        vec![
-            format!("region {id}: entry {log_id} wrote {rows} rows and left the region at {sequence}"),
-            format!("the entry before it left the region at {before}"),
-        ],
-    )
+    let after = format!("region {id}: entry {log_id} wrote {rows} rows and left the region at {sequence}");
+    let before = format!("the entry before it left the region at {before}");
+    fail(NAME, "an entry gives its rows other sequences than the next ones", [after, before])
 }
 
 fn once(
@@ -209,27 +199,11 @@ fn once(
 ) -> Result<(), Violation> {
     let Ok(Command::Write { write, .. }) = Command::decode(command) else { return Ok(()) };
     let (Some(request), true, true) = (write.request, changed, decode_outcome(outcome).is_ok()) else { return Ok(()) };
-    match region.requests.insert(request, log_id) {
-        None => Ok(()),
-        Some(before) => violation(
-            "a request was applied twice",
-            vec![
-                format!(
-                    "region {id}: write {} of statement {} of session {}",
-                    request.part, request.statement, request.session
-                ),
-                format!("it changed rows in entry {before} and again in entry {log_id}"),
-            ],
-        ),
-    }
-}
-
-fn crc32(bytes: &[u8]) -> u32 {
-    crc32fast::hash(bytes)
-}
-
-fn violation(signature: &str, evidence: Vec<String>) -> Result<(), Violation> {
-    Err(Violation { oracle: NAME, signature: signature.to_string(), evidence })
+    let Some(before) = region.requests.insert(request, log_id) else { return Ok(()) };
+    let RequestId { session, statement, part } = request;
+    let write = format!("region {id}: write {part} of statement {statement} of session {session}");
+    let twice = format!("it changed rows in entry {before} and again in entry {log_id}");
+    fail(NAME, "a request was applied twice", [write, twice])
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use engine::types::{ColumnId, Key, MergeMode, NodeId, RegionId, ReplicaId, Seque
 
 use super::evidence::{key_text, list, row_text, rows_diff, schema_of};
 use super::model::{Model, Row};
-use super::{Violation, indexes};
+use super::{Violation, fail, indexes, violation};
 
 pub(super) const NAME: &str = "replicas_scan";
 
@@ -70,13 +70,9 @@ impl ScanOracle {
         scanned: &Scanned,
     ) -> Result<(), Violation> {
         self.evaluations += 1;
-        match indexes::differs(model, (column, value), scanned) {
-            None => Ok(()),
-            Some(mut what) => {
-                what.insert(0, format!("a scan with a filter on the column {name}"));
-                Err(violation("a replica finds other rows of a value than there are", what))
-            }
-        }
+        let Some(mut what) = indexes::differs(model, (column, value), scanned) else { return Ok(()) };
+        what.insert(0, format!("a scan with a filter on the column {name}"));
+        fail(NAME, "a replica finds other rows of a value than there are", what)
     }
 
     /// Holds what was found against the model.
@@ -105,7 +101,7 @@ impl ScanOracle {
         let mut evidence = vec![format!("replica {replica} of {region} on {node}, read at {sequence}")];
         let [expected, found] = [&expected, &found].map(|rows| rows.iter().map(|(key, row)| (*key, row)));
         evidence.extend(rows_diff(schema, expected, found));
-        Err(violation(signature, evidence))
+        fail(NAME, signature, evidence)
     }
 
     /// Holds what a replica says that changed behind `since` against the model: of each row the sign, and what it was or is.
@@ -142,7 +138,7 @@ impl ScanOracle {
         what.extend(key.map(|key| format!("the first difference is at key {}", key_text(schema, key))));
         what.push(format!("expected {} changes (-), found {} (+)", expected.len(), found.len()));
         what.extend([format!("- {}", change(expected.get(at))), format!("+ {}", change(found.get(at)))]);
-        Err(violation("a replica's changes are not what its log says", what))
+        fail(NAME, "a replica's changes are not what its log says", what)
     }
 
     /// A replica that has applied a pin and not its end must have what it pins.
@@ -152,12 +148,9 @@ impl ScanOracle {
         let lost = |(sequence, index): &(Sequence, u64)| *index <= applied && *sequence < status.oldest;
         let Some((sequence, index)) = model.pins().into_iter().find(lost) else { return Ok(()) };
         let whose = format!("replica {} of {} on {} at entry {applied}", status.replica, status.region, status.node);
-        let what = vec![
-            whose,
-            format!("entry {index} pinned {sequence}"),
-            format!("its oldest readable version is {}", status.oldest),
-        ];
-        Err(violation("a replica does not keep what is pinned", what))
+        let pinned = format!("entry {index} pinned {sequence}");
+        let oldest = format!("its oldest readable version is {}", status.oldest);
+        fail(NAME, "a replica does not keep what is pinned", [whose, pinned, oldest])
     }
 
     /// A flush or a compaction that a truncation has overtaken adds nothing to the `files` that a replica reads.
@@ -172,7 +165,7 @@ impl ScanOracle {
             "it reads file {}, which has the sequences {} to {}",
             file.file, file.first_sequence, file.last_sequence
         );
-        Err(violation("a replica reads a file of before a truncation", vec![whose, what]))
+        fail(NAME, "a replica reads a file of before a truncation", [whose, what])
     }
 
     /// At calm: what a region keeps for later (`kept`) is what its log pins, and nothing that was let go.
@@ -184,12 +177,9 @@ impl ScanOracle {
         if kept == pinned {
             return Ok(());
         }
-        let what = vec![
-            format!("region {region}"),
-            format!("its log pins: {}", list(pinned)),
-            format!("its leader pins: {}", list(kept)),
-        ];
-        Err(violation("a region pins something else than its log says", what))
+        let pinned = format!("its log pins: {}", list(pinned));
+        let kept = format!("its leader pins: {}", list(kept));
+        fail(NAME, "a region pins something else than its log says", [format!("region {region}"), pinned, kept])
     }
 
     /// A replica that has applied all that the model has must have its columns.
@@ -203,23 +193,19 @@ impl ScanOracle {
         let (found, expected) = (status.schema_version, newest.version);
         let versions =
             vec![whose, format!("expected schema version {expected}"), format!("found schema version {found}")];
-        Err(violation("a replica's columns are not those of its log", versions))
+        fail(NAME, "a replica's columns are not those of its log", versions)
     }
 
     /// A replica said that its data is damaged, or answered with something else than rows.
     pub fn unreadable(&mut self, region: RegionId, node: NodeId, why: &str) -> Violation {
         self.evaluations += 1;
-        violation("a replica cannot be read", vec![format!("{region} on {node}: {why}")])
+        violation(NAME, "a replica cannot be read", [format!("{region} on {node}: {why}")])
     }
 
     /// How often it compared rows.
     pub fn evaluations(&self) -> u64 {
         self.evaluations
     }
-}
-
-fn violation(signature: &str, evidence: Vec<String>) -> Violation {
-    Violation { oracle: NAME, signature: signature.to_string(), evidence }
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ use super::clients::NAME;
 use super::evidence::{key_text, schema_of};
 use super::model::Model;
 use super::reference::{Reference, Skip, Tally};
-use super::{Context, Notice, Oracle, Violation};
+use super::{Context, Notice, Oracle, Violation, fail, violation};
 use crate::text::counted;
 
 /// The codes of errors after which a statement may have been applied, from `engine/docs/errors.md`.
@@ -189,7 +189,7 @@ impl Oracle for Statements {
             }
             Ok(Command::Truncate { by }) if !self.truncated.insert((*region, by)) => {
                 let evidence = vec![format!("procedure {by} emptied region {region} of table {} again", table.name)];
-                return Err(violation("a DDL statement was applied twice", evidence));
+                return fail(NAME, "a DDL statement was applied twice", evidence);
             }
             Ok(Command::Truncate { .. }) => {
                 self.files.truncated(table.id);
@@ -332,7 +332,7 @@ impl Statements {
                 if let Some(region) = regions.find(|region| !self.truncated.contains(&(region.id, by))) {
                     let evidence =
                         vec![format!("TRUNCATE of {table} succeeds, and region {} was not emptied", region.id)];
-                    return Err(violation("an acknowledged DDL statement was not applied", evidence));
+                    return fail(NAME, "an acknowledged DDL statement was not applied", evidence);
                 }
             }
             self.decide(name, if is_applied { Decided::Applied } else { Decided::Otherwise })?;
@@ -346,11 +346,9 @@ impl Statements {
         if answer.sequence <= committed && answer.rows <= committed.0 {
             return Ok(());
         }
-        let evidence = vec![
-            format!("{node} acknowledged {} up to sequence {}", counted(answer.rows, "row"), answer.sequence),
-            format!("region {region} has applied rows up to sequence {committed}"),
-        ];
-        Err(violation("an acknowledged write is not in the log", evidence))
+        let claim = format!("{node} acknowledged {} up to sequence {}", counted(answer.rows, "row"), answer.sequence);
+        let truth = format!("region {region} has applied rows up to sequence {committed}");
+        fail(NAME, "an acknowledged write is not in the log", [claim, truth])
     }
 
     fn on_ddl(&mut self, Ddl { name, table, is_truncate }: Ddl, outcome: &Outcome) -> Result<(), Violation> {
@@ -501,7 +499,7 @@ impl Record {
             format!("at {:?} region {} applied its sequences {first} to {}", write.at, write.region, write.after)
         };
         evidence.extend(self.writes.last().map(place));
-        violation(signature, evidence)
+        violation(NAME, signature, evidence)
     }
 }
 
@@ -523,8 +521,4 @@ fn subject(statement: Statement) -> Option<Subject> {
         | Statement::MoveReplica { table: name, .. } => Subject::Definition(name),
         _ => return None,
     })
-}
-
-fn violation(signature: &str, evidence: Vec<String>) -> Violation {
-    Violation { oracle: NAME, signature: signature.to_string(), evidence }
 }

@@ -36,12 +36,12 @@ use engine::region::command::Command;
 use engine::sql::{Planner, Statement, parse};
 use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Source, Value};
 
-use super::Violation;
 use super::evidence::{Diff, Differing, position_text, schema_of, source_text, value_text};
-use super::fills::FillOracle;
+use super::fills::{FillOracle, legs_of};
 use super::model::{Frontier, Model, Row};
-use super::reference::rows::{Found, normalized};
+use super::reference::rows::{Found, normalized, shown_columns};
 use super::reference::{Reference, Skip, Sums, Tally, Verdict};
+use super::{Violation, fail, violation};
 use absorbed::Absorbed;
 pub(crate) use absorbed::rows_routed_to;
 pub(super) use float_sum::with_exact_sums;
@@ -160,11 +160,11 @@ impl ViewOracle {
                 let judged = self.regions.entry(*region).or_default();
                 match std::mem::replace(&mut judged.has_failed, true) || may_fail {
                     true => Ok(()),
-                    false => Err(violation("a view has failed", vec![format!("region {region}: {reason}")])),
+                    false => fail(NAME, "a view has failed", [format!("region {region}: {reason}")]),
                 }
             }
             Event::LegFailed { region, view, reason, .. } if !self.may_fail_for(reason) => {
-                Err(violation("a view has failed", vec![format!("view {view}, source region {region}: {reason}")]))
+                fail(NAME, "a view has failed", [format!("view {view}, source region {region}: {reason}")])
             }
             _ => Ok(()),
         }
@@ -184,7 +184,7 @@ impl ViewOracle {
                 tables.map(|table| table.view.is_none() || table.regions.iter().any(|region| ready(region.id)));
             if !can_be_read.any(|can| can) {
                 let evidence = vec![format!("no region of {name} is READY"), sql.to_string()];
-                return Err(violation("a view was read before it was READY", evidence));
+                return fail(NAME, "a view was read before it was READY", evidence);
             }
         }
         Ok(())
@@ -204,7 +204,7 @@ impl ViewOracle {
         let Some(difference) = tally.note(verdict) else { return Ok(()) };
         let evidence =
             [vec![format!("view {}", view.name)], difference.lines, vec![format!("query: {}", query_of(view))]];
-        Err(violation("the planner changes the result of a view's query", evidence.concat()))
+        fail(NAME, "the planner changes the result of a view's query", evidence.concat())
     }
 
     /// Runs queries over the model.
@@ -242,7 +242,7 @@ impl ViewOracle {
         let inputs = |_: usize| -> Vec<Vec<Row>> {
             legs().map(|(number, leg)| read(model, number, leg, &|source| newest(model, source))).collect()
         };
-        let columns: Vec<&Column> = shown(&view.schema).collect();
+        let columns: Vec<&Column> = shown_columns(&view.schema).collect();
         let rows = view.regions.iter().flat_map(|region| content(model, view, region.id));
         let found = Found {
             names: columns.iter().map(|column| column.name.clone()).collect(),
@@ -332,11 +332,6 @@ fn newest(model: &Model, source: Source) -> Frontier {
     Frontier { since: Some(since.unwrap_or_default()), within: None }
 }
 
-/// The columns that SELECT shows.
-fn shown(schema: &Schema) -> impl Iterator<Item = &Column> {
-    schema.columns().iter().filter(|column| !columns::is_hidden(&column.name))
-}
-
 /// Whether SELECT shows a row: of a view with aggregates not those that hold the state of its groups.
 pub(crate) fn is_shown(schema: &Schema, row: &Row) -> bool {
     schema.column(columns::PART).is_none_or(|(_, part)| row.get(&part.id) == Some(&Value::UInt(0)))
@@ -346,7 +341,7 @@ fn rows_of(view: &TableDef, rows: &RecordBatch) -> Vec<Shown> {
     let cells: Vec<ArrayRef> = rows
         .columns()
         .iter()
-        .zip(shown(&view.schema))
+        .zip(shown_columns(&view.schema))
         .map(|(cells, column)| cast(cells, &column.column_type.to_arrow()).unwrap_or_else(|_| cells.clone()))
         .collect();
     (0..rows.num_rows()).map(|row| cells.iter().map(|cells| Value::of_cell(cells, row)).collect()).collect()
@@ -355,7 +350,7 @@ fn rows_of(view: &TableDef, rows: &RecordBatch) -> Vec<Shown> {
 /// What SELECT shows of a row of `view`, if anything.
 fn cells_shown(view: &TableDef, row: &Row) -> Option<Shown> {
     let cell = |column: &Column| row.get(&column.id).cloned().unwrap_or(Value::Null);
-    is_shown(&view.schema, row).then(|| shown(&view.schema).map(cell).collect())
+    is_shown(&view.schema, row).then(|| shown_columns(&view.schema).map(cell).collect())
 }
 
 /// The rows of a region of a view that SELECT shows.
@@ -376,12 +371,7 @@ fn read(model: &Model, number: u32, leg: &LegDef, frontier: &dyn Fn(Source) -> F
 }
 
 fn sources(model: &Model, view: &TableDef) -> Vec<Source> {
-    let legs = view.view.iter().flat_map(|def| &def.legs).enumerate();
-    legs.flat_map(|(leg, def)| {
-        let regions = model.table(def.feeder).into_iter().flat_map(|feeder| &feeder.regions);
-        regions.map(move |region| Source { leg: leg as u32, feeder: region.id })
-    })
-    .collect()
+    legs_of(model, view).into_iter().map(|(id, feeder)| Source { leg: id.leg, feeder }).collect()
 }
 
 /// For evidence: how far a region is with the `feeder` of the batch whose rows were compared, or with all its feeders.
@@ -416,7 +406,7 @@ fn compare(
     mut found: Vec<Shown>,
 ) -> Result<(), Violation> {
     // Floats last: those that are about the same would part what belongs together.
-    let types: Vec<ColumnType> = shown(&view.schema).map(|column| column.column_type).collect();
+    let types: Vec<ColumnType> = shown_columns(&view.schema).map(|column| column.column_type).collect();
     let is_float = |at: &usize| matches!(types[*at], ColumnType::Float32 | ColumnType::Float64);
     let (floats, others): (Vec<usize>, Vec<usize>) = (0..types.len()).partition(is_float);
     let order: Vec<usize> = others.into_iter().chain(floats).collect();
@@ -430,7 +420,7 @@ fn compare(
         return Ok(());
     }
     let cells = |row: &Shown| row.iter().zip(&types).map(|(cell, of_column)| value_text(cell, *of_column)).collect();
-    let columns: Vec<String> = shown(&view.schema).map(|column| column.name.clone()).collect();
+    let columns: Vec<String> = shown_columns(&view.schema).map(|column| column.name.clone()).collect();
     let key = key_columns(view, &columns);
     let (mut left, mut right, mut rows) = (expected.iter().peekable(), found.iter().peekable(), Vec::new());
     loop {
@@ -456,7 +446,7 @@ fn compare(
     evidence.extend(Diff { columns, key, expected: expected.len(), found: found.len(), rows }.lines());
     evidence.extend(place.map(|place| place()).unwrap_or_default());
     evidence.push(format!("query: {}", query_of(view)));
-    Err(violation(signature, evidence))
+    fail(NAME, signature, evidence)
 }
 
 /// The positions of the view's key columns among the `columns` that SELECT shows; the first column if the key is hidden.
@@ -481,12 +471,6 @@ pub(super) fn is_about(a: &Value, b: &Value) -> bool {
 
 fn unable(view: &TableDef, why: &str) -> Violation {
     let query = query_of(view);
-    violation(
-        "the query of a view cannot be run over what it has",
-        vec![format!("view {}: {query}", view.name), why.into()],
-    )
-}
-
-fn violation(signature: &str, evidence: Vec<String>) -> Violation {
-    Violation { oracle: NAME, signature: signature.to_string(), evidence }
+    let view = format!("view {}: {query}", view.name);
+    violation(NAME, "the query of a view cannot be run over what it has", [view, why.into()])
 }

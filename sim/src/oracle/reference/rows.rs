@@ -1,6 +1,5 @@
 //! The rows that go into the reference, and the comparison of those that come out.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, new_null_array};
@@ -179,25 +178,32 @@ pub fn normalized(value: Value) -> Value {
 }
 
 /// The columns of a table that a query sees. All are nullable, so that no plan relies on NOT NULL.
-pub(super) fn shown(schema: &Schema) -> SchemaRef {
+pub fn shown(schema: &Schema) -> SchemaRef {
     let field = |column: &Column| Field::new(&column.name, column.column_type.to_arrow(), true);
     Arc::new(ArrowSchema::new(shown_columns(schema).map(field).collect::<Vec<_>>()))
 }
 
-/// `rows` of a table as a query sees them. The columns that are not `used` are NULL.
-pub(super) fn batch(schema: &Schema, used: &BTreeSet<String>, rows: &[Row]) -> RecordBatch {
-    let array = |column: &Column| match used.contains(&column.name) {
-        true => {
-            let cells: Cells = rows.iter().map(|row| row.get(&column.id).cloned().unwrap_or(Value::Null)).collect();
-            Value::to_array(&cells, column.column_type)
+/// `rows` of a table as a query sees them. Unused columns are NULL.
+pub fn batch(schema: &Schema, is_used: impl Fn(&Column) -> bool, rows: &[Row]) -> RecordBatch {
+    let used = shown_columns(schema).filter(|column| is_used(column));
+    let mut used: Vec<_> = used.map(|column| (column.id, Vec::with_capacity(rows.len()))).collect();
+    // Row by row: each row is an allocation of its own, and a pass for each column misses the cache each time.
+    for row in rows {
+        for (column, cells) in &mut used {
+            cells.push(row.get(column).cloned().unwrap_or(Value::Null));
         }
-        false => new_null_array(&column.column_type.to_arrow(), rows.len()),
+    }
+    let array = |column: &Column| match used.iter().find(|(id, _)| *id == column.id) {
+        Some((_, cells)) => Value::to_array(cells, column.column_type),
+        // It may be gone, or be of another type.
+        None => new_null_array(&column.column_type.to_arrow(), rows.len()),
     };
     let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
     RecordBatch::try_new_with_options(shown(schema), shown_columns(schema).map(array).collect(), &options)
-        .expect("each array has the type of its column")
+        .expect("cells of its columns")
 }
 
-fn shown_columns(schema: &Schema) -> impl Iterator<Item = &Column> {
+/// The columns that SELECT shows.
+pub fn shown_columns(schema: &Schema) -> impl Iterator<Item = &Column> {
     schema.columns().iter().filter(|column| !is_hidden(&column.name))
 }

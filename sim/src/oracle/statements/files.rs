@@ -8,8 +8,8 @@ use engine::protocol::load::Piece;
 use engine::protocol::region::FileName;
 use engine::types::TableId;
 
-use super::violation;
-use crate::oracle::Violation;
+use super::NAME;
+use crate::oracle::{Violation, fail};
 
 /// See the module.
 #[derive(Default)]
@@ -31,10 +31,10 @@ impl Files {
         let written = files[name];
         match piece.filter(|piece| written > piece.total && !self.unchecked.contains(&table)) {
             None => Ok(()),
-            Some(Piece { name, total, .. }) => Err(violation(
-                "a write was applied again",
-                vec![format!("file {name} has {total} rows, and {written} were written")],
-            )),
+            Some(Piece { name, total, .. }) => {
+                let counts = format!("file {name} has {total} rows, and {written} were written");
+                fail(NAME, "a write was applied again", [counts])
+            }
         }
     }
 
@@ -50,6 +50,6 @@ impl Files {
             return Ok(());
         }
         let evidence = vec![format!("the ingest of file {name} succeeded with {written} of its {total} rows")];
-        Err(violation("an acknowledged statement did not write its rows", evidence))
+        fail(NAME, "an acknowledged statement did not write its rows", evidence)
     }
 }

@@ -13,11 +13,11 @@ use engine::meta::view::ViewState;
 use engine::sql::{Statement, parse};
 use engine::types::{RegionId, Sequence, TableId};
 
-use super::{ViewOracle, violation};
-use crate::oracle::Violation;
+use super::{NAME, ViewOracle};
 use crate::oracle::fills::FillOracle;
 use crate::oracle::model::Model;
 use crate::oracle::statements::Ticket;
+use crate::oracle::{Violation, fail};
 
 /// A FLUSH that has no answer yet.
 pub(super) struct Flush {
@@ -88,7 +88,7 @@ impl ViewOracle {
                     fills.lag(model, view, &flush.due).unwrap_or_else(|| "a view that it reads is behind".to_string());
                 let evidence =
                     vec![format!("view {} lacks a write that was committed before FLUSH began: {lag}", view.name)];
-                return Err(violation("FLUSH returned before a view had caught up", evidence));
+                return fail(NAME, "FLUSH returned before a view had caught up", evidence);
             }
         }
         Ok(())
