@@ -1,15 +1,17 @@
-//! What clients were told is true, judged with the applied log as witness.
+//! Checks the answers to clients against the applied log, key by key.
 //!
-//! Checks, at every answer and in time that grows with the versions of one key: a read equals its key at some position
-//! of the log between the newest version that anyone had acknowledged or read before it began and the newest one applied
-//! when it ended (of a read that may be stale: before it began less the bound that it asked for); an acknowledged write is in the log; a
-//! refused one is not; none is there more often than it was sent; of a statement whose rows are not known here, as many were
-//! committed as it says; at the end the tables hold what the log says.
+//! # Invariants
 //!
-//! Relies on: each written row is unlike every other version of its key (workloads see to that), and one open statement
-//! per key at a time. Of a row that a client wrote or read as one of the table before an ALTER, only the columns that both
-//! have are compared. Does not check: the order between different keys, and statements whose outcome stayed unknown:
-//! they may have happened or not, but whoever reads their rows makes them certain.
+//! * A read returns an applied version, no older than any that was acknowledged or read before the read began.
+//!   `read_staleness` moves that moment back.
+//! * An acknowledged write is in the log, and a refused one is not. No write is applied more often than it was sent.
+//! * A statement reports no more rows than were committed while it ran.
+//! * At the end, each table equals the model.
+//!
+//! Workloads must write distinct versions of a key, with one open statement per key. Across an ALTER, only the common
+//! columns are compared.
+//!
+//! Does not check: the order between keys, or a write with an unknown outcome until a client reads it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +32,7 @@ const VERSIONS: usize = 4;
 /// See the module.
 #[derive(Default)]
 pub struct ClientOracle {
-    /// The newest version of each key that somebody is known to have seen, and since when; the newest last.
+    /// The versions of each key that a client has seen, and since when. The newest is last.
     floors: BTreeMap<(RegionId, Key), Vec<(Duration, Sequence)>>,
     /// Rows whose write was refused.
     refused: Vec<(TableId, Key, Row)>,
@@ -53,7 +55,7 @@ impl ClientOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;
 
-    /// What a read must at least see of what was known at that time.
+    /// The oldest version of `key` that a read may return if it begins `at` this time.
     pub fn floor(&self, region: RegionId, key: &Key, at: Duration) -> Sequence {
         let floors = self.floors.get(&(region, key.clone())).map_or(&[][..], Vec::as_slice);
         floors.iter().rev().find(|(since, _)| *since <= at).map_or(Sequence(0), |(_, sequence)| *sequence)
@@ -79,7 +81,7 @@ impl ClientOracle {
         Ok(())
     }
 
-    /// A statement was answered that it wrote so many rows, and so many were committed while it ran, by whomever.
+    /// A statement reported `rows` written rows. All clients together `committed` this many while it ran.
     pub fn counted(&mut self, sql: &str, rows: u64, committed: u64) -> Result<(), Violation> {
         self.evaluations += 1;
         if rows <= committed {
@@ -99,8 +101,7 @@ impl ClientOracle {
         }
     }
 
-    /// No row came back under `key` after another one, more often than it was sent: a late copy of a write would undo a newer one, and
-    /// where rows are appended it would be there twice.
+    /// Checks that no row was applied more often than it was sent. A late copy would undo a newer write.
     pub fn judge_sent(&mut self, model: &Model, region: RegionId, key: &Key, mode: MergeMode) -> Result<(), Violation> {
         self.evaluations += 1;
         let Some(rows) = self.sent.get(&(region, key.clone())) else { return Ok(()) };
@@ -119,7 +120,7 @@ impl ClientOracle {
         Ok(())
     }
 
-    /// A write of `row` was refused by an error that says that nothing was written. (Of a delete nobody could tell later.)
+    /// A write was refused as not applied. A refused delete is ignored, because all tombstones look alike.
     pub fn refused(&mut self, table: TableId, key: &Key, row: Option<&Row>) {
         self.refused.extend(row.map(|row| (table, key.clone(), row.clone())));
     }
@@ -144,6 +145,7 @@ impl ClientOracle {
                 return fail(NAME, "a read by key returns several rows", evidence);
             }
         };
+
         let nothing = (floor == Sequence(0) && found.is_none()).then_some(Sequence(0));
         let states = model.region(region).into_iter().flat_map(|region| region.states(key));
         let seen = states.filter(|(sequence, row)| *sequence >= floor && same(row.as_ref(), found));
@@ -170,7 +172,8 @@ impl ClientOracle {
         compared
     }
 
-    /// As [`ClientOracle::end_of`], for a table without a key. A query does not show the row ids, so the other cells are compared.
+    /// As [`ClientOracle::end_of`], for a table without a key. A query does not show the row ids, so the other cells
+    /// are compared.
     pub fn end_of_keyless(&mut self, table: &TableDef, expected: &[(Key, Row)], rows: &[Row]) -> Result<(), Violation> {
         let shown = |row: &Row| {
             let cells =
@@ -195,7 +198,7 @@ impl ClientOracle {
     ) -> Result<(), Violation> {
         self.evaluations += 1;
         let diff = || rows_diff(schema, pairs(expected), pairs(rows));
-        // Of a table that appends a key may have several rows.
+        // A table that appends may have several rows for a key.
         let by_key = |rows: &[(Key, Row)]| {
             let mut by_key: BTreeMap<Key, Vec<Row>> = BTreeMap::new();
             rows.iter().for_each(|(key, row)| by_key.entry(key.clone()).or_default().push(row.clone()));
@@ -203,7 +206,8 @@ impl ClientOracle {
             by_key
         };
         let (expected, found) = (by_key(expected), by_key(rows));
-        // (The model has what each region was sent: it would not notice that two were sent the same row.)
+
+        // If two regions got the same key, the model has it twice too.
         if let Some((key, rows)) = found.iter().find(|(_, rows)| rows.len() > 1 && mode != MergeMode::Append) {
             let mut evidence = vec![format!("{} at key {}", counted(rows.len() as u64, "row"), key_text(schema, key))];
             evidence.extend(rows.iter().map(|row| row_text(schema, row)));
@@ -222,11 +226,11 @@ impl ClientOracle {
         Ok(())
     }
 
-    /// When the run is over, however it ended: what was refused is not there.
+    /// Checks that no refused row is in a log. It is called however the run ends.
     pub fn judge_refused(&mut self, model: &Model) -> Result<(), Violation> {
         for (table, key, row) in &self.refused {
             self.evaluations += 1;
-            // Which region it was for nobody knows, where the key came to none before.
+            // The region of a key that was never written is unknown, so all are searched.
             let is_in_log = model.histories(*table, key).any(|(_, version)| same(version, Some(row)));
             if is_in_log && !self.has_another_sender(*table, key, row) {
                 let known = model.table(*table);
@@ -240,12 +244,13 @@ impl ClientOracle {
         Ok(())
     }
 
-    /// How often it judged something.
+    /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
         self.evaluations
     }
 
-    /// Whether a statement that was not refused sent the same row. An update can draw the value that its row was inserted with.
+    /// Whether a statement that was not refused sent the same row. An update can draw the value that its row was
+    /// inserted with.
     fn has_another_sender(&self, table: TableId, key: &Key, row: &Row) -> bool {
         let of_key = self.sent.iter().filter(|((region, known), _)| region.table() == table && known == key);
         let rows = of_key.flat_map(|(_, rows)| rows);
@@ -261,7 +266,7 @@ impl ClientOracle {
     }
 }
 
-/// Whether a version of a row (none: a tombstone) is what a client has of it, who may know the table as it was before.
+/// Whether a version equals the client's row, which may have an older schema. None is a tombstone.
 fn same(version: Option<&Row>, known: Option<&Row>) -> bool {
     match (version, known) {
         (Some(version), Some(known)) => agree(version, known),

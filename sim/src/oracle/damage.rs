@@ -1,6 +1,7 @@
 //! A node reports damage only where a fault caused it. This is a check of the oracle `disk_images`.
 //!
-//! The engine repairs a damaged replica from its peers, so a bug that destroys a file would otherwise end in a clean run.
+//! The engine repairs a damaged replica from its peers, so a bug that destroys a file would otherwise end in a clean
+//! run.
 //!
 //! | report | the fault that explains it |
 //! |---|---|
@@ -12,7 +13,10 @@
 //! | a replica that stopped and is reopened | any fault of the replica's files, of the log or of the node's own files |
 //! | a node that stopped | any fault of its disk; for damage, a failed read or a change |
 //!
-//! A failed write or sync explains no damage. A disk that lied about a sync and then lost power explains everything on its node.
+//! A failed write or sync explains no damage. A disk that lied about a sync and then lost power explains everything on
+//! its node.
+//!
+//! Does not check: a run that starts from stored data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -34,7 +34,8 @@ pub fn value_text(value: &Value, column_type: ColumnType) -> String {
     array_value_to_string(&cell, 0).ok().filter(|text| !text.starts_with("ERROR")).unwrap_or_else(|| value.to_string())
 }
 
-/// The values of a key: `('EWR', 1187, 2013-01-01T09:00:00)`. A key that does not fit `schema` is printed as a binary value.
+/// The values of a key: `('EWR', 1187, 2013-01-01T09:00:00)`. A key that does not fit `schema` is printed as a binary
+/// value.
 pub fn key_text(schema: Option<&Schema>, key: &Key) -> String {
     let decoded = schema.and_then(|schema| {
         let types: Vec<ColumnType> = schema.key().iter().map(|at| schema.columns()[*at].column_type).collect();
@@ -140,6 +141,7 @@ impl Diff {
             self.found,
             self.rows.len() - missing
         )];
+
         let mut table = vec![(' ', &self.columns)];
         table.extend(self.rows.iter().take(DIFF_ROWS).map(|row| match row {
             Differing::Missing(cells) => ('-', cells),
@@ -154,6 +156,7 @@ impl Diff {
             let cells: Vec<String> = shown.iter().map(cell).collect();
             lines.push(format!("{sign} {}", cells.join("  ")).trim_end().to_string());
         }
+
         let left_out = [(self.rows.len().saturating_sub(DIFF_ROWS), "more row"), (count - shown.len(), "more column")];
         let left_out = left_out.iter().filter(|(count, _)| *count > 0).map(|(count, one)| counted(*count as u64, one));
         let left_out: Vec<String> = left_out.collect();
@@ -163,7 +166,8 @@ impl Diff {
         lines
     }
 
-    /// Drops columns from the right until the table fits, but no key column and none in which two versions of a row differ.
+    /// Drops columns from the right until the table fits, but no key column and none in which two versions of a row
+    /// differ.
     fn columns_that_fit(&self, rows: &[(char, &Vec<String>)], widths: &[usize]) -> Vec<usize> {
         let same_row = |a: &[String], b: &[String]| self.key.iter().all(|at| a.get(*at) == b.get(*at));
         let differs = |at: usize| {
@@ -204,6 +208,7 @@ pub fn rows_diff<'a>(
         });
         return line.into_iter().collect();
     };
+
     let rows = differing.iter().flat_map(|((_, row), copies)| {
         let cells = cells(schema, row);
         let row = if *copies < 0 { Differing::Missing(cells) } else { Differing::Unexpected(cells) };

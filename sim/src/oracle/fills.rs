@@ -1,15 +1,17 @@
-//! How views are filled, followed from the logs of both sides.
+//! Checks the protocol of [`engine::fill`] from the logs of feeders and views, when an entry is first applied.
 //!
-//! Checks, at the first application of each entry: a leg's `done` and the end of its round never go back, and that end is the
-//! sequence that the region has at the entry, never another; no two leaders read for it under one epoch; what a leader of an earlier term says counts nowhere after a later
-//! one was heard; a region of a view takes a batch if and only if that begins where the region is, which is never before where
-//! it was, and writes rows for no other; what it is sent ends where a write to the feeder ended; a leader that takes over goes on exactly where the region is; what is sent twice is at
-//! most a window of batches for each time that a leader said hello; a view is READY only when every leg is live, in every region of every
-//! feeder, and has what a feeder that is a view had when it became READY; what a client is told of a fill's progress is no more
-//! than it is, and 100 % if and only if the view is READY. At calm: each region has the legs of the views
-//! that are there and no other, as its log says and as its leader says. They are paused and limited as their jobs are.
+//! # Invariants
 //!
-//! Does not check: what the rows come to (the oracle of views does), and whether what a leg pins can be read (the scans do).
+//! * A leg never goes back. A round ends at the sequence that the feeder has at the round's entry.
+//! * No two leaders share an epoch. A region ignores an epoch once it has seen a later one.
+//! * A destination absorbs a batch exactly if the batch starts at its position. No other batch writes rows.
+//! * A window ends where a write to the feeder ended.
+//! * A new leader resumes at the stored position. Each fence allows at most `fill_window` batches to be sent again.
+//! * A view is READY only when all legs are live, and have the rows that each feeder view had when it became READY.
+//! * SHOW JOBS never overstates progress. It reports 100 % exactly if the view is ready.
+//! * At calm, a region's log and leader have exactly the catalog's legs, paused and limited as their jobs are.
+//!
+//! Does not check: the rows of the view (`views`), or that pinned versions are readable (`replicas_scan`).
 
 #[cfg(test)]
 mod tests;
@@ -41,28 +43,28 @@ pub(crate) const EPOCH_ATTEMPTS: u32 = 24;
 #[derive(Debug, Default)]
 pub struct FillOracle {
     regions: BTreeMap<RegionId, Region>,
-    /// Batches that a leader began with, and whether they begin where the region was.
+    /// The destination of each new leader's first batch, and whether the batch started at the stored position.
     resumed: Vec<(RegionId, bool)>,
-    /// Batches that may be under way to a region at the same time.
+    /// The most batches that may be in flight to one region.
     window: u64,
     evaluations: u64,
 }
 
-/// What the log of a region says of fills.
+/// The state of the fills in a region's log.
 #[derive(Debug, Default)]
 struct Region {
     last: Option<u64>,
     sequence: Sequence,
-    /// Where its entries ended.
+    /// The sequence after each entry.
     ends: BTreeSet<Sequence>,
     legs: BTreeMap<LegId, Leg>,
     /// The epoch of each leg's reader, and the term in which it was the leader.
     reigns: BTreeMap<LegId, (u64, u64)>,
     /// Views that never read it again.
     ended: BTreeSet<TableId>,
-    /// What all destinations of a leg have, those too that are gone.
+    /// The sequence that all destinations of a leg have reached. It stays when the leg is detached.
     done: BTreeMap<LegId, Sequence>,
-    /// Of a region of a view, once it was begun.
+    /// Set in a region of a view, from `Begin` on.
     filled: Option<Filled>,
 }
 
@@ -74,9 +76,9 @@ struct Leg {
     done: Option<Sequence>,
     upto: Option<Sequence>,
     is_live: bool,
-    /// Rows that were read in the rounds that are through.
+    /// Rows read in completed rounds.
     rows: u64,
-    /// How often another leader took it over, and how often one began anew.
+    /// The numbers of takeovers by another leader, and of restarts by the same one.
     begun: (u64, u64),
     /// The epochs that it had.
     epochs: BTreeSet<u64>,
@@ -100,20 +102,20 @@ enum Stage {
     Failed,
 }
 
-/// What a region of a view has of a source.
+/// A destination's progress with one source.
 #[derive(Debug, Default)]
 struct Progress {
     epoch: u64,
     position: FillPosition,
-    /// Rows that were read for what it has of the window that it is in.
+    /// Rows read so far in the current window.
     read: u64,
-    /// Hellos of the epoch.
+    /// The number of fences in this epoch.
     hellos: u64,
     /// Whether a batch of the epoch came.
     is_begun: bool,
     /// Whether a batch of an earlier epoch was taken.
     is_resumed: bool,
-    /// Batches of the epoch that were taken, and those that were not and are none of them.
+    /// The batches of this epoch that were absorbed, and those that were only refused.
     taken: BTreeSet<(FillPosition, FillPosition)>,
     astray: BTreeSet<(FillPosition, FillPosition)>,
 }
@@ -127,11 +129,11 @@ pub struct Job {
     pub state: String,
     /// How much of it is done.
     pub percent: u64,
-    /// Legs, each at each region of its feeder, that are live.
+    /// The number of live legs, counted in each feeder region.
     pub regions_done: u64,
     /// Rows that were read.
     pub rows_done: u64,
-    /// About how many there are.
+    /// The estimated total of rows.
     pub rows: u64,
 }
 
@@ -157,7 +159,7 @@ impl FillOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;
 
-    /// Of a cluster whose leaders send so many batches before the first one is answered.
+    /// For a cluster with this `fill_window`.
     pub fn new(window: u64) -> FillOracle {
         FillOracle { window, ..FillOracle::default() }
     }
@@ -167,7 +169,7 @@ impl FillOracle {
         self.window = self.window.max(window);
     }
 
-    /// Follows the logs. `model`: what the regions hold, as of this event.
+    /// Checks an event that `model` has already received.
     pub fn on_event(&mut self, model: &Model, event: &Event) -> Result<(), Violation> {
         match event {
             Event::Applied { region, log_id, command, outcome, sequence, .. } if *region != RegionId::META => {
@@ -178,12 +180,12 @@ impl FillOracle {
         }
     }
 
-    /// How often it judged an entry.
+    /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
         self.evaluations
     }
 
-    /// Whether a leg reads the region that is not yet live.
+    /// Whether the region has a leg that is not yet live.
     pub fn is_read(&self, region: RegionId) -> bool {
         self.regions.get(&region).is_some_and(|region| region.legs.values().any(|leg| !leg.is_live))
     }
@@ -202,8 +204,7 @@ impl FillOracle {
         self.regions.get(&region)?.filled.as_ref().map(|filled| filled.stage)
     }
 
-    /// Regions of views to which a leader sent its first batch after another one had sent some, since the last call; and whether
-    /// that began where the region was.
+    /// The destinations whose fill has resumed since the last call, and whether it did so at the stored position.
     pub fn take_resumed(&mut self) -> Vec<(RegionId, bool)> {
         std::mem::take(&mut self.resumed)
     }
@@ -215,7 +216,7 @@ impl FillOracle {
         let filled = self.regions.get(&place).and_then(|region| region.filled.as_ref());
         let position = filled.and_then(|filled| filled.sources.get(&source)).map(|from| from.position.clone());
         let FillPosition { done: since, within } = position.unwrap_or_default();
-        // All destinations have a window, and this one had nothing more to get of it.
+        // The window may be complete without a last batch to this destination.
         let within = within.filter(|(upto, _)| Some(*upto) > done);
         Frontier { since: since.max(done), within }
     }
@@ -230,8 +231,7 @@ impl FillOracle {
         legs_of(model, view).into_iter().map(|(_, feeder)| feeder).collect()
     }
 
-    /// What is still to be sent to `view`; none: it has all that is in its feeders. Of those that are in `due` it needs no more than
-    /// is said there.
+    /// Why `view` is behind its feeders, if it is. A feeder in `due` need only be read up to the sequence given there.
     pub fn lag(&self, model: &Model, view: &TableDef, due: &BTreeMap<RegionId, Sequence>) -> Option<String> {
         for (leg, feeder) in legs_of(model, view) {
             let known = self.regions.get(&feeder);
@@ -252,8 +252,7 @@ impl FillOracle {
         view.regions.iter().find(|region| !self.is_ready(region.id)).map(|region| format!("{} is not READY", region.id))
     }
 
-    /// At calm: `region` has the legs of `views`, which are those of the catalog that have not failed, and no other. `leader` is
-    /// what its leader says.
+    /// At calm: checks that the log and the `leader` of `region` have exactly the legs of `views`.
     pub fn judge_residue<'a>(
         &mut self,
         model: &Model,
@@ -278,6 +277,7 @@ impl FillOracle {
                 return fail(NAME, "a region has other legs than the views have that read it", [what, wanted]);
             }
         }
+
         for status in leader {
             let Some(leg) = known.and_then(|known| known.legs.get(&status.leg)) else { continue };
             let LegStatus { epoch, round, done, upto, is_live, read, takeovers, retries, .. } = status.clone();
@@ -305,14 +305,13 @@ impl FillOracle {
         fail(NAME, "a fill is not paused or limited as its job is", [wanted, found])
     }
 
-    /// What a client was told of the fills (SHOW JOBS): no more than there is in the views by now, and all of it if and only if they
-    /// may be read.
+    /// Checks the rows of SHOW JOBS against the progress in the logs.
     pub fn judge_jobs(&mut self, model: &Model, jobs: &[Job]) -> Result<(), Violation> {
         for job in jobs {
             self.evaluations += 1;
             let evidence = |truth: String| vec![job.to_string(), truth];
             let mut of_name = model.tables().filter(|table| table.name == job.object && table.view.is_some());
-            // Of several of one name it is not known which one it was.
+            // A name that several views have had is ambiguous.
             let (Some(view), None) = (of_name.next(), of_name.next()) else { continue };
             let is_ready = job.state == "ready";
             if is_ready != (job.percent == 100) || job.rows_done > job.rows {
@@ -324,13 +323,14 @@ impl FillOracle {
                 let truth = format!("region {} is still filling", region.id);
                 return fail(NAME, "a fill is said to be ready before it is", evidence(truth));
             }
+
             let legs = legs_of(model, view);
             let live = legs.iter().filter(|leg| self.leg_at(**leg).is_none_or(|leg| leg.is_live)).count() as u64;
             if job.regions_done > live {
                 let truth = format!("{live} of {} source regions are live", legs.len());
                 return fail(NAME, "a fill is said to be further than it is", evidence(truth));
             }
-            // A leg counts as read when its first round is through, and then as what is in its feeder, which may become less.
+            // After round 1 a leg reports its feeder's row count, which may shrink.
             if legs.iter().any(|leg| self.leg_at(*leg).is_none_or(|leg| leg.done.is_some())) {
                 continue;
             }
@@ -347,7 +347,7 @@ impl FillOracle {
         self.regions.get(&feeder)?.legs.get(&leg)
     }
 
-    /// Rows of `feeder` up to where that region of the view is which is ahead of the others.
+    /// The rows of `feeder` up to the position of the furthest destination.
     fn rows_read(&self, model: &Model, view: &TableDef, leg: LegId, feeder: RegionId) -> u64 {
         let Some(rows) = model.region(feeder) else { return 0 };
         let source = Source { leg: leg.leg, feeder };
@@ -380,6 +380,7 @@ impl FillOracle {
         if command.is_empty() {
             return Ok(());
         }
+
         let Ok(command) = Command::decode(command) else { return Ok(()) };
         let at = At { model, region: id, log_id };
         match command {
@@ -406,6 +407,8 @@ impl FillOracle {
                 self.evaluations += 1;
                 region.advance(&at, &legs, &answer_of(&at, outcome)?)?;
             }
+
+            // The entries of a destination.
             Command::View { change: ViewChange::Begin, .. } => {
                 region.filled.get_or_insert_default().writes = Some(log_id.index);
             }
@@ -464,6 +467,8 @@ impl FillOracle {
         let filled = self.regions.get_mut(&id).and_then(|region| region.filled.as_mut());
         let what = || at.batch(batch);
         let wrong = |signature: &str, lines: Vec<String>| fail(NAME, signature, [what(), lines].concat());
+
+        // A destination that is gone, failed or fenced refuses the batch.
         let Some(filled) = filled else { return same(at, source, &what, &Taken::Gone, answer) };
         if filled.stage == Stage::Failed {
             return match answer {
@@ -475,8 +480,9 @@ impl FillOracle {
         if batch.epoch != from.epoch {
             return same(at, source, &what, &Taken::Deposed { epoch: from.epoch }, answer);
         }
+
         let is_next = batch.from == from.position;
-        // One that overtook the first one says nothing of where the leader begins.
+        // A batch that overtook the first one does not show where the leader resumes.
         let is_first = !from.is_begun && (self.window <= 1 || batch.from <= from.position);
         if is_first && from.is_resumed {
             self.resumed.push((id, is_next));
@@ -486,6 +492,8 @@ impl FillOracle {
             let stored = format!("but the view is at     {}", at.position(source, &from.position));
             return wrong("a leader does not begin where the region of the view is", vec![stored]);
         }
+
+        // A batch at another position is refused, and counts as sent again.
         if !(is_next && batch.to > batch.from) {
             let stretch = (batch.from.clone(), batch.to.clone());
             if !from.taken.contains(&stretch) {
@@ -503,8 +511,9 @@ impl FillOracle {
             }
             return same(at, source, &what, &Taken::At(from.position.clone(), from.read), answer);
         }
+
         match answer {
-            // What it comes to cannot be computed.
+            // The view's query failed on these rows.
             Taken::Failed { .. } => {
                 filled.stage = Stage::Failed;
                 return Ok(());
@@ -518,13 +527,14 @@ impl FillOracle {
                 format!("it counts {read} rows as read and {settled} as settled; the batch before counted {before}");
             return wrong("a batch says that fewer rows were read than were", vec![counts]);
         }
+
         from.read = batch.read;
-        // It may have overtaken the one before it at first.
+        // It may have been refused once, for overtaking the previous batch.
         from.astray.remove(&(batch.from.clone(), batch.to.clone()));
         from.taken.insert((batch.from.clone(), batch.to.clone()));
         from.position = batch.to.clone();
         filled.writes = Some(index);
-        // All have a round before the next one begins. A leg that was taken off meanwhile has none.
+        // The batch must belong to the current round, unless the leg is live or detached.
         let is_due = leg.as_ref().is_none_or(|leg| leg.is_live || leg.upto == Some(upto));
         if upto > given || !is_due {
             let state = format!("the source is at {given}; its fill: {}", super::or_nothing(leg));
@@ -556,7 +566,8 @@ impl FillOracle {
             let Some(known) = self.regions.get(&feeder).filter(|known| !known.ended.contains(&view.id)) else {
                 continue;
             };
-            // A source that is a view must be read up to where it became READY. It may fail while this entry is in flight.
+            // A source that is a view must be read up to where it became READY. It may fail while this entry is in
+            // flight.
             let needed = known.filled.as_ref().map_or(Some(Sequence(0)), |filled| filled.ready_at);
             let there = known.legs.get(&leg);
             let is_level =
@@ -598,6 +609,8 @@ impl Region {
                 answer => wrong("a leg that is gone goes on", vec![format!("answered: {}", leg_answer(answer))]),
             };
         };
+
+        // Only the current epoch may change the leg.
         let is_late = epoch < before.epoch || (epoch > before.epoch && *step != LegStep::Reign);
         let now = match answer {
             LegAnswer::Leg(_) if is_late => {
@@ -624,6 +637,8 @@ impl Region {
                 return wrong("a leg is answered wrongly", evidence);
             }
         };
+
+        // The leg moves only forward, by whole rounds.
         let newest = self.sequence;
         let moved =
             || vec![format!("before: {before}"), format!("after:  {now}"), format!("the source is at {newest}")];
@@ -648,6 +663,8 @@ impl Region {
         if !allowed || now.done > Some(self.sequence) {
             return wrong("a leg is through with what it did not read", moved());
         }
+
+        // Its counters agree with the log.
         let terms: BTreeSet<u64> = now.epochs.iter().map(|epoch| epoch >> EPOCH_ATTEMPTS).collect();
         let begun = (terms.len().saturating_sub(1) as u64, (now.epochs.len() - terms.len()) as u64);
         if now.begun != begun {
@@ -667,7 +684,7 @@ impl Region {
         Ok(())
     }
 
-    /// What all destinations have of legs that are live. It counts of those that the same attempt still reads for.
+    /// Checks an `Advance`. It moves only the live legs that still have the sender's epoch.
     fn advance(
         &mut self,
         at: &At<'_>,
@@ -698,8 +715,7 @@ impl Region {
         fail(NAME, signature, evidence)
     }
 
-    /// Whoever leads in `term` has said that it reads for the leg. Each leader has an epoch of its own: else what was sent by the one
-    /// before it, or by itself before that one, cannot be told from its own.
+    /// The leader of `term` has taken the leg. With a reused epoch, earlier batches could not be told from its own.
     fn reigns(&mut self, at: &At<'_>, id: LegId, term: u64) -> Result<(), Violation> {
         let Some(epoch) = self.legs.get(&id).map(|leg| leg.epoch) else { return Ok(()) };
         match self.reigns.insert(id, (epoch, term)) {

@@ -1,14 +1,15 @@
-//! A disk that loses power now holds everything that its node has promised.
+//! Checks that a disk would keep its node's promises if it lost power now. At drawn moments and after each power loss,
+//! a copy of the durable content is opened as a starting node would open it.
 //!
-//! At drawn moments and after each power loss the durable content of a disk is opened beside the run, as a starting node
-//! would. Checks: the log opens; every entry that was reported durable, every vote that was reported saved is there; the
-//! manifest of each replica has its last edit, and reaches at least as far as its last finished flush, as the file of meta's
-//! does; every file that it names exists and verifies; after collection no other file is left; the log starts no later than
-//! behind the flushed entry; when a byte of the log changes that was durable before its last batch, the log says so and does
-//! not take it for a torn tail. No node gives up replicas unless a fault has damaged its disk.
+//! # Invariants
 //!
-//! Does not check: what the files' rows are (the replica oracle scans them when they are in use), and replicas that are being
-//! dropped, once it is durable that they must not come back.
+//! * The log opens, and has every entry and vote that was reported durable. It is not purged beyond the last flush.
+//! * Each manifest has its last edit. Manifests and the catalog's file cover the last finished flush.
+//! * Every file in a manifest exists and verifies. No other file is left after orphans are removed.
+//! * A changed byte before the log's last batch is reported as damage, and not cut off as a torn tail.
+//! * A node discards replicas only after a fault has damaged its disk.
+//!
+//! Does not check: the rows in the files (`replicas_scan`), or a replica whose drop is durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub(super) const NAME: &str = "disk_images";
 #[derive(Default)]
 pub struct DiskImageOracle {
     promises: BTreeMap<NodeId, BTreeMap<ReplicaId, Promise>>,
-    /// The first file that each node gave up replicas for.
+    /// The first damaged file for which each node discarded replicas.
     given_up: BTreeMap<NodeId, String>,
     evaluations: u64,
 }
@@ -98,7 +99,7 @@ impl DiskImageOracle {
                 let promise = replicas.entry(*replica).or_default();
                 promise.durable = promise.durable.max(Some(*upto));
             }
-            // What is taken out is not promised any more; what replaces it will be.
+            // Truncated entries are no longer promised.
             Event::Truncated { replica, last } => {
                 let promise = replicas.entry(*replica).or_default();
                 promise.durable = promise.durable.min(*last);
@@ -119,7 +120,7 @@ impl DiskImageOracle {
                 // The log before a snapshot may be dropped as a whole.
                 promise.durable = None;
             }
-            // Its log is the old one.
+            // A repair keeps the log.
             Event::ReplicaMended { replica, last, .. } => {
                 let promise = replicas.entry(*replica).or_default();
                 promise.flushed = promise.flushed.max(Some(*last));
@@ -129,7 +130,7 @@ impl DiskImageOracle {
                 self.given_up.entry(node).or_insert_with(|| file.clone());
             }
             Event::ReplicaLost { file, .. } => drop(self.given_up.entry(node).or_insert_with(|| file.clone())),
-            // From here on nothing of it need be there, and at last nothing may.
+            // A dropped replica promises nothing.
             Event::ReplicaDropping { replica, .. } | Event::ReplicaDropped { replica, .. } => {
                 replicas.remove(replica);
             }
@@ -140,7 +141,7 @@ impl DiskImageOracle {
     /// Promises outlive the process.
     pub fn on_crash(&mut self, _node: NodeId, _power: bool) {}
 
-    /// A disk keeps no promise of the one before it.
+    /// A new disk is not bound by the promises of the old one.
     pub fn on_wipe(&mut self, node: NodeId) {
         self.promises.remove(&node);
     }
@@ -150,7 +151,7 @@ impl DiskImageOracle {
         self.promises.entry(node).or_default().remove(&replica);
     }
 
-    /// Replicas are given up only where a fault `has_damaged` the disk: else their repair would hide who did.
+    /// Checks that only nodes that a fault `has_damaged` discarded replicas. The repair would otherwise hide a bug.
     pub fn judge_given_up(&self, has_damaged: impl Fn(NodeId) -> bool) -> Result<(), Violation> {
         let Some((node, file)) = self.given_up.iter().find(|(node, _)| !has_damaged(**node)) else { return Ok(()) };
         Err(violation("a file is damaged, and no fault did it", *node, vec![file.clone()]))
@@ -161,19 +162,19 @@ impl DiskImageOracle {
         self.promises.get(&node).cloned().unwrap_or_default()
     }
 
-    /// A disk was looked at.
+    /// Counts a checked disk.
     pub fn evaluated(&mut self) {
         self.evaluations += 1;
     }
 
-    /// How many disks were looked at.
+    /// The number of checked disks.
     pub fn evaluations(&self) -> u64 {
         self.evaluations
     }
 }
 
-/// Opens `disk`, the durable content of a node's disk, and holds it against the promises. Changes `disk`. Files that are
-/// `rotten` by the scenario's doing need not be whole.
+/// Checks `disk`, a copy of a node's durable content, and changes it. `rotten` are the files that faults have
+/// corrupted.
 pub async fn check(
     node: NodeId,
     disk: Arc<dyn Disk>,
@@ -182,19 +183,22 @@ pub async fn check(
     promises: &BTreeMap<ReplicaId, Promise>,
 ) -> Result<(), Violation> {
     if disk.list("log").await.is_err() {
-        // Or the node was never up.
+        // A node that never started has no log and no promises.
         let Some(id) = promises.keys().next() else { return Ok(()) };
         let evidence = vec![format!("replica {id} reported durable state, and the disk has no log")];
         return Err(violation("the log is gone after a power loss", node, evidence));
     }
+
     let events = Events::of(node);
     let is_set_aside = promises.is_empty() && disk.list("damaged").await.is_ok();
     let log = match Log::open(disk.clone(), "log", options, events.clone()).await {
-        // The node says so and gives it up, or is in the middle of that.
+        // The node reports the damage and discards the log, or is doing so now.
         Err(Error::Damaged { file, .. }) if rotten.contains(&file) || is_set_aside => return Ok(()),
         log => log,
     };
     let log = log.map_err(|err| violation("a log cannot be opened after a power loss", node, vec![err.to_string()]))?;
+
+    // Each replica has its last durable entry, its vote and its files.
     for (id, promise) in promises {
         let state = log.replica(*id).state();
         let reaches = state.last.max(state.purged);
@@ -203,7 +207,7 @@ pub async fn check(
             None => None,
             Some(durable) => match log.replica(*id).read(durable.index..durable.index + 1, u64::MAX).await {
                 Ok(entries) => Some((durable, entries.first().map(|entry| entry.id))),
-                // It is known which one it is.
+                // Only the payload is damaged, so the entry's id is known.
                 Err(Error::Damaged { file, .. }) if rotten.contains(&file) => {
                     Some((durable, log.replica(*id).log_id(durable.index)))
                 }
@@ -217,6 +221,7 @@ pub async fn check(
             let found = state.last.map_or("its log is empty".to_string(), |last| format!("its log ends at {last}"));
             return Err(violation("a durable entry is gone after a power loss", node, vec![reported, found]));
         }
+
         if state.vote.map_or(0, |vote| vote.term) < promise.vote.map_or(0, |vote| vote.term) {
             let saved = format!("replica {id} saved {}", vote_text(promise.vote));
             let found = format!("and its disk has {}", vote_text(state.vote));
@@ -228,6 +233,7 @@ pub async fn check(
             check_files((node, *id), &disk, rotten, options, &events, promise, state.purged).await?;
         }
     }
+
     log.close().await.map_err(|err| violation("a log cannot be closed", node, vec![err.to_string()]))?;
     if rotten.iter().any(|path| path.starts_with("log/")) {
         return Ok(());
@@ -235,12 +241,13 @@ pub async fn check(
     check_damage(node, &disk, options).await
 }
 
-/// Records that a log's opening writes at most, in bytes: they are its last batch afterwards.
+/// The most bytes that opening a log writes. They are its last batch afterwards.
 const OPENING: u64 = 96;
 
-/// Changes a byte of the log, and opens it. The log was opened and closed before, so that a batch follows whatever an
-/// unfinished one left: no change but one of that batch can be a torn write. Which byte depends on how long the log is;
-/// every other time it is one of the last segment, where a torn write could be.
+/// Flips a bit before the log's last batch, and checks that opening the log reports damage.
+///
+/// The caller has opened and closed the log, so only that batch could be torn. The log's length selects the byte. Half
+/// of the time it is in the last segment, where damage is most easily mistaken for a torn tail.
 async fn check_damage(node: NodeId, disk: &Arc<dyn Disk>, options: &Options) -> Result<(), Violation> {
     let broken = |err: std::io::Error| violation("the image of a log cannot be changed", node, vec![err.to_string()]);
     let names = disk.list("log").await.map_err(broken)?;
@@ -250,6 +257,7 @@ async fn check_damage(node: NodeId, disk: &Arc<dyn Disk>, options: &Options) -> 
         let len = file.len().await.map_err(broken)?;
         segments.push((name, file, len));
     }
+
     let whole: u64 = segments.iter().map(|(_, _, len)| len).sum();
     let choice = u64::from(crc32fast::hash(&whole.to_le_bytes()));
     if choice.is_multiple_of(2) && segments.last().is_some_and(|(_, _, len)| *len > OPENING) {
@@ -257,6 +265,7 @@ async fn check_damage(node: NodeId, disk: &Arc<dyn Disk>, options: &Options) -> 
     }
     let range = segments.iter().map(|(_, _, len)| len).sum::<u64>().saturating_sub(OPENING);
     let Some(mut at) = choice.checked_rem(range) else { return Ok(()) };
+
     for (name, file, len) in segments {
         if at >= len {
             at -= len;
@@ -269,7 +278,7 @@ async fn check_damage(node: NodeId, disk: &Arc<dyn Disk>, options: &Options) -> 
         let heard = Arc::new(Rotten::default());
         return match Log::open(disk.clone(), "log", options, Events::heard_by(node, heard.clone())).await {
             Err(Error::Damaged { .. }) => Ok(()),
-            // The payload of an entry: which one is known.
+            // The log opens with a damaged payload, and reports it.
             Ok(_) if heard.0.load(Ordering::Relaxed) == 1 => Ok(()),
             Err(err) => Err(violation("damage of a log is called something else", node, vec![place, err.to_string()])),
             Ok(_) => Err(violation("a damaged log was opened", node, vec![place])),
@@ -290,7 +299,7 @@ impl Listen for Rotten {
     }
 }
 
-/// That the files, which end with the entry `found`, have what was flushed, and what the log has no more.
+/// Checks that the files, which end at the entry `found`, cover all flushed and all purged entries.
 fn check_flushed(
     (node, id): (NodeId, ReplicaId),
     promise: &Promise,
@@ -317,7 +326,7 @@ async fn check_catalog(
 ) -> Result<(), Violation> {
     match flushed_catalog(disk.as_ref(), &format!("replicas/{}", id.0)).await {
         Ok(found) => check_flushed((node, id), promise, purged, found),
-        // The node says so and gives it up.
+        // The node reports the damage and discards the replica.
         Err(Error::Damaged { file, .. }) if rotten.contains(&file) => Ok(()),
         Err(err) => Err(violation("the catalog cannot be read after a power loss", node, vec![err.to_string()])),
     }
@@ -335,7 +344,7 @@ async fn check_files(
     let wrong = |signature: &str, evidence: String| violation(signature, node, vec![format!("replica {id}"), evidence]);
     let folder = format!("replicas/{}", id.0);
     let manifest = Manifest::open(disk.clone(), &folder, options, events.clone()).await;
-    // The node says so and gives the replica up.
+    // The node reports a corrupted manifest and discards the replica.
     let is_damaged =
         |path: &String| path.starts_with(&format!("{folder}/")) && !path.starts_with(&sst::folder(&folder));
     if matches!(manifest, Err(Error::Damaged { .. })) && rotten.iter().any(is_damaged) {
@@ -348,12 +357,15 @@ async fn check_files(
             Some(flushed) => Err(wrong("a manifest is gone after a power loss", format!("it had flushed {flushed}"))),
         };
     };
+
     let state = manifest.state();
     if state.version < promise.edited {
         let evidence = format!("edit {} was durable, and the manifest ends at edit {}", promise.edited, state.version);
         return Err(wrong("an edit of a manifest is gone after a power loss", evidence));
     }
     check_flushed((node, id), promise, purged, state.past.flushed)?;
+
+    // The folder has exactly the manifest's files.
     for meta in state.files.values().filter(|meta| !rotten.contains(&sst::path(&folder, meta.id))) {
         if let Err(err) = sst::verify(disk.as_ref(), &folder, meta).await {
             return Err(wrong("a file that the manifest names is not whole", err.to_string()));

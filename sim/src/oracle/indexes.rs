@@ -1,10 +1,12 @@
-//! An index is its table in another order.
+//! Checks a replica's indexes whenever the replica is [scanned](super::scans).
 //!
-//! Whenever a replica is read whole (see [`scans`](super::scans)), so are its indexes that have all rows: each row has its entry,
-//! with its sequence, and there is no other one; and what a read finds by an index, of a value that is in the table and of NULL,
-//! is what the model has with that value at that sequence. SHOW JOBS never says more of a backfill than the logs have.
+//! # Invariants
 //!
-//! Does not check: the entries of an index that is being filled (no read uses it). Which index a query takes (golden scripts do).
+//! * A complete index has exactly one entry for each row, with the row's sequence.
+//! * A lookup of a stored value, or of NULL, returns the model's rows.
+//! * SHOW JOBS never overstates the progress of a backfill.
+//!
+//! Does not check: the entries of an index that is still filling, or which index a query uses (golden scripts do).
 
 use std::collections::BTreeMap;
 
@@ -52,17 +54,17 @@ impl IndexOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;
 
-    /// Some replica has an index with all rows.
+    /// A replica has completed an index.
     pub fn note_complete(&mut self) {
         self.is_due = true;
     }
 
-    /// Whether there is something to judge.
+    /// Whether any index was completed.
     pub fn is_due(&self) -> bool {
         self.is_due
     }
 
-    /// How often it compared something.
+    /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
         self.evaluations
     }
@@ -72,7 +74,7 @@ impl IndexOracle {
         self.compared.get(&(table, name.to_string())).copied()
     }
 
-    /// Judges the entries of an index.
+    /// Checks the entries of an index.
     pub fn judge_entries(
         &mut self,
         name: &str,
@@ -92,7 +94,7 @@ impl IndexOracle {
         fail(NAME, "an index has other entries than its table has rows", [whose, what])
     }
 
-    /// Judges what was found by an index of the rows that have `value` in `column`.
+    /// Checks a lookup of `value` in `column` through the index `name`.
     pub fn judge_read(
         &mut self,
         model: &Model,
@@ -106,11 +108,11 @@ impl IndexOracle {
         fail(NAME, "an index finds other rows than there are", what)
     }
 
-    /// Judges a row of SHOW JOBS, if it is that of an index. Of several that have had its name the one counts that came furthest.
+    /// Checks a row of SHOW JOBS for an index. If several indexes have had its name, the furthest counts.
     pub fn judge_job(&mut self, model: &Model, job: &Job) -> Result<(), Violation> {
         let Some((name, table)) = job.object.split_once(" on ") else { return Ok(()) };
         let mut of_name = model.tables().filter(|known| known.name == table);
-        // Of several of one name it is not known which one it was.
+        // A name that several tables have had is ambiguous.
         let (Some(table), None) = (of_name.next(), of_name.next()) else { return Ok(()) };
         self.evaluations += 1;
         let regions = || table.regions.iter().filter_map(|region| model.region(region.id));
@@ -138,14 +140,14 @@ impl IndexOracle {
     }
 }
 
-/// Where the rows that were found differ from those that have `value` in `column`; none: nowhere.
+/// How the scanned rows differ from the model's rows with `value` in `column`, if they do.
 pub(super) fn differs(model: &Model, (column, value): (ColumnId, &Value), scanned: &Scanned) -> Option<Vec<String>> {
     let Scanned { region, replica, node, sequence, version, rows } = scanned;
     let model = model.region(*region)?;
     let has = |row: &Row| row.get(&column) == Some(value);
     let expected: Vec<_> =
         model.visible(*sequence).filter(|(_, _, row)| has(row)).map(|(key, _, row)| (key.clone(), row)).collect();
-    // Without the condition of the query, which DataFusion checks again: what a region returns too much does no harm.
+    // A region may return extra rows, because DataFusion applies the filter again.
     let found = rows.iter().map(|(key, row)| (key.clone(), model.carried(row.clone(), *version)));
     let found: Vec<_> = found.filter(|(_, row)| has(row)).collect();
     if found == expected {

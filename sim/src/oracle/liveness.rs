@@ -1,6 +1,8 @@
 //! The run ends within its budget, and the replicas converge once the faults are lifted.
 //!
 //! The run itself finds these violations, because they are deadlines. This oracle counts its checks.
+//!
+//! Does not check: latency or throughput within those deadlines.
 
 use super::{LIVENESS, Oracle};
 

@@ -1,7 +1,7 @@
 //! What each signature means, in the words of the field.
 //!
-//! Signatures are stable, because reports, planted bugs and regressions are matched by them. This table gives the sentence for the
-//! `what` line where the signature alone is hard to read.
+//! Signatures are stable, because reports, planted bugs and regressions are matched by them. This table gives the
+//! sentence for the `what` line where the signature alone is hard to read.
 
 const MEANINGS: &[(&str, &str)] = &[
     ("a read saw what it must not", "a read returned a stale row, or one that was never written"),

@@ -1,8 +1,15 @@
-//! Oracles. Each checks one promise of the engine, during the run and at its end.
+//! Oracles check the engine's promises, during a run and at its end.
 //!
-//! Every oracle implements [`Oracle`] and is registered in `run/hub/oracles.rs`. It receives each [`Event`] synchronously and in
-//! order. It never awaits, draws or calls the cluster: the probes and the clients of a run bring it what they read. It counts its
-//! checks, and an oracle that was due and checked nothing makes the run vacuous.
+//! # Invariants
+//!
+//! * Every checker implements [`Oracle`] and is registered in `run/hub/oracles.rs`.
+//! * It receives each [`Event`] and each [`Notice`] synchronously and in order.
+//! * It never awaits, draws or calls the cluster. The run's probes and clients bring it what they read.
+//! * Expected rows come from the [`model`], never from the engine's storage or view code.
+//! * An oracle that applies to a run and checks nothing makes the run vacuous.
+//!
+//! Each module lists what it does not check. *At calm* means after all faults are lifted. [`engine::fill`] defines the
+//! terms of fills.
 
 mod clients;
 pub(crate) mod damage;
@@ -50,8 +57,7 @@ pub use sources::SourceOracle;
 pub use views::ViewOracle;
 pub(crate) use views::{is_shown, rows_routed_to};
 
-/// Every oracle, as reports, exemptions and planted bugs name it. Each is due in every run, those of views and of indexes in every
-/// run that has one: one that is due and judged nothing makes the run vacuous.
+/// The names of all oracles in reports, exemptions and planted bugs.
 pub const NAMES: &[&str] = &[
     clients::NAME,
     images::NAME,
@@ -65,11 +71,11 @@ pub const NAMES: &[&str] = &[
     views::NAME,
 ];
 
-/// The oracles that need every entry since the cluster was made. A run that starts from stored data has not heard the earlier ones.
+/// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.
 pub const NEED_HISTORY: &[&str] =
     &[clients::NAME, fills::NAME, indexes::NAME, raft::NAME, scans::NAME, sources::NAME, views::NAME];
 
-/// The oracle that the run itself is: it ends within its budget, and its replicas come together when the faults are over.
+/// The name of the [`LivenessOracle`].
 pub const LIVENESS: &str = "liveness";
 
 /// A promise that was broken.
@@ -92,7 +98,7 @@ fn fail(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>)
     Err(violation(oracle, signature, evidence))
 }
 
-/// What there may be, as evidence says it.
+/// The value as text, or `nothing`.
 pub fn or_nothing(what: Option<impl Display>) -> String {
     what.map_or_else(|| "nothing".to_string(), |what| what.to_string())
 }
@@ -159,7 +165,8 @@ pub trait Oracle: Any + Send {
         Ok(())
     }
 
-    /// Checks an event against the model or another oracle. The run calls this; by default it calls [`Oracle::on_event`].
+    /// Checks an event against the model or another oracle. The run calls this; by default it calls
+    /// [`Oracle::on_event`].
     fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
         self.on_event(context.at, context.node, event)
     }
@@ -177,8 +184,8 @@ pub trait Oracle: Any + Send {
         NEED_HISTORY.contains(&self.name())
     }
 
-    /// The number of checks that it made. Only the first checker of a name counts, so that the others cannot hide that it
-    /// was idle.
+    /// The number of checks that it made. Only the first checker of a name counts, so that the others cannot hide that
+    /// it was idle.
     fn evaluations(&self) -> u64 {
         0
     }
@@ -191,8 +198,7 @@ pub trait Oracle: Any + Send {
 
 #[cfg(test)]
 mod tests {
-    /// What is judged must not be the judge: oracles know what stands in the logs, and expressions are DataFusion's. (That of disk
-    /// images opens the files of a node, for that is what it asks.)
+    /// A shared mistake would go unseen. Only `images` uses the engine's storage, to open a disk as a node would.
     #[test]
     fn oracles_use_nothing_of_how_the_engine_stores_rows_and_keeps_views() {
         let pattern = format!("{}/src/oracle/**/*.rs", glob::Pattern::escape(env!("CARGO_MANIFEST_DIR")));

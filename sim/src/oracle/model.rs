@@ -1,8 +1,12 @@
-//! What each region must hold, computed from the commands in its log and nothing else of the engine's: the witness that
-//! reads, scans and the final state are judged by.
+//! The rows that each region must hold. Reads, scans and final states are compared with them.
 //!
-//! It trusts the log (the raft oracle judges that) and the outcomes' verdict (applied or refused; equal on all replicas
-//! by the replica oracle); it decodes rows with the wire codec and keeps every version of every row.
+//! # Invariants
+//!
+//! * A table's rows come only from the commands in its logs. A view's rows come from the event `ViewWritten`.
+//! * An entry counts once, however many replicas apply it. Every version of every row is kept.
+//!
+//! Does not check: the log (`raft`), whether a command was rightly refused, or the rows of a view (`views`). Rows are
+//! decoded with the engine's wire codec.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,13 +24,13 @@ use engine::types::{
     decode_batch, encode_keys,
 };
 
-/// The cells of a row by their columns, which keep their ids when the table is altered. Shared: every look at a region has all.
+/// A row's cells by column id, which an ALTER does not change. Rows are shared, because each scan returns all of them.
 pub type Row = Arc<Cells>;
 
-/// What was written of a row, by the sequence of the write; none: a delete.
+/// The versions of a key by sequence. None is a tombstone.
 type Versions = BTreeMap<Sequence, Option<Row>>;
 
-/// Cells, each once, in the order of their columns' ids: they are few, and are made and compared by the million.
+/// Cells, sorted by column id. It is a vector because a run builds and compares millions of short rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cells(Vec<(ColumnId, Value)>);
 
@@ -73,10 +77,9 @@ pub fn row_at(schema: &Schema, rows: &RecordBatch, number: usize) -> Row {
     row(schema, rows.columns().iter().map(|column| Value::of_cell(column, number)))
 }
 
-/// Whether two rows, of which one may be of a table as it was before, are the same where both have a column. A number is the same
-/// number after its type was widened.
+/// Whether two rows are equal in their common columns. Numbers are compared across widened types.
 pub fn agree(one: &Row, other: &Row) -> bool {
-    // A DECIMAL does not say how many digits it has behind the point, and may have got more of them.
+    // A decimal value does not carry its scale, and an ALTER may have raised it.
     let digits = |value: &Value| {
         let mut number = match value {
             Value::Int(number) => i128::from(*number),
@@ -102,9 +105,9 @@ pub fn agree(one: &Row, other: &Row) -> bool {
 /// All regions' contents.
 #[derive(Default)]
 pub struct Model {
-    /// As they were when they were heard of.
+    /// The first known schema of each table.
     first: BTreeMap<u32, Schema>,
-    /// As they are.
+    /// The latest definition of each table.
     tables: BTreeMap<u32, TableDef>,
     regions: BTreeMap<RegionId, RegionModel>,
 }
@@ -114,60 +117,59 @@ pub struct Model {
 pub struct RegionModel {
     /// The highest entry taken into account.
     last: Option<u64>,
-    /// Of a view: the last entry whose rows are in it.
+    /// In a view, the last entry whose rows were added.
     written: Option<u64>,
     /// Writes whose table is not known yet, in log order.
     waiting: Vec<(u64, Bytes, Bytes, Sequence)>,
     /// Its schemas, the newest last.
     schemas: Vec<Schema>,
-    /// Versions of each key by sequence, as rows of the newest schema; none: all that is older is gone, by a tombstone, a
-    /// truncation or an expiry.
+    /// The versions of each key, in the newest schema. Truncation and expiry add tombstones.
     versions: BTreeMap<Key, Versions>,
     /// The key of each version, in the order of the sequences.
     order: Vec<(Sequence, Key)>,
     sequence: Sequence,
     /// The last truncation at which nothing was pinned.
     emptied: Sequence,
-    /// What is newer is a row of its own, in a table that appends.
+    /// The sequence at which the table began to append. Each later version is a row of its own.
     appends_after: Sequence,
     backfills: BTreeMap<IndexId, Backfilled>,
-    /// What must stay readable, and the entry that says so.
+    /// The pinned sequences, each with the entry that pinned it.
     pins: BTreeMap<Pinned, (Sequence, u64)>,
 }
 
-/// How far a reader, a region of a view, is with a region.
+/// How far a destination has read a feeder region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frontier {
-    /// It has all that was visible here; none: nothing.
+    /// It has all rows that were visible at this sequence.
     pub since: Option<Sequence>,
-    /// Of the keys up to this one it has what was visible at that later sequence.
+    /// Up to this position, it has the rows that were visible at this later sequence.
     pub within: Option<(Sequence, Position)>,
 }
 
-/// A row that came (1) or went (-1).
+/// A row that was added or removed.
 #[derive(Clone, Debug)]
 pub struct Change {
     /// Its key.
     pub key: Key,
     /// Its version.
     pub sequence: Sequence,
-    /// Whether it came or went.
+    /// 1 if it was added, -1 if it was removed.
     pub sign: i8,
     /// Its cells.
     pub row: Row,
 }
 
-/// How far the backfill of an index is, by the chunks that began where the one before them ended.
+/// The progress of an index's backfill. A chunk counts only if it starts where the previous one ended.
 #[derive(Clone, Debug, Default)]
 pub struct Backfilled {
     cursor: Option<Key>,
     /// Rows in these chunks.
     pub rows: u64,
-    /// The last one was among them.
+    /// The backfill is complete.
     pub is_through: bool,
 }
 
-/// For whom a sequence must stay readable.
+/// The holder of a pin.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Pinned {
     /// A statement, by the name that it gave.
@@ -218,8 +220,7 @@ impl Model {
         }
     }
 
-    /// Takes what a region of a view wrote as it says, once however many replicas do: what a batch comes to is judged by the
-    /// oracle of views.
+    /// Adds the rows that a region of a view reports, once for each entry.
     fn on_view_written(&mut self, id: RegionId, index: u64, rows: &Bytes, ops: &Bytes, last: Sequence) {
         let Some(first) = self.first.get(&id.table().0) else { return };
         let region = self.regions.entry(id).or_default();
@@ -294,7 +295,7 @@ impl RegionModel {
         if self.mode() == MergeMode::Append { self.order.len() } else { self.versions.len() }
     }
 
-    /// The keys that got a version behind `since`, up to `upto`; some of them several times.
+    /// The key of each version after `since`, up to `upto`.
     pub fn written(&self, since: Sequence, upto: Sequence) -> impl Iterator<Item = &Key> {
         let first = self.order.partition_point(|(sequence, _)| *sequence <= since);
         self.order[first..].iter().take_while(move |(sequence, _)| *sequence <= upto).map(|(_, key)| key)
@@ -305,10 +306,10 @@ impl RegionModel {
         self.versions.iter().flat_map(|(key, versions)| self.rows_at(key, versions, frontier)).map(|(_, row)| row)
     }
 
-    /// What a reader gets and loses on its way from one frontier to a later one; of each key what went stands first.
+    /// The changes between two frontiers. For each key, removals come first.
     pub fn slice(&self, from: &Frontier, to: &Frontier) -> Vec<Change> {
         let keys: BTreeSet<&Key> = match (&from.within, &to.within) {
-            // On through one window.
+            // Both frontiers are in one window.
             (Some((was, first)), Some((is, last))) if (from.since, was) == (to.since, is) && first.key <= last.key => {
                 let range = (Bound::Included(&first.key), Bound::Included(&last.key));
                 self.versions.range::<Key, _>(range).map(|(key, _)| key).collect()
@@ -335,7 +336,7 @@ impl RegionModel {
         let earlier = || frontier.since.map(|since| self.rows_of(versions, since)).unwrap_or_default();
         match &frontier.within {
             Some((upto, place)) if *key < place.key => self.rows_of(versions, *upto),
-            // Right there: the versions before the place, which are the newer ones, and the others as they were.
+            // The position may split a key's versions. The newer ones have been read.
             Some((upto, place)) if *key == place.key => {
                 let later = self.rows_of(versions, *upto).into_iter();
                 let later = later.filter(|(sequence, _)| is_before(key, *sequence, place));
@@ -345,7 +346,7 @@ impl RegionModel {
         }
     }
 
-    /// What the versions of one row come to.
+    /// The visible rows of one key at `upto`, under the merge mode.
     fn rows_of(&self, versions: &Versions, upto: Sequence) -> Vec<(Sequence, Row)> {
         // Most keys have one version, and a range search costs more than the rest of a read.
         if let (1, Some((sequence, row))) = (versions.len(), versions.first_key_value()) {
@@ -379,12 +380,12 @@ impl RegionModel {
         }
     }
 
-    /// What the versions of a row come to.
+    /// The merge mode of the newest schema.
     pub fn mode(&self) -> MergeMode {
         self.newest().map(|schema| schema.options().merge_mode).unwrap_or_default()
     }
 
-    /// What is different between a read at `since` and one at `upto`: the key, the row that was (-1) or is (1).
+    /// The rows that were removed (-1) or added (1) between `since` and `upto`.
     pub fn changes(&self, since: Sequence, upto: Sequence) -> Vec<(Key, i8, Row)> {
         let mut changes = Vec::new();
         for (key, versions) in &self.versions {
@@ -407,7 +408,7 @@ impl RegionModel {
         changes
     }
 
-    /// The sequences that must stay readable, and the entries that say so.
+    /// The pinned sequences, each with the entry that pinned it.
     pub fn pins(&self) -> Vec<(Sequence, u64)> {
         self.pins.values().copied().collect()
     }
@@ -425,13 +426,13 @@ impl RegionModel {
         self.versions.get(key).into_iter().flatten().map(|(sequence, row)| (*sequence, row.as_ref()))
     }
 
-    /// How far the backfill is of each index that has had this name and got a chunk.
+    /// The backfills of all indexes that have had this name.
     pub fn backfills(&self, name: &str) -> impl Iterator<Item = &Backfilled> {
         let named = self.schemas.iter().flat_map(Schema::indexes).filter(move |index| index.name == name);
         named.filter_map(|index| self.backfills.get(&index.id))
     }
 
-    /// The sequence of the last truncation at which nothing was pinned: nobody needs what is older.
+    /// The sequence of the last truncation at which nothing was pinned. No reader needs older versions.
     pub fn emptied(&self) -> Sequence {
         self.emptied
     }
@@ -451,13 +452,13 @@ impl RegionModel {
         self.schemas.iter().find(|schema| schema.version == version)
     }
 
-    /// A row that a replica returned as one of `version`, as the newest version has it.
+    /// Converts a row from schema `version` to the newest schema.
     pub fn carried(&self, row: Row, version: u64) -> Row {
         let later = self.schemas.iter().enumerate().filter(|(_, schema)| schema.version > version);
         later.fold(row, |row, (at, schema)| carried(row, &self.schemas[at.saturating_sub(1)], schema))
     }
 
-    /// Columns keep their cells by their ids; those that are new have what the schema says of older rows.
+    /// Converts all rows to `schema`. A new column gets the schema's value for older rows.
     fn alter(&mut self, schema: Schema) {
         if self.schemas.last().is_some_and(|newest| newest.version >= schema.version) {
             return;
@@ -473,7 +474,7 @@ impl RegionModel {
         self.schemas.push(schema);
     }
 
-    /// Rows of an earlier time are gone behind `sequence`.
+    /// Removes the rows with a time earlier than `before`, at `sequence`.
     fn expire(&mut self, before: i64, sequence: Sequence) {
         let Some(time) = self.newest().and_then(|schema| Some(schema.columns()[schema.time_index()?].id)) else {
             return;
@@ -481,7 +482,7 @@ impl RegionModel {
         self.remove(sequence, |newest| newest.is_some_and(|row| row[&time] < Value::Timestamp(before)));
     }
 
-    /// The keys of whose newest version `goes` holds are gone behind `sequence`.
+    /// Adds a tombstone at `sequence` to each key whose newest version satisfies `goes`.
     fn remove(&mut self, sequence: Sequence, goes: impl Fn(Option<&Row>) -> bool) {
         for (key, versions) in &mut self.versions {
             if goes(versions.values().next_back().and_then(Option::as_ref)) {
@@ -556,7 +557,7 @@ impl RegionModel {
         self.write(&schema, &rows, &write.ops, before);
     }
 
-    /// What a leg has not got yet must stay readable, and what that is the difference to; none: it has failed, or has not begun.
+    /// Pins the sequence that the leg still needs. None: the leg has failed or has not begun.
     fn pin_for(&mut self, leg: LegId, pinned: Option<Sequence>, index: u64) {
         let Some(pinned) = pinned else {
             self.pins.remove(&Pinned::Leg(leg));
@@ -567,7 +568,7 @@ impl RegionModel {
         }
     }
 
-    /// Rows of `schema` get the sequences behind `before`.
+    /// Adds `rows` at the sequences after `before`.
     fn write(&mut self, schema: &Schema, rows: &RecordBatch, ops: &Bytes, before: Sequence) {
         for (number, key) in encode_keys(rows, &schema.key()).into_iter().enumerate() {
             let op = ops.get(number).map_or(Op::Put, |op| Op::from_byte(*op).expect("an applied op exists"));
@@ -579,7 +580,7 @@ impl RegionModel {
     }
 }
 
-/// `row`, which is one of `from`, as `to` has it.
+/// Converts `row` from one schema to the next.
 fn carried(row: Row, from: &Schema, to: &Schema) -> Row {
     let cell = |column: &engine::types::Column| {
         let was = from.columns().iter().find(|was| was.id == column.id);
@@ -598,7 +599,7 @@ pub fn key_types(table: &TableDef) -> Vec<ColumnType> {
     table.schema.key().iter().map(|at| table.schema.columns()[*at].column_type).collect()
 }
 
-/// Whether a version stands before a place, in the order in which regions are read: by key, the newest version first.
+/// Whether a version is at or before `place` in scan order: by key, then newest first.
 pub fn is_before(key: &Key, sequence: Sequence, place: &Position) -> bool {
     (key, Reverse(sequence)) <= (&place.key, Reverse(place.sequence))
 }

@@ -1,12 +1,14 @@
 //! What a node promises is on its disk when it promises it. This is a check of the oracle `disk_images`.
 //!
-//! A promise is a frame that grants a vote or accepts entries, or an event that reports a vote or an entry as durable. The raft oracle
-//! counts quorums by those events. The check reads the synced bytes of the node's log, with its own reader of the record format. It
-//! reads each byte once between two restarts.
+//! A promise is a frame that grants a vote or accepts entries, or an event that reports a vote or an entry as durable.
+//! The raft oracle counts quorums by those events. The check reads the synced bytes of the node's log, with its own
+//! reader of the record format. It reads each byte once between two restarts.
 //!
-//! An entry need not be in the log if the replica's files contain it, or if a later term has begun there: a frame may leave late.
+//! An entry need not be in the log if the replica's files contain it, or if a later term has begun there: a frame may
+//! leave late.
 //!
-//! Does not check: the payloads of entries, dropped replicas, and a disk that has lied or whose log a fault has corrupted.
+//! Does not check: the payloads of entries, dropped replicas, and a disk that has lied or whose log a fault has
+//! corrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -128,11 +130,12 @@ impl Promises {
         if self.dropped.contains(&replica) || disk.effects().lies > 0 || is_corrupted() {
             return Ok(());
         }
-        // The node may have cut a torn tail off behind what was read.
+        // The node may have cut off a torn tail since the last read, so read the log again.
         *log = DurableLog::default();
         if log.read(disk).keeps(replica, promise) {
             return Ok(());
         }
+
         let held = log.replicas.remove(&replica).unwrap_or_default();
         let (signature, what, found) = match promise {
             Promise::Vote { term, candidate } => (
@@ -201,6 +204,7 @@ impl DurableLog {
         if checksum.finalize() != half(0) || len > bytes.len() {
             return None;
         }
+
         let (held, term, index) = (self.replicas.entry(ReplicaId(word(24))).or_default(), word(32), word(40));
         match header[12] {
             ENTRY | ENTRY_AGAIN => {

@@ -1,15 +1,15 @@
-//! Raft keeps its promises, judged from the logs' own events and not from what raft says of itself.
+//! Checks raft's safety from the events of the logs, without trusting raft's own status.
 //!
-//! Checks: one leader a term; a replica's votes never contradict each other; terms in a log only grow and logs that
-//! agree on an entry agree on all before it; a new leader has every committed entry; what is committed is durable on a
-//! quorum of the members (at that entry, or as its leader is changing them), and never changes or goes away; entries are applied in order,
-//! without a gap, only when committed; purged <= flushed <= applied <= committed; what a replica had counts no longer when it
-//! is dropped, and of a table that stays only one is dropped that has no vote any more, by a committed change of members; no leader finds
-//! that a follower has lost an acknowledged entry.
+//! # Invariants
 //!
-//! Does not check: that raft makes progress (liveness does), that reads are linearizable (the client oracle does), and
-//! what an entry does to the state (the replica oracle does). After a crash it does not know which unsynced entries
-//! survived: it takes the durable ones for certain and learns of the others when they are overwritten.
+//! * A term has one leader, which has every entry committed in earlier terms. A replica's votes never conflict.
+//! * Terms in a log never decrease. Logs that agree on an entry agree on all earlier ones.
+//! * A committed entry is durable on a quorum, and never changes. No follower loses an acknowledged entry.
+//! * Entries are applied in order and without gaps, and purged <= flushed <= applied <= committed.
+//! * A replica is dropped only with its table, or after a committed membership change has removed its vote.
+//!
+//! Does not check: progress (`liveness`), reads (`clients`), or the effect of an entry (`replicas`). After a crash, an
+//! unsynced entry counts as uncertain until the next append.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,11 +25,11 @@ pub(super) const NAME: &str = "raft";
 /// See the module.
 #[derive(Default)]
 pub struct RaftOracle {
-    /// Of nodes that have given up their log, the lowest id that may run there.
+    /// For each node that has discarded its log, the lowest replica id that may run there.
     rejoined: BTreeMap<NodeId, ReplicaId>,
     replicas: BTreeMap<ReplicaId, Replica>,
     groups: BTreeMap<ReplicaId, Group>,
-    /// The first replica of its group that was seen: the key in `groups`.
+    /// Each replica's key in `groups`: the first replica of its group that was seen.
     group_of: BTreeMap<ReplicaId, ReplicaId>,
     /// The same by region.
     first_of: BTreeMap<RegionId, ReplicaId>,
@@ -55,7 +55,7 @@ struct Replica {
     cut_off: Option<LogId>,
     committed: Option<LogId>,
     applied: Option<LogId>,
-    /// After a crash entries behind `durable` may be there or not.
+    /// After a crash, the entries after `durable` may or may not exist.
     unsure: bool,
 }
 
@@ -73,7 +73,7 @@ struct Group {
     entries: BTreeMap<(u64, u64), (u64, Option<u64>)>,
     /// Committed entries by index.
     committed: BTreeMap<u64, u64>,
-    /// Voters by the index of the entry that says so, with its term.
+    /// The voters of each membership entry, by its index and term.
     memberships: BTreeMap<(u64, u64), Vec<Vec<ReplicaId>>>,
 }
 
@@ -93,7 +93,7 @@ impl Oracle for RaftOracle {
                 let replica = self.replica(node, *replica);
                 replica.durable = replica.durable.max(Some(*upto));
             }
-            // What was appended and not durable when the log was closed may be there or not.
+            // Entries that were not durable when the log was closed may be lost.
             Event::LogOpened { .. } => self.on_crash(node, false),
             Event::Truncated { replica, last } => self.truncated(node, *replica, *last)?,
             Event::Purged { replica, upto } => self.purged(node, *replica, *upto)?,
@@ -101,7 +101,7 @@ impl Oracle for RaftOracle {
             Event::BecameLeader { region, replica, term } => self.leads(*region, *replica, *term)?,
             Event::Applied { replica, log_id, .. } => self.applied(node, *replica, *log_id)?,
             Event::ReplicaOpened { region, replica, flushed, .. } => {
-                // One that joins later is in no membership yet when it gets its first entries.
+                // A joining replica gets its first entries before any membership names it.
                 let first = *self.first_of.entry(*region).or_insert(*replica);
                 let first = *self.group_of.entry(first).or_insert(first);
                 self.group_of.entry(*replica).or_insert(first);
@@ -144,8 +144,7 @@ impl Oracle for RaftOracle {
 }
 
 impl RaftOracle {
-    /// A fault has taken what the replica had stored: it may be opened with less than it had flushed, and what is left of its
-    /// log may go while it has a vote.
+    /// A fault has destroyed the replica's data. It may now open with less than it flushed, or be dropped as a voter.
     pub fn release(&mut self, node: NodeId, id: ReplicaId) {
         self.replica(node, id).is_lost = true;
     }
@@ -159,14 +158,14 @@ impl RaftOracle {
         replica.durable = replica.durable.min(Some(last));
     }
 
-    /// Whether the log of `leader` begins behind what the replica has: it needs a snapshot then.
+    /// Whether the replica needs a snapshot, because `leader` has purged entries that it lacks.
     pub fn is_left_behind(&self, id: ReplicaId, leader: ReplicaId) -> bool {
         let (Some(replica), Some(leader)) = (self.replicas.get(&id), self.replicas.get(&leader)) else { return false };
         let last = replica.log.keys().next_back().copied().max(replica.purged.map(|purged| purged.index));
         leader.purged.is_some_and(|purged| Some(purged.index) > last)
     }
 
-    /// These tables are in the catalog now. Of others replicas are dropped as they are.
+    /// Sets the tables of the catalog. The replicas of other tables may be dropped at any time.
     pub fn stand(&mut self, tables: BTreeSet<TableId>) {
         self.tables = tables;
     }
@@ -196,7 +195,7 @@ impl RaftOracle {
         self.evaluations += 1;
         let replica = self.replica(node, id);
         if let Some(before) = replica.vote {
-            // To follow the winner of the term is no second vote in it.
+            // Following the term's winner is not a second vote.
             let contradicts = vote.term < before.term
                 || vote.term == before.term
                     && (before.committed && !vote.committed
@@ -225,6 +224,7 @@ impl RaftOracle {
             }
             replica.log.split_off(&entry.index);
         }
+
         let before = replica.log.get(&entry.index.wrapping_sub(1)).map(|stored| stored.term);
         let before =
             before.or(replica.purged.filter(|purged| purged.index + 1 == entry.index).map(|purged| purged.term));
@@ -234,8 +234,10 @@ impl RaftOracle {
             return fail(NAME, "terms in a log go back", [appended, after]);
         }
         replica.log.insert(entry.index, Stored { term: entry.term, digest });
-        // What a restart left of the log is known by what follows it.
+        // The first append after a restart shows where the log ends.
         replica.unsure = false;
+
+        // Compare it with the same entry in the other logs.
         let group = self.group(id);
         let known = *group.entries.entry((entry.index, entry.term)).or_insert((digest, before));
         if known.0 != digest || before.is_some() && known.1.is_some() && known.1 != before {
@@ -259,8 +261,9 @@ impl RaftOracle {
         replica.durable = replica.durable.min(last);
         let known = replica.committed.map(|committed| committed.index);
         let group = self.group(id);
-        // Before it installs a snapshot that conflicts with its log, a replica drops all that it does not know to be committed. That
-        // is safe: the quorum for the conflicting entry has everything before it, and this replica is not part of that quorum.
+        // Before it installs a snapshot that conflicts with its log, a replica drops all that it does not know to be
+        // committed. That is safe: the quorum for the conflicting entry has everything before it, and this replica is
+        // not part of that quorum.
         let conflicts =
             |(index, stored): (&u64, &Stored)| group.committed.get(index).is_some_and(|term| *term != stored.term);
         let is_outvoted = cut.iter().any(conflicts);
@@ -274,7 +277,7 @@ impl RaftOracle {
         Ok(())
     }
 
-    /// The leader repairs such a loss, and would hide a replica that acknowledges too early. A scenario that lets a disk lie is exempt.
+    /// The leader repairs a lost entry, which would hide a replica that acknowledges too early.
     fn reverted(&mut self, id: ReplicaId, missing: LogId) -> Result<(), Violation> {
         self.evaluations += 1;
         if self.replicas.get(&id).is_some_and(|replica| replica.is_lost || Some(missing) <= replica.cut_off) {
@@ -305,6 +308,7 @@ impl RaftOracle {
             return fail(NAME, "the committed index went back", [knew, format!("and later {upto}")]);
         }
         replica.committed = Some(upto);
+
         let newest = self.group(id).committed.last_key_value().map(|(index, _)| *index);
         if newest.is_some_and(|newest| newest >= upto.index) {
             let known = self.group(id).committed.get(&upto.index).copied();
@@ -315,8 +319,10 @@ impl RaftOracle {
             }
             return Ok(());
         }
+
+        // This replica is the first to commit the entry.
         self.check_quorum(id, upto)?;
-        // What stands before it in a log that has it is committed with it.
+        // All earlier entries of this log are committed with it.
         let log = &self.replicas[&id].log;
         let mut newly: Vec<(u64, u64)> =
             log.range(..=upto.index).map(|(index, stored)| (*index, stored.term)).collect();
@@ -330,12 +336,12 @@ impl RaftOracle {
         Ok(())
     }
 
-    /// A change of members counts for its leader from the moment it stands in the log, for entries before it too: a quorum of
-    /// the membership at the entry will do, and one of the newest membership in the log of who says so, or leads.
+    /// A membership takes effect when it is appended, also for earlier entries. So the quorum may be of the membership
+    /// at the entry, or of the newest one in the log of this replica or of the leader.
     fn check_quorum(&mut self, id: ReplicaId, upto: LogId) -> Result<(), Violation> {
         let first = *self.group_of.entry(id).or_insert(id);
         let group = self.groups.entry(first).or_default();
-        // In another leader's log something else may have been there.
+        // A membership that exists only in another leader's log does not count.
         let newest = |replica: ReplicaId, last: u64| {
             let log = self.replicas.get(&replica).map(|replica| &replica.log);
             let is_there = |(index, term): &(u64, u64)| {
@@ -348,6 +354,7 @@ impl RaftOracle {
         let Some(at_entry) = newest(id, upto.index) else {
             return fail(NAME, "an entry is committed in a group without members", [format!("entry {upto}")]);
         };
+
         let has = |voter: &&ReplicaId| {
             self.replicas.get(voter).is_some_and(|replica| {
                 let stored = replica.log.get(&upto.index).is_some_and(|stored| stored.term == upto.term);
@@ -377,7 +384,7 @@ impl RaftOracle {
             let leaders = format!("region {region}, term {term}: {leader} and {id}");
             return fail(NAME, "two leaders in one term", [leaders]);
         }
-        // Of those of earlier terms: who has won late, while a later leader commits already, need not know what that one does.
+        // Only earlier terms count: a candidate may learn of its win after a later leader has committed entries.
         let newest = group.committed.iter().rev().find(|(_, of)| **of < term);
         let Some(newest) = newest.map(|(index, term)| LogId { term: *term, index: *index }) else { return Ok(()) };
         let replica = self.replicas.entry(id).or_default();
@@ -423,7 +430,7 @@ impl RaftOracle {
             let opens = format!("and opens with {}", or_nothing(flushed));
             return fail(NAME, "what was flushed is gone", [had, purged, opens]);
         }
-        // A manifest edit may be durable although the flush never said so.
+        // A manifest edit may be durable although its flush was never reported.
         replica.flushed = flushed;
         replica.applied = flushed;
         Ok(())
@@ -445,19 +452,20 @@ impl RaftOracle {
         Ok(())
     }
 
-    /// Its log and its files go. Whoever still counts on its vote could decide with what it had and has no longer.
+    /// A dropped replica loses its log and files, so no quorum may still depend on it.
     fn dropped(&mut self, node: NodeId, id: ReplicaId) -> Result<(), Violation> {
         self.evaluations += 1;
         let first = self.group_of.get(&id).copied();
         let region = self.first_of.iter().find(|(_, one)| self.group_of.get(*one).copied() == first);
         let Some(region) = region.map(|(region, _)| *region).filter(|region| self.tables.contains(&region.table()))
         else {
-            // It goes with its table. What it had made durable before still counts: the leader may hear of it only now.
+            // It is dropped with its table. Its durable entries still count, as their acknowledgement may be in flight.
             return Ok(());
         };
         if self.replicas.get(&id).is_some_and(|replica| replica.is_lost) {
             return Ok(());
         }
+
         self.replicas.remove(&id);
         let group = self.group(id);
         let is_committed = |((index, term), _): &(&(u64, u64), _)| group.committed.get(index) == Some(term);
@@ -488,7 +496,7 @@ impl RaftOracle {
         self.has_committed(id, last)
     }
 
-    /// It may have applied more: that is in its log, and applied again.
+    /// A repair may go back before the last applied entry. The later entries are applied again from the log.
     fn mended(&mut self, node: NodeId, id: ReplicaId, last: LogId) -> Result<(), Violation> {
         self.evaluations += 1;
         let replica = self.replica(node, id);
@@ -557,7 +565,7 @@ mod tests {
             self.hear(event).unwrap();
         }
 
-        /// These make the entry durable, and A takes it for committed.
+        /// The replicas make the entry durable, and A commits it.
         fn commit(&mut self, replicas: &[ReplicaId], entry: LogId) -> Result<(), String> {
             for replica in replicas.iter().copied() {
                 self.append(replica, entry).unwrap();
@@ -629,10 +637,10 @@ mod tests {
         watched.fine(joint);
         assert_eq!(watched.commit(&[A, C], id(1, 1)).unwrap_err(), "an entry is committed without a durable quorum");
         watched.commit(&[D], id(1, 1)).unwrap();
-        // A change in the log of somebody who led once is not in force.
+        // A change in the log of a former leader has no effect.
         watched.fine(Event::MembershipEffective { replica: C, log_id: id(1, 2), voters: vec![vec![C]] });
         assert_eq!(watched.commit(&[A, D], id(2, 2)).unwrap_err(), "an entry is committed without a durable quorum");
-        // The next change counts from the moment it stands in the leader's log, for what is before it too.
+        // The next change takes effect once it is in the leader's log, also for earlier entries.
         watched.fine(Event::MembershipEffective { replica: A, log_id: id(2, 3), voters: vec![vec![A, B, D]] });
         watched.append(A, id(2, 3)).unwrap();
         watched.commit(&[], id(2, 2)).unwrap();
@@ -656,7 +664,7 @@ mod tests {
         watched.0.stand([].into());
         watched.fine(dropping(C));
 
-        // The change that takes its vote stands in a log: that is not enough.
+        // The change that removes its vote is appended, but not committed.
         let changed = |mut watched: Watched| {
             watched.fine(opened(D));
             watched.commit(&[D], id(0, 0)).unwrap();
@@ -668,7 +676,7 @@ mod tests {
         let mut watched = changed(formed());
         watched.commit(&[A, B, D], id(1, 1)).unwrap();
         watched.fine(dropping(C));
-        // What it acknowledged before it went with its table counts when the leader hears of it.
+        // An acknowledgement still counts after the replica was dropped with its table.
         let mut watched = changed(formed());
         watched.commit(&[A, B, D], id(1, 1)).unwrap();
         watched.append(D, id(1, 2)).unwrap();
@@ -685,7 +693,7 @@ mod tests {
         let err = watched.hear(Event::BecameLeader { region: RegionId::META, replica: C, term: 2 });
         assert_eq!(err.unwrap_err(), "a leader lacks a committed entry");
 
-        // The answer to its request for votes was late: another one leads by then, and commits.
+        // Its votes arrive after a later leader has committed an entry.
         let mut watched = Watched::formed();
         watched.commit(&[A, B], id(3, 1)).unwrap();
         watched.fine(Event::BecameLeader { region: RegionId::META, replica: C, term: 2 });

@@ -1,11 +1,11 @@
 //! Runs a query over rows of the model, without the engine's planner and without DataFusion's optimizer.
 //!
-//! The *plain* plan comes from DataFusion's SQL planner, analyzer and functions. It gets only the rules without which it cannot run:
-//! DISTINCT becomes an aggregate, subqueries become joins, COALESCE becomes CASE, and operators get the order and the single partition
-//! that they need.
+//! The *plain* plan comes from DataFusion's SQL planner, analyzer and functions. It gets only the rules without which
+//! it cannot run: DISTINCT becomes an aggregate, subqueries become joins, COALESCE becomes CASE, and operators get the
+//! order and the single partition that they need.
 //!
-//! The engine differs from DataFusion on purpose in many details (`engine/src/sql/compat`). So a result that the plain plan does not give
-//! is also compared with the engine's own plan over the same rows:
+//! The engine differs from DataFusion on purpose in many details (`engine/src/sql/compat`). So a result that the plain
+//! plan does not give is also compared with the engine's own plan over the same rows:
 //!
 //! | plain plan | engine's plan | verdict |
 //! |---|---|---|
@@ -73,7 +73,8 @@ const FOR_SUBQUERIES: [&str; 5] = [
     "decorrelate_lateral_join",
     "extract_equijoin_predicate",
 ];
-/// The physical rules that every plan needs. The first and the last are the engine's: they keep a query from spawning tasks.
+/// The physical rules that every plan needs. The first and the last are the engine's: they keep a query from spawning
+/// tasks.
 const PHYSICAL: [&str; 6] =
     ["chain_unions", "OutputRequirements", "join_selection", "EnsureRequirements", "SanityCheckPlan", "one_partition"];
 
@@ -355,6 +356,8 @@ impl Prepared<'_> {
             all.push(batches);
             plain.push(expected);
         }
+
+        // The plain plan fits no state. Ask the engine's plan, as in the module's table.
         let is_rounded = self.traits.is_rounded && self.sums == Sums::Rounded && !sums_are_exact;
         let plain_decides = is_portable && !is_rounded && plain.iter().all(Result::is_ok);
         let wrong = |results: &[Result<Expected, Skip>], is_of_planner: bool| -> Verdict {
@@ -463,6 +466,7 @@ impl Planned {
         };
         let window = Window { width: plan.schema().fields().len(), skip, fetch };
         let plan = if query.order_by.is_some() { with_sort_keys(plan) } else { Ok(plan) };
+
         let (mut scans, mut feeds) = (Vec::new(), Vec::new());
         let fed = plan.and_then(|plan| {
             plan.transform_down_with_subqueries(|node| match node {

@@ -1,12 +1,12 @@
-//! Replicas that applied the same entry are in the same state.
+//! Checks that replicas that applied the same entry are in the same state.
 //!
-//! Checks: at each apply of each replica, the entry, its outcome, the sequence and the digest of the replicated state
-//! equal those of the first replica that applied it; a write that was carried out gives its rows the next sequences of
-//! the region, one each, and nothing else moves them; a request id changes rows at most once. At calm, all replicas of a region
-//! say that they have the same rows.
+//! # Invariants
 //!
-//! Does not check: that the digest covers what a scan returns (`replicas_scan` does), nor that the outcome was right
-//! (the client oracle does).
+//! * An entry has the same command, outcome, sequence and state digest on every replica.
+//! * A write gives its rows the next sequences, one each. A request changes rows at most once.
+//! * At calm, all replicas of a region report the same checksum.
+//!
+//! Does not check: that the digest covers the rows (`replicas_scan`), or that an outcome is right (`clients`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,13 +33,13 @@ pub struct ReplicaOracle {
 #[derive(Default)]
 struct Region {
     applied: BTreeMap<u64, Applied>,
-    /// The sequence at each entry that a replica was opened at. A run that starts from stored data has not heard that entry.
+    /// The sequence at each entry where a replica was opened. A run from stored data never saw that entry applied.
     opened: BTreeMap<u64, Sequence>,
     /// The entry that each request changed rows with.
     requests: BTreeMap<RequestId, LogId>,
 }
 
-/// What the first replica made of an entry.
+/// The result of an entry on the first replica that applied it.
 #[derive(Clone, PartialEq, Eq)]
 struct Applied {
     log_id: LogId,
@@ -50,11 +50,10 @@ struct Applied {
     by: ReplicaId,
 }
 
-/// The signature of replicas that do not say what they have.
+/// The signature for a replica that returns no checksum.
 pub const SILENT: &str = "replicas of a region cannot say what they have";
 
-/// What `ADMIN CHECKSUM TABLE` answered of `table`: the replicas of a region that say what they have have the same; all do say it, but
-/// for those on nodes that `may_fail`.
+/// Checks the rows of `ADMIN CHECKSUM TABLE`: all replicas agree, and answer unless their node `may_fail`.
 pub fn judge_checksums(table: &str, rows: &[Vec<String>], may_fail: impl Fn(&str) -> bool) -> Result<(), Violation> {
     // Region, replica, node, applied, sequence, rows, checksum, error.
     let mut regions: BTreeMap<&str, Vec<&[String]>> = BTreeMap::new();
@@ -82,7 +81,7 @@ pub fn judge_checksums(table: &str, rows: &[Vec<String>], may_fail: impl Fn(&str
 }
 
 impl ReplicaOracle {
-    /// Two replicas have applied the same entry, and are in other states.
+    /// The violation for two replicas with different replicated metadata at the same entry.
     pub fn other_side(region: RegionId, one: &ReplicaStatus, other: &ReplicaStatus) -> Violation {
         let (a, b) = (format!("{} on {}", one.replica, one.node), format!("{} on {}", other.replica, other.node));
         let differs = format!("the replicas {a} and {b} have different sessions, pins, fills or backfills");
@@ -122,7 +121,7 @@ impl Oracle for ReplicaOracle {
         // This replica is the first to apply the entry.
         let opened = region.opened.range(..log_id.index).next_back().map(|(index, at)| (index, *at));
         let heard = region.applied.range(..log_id.index).next_back().map(|(index, at)| (index, at.sequence));
-        // Of two at one entry, the one that was heard counts.
+        // At the same index, the applied entry wins.
         let before = opened.into_iter().chain(heard).max_by_key(|(index, _)| *index);
         let before = before.map(|(_, sequence)| sequence).unwrap_or_default();
         region.applied.insert(log_id.index, now);
@@ -164,7 +163,7 @@ fn same(id: RegionId, first: &Applied, now: &Applied, command: &Bytes) -> Result
     fail(NAME, "replicas differ at the same entry", evidence)
 }
 
-/// Whether `sequence` is what the entry may make of `before`: the same, or one more for each row that it wrote.
+/// Checks that the entry leaves the sequence at `before`, or raises it by the number of rows that it wrote.
 fn follows(
     id: RegionId,
     log_id: LogId,

@@ -1,13 +1,13 @@
-//! What a replica returns when all of it is read is what its log says.
+//! Compares full scans of a replica with the model, after each flush, compaction, install and open, and at calm. A scan
+//! reads the newest sequence, the pinned ones, and a sample of the others once versions have been dropped.
 //!
-//! A replica is read whole after each exchange of its version (flush, compaction, install, open), and all of them at calm;
-//! each time at its newest sequence, at each that is pinned, and once versions were dropped also at all that can be read; of more
-//! than eight at the oldest and at one between. Checks: the rows are exactly those that the model has at that sequence, each once; what changed
-//! between the oldest and the newest of these is what the model says; what is pinned can be read, and at calm nothing else is kept
-//! for later; stored data that was never damaged can be read; the columns are those that its log says; and of one value of one field exactly the rows are found that
-//! have it; after a truncation no file of before it is read, unless something was pinned.
+//! # Invariants
 //!
-//! Does not check: reads that skip columns. A replica without rows whose log has none either counts as not compared.
+//! * The schema, the rows at a sequence, the changes between two sequences and a filtered scan all equal the model.
+//! * Undamaged data and pinned sequences are readable. At calm, a region has exactly the pins in its log.
+//! * After a truncation no older file is read, unless a sequence was pinned.
+//!
+//! Does not check: reads that skip columns. An empty scan of an empty region does not count as a check.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,7 @@ pub struct Scanned {
     pub sequence: Sequence,
     /// The version of its columns.
     pub version: u64,
-    /// What was found, in the order in which it came.
+    /// The rows, in the order of the scan.
     pub rows: Vec<(Key, Row)>,
 }
 
@@ -62,7 +62,7 @@ impl ScanOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;
 
-    /// Judges what was found of the rows that have `value` in `column`.
+    /// Checks a scan that filters for `value` in `column`.
     pub fn judge_some(
         &mut self,
         model: &Model,
@@ -75,7 +75,7 @@ impl ScanOracle {
         fail(NAME, "a replica finds other rows of a value than there are", what)
     }
 
-    /// Holds what was found against the model.
+    /// Compares a full scan with the model.
     pub fn judge(&mut self, model: &Model, scanned: &Scanned) -> Result<(), Violation> {
         let Scanned { region, replica, node, sequence, version, rows } = scanned;
         let schema = schema_of(model, *region);
@@ -92,6 +92,7 @@ impl ScanOracle {
         if found == expected {
             return Ok(());
         }
+
         let appends = model.is_some_and(|region| region.mode() == MergeMode::Append);
         let mut keys = BTreeSet::new();
         let signature = match found.iter().any(|(key, _)| !keys.insert(*key)) && !appends {
@@ -104,7 +105,7 @@ impl ScanOracle {
         fail(NAME, signature, evidence)
     }
 
-    /// Holds what a replica says that changed behind `since` against the model: of each row the sign, and what it was or is.
+    /// Compares the changes after `since`, and their signs, with the model.
     pub fn judge_changes(
         &mut self,
         model: &Model,
@@ -125,6 +126,8 @@ impl ScanOracle {
         if found == expected {
             return Ok(());
         }
+
+        // Describe the first difference.
         let at = found.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
         let schema = model.newest();
         let change = |change: Option<&(Key, i8, Row)>| match change {
@@ -141,7 +144,7 @@ impl ScanOracle {
         fail(NAME, "a replica's changes are not what its log says", what)
     }
 
-    /// A replica that has applied a pin and not its end must have what it pins.
+    /// Checks that the replica can still read each sequence that it has pinned.
     pub fn judge_pins(&mut self, model: &Model, status: &ReplicaStatus) -> Result<(), Violation> {
         let Some(model) = model.region(status.region) else { return Ok(()) };
         let applied = status.applied.map_or(0, |applied| applied.index);
@@ -153,7 +156,7 @@ impl ScanOracle {
         fail(NAME, "a replica does not keep what is pinned", [whose, pinned, oldest])
     }
 
-    /// A flush or a compaction that a truncation has overtaken adds nothing to the `files` that a replica reads.
+    /// Checks that no flush or compaction from before a truncation has added to the replica's `files`.
     pub fn judge_files(&self, model: &Model, status: &ReplicaStatus, files: &[SstStatus]) -> Result<(), Violation> {
         let emptied = model.region(status.region).map(|model| model.emptied());
         let Some(emptied) = emptied.filter(|emptied| *emptied <= status.sequence) else { return Ok(()) };
@@ -168,7 +171,7 @@ impl ScanOracle {
         fail(NAME, "a replica reads a file of before a truncation", [whose, what])
     }
 
-    /// At calm: what a region keeps for later (`kept`) is what its log pins, and nothing that was let go.
+    /// At calm: checks that the sequences that the leader has `kept` are exactly those that its log pins.
     pub fn judge_kept(&mut self, model: &Model, region: RegionId, mut kept: Vec<Sequence>) -> Result<(), Violation> {
         let pins = model.region(region).map(|model| model.pins()).unwrap_or_default();
         let mut pinned: Vec<Sequence> = pins.into_iter().map(|(sequence, _)| sequence).collect();
@@ -182,7 +185,7 @@ impl ScanOracle {
         fail(NAME, "a region pins something else than its log says", [format!("region {region}"), pinned, kept])
     }
 
-    /// A replica that has applied all that the model has must have its columns.
+    /// Checks that an up-to-date replica has the model's newest schema.
     pub fn judge_columns(&mut self, model: &Model, status: &ReplicaStatus) -> Result<(), Violation> {
         let Some(model) = model.region(status.region) else { return Ok(()) };
         let (Some(newest), Some(applied)) = (model.newest(), status.applied) else { return Ok(()) };
@@ -196,13 +199,13 @@ impl ScanOracle {
         fail(NAME, "a replica's columns are not those of its log", versions)
     }
 
-    /// A replica said that its data is damaged, or answered with something else than rows.
+    /// The violation for a replica that reports damage or returns unreadable rows.
     pub fn unreadable(&mut self, region: RegionId, node: NodeId, why: &str) -> Violation {
         self.evaluations += 1;
         violation(NAME, "a replica cannot be read", [format!("{region} on {node}: {why}")])
     }
 
-    /// How often it compared rows.
+    /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
         self.evaluations
     }

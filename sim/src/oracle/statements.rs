@@ -1,17 +1,19 @@
 //! The answer to a statement agrees with what the logs did for it. These are checks of the oracle `clients`.
 //!
-//! Every committed write and every entry of meta names its request, and each name belongs to one statement. Until the run ends:
+//! Every committed write and every entry of meta names its request, and each name belongs to one statement. Until the
+//! run ends:
 //!
 //! - A statement whose error promises "not applied" has no effect.
 //! - An acknowledged statement wrote as many rows as it reports. An acknowledged DDL statement was applied.
-//! - No statement is applied twice, whatever its answer: a DDL statement takes effect once, an INSERT writes no more rows than it has,
-//!   and an UPDATE or DELETE changes each row once.
-//! - A write is committed when the frame that acknowledges it leaves. A TRUNCATE has emptied each region once when meta decides it.
+//! - No statement is applied twice, whatever its answer: a DDL statement takes effect once, an INSERT writes no more
+//!   rows than it has, and an UPDATE or DELETE changes each row once.
+//! - A write is committed when the frame that acknowledges it leaves. A TRUNCATE has emptied each region once when meta
+//!   decides it.
 //!
 //! [`results`] compares the rows that a statement returned or wrote with the meaning of its SQL.
 //!
-//! A statement in a node's session has names that the harness cannot see. Its entries are recognized by their table. If several such
-//! statements on one table may still take effect, they are not checked.
+//! Does not check: statements in nodes' sessions, while several on one table may still take effect. The harness cannot
+//! see their names, and recognizes their entries only by the table.
 
 mod files;
 mod history;
@@ -197,6 +199,8 @@ impl Oracle for Statements {
             }
             _ => return Ok(()),
         };
+
+        // Charge the write to its statement.
         let name = write.request.map(|request| (request.session, request.statement));
         let Some(ticket) = name.and_then(|name| self.owner(name, || Some(Subject::Rows(table.name.clone())))) else {
             return Ok(());
@@ -255,6 +259,7 @@ impl Statements {
                 Err(_) => {}
             }
         }
+
         let workload = client.rsplit_once('/').map_or(client, |(workload, _)| workload);
         let record = Record {
             client: client.to_string(),
@@ -416,6 +421,7 @@ impl Statements {
         else {
             return Ok(());
         };
+
         record.given = results::given_rows(&statement);
         let staleness = match statement {
             Statement::Query(_) => {
@@ -435,6 +441,7 @@ impl Statements {
             true => Err(Skip::Unattributed),
             false => comparison.check(&statement, &record.text, answer.ok(), &mut self.tally),
         };
+
         let Some(difference) = self.tally.note(verdict) else { return Ok(()) };
         let signature = match (&statement, difference.is_of_planner) {
             (_, true) => "the planner changes the result of a statement",

@@ -1,20 +1,17 @@
-//! What stands in a view is what its query gives.
+//! Checks that a view equals its query over the feeder rows that it has absorbed, which a [`Frontier`] describes.
+//! DataFusion runs the [`query`] over the model, with [exact sums](float_sum). The engine's view code is not used.
 //!
-//! What a region of a view has of its feeders is a function of its positions and of what the feeders' logs hold: a [`Frontier`] for
-//! each. Checks, at every batch that it takes, in the middle of a round too: the rows that the batch wrote, and those that it should
-//! have written, are what the query gives over the feeders' rows that count in them ([`absorbed`]). No other row can have become wrong
-//! by it. When a first round is through, when the region becomes READY, and at each [`STRIDE`]th batch: all its rows are what the query
-//! gives over all that it has. At calm: the whole of each view is what its query gives over all rows of its feeders, and what SELECT
-//! returns of it. No SELECT returns rows of a view before a region of it is READY. No view fails, unless the scenario claims that one
-//! does, and then only for one of the [`CAUSES`]. At calm a small view is also compared with the [plain plan](super::reference) of its query.
+//! # Invariants
 //!
-//! A FLUSH that succeeds has waited for the views ([`flush`]).
+//! * After each batch, the rows that it wrote or should have written are right ([`absorbed`]).
+//! * All rows of a region are right after round 1, when it becomes READY, and at every [`STRIDE`]th batch.
+//! * At calm, a view equals its query and what SELECT returns. A small view also equals the [plain
+//!   plan](super::reference).
+//! * No SELECT reads a view before one of its regions is READY. A successful FLUSH has waited for it ([`flush`]).
+//! * A view fails only if the scenario claims so, and only for one of the [`CAUSES`].
 //!
-//! The query is run by DataFusion over the model's rows ([`query`]); nothing of the engine's own way of computing a view is used, except
-//! that floats are added by `ExactSum`, which has property tests of its own: a rounded sum is no reference where large terms cancel.
-//!
-//! Does not check: float results to the last digits; rows over which the query cannot be computed for now (they are judged with the
-//! first batch after which it can; at calm it must); that the replicas hold what they said they wrote (digests and scans do).
+//! Does not check: the last digits of floats, or that replicas store the rows that they report (`replicas_scan`). Rows
+//! on which the query fails are checked once it succeeds again, at the latest at calm.
 
 mod absorbed;
 mod float_sum;
@@ -49,16 +46,15 @@ use query::Queries;
 
 pub(super) const NAME: &str = "views";
 
-/// The whole of a region is judged at one batch in so many.
+/// The number of batches between two checks of a whole region.
 const STRIDE: u64 = 64;
 /// A view whose sources have more keys is not compared with the plain plan.
 const PLAIN_KEYS: usize = 5_000;
-/// What the reasons contain for which a correct engine gives a view up: a row or a group that cannot be computed, too much lag, and a row
-/// that is too large.
+/// Parts of the valid reasons for a view to fail: a row or group that cannot be computed, lag, or an oversized row.
 const CAUSES: [&str; 4] = [" cannot be computed ", " of group ", "stale: ", "does not fit in a frame"];
 /// The signature of a region with a wrong row.
 const WRONG: &str = "a region of a view is not what its query gives";
-/// Floats that differ by less than this part of them are the same.
+/// The relative difference up to which floats count as equal.
 const TOLERANCE: f64 = 1e-9;
 
 /// The cells of a row that SELECT shows, in the order of the view's columns.
@@ -69,7 +65,7 @@ pub type Shown = Vec<Value>;
 pub struct ViewOracle {
     queries: Queries,
     regions: BTreeMap<RegionId, Judged>,
-    /// Views whose failing is a part of the scenario's claims.
+    /// The scenario claims that a view fails.
     may_fail: bool,
     is_due: bool,
     flushes: BTreeMap<super::statements::Ticket, flush::Flush>,
@@ -80,7 +76,7 @@ pub struct ViewOracle {
 struct Judged {
     /// The last entry that a replica applied.
     last: u64,
-    /// Whether the one that applied an entry last was the first to apply it.
+    /// Whether the latest `Applied` event was the first for its entry.
     is_new: bool,
     batches: u64,
     absorbed: Option<Absorbed>,
@@ -112,22 +108,22 @@ impl ViewOracle {
     /// How reports name it.
     pub const NAME: &str = NAME;
 
-    /// `may_fail`: a view that fails is nothing wrong by itself.
+    /// With `may_fail`, a view may fail for a valid reason.
     pub fn new(may_fail: bool) -> ViewOracle {
         ViewOracle { may_fail, ..ViewOracle::default() }
     }
 
-    /// Whether there is, or was, a view to judge.
+    /// Whether any view was created.
     pub fn is_due(&self) -> bool {
         self.is_due
     }
 
-    /// How often it compared rows.
+    /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
         self.evaluations
     }
 
-    /// Judges what a region of a view has, as of this event, which `model` and `fills` have heard of.
+    /// Checks an event that `model` and `fills` have already received.
     pub fn on_event(&mut self, model: &Model, fills: &FillOracle, event: &Event) -> Result<(), Violation> {
         match event {
             Event::Applied { region, log_id, command, .. } if *region != RegionId::META => {
@@ -170,11 +166,11 @@ impl ViewOracle {
         }
     }
 
-    /// A SELECT returned rows: of views that may be read.
+    /// Checks that a successful SELECT read no view before it was READY.
     pub fn judge_select(&mut self, model: &Model, sql: &str) -> Result<(), Violation> {
         let Ok(Statement::Query(query)) = parse(sql) else { return Ok(()) };
         for name in Planner::tables(&query).unwrap_or_default() {
-            // Of that name there may have been several.
+            // Several tables may have had this name.
             let mut tables = model.tables().filter(|table| table.name == name).peekable();
             if tables.peek().is_none() {
                 continue;
@@ -190,7 +186,7 @@ impl ViewOracle {
         Ok(())
     }
 
-    /// At calm, when the view has all that is in its feeders: its rows are those of its query.
+    /// At calm: compares a view that has caught up with its query.
     pub fn judge_whole(&mut self, model: &Model, view: &TableDef) -> Result<(), Violation> {
         let result = self.result(model, view, &|source| newest(model, source))?;
         self.evaluations += 1;
@@ -198,7 +194,8 @@ impl ViewOracle {
         compare("a view is not what its query gives", view, None, rows_of(view, &result), rows)
     }
 
-    /// As [`ViewOracle::judge_whole`], with a reference that shares neither the engine's rewrites nor DataFusion's optimizer.
+    /// As [`ViewOracle::judge_whole`], with a reference that shares neither the engine's rewrites nor DataFusion's
+    /// optimizer.
     pub(crate) fn check_plainly(&self, model: &Model, view: &TableDef, tally: &mut Tally) -> Result<(), Violation> {
         let verdict = self.plain_verdict(model, view, tally);
         let Some(difference) = tally.note(verdict) else { return Ok(()) };
@@ -232,12 +229,14 @@ impl ViewOracle {
         if keys > PLAIN_KEYS {
             return Err(Skip::TooLarge);
         }
+
         let Ok(Statement::Query(query)) = parse(def.sql()) else { return Err(Skip::Failed) };
         let schemas: BTreeMap<_, _> = def.legs.iter().map(|leg| (leg.name.clone(), &leg.schema)).collect();
         let prepared = self.reference().prepare(&query, &schemas, Sums::Exact, tally)?;
         if !prepared.scans().iter().eq(def.legs.iter().map(|leg| &leg.name)) {
             return Err(Skip::Failed);
         }
+
         let legs = || (0..).zip(&def.legs);
         let inputs = |_: usize| -> Vec<Vec<Row>> {
             legs().map(|(number, leg)| read(model, number, leg, &|source| newest(model, source))).collect()
@@ -254,7 +253,7 @@ impl ViewOracle {
         prepared.check(1, &inputs, &found, tally)
     }
 
-    /// What SELECT returned of all rows of `view`.
+    /// Compares a SELECT of the whole view with the model.
     pub fn judge_read(&mut self, model: &Model, view: &TableDef, found: &[RecordBatch]) -> Result<(), Violation> {
         self.evaluations += 1;
         let rows = view.regions.iter().flat_map(|region| content(model, view, region.id)).collect();
@@ -262,7 +261,7 @@ impl ViewOracle {
         compare("SELECT returns other rows of a view than are in it", view, None, rows, found)
     }
 
-    /// What a batch has touched in a region is what the query gives; at times all of the region.
+    /// Checks the rows that a batch has touched, and at intervals the whole region.
     fn judge_batch(
         &mut self,
         model: &Model,
@@ -279,7 +278,7 @@ impl ViewOracle {
         };
         let through = absorbed.through();
         let frontiers = sources(model, view).into_iter().map(|source| (source, fills.frontier(region, source)));
-        // In passing a group may be one of which the query cannot be computed; that one is hidden, and mended by what comes.
+        // The query may fail on a group's intermediate state. The view hides the group until a later batch corrects it.
         let result = absorbed.advance(model, view, frontiers).and_then(|()| self.queries.run(view, &absorbed.inputs()));
         let Ok(result) = result else { return Ok(()) };
         self.evaluations += 1;
@@ -292,7 +291,7 @@ impl ViewOracle {
         }
     }
 
-    /// What a region has is what the query gives over what it has of the feeders.
+    /// Compares a whole region with the query over the rows that it has absorbed.
     fn judge_region(
         &mut self,
         model: &Model,
@@ -300,7 +299,7 @@ impl ViewOracle {
         view: &TableDef,
         region: RegionId,
     ) -> Result<(), Violation> {
-        // Else the result does not show which of its rows are this region's.
+        // With a hidden partition column, the result does not show which rows belong to this region.
         if view.regions.len() > 1 && view.partition.columns().iter().any(|column| columns::is_hidden(column)) {
             return Ok(());
         }
@@ -313,7 +312,7 @@ impl ViewOracle {
         compare(WRONG, view, Some(&place), expected, content(model, view, region).collect())
     }
 
-    /// What the query gives over what `frontier` says of each source.
+    /// The query's result over each source up to its `frontier`.
     fn result(
         &mut self,
         model: &Model,
@@ -332,7 +331,7 @@ fn newest(model: &Model, source: Source) -> Frontier {
     Frontier { since: Some(since.unwrap_or_default()), within: None }
 }
 
-/// Whether SELECT shows a row: of a view with aggregates not those that hold the state of its groups.
+/// Whether SELECT shows a row. It hides the rows that hold the state of aggregates.
 pub(crate) fn is_shown(schema: &Schema, row: &Row) -> bool {
     schema.column(columns::PART).is_none_or(|(_, part)| row.get(&part.id) == Some(&Value::UInt(0)))
 }
@@ -359,7 +358,7 @@ fn content<'a>(model: &'a Model, view: &'a TableDef, region: RegionId) -> impl I
     rows.filter_map(|(_, _, row)| cells_shown(view, &row))
 }
 
-/// What a leg reads, of each region of its feeder as far as `frontier` says.
+/// The rows that a leg reads from each feeder region, up to its `frontier`.
 fn read(model: &Model, number: u32, leg: &LegDef, frontier: &dyn Fn(Source) -> Frontier) -> Vec<Row> {
     let mut rows = Vec::new();
     for region in model.table(leg.feeder).into_iter().flat_map(|feeder| &feeder.regions) {
@@ -405,7 +404,7 @@ fn compare(
     mut expected: Vec<Shown>,
     mut found: Vec<Shown>,
 ) -> Result<(), Violation> {
-    // Floats last: those that are about the same would part what belongs together.
+    // Sort by floats last, because nearly equal floats may sort differently on the two sides.
     let types: Vec<ColumnType> = shown_columns(&view.schema).map(|column| column.column_type).collect();
     let is_float = |at: &usize| matches!(types[*at], ColumnType::Float32 | ColumnType::Float64);
     let (floats, others): (Vec<usize>, Vec<usize>) = (0..types.len()).partition(is_float);
@@ -419,6 +418,8 @@ fn compare(
     if expected.len() == found.len() && expected.iter().zip(&found).all(|(expected, found)| same(expected, found)) {
         return Ok(());
     }
+
+    // Merge the sorted sides to find the rows that differ.
     let cells = |row: &Shown| row.iter().zip(&types).map(|(cell, of_column)| value_text(cell, *of_column)).collect();
     let columns: Vec<String> = shown_columns(&view.schema).map(|column| column.name.clone()).collect();
     let key = key_columns(view, &columns);
@@ -435,7 +436,8 @@ fn compare(
             (None, Some(_)) => rows.extend(right.next().map(|row| (row, true))),
         }
     }
-    // The two versions of a row stand together, the expected one first.
+
+    // Keep the two versions of a row together, the expected one first.
     rows.sort_by_cached_key(|(row, is_found)| (key.iter().map(|at| row[*at].clone()).collect::<Shown>(), *is_found));
     let differing = |(row, is_found): (&Shown, bool)| match is_found {
         true => Differing::Unexpected(cells(row)),
@@ -449,7 +451,8 @@ fn compare(
     fail(NAME, signature, evidence)
 }
 
-/// The positions of the view's key columns among the `columns` that SELECT shows; the first column if the key is hidden.
+/// The positions of the view's key columns among the `columns` that SELECT shows; the first column if the key is
+/// hidden.
 fn key_columns(view: &TableDef, columns: &[String]) -> Vec<usize> {
     let names = view.schema.key().into_iter().map(|at| &view.schema.columns()[at].name);
     let key: Vec<usize> = names.filter_map(|name| columns.iter().position(|column| column == name)).collect();

@@ -1,7 +1,8 @@
-//! The hub receives every event of a run. An event extends the fingerprint, updates the model, goes to the oracles, counts for
-//! the rules and the claims, and adds to the story.
+//! The hub receives every event of a run. An event extends the fingerprint, updates the model, goes to the oracles,
+//! counts for the rules and the claims, and adds to the story.
 //!
-//! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Strike`] for the injector.
+//! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Strike`] for the
+//! injector.
 
 mod endings;
 mod explain;
@@ -58,11 +59,11 @@ struct Shared {
     draws: Draws,
     state: Mutex<State>,
     strikes: mpsc::UnboundedSender<Strike>,
-    /// Versions that were exchanged: their content is to be compared with the model.
+    /// The replicas that have swapped their version, and are to be scanned.
     swaps: mpsc::UnboundedSender<(NodeId, RegionId)>,
     /// Carries out strikes at the event itself.
     executor: Mutex<Option<Executor>>,
-    /// Counts events: what waits for a state of the cluster looks again when it changes.
+    /// Changes at each event, and wakes the tasks that wait for a state of the cluster.
     pulse: watch::Sender<u64>,
 }
 
@@ -70,17 +71,17 @@ struct Shared {
 pub struct State {
     /// What every region must hold.
     pub model: Model,
-    /// Judges what clients were told.
+    /// Checks what clients were told.
     pub clients: ClientOracle,
-    /// Judges what disks hold.
+    /// Checks what disks hold.
     pub images: DiskImageOracle,
-    /// Judges what replicas return.
+    /// Checks what replicas return.
     pub scans: ScanOracle,
-    /// Judges how views are filled.
+    /// Checks how views are filled.
     pub fills: FillOracle,
-    /// Holds the indexes of replicas against their rows.
+    /// Compares indexes with their rows.
     pub indexes: IndexOracle,
-    /// Judges what stands in views.
+    /// Compares views with their queries.
     pub views: ViewOracle,
     /// Compares sources with their topics.
     pub sources: SourceOracle,
@@ -224,13 +225,12 @@ impl Hub {
         violations.into_iter().for_each(|violation| self.fail(violation));
     }
 
-    /// Whether a rule waits for a durable step: else nobody needs to tell of them.
+    /// Whether a rule waits for a durable step. Otherwise disks need not report them.
     pub fn waits_for_durable_steps(&self) -> bool {
         self.state().rules.armed.iter().any(|armed| matches!(armed.rule.on, Trigger::Durable(_)))
     }
 
-    /// A durable step on the disk of `node`: what the rules want done that waited for it. Whoever calls sees to it, for a
-    /// node that is to die at a step must not go on.
+    /// Returns the rules that a durable step on `node` fires. The caller injects them before the node continues.
     pub fn durable(&self, node: NodeId, seen: &Seen) -> Vec<Strike> {
         self.state().step(node, seen)
     }
@@ -378,7 +378,7 @@ impl State {
     }
 
     fn learn(&mut self, table: &TableDef) {
-        // An answer may have been on its way for long. What meta applies is heard at once.
+        // The catalog is newer than a delayed answer.
         let known = self.meta.tables().find(|known| known.id == table.id).cloned();
         let table = known.as_ref().unwrap_or(table);
         self.places.tables.insert(table.id.0, table.name.clone());
@@ -404,7 +404,7 @@ impl State {
         {
             self.moved();
         }
-        // Of a table that was dropped, or never made, nothing is left to look at once its procedure is over.
+        // Forget the replicas of a dropped or aborted table once its procedure has ended.
         let is_there = |region: &RegionId| {
             let id = region.table();
             let made = self.meta.procedures().any(|procedure| procedure.subject.id() == id);

@@ -12,7 +12,7 @@ struct Log {
     oracle: FillOracle,
     term: u64,
     index: u64,
-    /// The epoch that was said last, and how often one was after another.
+    /// The latest epoch, and the number of epochs before it.
     heard: u64,
     retries: u64,
 }
@@ -50,7 +50,7 @@ impl Log {
         self.oracle.regions.entry(FEEDER).or_default().ends.extend((0..1_000).map(Sequence));
     }
 
-    /// The leader of `epoch` says what becomes of the leg.
+    /// The leader of `epoch` logs a step, and the region returns the leg as `now`.
     fn step(&mut self, epoch: u64, step: LegStep, now: Leg) -> Result<(), String> {
         let Leg { epoch: heard, round, done, upto, is_live, .. } = now;
         if matches!(step, LegStep::Reign) && heard > self.heard {
@@ -63,7 +63,7 @@ impl Log {
         self.apply(FEEDER, &Command::Leg { leg: LEG, epoch, step }, answer)
     }
 
-    /// The leader of `epoch` says how far the leg is; `told`: the region answers that it is there.
+    /// The leader of `epoch` advances the leg to `done`, and the region returns `told`.
     fn advance(&mut self, epoch: u64, done: u64, told: Option<u64>) -> Result<(), String> {
         let legs = BTreeMap::from([(LEG, (epoch, Sequence(done)))]);
         let told: BTreeMap<LegId, Sequence> = told.map(|done| (LEG, Sequence(done))).into_iter().collect();
@@ -203,7 +203,7 @@ fn in_round_1() -> (Log, u64) {
     (log, upto)
 }
 
-/// One round is through, and the leg is live.
+/// Round 1 is complete, and the leg is live.
 fn live() -> (Log, Leg) {
     let (mut log, upto) = in_round_1();
     log.greet(1, at(0)).unwrap();
@@ -264,7 +264,7 @@ fn a_leg_that_goes_back_is_seen() {
 
 #[test]
 fn a_leg_that_is_through_with_what_it_did_not_read_is_seen() {
-    // A round is through with what its leader had seen by then.
+    // The round claims writes from after its end.
     let (mut log, _) = in_round_1();
     let next = log.next();
     assert_eq!(log.step(1, round(1), leg(2, next, next)).unwrap_err(), NOT_READ);
@@ -292,7 +292,7 @@ fn a_leader_before_the_one_that_reads_is_not_heard() {
     let (mut log, now) = live();
     let now = Leg { epoch: 3, ..now };
     log.step(3, LegStep::Reign, now.clone()).unwrap();
-    // Nor one that has not said that it reads.
+    // An epoch that was never taken is refused too.
     for epoch in [2, 4] {
         let signature = log.step(epoch, round(1), now.clone()).unwrap_err();
         assert_eq!(signature, "a leader that does not read for a leg is heard");
@@ -307,7 +307,7 @@ fn a_leader_before_the_one_that_reads_is_not_heard() {
 fn a_view_that_is_ready_before_it_is_filled_is_seen() {
     let (mut log, _) = in_round_1();
     assert_eq!(log.apply(PLACE, &ViewChange::Ready.by(BY), done()).unwrap_err(), "a view is READY before it is filled");
-    // Of a feeder that is a view it has what that had when it became READY.
+    // It needs the rows that a feeder view had when that became READY.
     let (mut log, now) = live();
     log.apply(FEEDER, &ViewChange::Begin.by(BY), done()).unwrap();
     let needed = log.next();
@@ -339,7 +339,7 @@ fn a_batch_that_leaves_before_its_round_has_begun_is_seen() {
     let upto = log.index - 1;
     let signature = log.batch(1, at(0), at(upto), taken(at(upto))).unwrap_err();
     assert_eq!(signature, "a batch is of a window that was not begun");
-    // Nor is it of an earlier sequence than that at which the round ends.
+    // Nor may a batch end before its round does.
     let (mut log, upto) = in_round_1();
     log.greet(1, at(0)).unwrap();
     let signature = log.batch(1, at(0), at(upto - 1), taken(at(upto - 1))).unwrap_err();
@@ -393,7 +393,7 @@ fn progress_that_is_told_and_not_there_is_seen() {
     let judge = |log: &mut Log, job: Job| {
         log.oracle.judge_jobs(&log.model, &[job]).map_err(|violation| violation.signature).err()
     };
-    // It has nothing, for there is nothing.
+    // The feeder is empty.
     let (mut log, _) = in_round_1();
     assert_eq!(judge(&mut log, job("filling", 0, 0, 0)), None);
     let further = Some("a fill is said to be further than it is".to_string());

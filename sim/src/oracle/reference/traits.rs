@@ -1,8 +1,9 @@
 //! What a plan shows about how its result can be compared.
 //!
-//! A query is *portable* if the engine means the same by it as DataFusion. It may use joins, UNION of equal types, DISTINCT, GROUP BY,
-//! uncorrelated subqueries, comparisons of equal types, and the common operators, functions and aggregates on booleans, integers, doubles
-//! and strings. It may not compute with decimals, times, FLOATs, NaN or infinity, or use windows: `engine/src/sql/compat` corrects those.
+//! A query is *portable* if the engine means the same by it as DataFusion. It may use joins, UNION of equal types,
+//! DISTINCT, GROUP BY, uncorrelated subqueries, comparisons of equal types, and the common operators, functions and
+//! aggregates on booleans, integers, doubles and strings. It may not compute with decimals, times, FLOATs, NaN or
+//! infinity, or use windows: `engine/src/sql/compat` corrects those.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +37,8 @@ const PORTABLE_FUNCTIONS: [&str; 12] = [
 /// The aggregates that return one of their inputs, or count them.
 const CHOOSING: [&str; 3] = ["count", "max", "min"];
 
-/// The starts of the names of the other aggregates whose results do not depend on the order of rows, except for rounding.
+/// The starts of the names of the other aggregates whose results do not depend on the order of rows, except for
+/// rounding.
 const COMPUTING: [&str; 12] =
     ["avg", "bit_", "bool_", "corr", "covar", "grouping", "median", "percentile_cont", "regr_", "stddev", "sum", "var"];
 

@@ -1,4 +1,5 @@
-//! A file that is ingested in pieces is written once, and whole if its client is told so, however often the ingest is resumed.
+//! A file that is ingested in pieces is written once, and whole if its client is told so, however often the ingest is
+//! resumed.
 //!
 //! Does not check: a table that was truncated, or whose regions may have forgotten a file.
 

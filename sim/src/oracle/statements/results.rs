@@ -1,11 +1,13 @@
 //! Compares the rows that a statement returned or wrote with what its SQL means over the model.
 //!
 //! - A query reads each region in one state that the region had between the start of the statement and its answer. With
-//!   `read_staleness` the window starts earlier, and each scan may read another state. The result must be that of one such choice.
-//! - An INSERT writes the rows of its VALUES or of its query, and the defaults of the other columns. Of two VALUES with one key, the later
-//!   one is written later.
-//! - An UPDATE or DELETE changes a row only if its WHERE holds of the version that the change replaces, and computes the new row from that
-//!   version. If it is acknowledged, it has changed every matching row that no other statement changed meanwhile.
+//!   `read_staleness` the window starts earlier, and each scan may read another state. The result must be that of one
+//!   such choice.
+//! - An INSERT writes the rows of its VALUES or of its query, and the defaults of the other columns. Of two VALUES with
+//!   one key, the later one is written later.
+//! - An UPDATE or DELETE changes a row only if its WHERE holds of the version that the change replaces, and computes
+//!   the new row from that version. If it is acknowledged, it has changed every matching row that no other statement
+//!   changed meanwhile.
 //!
 //! The conversion of a value to the type of its column is the engine's own.
 
@@ -132,6 +134,7 @@ impl<'a> Comparison<'a> {
                 columns.collect::<Option<_>>().ok_or(Skip::Redefined)?
             }
         };
+
         let versions = self.versions(table)?;
         let Some(written) = versions.iter().map(|version| version.row).collect::<Option<Vec<&Row>>>() else {
             return Ok(Some(Difference::of("the INSERT deleted a row")));
@@ -171,6 +174,8 @@ impl<'a> Comparison<'a> {
         if !all.admits(&found) {
             return Ok(Some(Difference { lines: all.difference(&found), is_of_planner: false }));
         }
+
+        // Rows of one key keep their order.
         let position = |at: &usize| columns.iter().position(|column| column.id == table.schema.columns()[*at].id);
         let Some(key) = table.schema.key().iter().map(position).collect::<Option<Vec<usize>>>() else {
             return Ok(None);
@@ -191,6 +196,8 @@ impl<'a> Comparison<'a> {
         if versions.iter().any(|version| version.replaced.is_none() || version.row.is_some() != is_update) {
             return Ok(Some(Difference::of("it changed a row that did not exist, or made the wrong kind of change")));
         }
+
+        // Its input is the versions that it replaced, and the rows that no statement touched meanwhile.
         let mut target: Vec<Row> = versions.iter().filter_map(|version| version.replaced.clone()).collect();
         let own: BTreeSet<&Key> = versions.iter().map(|version| version.key).collect();
         let mut is_alone = true;
@@ -204,6 +211,7 @@ impl<'a> Comparison<'a> {
                 target.extend(untouched.map(|(_, _, row)| row));
             }
         }
+
         let (query, given) = query_of(change, schema).ok_or(Skip::Failed)?;
         let written: Vec<&Row> =
             versions.iter().filter_map(|version| version.row.or(version.replaced.as_ref())).collect();
@@ -216,7 +224,8 @@ impl<'a> Comparison<'a> {
         self.query(&query, Some((table, &target[..])), until, &found(&given, &written, true, &convert), tally)
     }
 
-    /// Compares `found` with the results of `query` over the states until `until`. [`TARGET`] stands for the rows of `target`.
+    /// Compares `found` with the results of `query` over the states until `until`. [`TARGET`] stands for the rows of
+    /// `target`.
     fn query(
         &self,
         query: &ast::Query,
@@ -238,6 +247,8 @@ impl<'a> Comparison<'a> {
         }
         let schemas: BTreeMap<_, _> = tables.iter().map(|(name, table)| (name.clone(), &table.schema)).collect();
         let prepared = self.scene.reference.prepare(query, &schemas, Sums::Rounded, tally)?;
+
+        // List the states in which each region may have been read.
         let mut choices: Vec<Choice> = Vec::new();
         for (scan, name) in prepared.scans().iter().enumerate().filter(|(_, name)| *name != TARGET) {
             let scan = self.is_stale.then_some(scan);
@@ -247,6 +258,7 @@ impl<'a> Comparison<'a> {
                 }
             }
         }
+
         let total = choices.iter().fold(1_usize, |total, choice| total.saturating_mul(choice.states.len()));
         let inputs = |attempt: usize| -> Vec<Vec<Row>> {
             let chosen = choose(&choices, attempt);
@@ -309,7 +321,8 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// The state of each choice in an attempt. Attempt 0 takes the oldest states, attempt 1 the newest, and the others all in between.
+/// The state of each choice in an attempt. Attempt 0 takes the oldest states, attempt 1 the newest, and the others all
+/// in between.
 fn choose(choices: &[Choice], attempt: usize) -> BTreeMap<(Option<usize>, RegionId), Sequence> {
     let mut number = attempt.saturating_sub(1);
     let mut state = |states: &[Sequence]| {

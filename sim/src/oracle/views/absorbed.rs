@@ -1,8 +1,7 @@
-//! What a region of a view has of its feeders, kept from batch to batch: for each row of the view, the feeders' rows that count in it.
+//! Tracks which feeder rows contribute to each row in a region of a view.
 //!
-//! A move of a frontier folds its slice in and says which rows of the view it touches. So a batch is judged at the cost of these
-//! rows, not of the table. The expressions of the view's plan only sort rows by where they count: what they come to is the query's to
-//! say.
+//! Moving a frontier marks the view rows that it touches, so checking a batch costs only those rows. The view's plan
+//! only routes feeder rows to view keys. The query computes the expected values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,15 +32,15 @@ pub(super) struct Absorbed {
     frontiers: BTreeMap<Source, Frontier>,
     /// By the key of a row of the view: the versions of the feeders' rows that count in it.
     members: BTreeMap<Key, BTreeMap<(Source, Key, Sequence), Row>>,
-    /// The key of the one row of a view with aggregates and without GROUP BY, which is there whatever counts in it.
+    /// The key of the single row of an aggregate without GROUP BY. That row exists even without input.
     only: Option<Key>,
-    /// Keys of the view whose members have changed, or that were written, since they were judged.
+    /// The view keys that were written, or whose members changed, since their last check.
     touched: BTreeSet<Key>,
-    /// The region's own sequence, up to which its writes are among those.
+    /// The region's writes up to this sequence have been added to `touched`.
     seen: Sequence,
 }
 
-/// Says in which row of the view a row of a leg counts.
+/// Maps a leg's row to the view row that it contributes to.
 struct Route {
     filter: Option<Arc<dyn PhysicalExpr>>,
     /// The columns of the view's row key, as [`columns`] lays them out.
@@ -59,7 +58,7 @@ enum KeyColumn {
 }
 
 impl Absorbed {
-    /// Of a region of `view` that has nothing yet.
+    /// For an empty region of `view`.
     pub(super) fn new(view: &TableDef, region: RegionId) -> Result<Absorbed, String> {
         let plan = view_plan(view.view.as_ref().expect("it is a view")).map_err(|err| err.to_string())?;
         let routes = plan.legs.iter().map(|leg| Route::new(view, &plan, leg)).collect::<Computed<_>>();
@@ -77,13 +76,12 @@ impl Absorbed {
         })
     }
 
-    /// Of how many sources it has the whole first round.
+    /// The number of sources whose first round is complete.
     pub(super) fn through(&self) -> usize {
         self.frontiers.values().filter(|frontier| frontier.since.is_some()).count()
     }
 
-    /// The region is at `frontiers` now, and has written what `model` says. An error: an expression cannot be computed for a row, and
-    /// its source stays where it was.
+    /// Moves the region to `frontiers`. If an expression fails on a row, that source stays where it was.
     pub(super) fn advance(
         &mut self,
         model: &Model,
@@ -95,6 +93,7 @@ impl Absorbed {
             self.seen = own.sequence();
         }
         self.touched.extend(self.only.clone());
+
         for (source, to) in frontiers {
             let from = self.frontiers.entry(source).or_default();
             let Some(feeder) = model.region(source.feeder).filter(|_| *from != to) else { continue };
@@ -126,7 +125,7 @@ impl Absorbed {
         self.touched.insert(into);
     }
 
-    /// For each leg the rows that count in the touched rows of the view: over them the query gives these, and no others.
+    /// Each leg's rows that contribute to the touched keys. Over them, the query returns exactly the touched rows.
     pub(super) fn inputs(&self) -> Vec<Vec<Row>> {
         let mut inputs = vec![Vec::new(); self.routes.len()];
         for ((source, ..), row) in self.touched.iter().filter_map(|key| self.members.get(key)).flatten() {
@@ -135,7 +134,7 @@ impl Absorbed {
         inputs
     }
 
-    /// What the region has under the touched keys, which are judged herewith.
+    /// Returns the region's rows at the touched keys, and marks them as checked.
     pub(super) fn take_touched(&mut self, model: &Model) -> Vec<Row> {
         let (touched, own) = (std::mem::take(&mut self.touched), model.region(self.region));
         touched.iter().filter_map(|key| own?.newest_row(key).cloned()).collect()
@@ -175,7 +174,7 @@ impl Route {
         let parts_before = usize::from(view.schema.columns()[view.schema.key()[0]].name == columns::PART);
         let column = |(at, column): (usize, usize)| {
             let name = &view.schema.columns()[column].name;
-            // What is grouped by comes first among the outputs; without aggregates they are the view's columns.
+            // The group keys are the first outputs. Without aggregates, the outputs are the view's columns.
             let output = if plan.aggregate.is_some() { at.saturating_sub(parts_before) } else { column };
             let column = match name.as_str() {
                 columns::KEY => KeyColumn::OfTheFeeder,
@@ -191,7 +190,7 @@ impl Route {
         })
     }
 
-    /// Those of `changes` that count somewhere, and for each the row key of where.
+    /// The `changes` that pass the filter, and the view key of each.
     fn keys(&self, source: Source, leg: &LegDef, mut changes: Vec<Change>) -> Computed<(RecordBatch, Vec<Change>)> {
         let mut rows = query::batch(leg, &changes.iter().map(|change| change.row.clone()).collect::<Vec<_>>());
         if let Some(filter) = &self.filter {
@@ -200,6 +199,7 @@ impl Route {
             let mut holds = holds.as_boolean().iter();
             changes.retain(|_| holds.next() == Some(Some(true)));
         }
+
         let appends = leg.schema.options().merge_mode == MergeMode::Append;
         let hidden = |change: &Change| {
             let sequence = change.sequence.0.to_be_bytes();

@@ -1,7 +1,8 @@
 //! The oracle's own exact SUM and AVG of floats, and AVG of 64-bit integers.
 //!
-//! A view adds floats exactly and rounds once. DataFusion rounds after each addition, so it is no reference where terms cancel.
-//! The engine adds into a wide fixed-point number. This file keeps a list of partial sums instead, so the two share no mistake.
+//! A view adds floats exactly and rounds once. DataFusion rounds after each addition, so it is no reference where terms
+//! cancel. The engine adds into a wide fixed-point number. This file keeps a list of partial sums instead, so the two
+//! share no mistake.
 
 use std::sync::Arc;
 

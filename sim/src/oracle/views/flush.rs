@@ -1,7 +1,7 @@
 //! When `FLUSH` succeeds, each view that was ready at its start has every write that was committed by then.
 //!
-//! The logs say how far each view has come with each feeder region. A view on a view must have what its feeder held when that had
-//! caught up in turn. The other checks of `views` show that a view's rows match its progress.
+//! The logs say how far each view has come with each feeder region. A view on a view must have what its feeder held
+//! when that had caught up in turn. The other checks of `views` show that a view's rows match its progress.
 //!
 //! Does not check: a view that failed or was dropped during the statement, nor the views that read it.
 

@@ -19,7 +19,7 @@ use super::float_sum::with_exact_sums;
 use crate::oracle::model::Row;
 use crate::oracle::reference::{Feed, Reference, rows};
 
-/// What a query may take of memory.
+/// The memory that a query may use, in bytes.
 const MEMORY: usize = 1 << 30;
 
 /// Runs the queries of views.
@@ -37,7 +37,7 @@ struct Prepared {
 }
 
 impl Queries {
-    /// What the query gives, as rows of the view; its n-th scan reads the n-th of `contents`.
+    /// Runs the view's query. Its n-th scan reads the n-th of `contents`.
     pub(super) fn run(&mut self, view: &TableDef, contents: &[Vec<Row>]) -> Result<RecordBatch, String> {
         let def = view.view.as_ref().expect("it is a view");
         if !self.prepared.contains_key(&view.id) {
@@ -65,6 +65,7 @@ impl Queries {
         let state = planner.at(Timestamp(0));
         let plan = planner.plan(&state, &query, &tables).map_err(|err| err.to_string())?;
         let plan = with_exact_sums(plan).map_err(|err| err.to_string())?;
+
         let scans: Vec<Arc<Feed>> = def.legs.iter().map(|leg| Feed::new(rows::shown(&leg.schema))).collect();
         let mut rest = scans.iter().zip(&def.legs);
         let plan = plan
@@ -88,7 +89,7 @@ pub(super) fn batch(leg: &LegDef, rows: &[Row]) -> RecordBatch {
     rows::batch(&leg.schema, |column| leg.uses.contains(&column.id), rows)
 }
 
-/// The result of the query as rows of the view: by position, for a query may call its columns otherwise.
+/// Gives the result the view's column names and types, by position.
 fn named(view: &TableDef, rows: &RecordBatch) -> Result<RecordBatch, String> {
     let schema = rows::shown(&view.schema);
     let columns = schema.fields();

@@ -31,7 +31,7 @@ struct Logs {
 type Change = (i64, Option<i64>);
 
 impl Logs {
-    /// The rows are there, the first round has begun, and its leader has said hello.
+    /// The table has `rows`, round 1 has begun, and the destination is fenced.
     fn begun(rows: &[Change]) -> Logs {
         let mut model = Model::default();
         model.learn(&table());
@@ -136,7 +136,7 @@ const ROWS: &[Change] = &[(1, Some(9)), (2, Some(3)), (3, Some(7)), (4, Some(6))
 #[test]
 fn a_fill_that_is_right_is_found_right_at_each_batch() {
     let mut logs = Logs::begun(ROWS);
-    // What is written meanwhile is none of the round's.
+    // Later writes are not part of the round.
     logs.write(&[(1, Some(2)), (5, Some(8))]);
     logs.batch(within(4, 2), &[(1, Some(9))]).unwrap();
     logs.batch(at(4), &[(3, Some(7)), (4, Some(6))]).unwrap();

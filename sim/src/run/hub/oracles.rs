@@ -19,8 +19,8 @@ use crate::oracle::{
 };
 use crate::plan::Plan;
 
-/// For this long after the faults, a view must reach the newest rows of its feeders. Afterwards it must reach the rows that were
-/// there at the first check.
+/// For this long after the faults, a view must reach the newest rows of its feeders. Afterwards it must reach the rows
+/// that were there at the first check.
 const UP_TO_DATE: Duration = Duration::from_secs(5);
 
 /// The oracles that only the hub calls. The others are public fields of [`State`].
@@ -100,8 +100,8 @@ impl State {
 
     /// Oracles that had something to check in this run, checked nothing, and are not exempt.
     ///
-    /// With `lasting`, an index that was dropped does not count: it may have come and gone between two probes. Neither do rows that
-    /// were deleted.
+    /// With `lasting`, an index that was dropped does not count: it may have come and gone between two probes. Neither
+    /// do rows that were deleted.
     pub fn idle_oracles(&self, lasting: bool) -> Vec<String> {
         let has_index = self.meta.tables().any(|table| !table.schema.indexes().is_empty());
         let indexes = has_index || (self.indexes.is_due() && !lasting);
@@ -125,8 +125,7 @@ impl State {
         self.checkers.liveness.evaluations() > 0
     }
 
-    /// Why a view that is neither paused nor failed is not up to its feeders; none: all are. Rows may expire all the time: then it is
-    /// enough to have what was there some time ago.
+    /// Why a running view is behind its feeders, if one is. Rows may keep expiring, so the goal is fixed after a while.
     pub fn behind(&mut self) -> Option<String> {
         // What is due of a view is known only when its sources have all their messages.
         if let Some(lag) = self.source_lag() {
@@ -139,7 +138,7 @@ impl State {
             return Some(frozen);
         }
         views.retain(|(_, view)| !view.is_paused && !matches!(view.state, ViewState::Failed(_)));
-        // A view that another one reads is the older one: what is due of it is known when it has what is due itself.
+        // Feeders have lower ids. A view's goal is known only when its feeders have reached theirs.
         views.sort_unstable_by_key(|(table, _)| table.id);
         let mut behind = None;
         for (table, view) in views {
@@ -162,7 +161,7 @@ impl State {
         behind
     }
 
-    /// At calm: holds each view that is READY against its query over all that is in its feeders, if it has all that.
+    /// At calm: compares each ready view that has caught up with its query.
     pub fn judge_whole_views(&mut self) -> Result<(), Violation> {
         for (table, view) in self.views() {
             if view.state == ViewState::Ready && self.fills.lag(&self.model, &table, &BTreeMap::new()).is_none() {

@@ -88,8 +88,8 @@ impl State {
             .any(|(replica, leader)| replica != leader && self.checkers.raft.is_left_behind(replica, leader))
     }
 
-    /// A procedure of meta that has not ended, and where it is. One that only waits for replicas to be made or dropped on nodes
-    /// that are `lost` for good may wait for ever.
+    /// A procedure of meta that has not ended, and where it is. One that only waits for replicas to be made or dropped
+    /// on nodes that are `lost` for good may wait for ever.
     pub fn unfinished(&self, lost: &BTreeSet<NodeId>) -> Option<String> {
         let waits = |procedure: &&Procedure| {
             let asked = procedure.next(0, 0);
@@ -155,8 +155,8 @@ impl State {
         self.meta.is_lost((&replica, &node))
     }
 
-    /// The regions that are to be whole: those of the catalog, and its own. One that is being dropped may wait for that for ever,
-    /// see [`State::unfinished`].
+    /// The regions that are to be whole: those of the catalog, and its own. One that is being dropped may wait for that
+    /// for ever, see [`State::unfinished`].
     pub fn standing(&self) -> Vec<RegionId> {
         self.meta.regions().map(|region| region.id).collect()
     }

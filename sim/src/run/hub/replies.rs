@@ -189,7 +189,8 @@ enum WirePayload<'a> {
 }
 
 impl Asked {
-    /// Decodes the start of a [`Request`](engine::protocol::Request), without a copy of its rows. None: no answer promises anything.
+    /// Decodes the start of a [`Request`](engine::protocol::Request), without a copy of its rows. None: no answer
+    /// promises anything.
     fn of(kind: Kind, body: &[u8]) -> Option<Asked> {
         if kind == Kind::Write {
             let (_variant, region): (u32, RegionId) = decoded(body);

@@ -41,7 +41,8 @@ impl State {
 
     /// The regions whose leadership can move at a point, by their names in a scenario.
     ///
-    /// That is the point's `own` region if it has one. Otherwise it is those that take part in a fill, or all outside of fills.
+    /// That is the point's `own` region if it has one. Otherwise it is those that take part in a fill, or all outside
+    /// of fills.
     pub fn movable_regions(&self, own: Option<RegionId>) -> Vec<String> {
         let is_filling = self.is_filling();
         let is_meant = |region: RegionId| match own {

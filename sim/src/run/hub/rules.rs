@@ -150,7 +150,8 @@ impl State {
         self.rules.armed.iter().filter(|armed| armed.rule.name == rule).map(|armed| armed.struck).sum()
     }
 
-    /// A strike came too late: whom it was for had died of something else. The next event of the rule counts in its place.
+    /// A strike came too late: whom it was for had died of something else. The next event of the rule counts in its
+    /// place.
     pub fn missed(&mut self, strike: &Strike) {
         if let (Some(journal), Some(source)) = (&mut self.journal, strike.it.region) {
             journal.missed(source, &strike.rule);

@@ -47,7 +47,8 @@ impl Hub {
 impl Followed {
     /// Runs `work`, which executes the statement in `session`, and notes the names that it takes for its requests.
     ///
-    /// Statements of one session may overlap, so a name belongs to the statement that was being polled when the name was taken.
+    /// Statements of one session may overlap, so a name belongs to the statement that was being polled when the name
+    /// was taken.
     pub async fn run<T>(&self, session: &Session, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|cx| {
