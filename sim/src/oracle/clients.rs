@@ -112,7 +112,8 @@ impl ClientOracle {
             let came = |at: &usize| is_it(*at) && (mode == MergeMode::Append || *at == 0 || !is_it(at - 1));
             let found = (0..history.len()).filter(came).count();
             if found > *times {
-                let (sent, row) = (counted(*times as u64, "time"), row_text(schema_of(model, region), row));
+                let sent = counted(*times as u64, "time");
+                let row = row_text(schema_of(model, region), row);
                 let evidence = about_key(model, region, key, [format!("sent {sent}, applied {found} times: {row}")]);
                 return fail(NAME, "a write was applied again", evidence);
             }
@@ -205,7 +206,8 @@ impl ClientOracle {
             by_key.values_mut().for_each(|rows| rows.sort());
             by_key
         };
-        let (expected, found) = (by_key(expected), by_key(rows));
+        let expected = by_key(expected);
+        let found = by_key(rows);
 
         // If two regions got the same key, the model has it twice too.
         if let Some((key, rows)) = found.iter().find(|(_, rows)| rows.len() > 1 && mode != MergeMode::Append) {
@@ -234,8 +236,8 @@ impl ClientOracle {
             let is_in_log = model.histories(*table, key).any(|(_, version)| same(version, Some(row)));
             if is_in_log && !self.has_another_sender(*table, key, row) {
                 let known = model.table(*table);
-                let (name, schema) =
-                    (known.map_or(table.to_string(), |one| one.name.clone()), known.map(|one| &one.schema));
+                let name = known.map_or(table.to_string(), |one| one.name.clone());
+                let schema = known.map(|one| &one.schema);
                 let refused = format!("refused, but in the log: {}", row_text(schema, row));
                 let evidence = vec![format!("table {name}, key {}", key_text(schema, key)), refused];
                 return fail(NAME, "a refused write was applied", evidence);

@@ -74,7 +74,8 @@ impl Oracle for Damage {
         };
 
         let Some(disk) = self.disks.get(&node) else { return Ok(()) };
-        let (effects, harms) = (disk.effects(), disk.harms());
+        let effects = disk.effects();
+        let harms = disk.harms();
         if effects.lies > 0 && effects.power_losses > 0 || harms.iter().any(|(path, harm)| report.follows(path, *harm))
         {
             return Ok(());

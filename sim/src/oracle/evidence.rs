@@ -203,7 +203,8 @@ pub fn rows_diff<'a>(
     let Some(((first, _), _)) = differing.first() else {
         let out_of_order = expected.iter().zip(&found).find(|(expected, found)| expected != found);
         let line = out_of_order.map(|((expected, _), (found, _))| {
-            let (expected, found) = (key_text(schema, expected), key_text(schema, found));
+            let expected = key_text(schema, expected);
+            let found = key_text(schema, found);
             format!("the rows are in the wrong order: key {found} is in the place of key {expected}")
         });
         return line.into_iter().collect();

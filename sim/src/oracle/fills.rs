@@ -281,7 +281,8 @@ impl FillOracle {
         for status in leader {
             let Some(leg) = known.and_then(|known| known.legs.get(&status.leg)) else { continue };
             let LegStatus { epoch, round, done, upto, is_live, read, takeovers, retries, .. } = status.clone();
-            let (begun, epochs) = ((takeovers, retries), leg.epochs.clone());
+            let begun = (takeovers, retries);
+            let epochs = leg.epochs.clone();
             let found = Leg { epoch, round, done, upto, is_live, rows: read, begun, epochs };
             if found != *leg {
                 let what = format!("region {region}, {}", fill_name(model, status.leg));
@@ -385,10 +386,8 @@ impl FillOracle {
         let at = At { model, region: id, log_id };
         match command {
             Command::View { change: ViewChange::Attach { legs, view }, .. } if decode_outcome(outcome).is_ok() => {
-                if !region.ended.contains(&view.id) {
-                    for leg in legs {
-                        region.legs.entry(LegId { view: view.id, leg }).or_default();
-                    }
+                for leg in legs.into_iter().filter(|_| !region.ended.contains(&view.id)) {
+                    region.legs.entry(LegId { view: view.id, leg }).or_default();
                 }
             }
             Command::View { change: ViewChange::Detach { view }, .. } if decode_outcome(outcome).is_ok() => {
@@ -522,7 +521,9 @@ impl FillOracle {
         }
         let is_same = from.position.within.is_some() && batch.to.upto() == from.position.upto();
         if batch.settled > batch.read || (is_same && batch.read < from.read + batch.changes.min(1)) {
-            let (read, settled, before) = (batch.read, batch.settled, from.read);
+            let read = batch.read;
+            let settled = batch.settled;
+            let before = from.read;
             let counts =
                 format!("it counts {read} rows as read and {settled} as settled; the batch before counted {before}");
             return wrong("a batch says that fewer rows were read than were", vec![counts]);
@@ -740,7 +741,8 @@ impl Region {
         }
         if epoch > from.epoch {
             let is_resumed = from.is_resumed || !from.taken.is_empty();
-            let (position, read) = (std::mem::take(&mut from.position), from.read);
+            let position = std::mem::take(&mut from.position);
+            let read = from.read;
             *from = Progress { epoch, position, read, is_resumed, ..Progress::default() };
         }
         from.hellos += 1;

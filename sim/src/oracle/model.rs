@@ -392,7 +392,8 @@ impl RegionModel {
             if versions.last_key_value().is_none_or(|(newest, _)| *newest <= since.min(upto)) {
                 continue;
             }
-            let (was, is) = (self.rows_of(versions, since), self.rows_of(versions, upto));
+            let was = self.rows_of(versions, since);
+            let is = self.rows_of(versions, upto);
             let alone = |row: &(Sequence, Row), others: &[(Sequence, Row)]| {
                 others.iter().all(|(sequence, _)| *sequence != row.0)
             };
@@ -547,7 +548,6 @@ impl RegionModel {
                     self.emptied = sequence;
                 }
             }
-            _ => {}
         }
     }
 

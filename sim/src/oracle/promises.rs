@@ -205,7 +205,9 @@ impl DurableLog {
             return None;
         }
 
-        let (held, term, index) = (self.replicas.entry(ReplicaId(word(24))).or_default(), word(32), word(40));
+        let held = self.replicas.entry(ReplicaId(word(24))).or_default();
+        let term = word(32);
+        let index = word(40);
         match header[12] {
             ENTRY | ENTRY_AGAIN => {
                 let highest = held.entries.entry(term).or_default();

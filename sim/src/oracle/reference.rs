@@ -272,7 +272,8 @@ impl Reference {
 
     /// Whether a word of `sql` is the name of a function that depends on time or chance.
     pub fn is_volatile(&self, sql: &str) -> bool {
-        let (functions, sql) = (self.plain().scalar_functions(), sql.to_lowercase());
+        let functions = self.plain().scalar_functions();
+        let sql = sql.to_lowercase();
         let mut called = sql.split(|c: char| !c.is_alphanumeric() && c != '_').filter_map(|word| functions.get(word));
         called.any(|function| function.signature().volatility != Volatility::Immutable)
     }
@@ -305,7 +306,8 @@ impl Reference {
             return Err(Skip::Unordered);
         }
         let plain = sums.apply(written.plan.clone()).and_then(|plan| runnable(state, plan, &traits)).ok();
-        let (series, of_engine) = (names.series.get(), OnceCell::new());
+        let series = names.series.get();
+        let of_engine = OnceCell::new();
         Ok(Prepared { reference: self, query, schemas, sums, traits, series, written, plain, of_engine })
     }
 
@@ -343,8 +345,10 @@ impl Prepared<'_> {
         found: &Found,
         tally: &mut Tally,
     ) -> Verdict {
-        let (mut is_portable, mut sums_are_exact) = (self.traits.is_portable, self.traits.sums_only_columns);
-        let (mut all, mut plain) = (Vec::new(), Vec::new());
+        let mut is_portable = self.traits.is_portable;
+        let mut sums_are_exact = self.traits.sums_only_columns;
+        let mut all = Vec::new();
+        let mut plain = Vec::new();
         for state in 0..states {
             let batches = self.batches(&inputs(state), tally)?;
             is_portable &= batches.iter().all(traits::has_ordinary_floats);
@@ -410,7 +414,8 @@ impl Prepared<'_> {
     }
 
     fn run_plain(&self, batches: &[RecordBatch], found: &Found) -> Result<Expected, Skip> {
-        let (state, plan) = (self.reference.plain(), self.plain.as_ref().ok_or(Skip::Failed)?);
+        let state = self.reference.plain();
+        let plan = self.plain.as_ref().ok_or(Skip::Failed)?;
         let physical = block_on(state.query_planner().create_physical_plan(plan, state)).map_err(|_| Skip::Failed)?;
         self.run(&self.written, physical, batches, found)
     }
@@ -438,8 +443,10 @@ impl Prepared<'_> {
         for (feed, batch) in planned.feeds.iter().zip(batches) {
             feed.set(batch.clone());
         }
-        let (schema, task) = (physical.schema(), self.reference.planner.task(Arc::new(GreedyMemoryPool::new(MEMORY))));
-        let (mut result, mut count) = (Vec::new(), 0);
+        let schema = physical.schema();
+        let task = self.reference.planner.task(Arc::new(GreedyMemoryPool::new(MEMORY)));
+        let mut result = Vec::new();
+        let mut count = 0;
         for batch in block_on_stream(execute_stream(physical, task).map_err(|_| Skip::Failed)?) {
             let batch = batch.map_err(|_| Skip::Failed)?;
             count += batch.num_rows();
@@ -467,7 +474,8 @@ impl Planned {
         let window = Window { width: plan.schema().fields().len(), skip, fetch };
         let plan = if query.order_by.is_some() { with_sort_keys(plan) } else { Ok(plan) };
 
-        let (mut scans, mut feeds) = (Vec::new(), Vec::new());
+        let mut scans = Vec::new();
+        let mut feeds = Vec::new();
         let fed = plan.and_then(|plan| {
             plan.transform_down_with_subqueries(|node| match node {
                 LogicalPlan::TableScan(mut scan) if schemas.contains_key(scan.table_name.table()) => {

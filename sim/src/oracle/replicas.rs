@@ -83,7 +83,8 @@ pub fn judge_checksums(table: &str, rows: &[Vec<String>], may_fail: impl Fn(&str
 impl ReplicaOracle {
     /// The violation for two replicas with different replicated metadata at the same entry.
     pub fn other_side(region: RegionId, one: &ReplicaStatus, other: &ReplicaStatus) -> Violation {
-        let (a, b) = (format!("{} on {}", one.replica, one.node), format!("{} on {}", other.replica, other.node));
+        let a = format!("{} on {}", one.replica, one.node);
+        let b = format!("{} on {}", other.replica, other.node);
         let differs = format!("the replicas {a} and {b} have different sessions, pins, fills or backfills");
         let at =
             format!("region {region}, entry {}", one.applied.map_or("none".to_string(), |entry| entry.to_string()));

@@ -193,7 +193,8 @@ impl ScanOracle {
             return Ok(());
         }
         let whose = format!("replica {} of {} on {} at entry {applied}", status.replica, status.region, status.node);
-        let (found, expected) = (status.schema_version, newest.version);
+        let found = status.schema_version;
+        let expected = newest.version;
         let versions =
             vec![whose, format!("expected schema version {expected}"), format!("found schema version {found}")];
         fail(NAME, "a replica's columns are not those of its log", versions)

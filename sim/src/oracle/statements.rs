@@ -464,7 +464,8 @@ impl Record {
     fn check(&self) -> Result<(), Violation> {
         let rows: u64 = self.writes.iter().map(|write| write.after.0 - write.before.0).sum();
         let count = |wanted: Decided| self.decisions.values().filter(|decided| **decided == wanted).count();
-        let (applied, wrote) = (count(Decided::Applied), || format!("it wrote {}", counted(rows, "row")));
+        let applied = count(Decided::Applied);
+        let wrote = || format!("it wrote {}", counted(rows, "row"));
         let (signature, what) = match &self.told {
             _ if self.is_blurred => return Ok(()),
             Told::NotApplied(_) if rows > 0 => ("a refused write was applied", wrote()),

@@ -383,7 +383,8 @@ fn place(
 ) -> Vec<String> {
     let received = |source: Source| {
         let (Frontier { since, within }, newest) = (fills.frontier(region, source), fills.sequence(source.feeder));
-        let (position, name) = (FillPosition { done: since, within }, source_text(source));
+        let position = FillPosition { done: since, within };
+        let name = source_text(source);
         if position == FillPosition::default() {
             return format!("it has received nothing from {name}");
         }
@@ -423,7 +424,9 @@ fn compare(
     let cells = |row: &Shown| row.iter().zip(&types).map(|(cell, of_column)| value_text(cell, *of_column)).collect();
     let columns: Vec<String> = shown_columns(&view.schema).map(|column| column.name.clone()).collect();
     let key = key_columns(view, &columns);
-    let (mut left, mut right, mut rows) = (expected.iter().peekable(), found.iter().peekable(), Vec::new());
+    let mut left = expected.iter().peekable();
+    let mut right = found.iter().peekable();
+    let mut rows = Vec::new();
     loop {
         match (left.peek(), right.peek()) {
             (None, None) => break,

@@ -129,10 +129,10 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
     for index in schema.indexes() {
         let request = Request::CheckIndex { region, index: index.id, here: true };
         // Its entries cannot be checked while it is being filled. A read that asks for it must be right all the same.
-        if let Ok(Response::IndexChecked(found)) = cluster.ask(node, request, LOOK).await {
-            if !hub.check(|state| state.indexes.judge_entries(&index.name, node, replica, &found)) {
-                return;
-            }
+        if let Ok(Response::IndexChecked(found)) = cluster.ask(node, request, LOOK).await
+            && !hub.check(|state| state.indexes.judge_entries(&index.name, node, replica, &found))
+        {
+            return;
         }
         let first = index.columns.first();
         let Some(column) = schema.columns().iter().find(|column| Some(&column.id) == first) else { continue };

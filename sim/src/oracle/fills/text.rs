@@ -54,7 +54,8 @@ impl At<'_> {
     }
 
     pub(super) fn step(&self, leg: LegId, epoch: u64, step: &LegStep) -> String {
-        let (leader, fill) = (epoch_text(epoch), fill_name(self.model, leg));
+        let leader = epoch_text(epoch);
+        let fill = fill_name(self.model, leg);
         let does = match step {
             LegStep::Reign => format!("takes over {fill}"),
             LegStep::Round { done: 0, .. } => format!("starts round 1 of {fill}"),
@@ -99,7 +100,8 @@ impl fmt::Display for Leg {
             },
         }
         let done = self.done.map_or("no round finished".to_string(), |done| format!("finished up to {done}"));
-        let (rows, takeovers) = (counted(self.rows, "row"), counted(self.begun.0, "takeover"));
+        let rows = counted(self.rows, "row");
+        let takeovers = counted(self.begun.0, "takeover");
         write!(f, ", {done} ({rows}), {}, {takeovers}, {}", epoch_text(self.epoch), counted(self.begun.1, "restart"))
     }
 }

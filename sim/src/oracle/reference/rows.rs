@@ -67,7 +67,8 @@ impl Expected {
             true => columns.iter().enumerate().map(|(at, cells)| (found.convert)(at, cells)).collect::<Option<_>>()?,
             false => columns.to_vec(),
         };
-        let (rows, keys) = (of(&columns, output.num_rows())?, of(keys, output.num_rows())?);
+        let rows = of(&columns, output.num_rows())?;
+        let keys = of(keys, output.num_rows())?;
         let mut groups: Vec<Vec<Cells>> = Vec::new();
         for (at, row) in rows.into_iter().enumerate() {
             match groups.last_mut() {
@@ -110,7 +111,8 @@ impl Expected {
         let absent = (self.count + unexpected.len()).saturating_sub(found.rows.len());
         let missing = missing.into_iter().take(absent).map(|row| Differing::Missing(text(row)));
         let rows = missing.chain(unexpected.into_iter().map(|row| Differing::Unexpected(text(row)))).collect();
-        let (columns, key) = (found.names.clone(), (0..found.names.len().min(1)).collect());
+        let columns = found.names.clone();
+        let key = (0..found.names.len().min(1)).collect();
         Diff { columns, key, expected: self.count, found: found.rows.len(), rows }.lines()
     }
 

@@ -121,7 +121,8 @@ impl Traits {
                 }
             }
             Expr::WindowFunction(call) if !RANKING.contains(&call.fun.name()) => {
-                let (name, frame) = (call.fun.name(), &call.params.window_frame);
+                let name = call.fun.name();
+                let frame = &call.params.window_frame;
                 let is_whole = frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded();
                 self.depends_on_order |= frame.units == WindowFrameUnits::Rows && !is_whole;
                 if !CHOOSING.contains(&name) {

@@ -23,7 +23,8 @@ pub struct Files {
 impl Files {
     /// A region of `table` that remembers `limit` files has written `rows` rows of `file`.
     pub(super) fn written(&mut self, table: TableId, file: &FileName, rows: u64, limit: u64) -> Result<(), Violation> {
-        let (files, piece) = (self.rows.entry(table).or_default(), Piece::of(file));
+        let files = self.rows.entry(table).or_default();
+        let piece = Piece::of(file);
         let name = piece.as_ref().map_or(&file.name, |piece| &piece.name);
         *files.entry(name.clone()).or_default() += if piece.is_some() { rows } else { 0 };
         if files.len() as u64 > limit {

@@ -191,7 +191,8 @@ impl<'a> Comparison<'a> {
 
     fn change(&self, change: &Change, tally: &mut Tally) -> Verdict {
         let table = self.table(&change.table)?;
-        let (schema, versions) = (&table.schema, self.versions(table)?);
+        let schema = &table.schema;
+        let versions = self.versions(table)?;
         let is_update = change.set.is_some();
         if versions.iter().any(|version| version.replaced.is_none() || version.row.is_some() != is_update) {
             return Ok(Some(Difference::of("it changed a row that did not exist, or made the wrong kind of change")));
@@ -265,7 +266,8 @@ impl<'a> Comparison<'a> {
             let rows_of = |(scan, name): (usize, &String)| match target {
                 Some((_, rows)) if name == TARGET => rows.to_vec(),
                 _ => {
-                    let (table, scan) = (tables[name], self.is_stale.then_some(scan));
+                    let table = tables[name];
+                    let scan = self.is_stale.then_some(scan);
                     let rows = self.regions(table).flat_map(|(id, region)| region.visible(chosen[&(scan, id)]));
                     rows.map(|(_, _, row)| row).filter(|row| is_shown(&table.schema, row)).collect()
                 }
@@ -308,7 +310,8 @@ impl<'a> Comparison<'a> {
             let region = self.scene.model.region(write.region).filter(|_| write.region.table() == table.id);
             let region = region.ok_or(Skip::Redefined)?;
             for (key, before) in region.written(write.before, write.after).zip(write.before.0..) {
-                let (replaced, row) = (region.row_at(key, Sequence(before)), region.version(key, Sequence(before + 1)));
+                let replaced = region.row_at(key, Sequence(before));
+                let row = region.version(key, Sequence(before + 1));
                 versions.push(Version { key, replaced, row });
             }
         }
@@ -339,7 +342,8 @@ fn query_of<'a>(change: &Change, schema: &'a Schema) -> Option<(ast::Query, Vec<
     let template = format!("SELECT 1 FROM {TARGET} AS \"{}\"", change.alias.replace('"', "\"\""));
     let Statement::Query(mut query) = sql::parse(&template).ok()? else { return None };
     let SetExpr::Select(select) = query.body.as_mut() else { return None };
-    let (mut columns, mut projection) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut projection = Vec::new();
     for (at, column) in schema.columns().iter().enumerate() {
         let assigned = change.set.iter().flatten().find(|(name, _)| *name == column.name);
         let expr = match assigned {

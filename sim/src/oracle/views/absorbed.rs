@@ -136,7 +136,8 @@ impl Absorbed {
 
     /// Returns the region's rows at the touched keys, and marks them as checked.
     pub(super) fn take_touched(&mut self, model: &Model) -> Vec<Row> {
-        let (touched, own) = (std::mem::take(&mut self.touched), model.region(self.region));
+        let touched = std::mem::take(&mut self.touched);
+        let own = model.region(self.region);
         touched.iter().filter_map(|key| own?.newest_row(key).cloned()).collect()
     }
 }

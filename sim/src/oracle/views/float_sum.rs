@@ -22,8 +22,10 @@ pub(in crate::oracle) fn with_exact_sums(plan: LogicalPlan) -> Result<LogicalPla
         node.map_expressions(|expr| {
             expr.transform_up(|part| match part {
                 Expr::AggregateFunction(mut call) if matches!(call.func.name(), "sum" | "avg") => {
-                    let (name, argument) = (call.func.name().to_string(), &call.params.args[0]);
-                    let (is_mean, is_distinct) = (name == "avg", call.params.distinct);
+                    let name = call.func.name().to_string();
+                    let argument = &call.params.args[0];
+                    let is_mean = name == "avg";
+                    let is_distinct = call.params.distinct;
                     // The analyzer may still give a CASE another type.
                     let is_typed = !argument.exists(|part| Ok(matches!(part, Expr::Case(_))))?;
                     let (term, parts) = match argument.get_type(&*input)? {
@@ -35,7 +37,8 @@ pub(in crate::oracle) fn with_exact_sums(plan: LogicalPlan) -> Result<LogicalPla
                     };
                     let terms: AccumulatorFactoryFunction =
                         Arc::new(move |_| Ok(Box::new(Terms { values: Vec::new(), parts, is_mean, is_distinct })));
-                    let (float, state) = (Arc::new(DataType::Float64), Arc::new(vec![DataType::Binary]));
+                    let float = Arc::new(DataType::Float64);
+                    let state = Arc::new(vec![DataType::Binary]);
                     call.func = Arc::new(create_udaf(&name, vec![term], float, Volatility::Immutable, terms, state));
                     Ok(Transformed::yes(Expr::AggregateFunction(call)))
                 }
