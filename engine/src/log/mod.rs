@@ -1,23 +1,22 @@
-//! The node's one log, in which all raft groups of the node write: it is the WAL.
+//! The write-ahead log. All raft groups of a node share it.
 //!
-//! Files `<dir>/00000000000000000001.seg` and so on hold checksummed records (`record.rs`) in numbered batches
-//! (`segment.rs`). One task writes (`writer.rs`): what was submitted while an fsync ran is the next batch, and one fsync
-//! acknowledges it for all replicas. In memory there is, per replica, where each entry stands, and the payloads of
-//! recent ones (`index.rs`); both are made anew at start (`replay.rs`).
+//! Segment files such as `<dir>/00000000000000000001.seg` hold checksummed records (`record.rs`) in numbered batches
+//! (`segment.rs`). One task writes and syncs each batch (`writer.rs`). An index in memory has the place of each entry
+//! and the payloads of recent ones (`index.rs`). It is rebuilt at start (`replay.rs`).
 //!
 //! Invariants:
-//! - A batch begins only after the fsync of the one before returned. So a bad record is a torn write if it is in the
-//!   last batch, and damage otherwise: the log is cut there, or refuses to open. If no more than the payload of an entry is
-//!   damaged, it is known which one that is ([`ReplicaLog::rotten`]): votes, and what was acknowledged, are not in doubt.
-//! - Batch numbers and segment numbers have no gaps: what is missing is noticed.
-//! - What is read back after any crash is what a prefix of the submitted changes makes, and all acknowledged ones are
-//!   in it. Changes take effect in memory in the order in which they are written.
-//! - The first failed write or fsync is the last: every later call answers its error, and the owner opens the log anew.
-//! - A segment is deleted with all before it, when no wanted entry stands in them, and after what else only they say
-//!   was durably said again.
+//! - A batch begins only after the previous one is synced. A bad record in the last batch is therefore a torn write,
+//!   and is cut off. Elsewhere it is damage, and the log refuses to open. If only an entry's payload is damaged, the
+//!   log opens and names the entry ([`ReplicaLog::rotten`]).
+//! - Batch numbers and segment numbers have no gaps, so a missing one is noticed.
+//! - After a crash, the log holds a prefix of the submitted changes that includes all acknowledged ones. Changes take
+//!   effect in memory in the order in which they are written.
+//! - The first failed write or fsync ends the log. Every later call returns that error, and the owner reopens the log.
+//! - Segments are deleted oldest first, when they hold no needed entry and their other state is durable in a later
+//!   segment.
 //!
-//! Not here: what an entry means, when a log is purged (a flush decides, and `server::store` when it has grown long), repair of damage (`region::repair`; of a log that
-//! does not open, the replicas are replaced), and a guard against two processes that open one log (the node's identity file is).
+//! Not here: the meaning of entries, when to purge (a flush, or `server::store`), repair (`region::repair`,
+//! `server::rejoin`), and the lock against a second process.
 
 mod index;
 mod record;
@@ -46,14 +45,14 @@ use index::Slot;
 use record::{Change, HEADER, Header, Place, Record, record_len};
 use writer::{Core, Shared};
 
-/// Reading so many bytes that are not wanted costs less than another read.
+/// Reading this many unwanted bytes costs less than another read.
 const READ_GAP: u64 = 16 << 10;
 
-/// The log of a node. When the last handle of it is gone, what was submitted is still written, then its task ends.
+/// The log of a node. When its last handle is dropped, the writer finishes the submitted changes and ends.
 #[derive(Debug)]
 pub struct Log {
     shared: Arc<Shared>,
-    /// Tells the task that there is something to write; it ends when this is gone.
+    /// Wakes the writer. Dropping it ends the writer.
     wake: mpsc::Sender<()>,
 }
 
@@ -69,25 +68,25 @@ pub struct ReplicaLog {
 pub struct Entry {
     /// Its position.
     pub id: LogId,
-    /// What it says; the log does not look into it.
+    /// The content, which the log does not interpret.
     pub payload: Bytes,
 }
 
-/// What a replica's log says, its entries aside.
+/// The state of a replica's log, apart from its entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogState {
-    /// The last entry that was taken away at the front: the log begins after it.
+    /// The last purged entry. The log begins after it.
     pub purged: Option<LogId>,
     /// The last entry; the purged one if there is none.
     pub last: Option<LogId>,
     /// The last vote.
     pub vote: Option<Vote>,
-    /// The last committed entry that was saved. After a crash it may be an older one, but never one that is not there.
+    /// The last saved commit position. After a crash it may be older, but it never names a missing entry.
     pub committed: Option<LogId>,
 }
 
-/// Resolves when the change, and all that were submitted before it, are durable; or with the error that ended the log.
-/// The change is made whether or not anybody waits for this.
+/// Resolves when the change and all earlier ones are durable, or with the error that ended the log. Dropping it does
+/// not cancel the change.
 #[derive(Debug)]
 #[must_use = "nothing is durable before this resolves"]
 pub struct Flushed(Waiting);
@@ -105,8 +104,8 @@ impl Log {
         Ok(names.iter().any(|name| segment::number_of(name).is_some()))
     }
 
-    /// Opens the log in the folder `dir` of `disk`, makes it if there is none, repairs a torn end. [`Error::Damaged`]
-    /// if something that was durable is not there; then nothing was changed.
+    /// Opens or creates the log in the folder `dir`, and cuts off a torn end. Fails with [`Error::Damaged`], and
+    /// changes nothing, if durable data is missing.
     pub fn open<'a>(
         disk: Arc<dyn Disk>,
         dir: &'a str,
@@ -123,7 +122,7 @@ impl Log {
         let (segment_bytes, cache_bytes) = (options.log_segment_bytes, options.log_cache_bytes);
         let shared = Arc::new(Shared::new(disk, dir, segment_bytes, cache_bytes, events, recovered));
         shared.events.emit(|| Event::LogOpened { segments, torn_bytes, rotten });
-        // What was found is durable by now, also what its writer was never told so.
+        // Recovery has synced all entries that it found, including those that were never acknowledged.
         let found: Vec<_> = {
             let core = shared.core();
             let replicas = core.index.replicas();
@@ -139,7 +138,7 @@ impl Log {
         Ok(Arc::new(Log { shared, wake }))
     }
 
-    /// The replicas that the log holds something of and that were not forgotten.
+    /// The replicas that have records in the log and were not forgotten.
     pub fn replicas(&self) -> Vec<ReplicaId> {
         self.shared.core().index.replicas()
     }
@@ -149,7 +148,7 @@ impl Log {
         ReplicaLog { log: self.clone(), replica }
     }
 
-    /// The replicas that keep the log from having no more than `most` segments, and the index of the last entry by which each does.
+    /// The replicas with entries before the newest `most` segments, each with the index of its last such entry.
     pub fn holders(&self, most: u64) -> Vec<(ReplicaId, u64)> {
         let newest = *self.shared.newest.borrow();
         self.shared.core().index.holders(newest.saturating_sub(most))
@@ -165,20 +164,20 @@ impl Log {
         self.shared.core().files.len() as u64
     }
 
-    /// Why the log takes nothing any more: the error that every call answers. None while it works.
+    /// The error that ended the log. None while the log works.
     pub fn error(&self) -> Option<Error> {
         self.shared.core().check().err()
     }
 
-    /// Waits until the log has failed, and answers the error that every call answers from then on.
+    /// Waits until the log has failed, and returns its error.
     pub async fn failed(&self) -> Error {
         let mut failed = self.shared.failed.subscribe();
         let failed = failed.wait_for(Option::is_some).await.ok().and_then(|failed| failed.clone());
         failed.unwrap_or(Error::Stopped)
     }
 
-    /// Writes what was submitted, then ends the log: further calls answer [`Error::Stopped`]. When this returns, nothing
-    /// of it touches the disk any more, and another one may be opened.
+    /// Writes the submitted changes and ends the log. Further calls return [`Error::Stopped`]. Afterwards the log does
+    /// not touch the disk, so it can be reopened.
     pub async fn close(&self) -> Result<()> {
         let closed = self.shared.core().close();
         let _ = self.wake.try_send(());
@@ -189,13 +188,13 @@ impl Log {
         }
     }
 
-    /// Makes a change under the lock, if the log takes any, and wakes the task.
+    /// Makes a change under the lock and wakes the writer. Fails if the log has ended.
     fn submit<T>(&self, change: impl FnOnce(&mut Core) -> T) -> Result<T> {
         let mut core = self.shared.core();
         core.check()?;
         let done = change(&mut core);
         drop(core);
-        // Full means that the task will look anyway; closed, that it saw the end of the log and told who waits.
+        // If the channel is full, the writer will wake anyway. If it is closed, the writer has notified all waiters.
         let _ = self.wake.try_send(());
         Ok(done)
     }
@@ -218,7 +217,7 @@ impl ReplicaLog {
         self.replica
     }
 
-    /// What the log says, changes that are not durable yet included.
+    /// The current state, including changes that are not durable yet.
     pub fn state(&self) -> LogState {
         let core = self.log.shared.core();
         let mut state = core.index.state(self.replica);
@@ -233,7 +232,7 @@ impl ReplicaLog {
     /// If the first one is not the next (index 0, or one more than the last one's), or they are not consecutive: raft
     /// would have lost its log.
     pub fn append(&self, entries: Vec<Entry>) -> Flushed {
-        // Checksums and the look at the sizes need no lock.
+        // Checksums and size checks need no lock.
         let mut checked = Vec::with_capacity(entries.len());
         for entry in entries {
             if u32::try_from(entry.payload.len()).is_err() {
@@ -267,14 +266,14 @@ impl ReplicaLog {
         flushed
     }
 
-    /// The newest entry that is there and known not to be as it was written, and the damage. It and those before it are not to
-    /// be read any more: the replica needs what they did from elsewhere.
+    /// The newest entry that is known to be damaged, and its error. The replica must get the effect of all entries up
+    /// to it from a peer.
     pub fn rotten(&self) -> Option<(LogId, Error)> {
         let (id, slot) = *self.log.shared.core().index.rotten(self.replica).last()?;
         Some((id, self.damage(id, slot.place)))
     }
 
-    /// Reads the entries again that are known to be damaged: a disk that could not read them then may be able to now.
+    /// Reads the damaged entries again, because a read error may have been temporary.
     pub async fn look_again(&self) -> Result<()> {
         let rotten = self.log.shared.core().index.rotten(self.replica);
         for (id, slot) in rotten {
@@ -293,7 +292,7 @@ impl ReplicaLog {
         Error::Damaged { file: replay::path(&self.log.shared.dir, place.segment), message }
     }
 
-    /// Saves the replica's promise.
+    /// Saves the replica's vote.
     pub fn save_vote(&self, vote: Vote) -> Flushed {
         self.log.flushed(|core| core.save_vote(self.replica, vote))
     }
@@ -307,7 +306,7 @@ impl ReplicaLog {
         Ok(())
     }
 
-    /// Takes the entries after `last` away; all of them for none. Reads see it at once.
+    /// Removes the entries after `last`, or all entries if it is none. Reads see the change at once.
     pub fn truncate_after(&self, last: Option<LogId>) -> Flushed {
         self.log.flushed(|core| self.truncate(core, last.map_or(0, |last| last.index + 1)))
     }
@@ -320,12 +319,12 @@ impl ReplicaLog {
         }
     }
 
-    /// Takes the entries up to `upto` away; the log begins after it, even if it did not come that far. Reads see it at
-    /// once. Files go when no other replica needs them.
+    /// Removes the entries up to `upto`. The log then begins after it, even if it was shorter. Reads see the change at
+    /// once. A segment is deleted when no replica needs it.
     pub fn purge(&self, upto: LogId) -> Flushed {
         let replica = self.replica;
         self.log.flushed(|core| {
-            // Another entry stands at that index: all that follows it follows from what never was.
+            // A conflicting entry has that index, so the entries after it are invalid too.
             let standing = core.index.log_id(replica, upto.index).filter(|id| id.index >= core.index.first(replica));
             if standing.is_some_and(|id| id != upto) {
                 self.truncate(core, upto.index);
@@ -336,8 +335,8 @@ impl ReplicaLog {
         })
     }
 
-    /// Writes the entries once more, behind all others, if together they have at most `max_bytes`: the segments that they stood in are
-    /// not needed for them any more. For a replica that can neither apply them nor let go of them.
+    /// Copies the replica's entries to the end of the log, if they total at most `max_bytes`. This frees the old
+    /// segments of a replica that can neither apply nor purge them.
     pub async fn write_again(&self, max_bytes: u64) -> Result<()> {
         let busy = || Error::Busy {
             what: format!("the log of replica {} has changed, or is too long to rewrite", self.replica),
@@ -354,18 +353,18 @@ impl ReplicaLog {
         is_done.then_some(()).ok_or_else(busy)
     }
 
-    /// Forgets the replica: its entries, its vote, that it was here. For a replica that was removed for ever.
+    /// Forgets the entries and the vote of a replica that was removed for good.
     pub fn forget(&self) -> Flushed {
         self.log.flushed(|core| core.forget(self.replica))
     }
 
-    /// The entry at `index`; the purged one too if it was the last of those.
+    /// The id of the entry at `index`, which may be the last purged entry.
     pub fn log_id(&self, index: u64) -> Option<LogId> {
         self.log.shared.core().index.log_id(self.replica, index)
     }
 
-    /// The entries with indexes in `range`, in order and without gaps, from the first one that is there on. It stops
-    /// before the payloads together are larger than `max_bytes`, but after one entry at the earliest.
+    /// The stored entries in `range`, in order and without gaps. Their payloads total at most `max_bytes`, but the
+    /// first entry is returned whatever its size.
     pub async fn read(&self, range: Range<u64>, max_bytes: u64) -> Result<Vec<Entry>> {
         let plan = self.plan(range, max_bytes)?;
         let mut entries = Vec::new();
@@ -378,7 +377,7 @@ impl ReplicaLog {
         Ok(entries)
     }
 
-    /// What is to be read from where. Files that are deleted meanwhile stay readable, they are open.
+    /// Plans a read. The plan keeps its files open, so they stay readable if they are deleted.
     fn plan(&self, range: Range<u64>, max_bytes: u64) -> Result<Vec<Part>> {
         let core = self.log.shared.core();
         if let Some(err) = &core.ended {
@@ -412,7 +411,7 @@ impl ReplicaLog {
             let end = slot.place.offset + record_len(slot.payload_len);
             let payload = match bytes.is_empty() {
                 false => self.payload(&bytes, (slot.place.offset - run.start.offset) as usize, *id, slot),
-                // There is a bad sector among them: each one tells by itself whether it is its own.
+                // The run has a bad sector. Reading each entry alone finds the damaged one.
                 true => self.payload(&self.bytes(&*run.file, slot.place, end).await?, 0, *id, slot),
             };
             let Some(payload) = payload else {
@@ -424,7 +423,7 @@ impl ReplicaLog {
         Ok(())
     }
 
-    /// What stands from `from` to the offset `end`; nothing where a sector is bad.
+    /// The bytes from `from` to the offset `end`. Empty if a sector is bad.
     async fn bytes(&self, file: &dyn File, from: Place, end: u64) -> Result<Bytes> {
         let bytes = read_sound(file, from.offset, (end - from.offset) as usize).await;
         bytes.map_err(|err| Error::io(&err, format!("read {}", replay::path(&self.log.shared.dir, from.segment))))
@@ -443,21 +442,21 @@ impl ReplicaLog {
     }
 }
 
-/// A piece of what a read answers.
+/// A part of a planned read.
 #[derive(Debug)]
 enum Part {
     Cached(Entry),
     Stored(Run),
 }
 
-/// Entries that stand near each other in a file, so that one read gets them all.
+/// Entries that are close enough in a file for one read.
 #[derive(Debug)]
 struct Run {
     file: Arc<dyn File>,
     start: Place,
-    /// The offset behind the last one.
+    /// The offset after the last entry.
     end: u64,
-    /// In their own order; those that were written again stand the other way round.
+    /// In index order. Copied entries are stored in reverse order.
     entries: Vec<(LogId, Slot)>,
 }
 
@@ -480,7 +479,7 @@ impl Future for Flushed {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<()>> {
         match &mut self.0 {
-            // The task is gone without a word only if the whole node is.
+            // The writer drops a waiter only when the whole node stops.
             Waiting::For(receiver) => {
                 Pin::new(receiver).poll(context).map(|answer| answer.unwrap_or(Err(Error::Stopped)))
             }

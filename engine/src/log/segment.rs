@@ -1,10 +1,7 @@
-//! The bytes of one segment file: its name, its records in order, and the question on which everything hangs when a
-//! record is bad: did a later batch begin?
+//! The name and the records of one segment file. Pure.
 //!
-//! A batch begins only after the fsync of the one before returned. So a bad record of a batch after which another one
-//! began was durable once: it was damaged. A bad record of the last batch may never have been written completely.
-//!
-//! Pure: no file is touched here.
+//! A batch begins only after the previous one is synced. If a later batch follows a bad record, the record was once
+//! durable and is damaged. A bad record in the last batch may be a torn write.
 
 use super::record::{HEADER, Header, Place};
 
@@ -13,13 +10,13 @@ pub(super) fn file_name(number: u64) -> String {
     format!("{number:020}.seg")
 }
 
-/// The number of the segment in the file called `name`; none if the file is none of the log's.
+/// The number of the segment in the file `name`. None if the file is not a segment.
 pub(super) fn number_of(name: &str) -> Option<u64> {
     let number = name.strip_suffix(".seg")?.parse().ok()?;
     (number > 0 && file_name(number) == name).then_some(number)
 }
 
-/// How far the batches have been read; goes on from one segment to the next.
+/// The position in the sequence of batches. It carries over from one segment to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cursor {
     /// Nothing was read yet: any batch may be the first one.
@@ -31,7 +28,7 @@ pub(super) enum Cursor {
 }
 
 impl Cursor {
-    /// The batch that the next record should be of.
+    /// The batch that the next record must belong to.
     pub(super) fn expected(self) -> u64 {
         match self {
             Cursor::Start => 1,
@@ -56,14 +53,14 @@ impl Cursor {
 /// One step of a [`Scan`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// A sound record of the batch that is due, beginning here.
+    /// A valid record of the expected batch, at this place.
     Record(Place, Header),
     /// The file ends after a record.
     End,
-    /// A record of the batch that is due, beginning here, whose payload is not what its header says. Whether it is to be gone
-    /// over ([`Scan::pass`]) is for the caller to decide.
+    /// A record of the expected batch whose payload does not match its header. The caller may skip it with
+    /// [`Scan::pass`].
     Rotten(Place, Header),
-    /// What follows is no sound record of the batch that is due; for people, why.
+    /// The next bytes are not a valid record of the expected batch, for this reason.
     Bad(String),
 }
 
@@ -74,17 +71,17 @@ pub(super) struct Scan<'a> {
     bytes: &'a [u8],
     /// Offset of the next record.
     pub(super) offset: u64,
-    /// Where the batches stand.
+    /// The position in the sequence of batches.
     pub(super) cursor: Cursor,
 }
 
 impl<'a> Scan<'a> {
-    /// Reads `bytes`, the whole content of segment `segment`, when `cursor` says how far the segment before came.
+    /// Scans `bytes`, the whole content of `segment`. `cursor` is the position at the end of the previous segment.
     pub(super) fn new(segment: u64, bytes: &'a [u8], cursor: Cursor) -> Scan<'a> {
         Scan { segment, bytes, offset: 0, cursor }
     }
 
-    /// Reads one record. After any other step than a [`Step::Record`] the same answer comes again.
+    /// Reads one record. Only a [`Step::Record`] advances the scan.
     pub(super) fn step(&mut self) -> Step {
         let rest = &self.bytes[self.offset as usize..];
         if rest.is_empty() {
@@ -114,14 +111,14 @@ impl<'a> Scan<'a> {
         Step::Record(place, header)
     }
 
-    /// Goes on behind the record that begins here.
+    /// Skips the record at the current place.
     pub(super) fn pass(&mut self, header: &Header) {
         self.cursor = Cursor::past(header);
         self.offset += header.record_len();
     }
 
-    /// Looks, from the next record on, for a record of a batch after `batch`: where it is and which batch. Its payload
-    /// need not be sound: that the batch began is enough.
+    /// Finds the next record of a batch after `batch`, and returns its place and batch. A valid header is enough,
+    /// because it proves that the batch began.
     pub(super) fn later_batch(&self, batch: u64) -> Option<(u64, u64)> {
         let mut offset = self.offset as usize;
         while let Some(bytes) = self.bytes[offset..].first_chunk::<HEADER>() {
@@ -130,7 +127,7 @@ impl<'a> Scan<'a> {
             let header = Header::peek_batch(bytes).filter(|it| *it >= batch).and_then(|_| Header::decode(bytes, place));
             match header {
                 Some(header) if header.batch > batch => return Some((place.offset, header.batch)),
-                // What a sound header says to be payload is not looked into.
+                // Skip the payload of a valid header.
                 Some(header) => offset = self.bytes.len().min(offset + header.record_len() as usize),
                 None => offset += 1,
             }

@@ -1,15 +1,14 @@
-//! The one task that writes: whatever was submitted while an fsync ran is the next batch, one write and one fsync for
-//! all replicas.
+//! The log's writer task. Changes submitted during one fsync form the next batch: one write and one fsync for all
+//! replicas.
 //!
-//! A change takes effect in [`Core`] when it is submitted: it gets its place in the file then, and reads see it at once.
-//! The task takes the pending batch as a whole, writes it, fsyncs it, and only then says so. Between two batches nothing
-//! is written. A batch stands in one segment; a segment that has grown over its limit gets no further batch.
+//! A change takes effect in [`Core`] when it is submitted. It gets its place in the file then, and reads see it at
+//! once. The task acknowledges a batch only after its fsync. A batch lies in one segment, and a segment over its limit
+//! gets no further batch.
 //!
-//! Before segments are deleted, the batch says again what only they say, and `Trim`; the files go when it is durable,
-//! one after the other, oldest first, so that those that are there are always a row without gaps.
+//! Before segments are deleted, a batch repeats the state that only they hold and adds a `Trim` record. Once that batch
+//! is durable, the files are deleted oldest first, so the remaining ones have no gap.
 //!
-//! The first failed operation ends the log: what is in memory may then be ahead of the disk, and nothing more is
-//! acknowledged or written. Who owns the log opens it anew.
+//! The first failed operation ends the log, because memory may then be ahead of the disk. The owner must reopen it.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -27,7 +26,7 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Events};
 use crate::types::{LogId, ReplicaId, Vote};
 
-/// Room for a batch that is kept from one to the next; larger ones are given back.
+/// A buffer up to this size is reused for the next batch.
 const KEPT_BUFFER: usize = 1 << 20;
 
 /// What the task and the handles of the log share.
@@ -50,18 +49,18 @@ pub(super) struct Shared {
 pub(super) struct Core {
     pub(super) index: Index,
     pub(super) files: BTreeMap<u64, Arc<dyn File>>,
-    /// Why nothing is taken any more.
+    /// The error that ended the log.
     pub(super) ended: Option<Error>,
     /// Records before this place are in files.
     written: Place,
     pending: Batch,
-    /// The batch that is being written: what will be durable with it.
+    /// The last entry of each replica in the batch that is being written.
     writing: BTreeMap<ReplicaId, LogId>,
-    /// Committed positions that no record says yet. They ride with the next batch.
+    /// Commit positions that will be written with the next batch.
     committed: BTreeMap<ReplicaId, LogId>,
-    /// No more changes are taken; the task ends when it has written what there is.
+    /// The log accepts no more changes. The task ends when it has written the pending ones.
     closing: bool,
-    /// Who waits for the task's end.
+    /// The callers that wait for the task to end.
     closers: Vec<oneshot::Sender<Result<()>>>,
 }
 
@@ -73,10 +72,10 @@ struct Batch {
     /// Offset right after the last record.
     end: u64,
     records: Vec<Pending>,
-    /// The last entry of each replica that got entries, as far as it was not truncated since.
+    /// The last entry of each replica in this batch, after truncations.
     entries: BTreeMap<ReplicaId, LogId>,
     votes: Vec<(ReplicaId, Vote)>,
-    /// Who waits for it.
+    /// The callers that wait for this batch.
     waiting: Vec<oneshot::Sender<Result<()>>>,
     /// Segments up to this one can be deleted once it is durable.
     trim: Option<u64>,
@@ -120,7 +119,7 @@ impl Shared {
 }
 
 impl Core {
-    /// Whether changes are taken.
+    /// Fails if the log accepts no more changes.
     pub(super) fn check(&self) -> Result<()> {
         match &self.ended {
             Some(err) => Err(err.clone()),
@@ -135,7 +134,7 @@ impl Core {
         self.pending.entries.insert(replica, id);
     }
 
-    /// Writes all entries of a replica once more; false, and nothing is done, if `entries` are not those that it has.
+    /// Copies all entries of a replica to the end. Returns false, and does nothing, if they differ from `entries`.
     pub(super) fn append_again(&mut self, replica: ReplicaId, entries: &[(Entry, u32)]) -> bool {
         let (first, next) = (self.index.first(replica), self.index.next(replica));
         let is_there = |(at, (entry, _)): (u64, &(Entry, u32))| {
@@ -160,19 +159,18 @@ impl Core {
         self.committed.insert(replica, upto);
     }
 
-    /// What was saved, even if no record says it yet.
+    /// The commit position that was saved and has no record yet.
     pub(super) fn committed(&self, replica: ReplicaId) -> Option<LogId> {
         self.committed.get(&replica).copied()
     }
 
-    /// Takes the entries from index `from` on out; whether there were any.
+    /// Removes the entries from index `from` on. Returns whether there were any.
     pub(super) fn truncate(&mut self, replica: ReplicaId, from: u64) -> bool {
         if self.index.is_empty(replica) || from >= self.index.next(replica) {
             return false;
         }
         self.change(replica, Change::Truncate { from });
-        // What is still to be reported durable must not name an entry that is gone. The one before it was written
-        // before it, so it is durable then.
+        // A removed entry must not be reported as durable. Its predecessor is durable by then, so report that.
         let last = if self.index.is_empty(replica) { None } else { self.index.state(replica).last };
         for durable in [&mut self.pending.entries, &mut self.writing] {
             if durable.get(&replica).is_some_and(|upto| upto.index >= from) {
@@ -185,7 +183,7 @@ impl Core {
         true
     }
 
-    /// Lets the log of a replica begin after `upto`; whether it began before.
+    /// Makes the log of a replica begin after `upto`. Returns whether that is a change.
     pub(super) fn purge(&mut self, replica: ReplicaId, upto: LogId) -> bool {
         if self.index.state(replica).purged.is_some_and(|purged| purged.index >= upto.index) {
             return false;
@@ -201,14 +199,15 @@ impl Core {
         self.writing.remove(&replica);
     }
 
-    /// Answers when everything that was submitted so far is durable.
+    /// Resolves when all changes submitted so far are durable.
     pub(super) fn wait(&mut self) -> oneshot::Receiver<Result<()>> {
         let (done, waiting) = oneshot::channel();
         self.pending.waiting.push(done);
         waiting
     }
 
-    /// Takes no further change. Answers when what was submitted is written and the task has ended; none if it has.
+    /// Refuses further changes. Resolves when the task has written the pending ones and ended. None: it has already
+    /// ended.
     pub(super) fn close(&mut self) -> Option<oneshot::Receiver<Result<()>>> {
         if self.ended.is_some() {
             return None;
@@ -235,7 +234,7 @@ impl Core {
         self.pending.push(Record::Change(replica, change), payload, payload_crc);
     }
 
-    /// The batch to write next. None if nobody waits for anything.
+    /// The batch to write next. None if no caller is waiting.
     fn take(&mut self, segment_bytes: u64) -> Option<Batch> {
         if self.pending.waiting.is_empty() || self.ended.is_some() {
             return None;
@@ -309,7 +308,7 @@ pub(super) async fn run(shared: Arc<Shared>, mut wake: mpsc::Receiver<()>) {
         core.ended = Some(result.as_ref().err().unwrap_or(&Error::Stopped).clone());
         (mem::take(&mut core.pending.waiting), mem::take(&mut core.closers))
     };
-    // Who does not wait any more does not want to know.
+    // A send fails only if its caller has stopped waiting.
     for waiting in pending {
         let _ = waiting.send(result.clone());
     }
@@ -328,7 +327,7 @@ async fn write_batches(shared: &Shared, wake: &mut mpsc::Receiver<()>) -> Result
             if is_last {
                 return Ok(());
             }
-            // What was submitted before the end is found by one more look.
+            // One more pass finds the changes that were submitted before the close.
             is_last = shared.core().closing;
             is_last = is_last || wake.recv().await.is_none();
             continue;
@@ -336,7 +335,7 @@ async fn write_batches(shared: &Shared, wake: &mut mpsc::Receiver<()>) -> Result
         let waiting = mem::take(&mut batch.waiting);
         let result = write(shared, &batch, &mut buffer).await;
         if let Err(err) = &result {
-            // Before anybody hears of it: who hears of it must not be able to submit more.
+            // End the log first, so that a caller who sees the error cannot submit more.
             shared.core().ended = Some(err.clone());
         }
         for done in waiting {
@@ -349,7 +348,7 @@ async fn write_batches(shared: &Shared, wake: &mut mpsc::Receiver<()>) -> Result
     }
 }
 
-/// Makes a batch durable, and then says so.
+/// Makes a batch durable, and emits its events.
 async fn write(shared: &Shared, batch: &Batch, buffer: &mut BytesMut) -> Result<()> {
     if !batch.records.is_empty() {
         let number = batch.start.segment;
@@ -388,8 +387,7 @@ async fn write(shared: &Shared, batch: &Batch, buffer: &mut BytesMut) -> Result<
     Ok(())
 }
 
-/// Deletes the segments up to `upto`, which nobody needs. A gap in the row of segments would be damage, therefore each
-/// is durably gone before the next one.
+/// Deletes the segments up to `upto`. Recovery treats a gap as damage, so each deletion is synced before the next.
 async fn delete(shared: &Shared, upto: u64) -> Result<()> {
     loop {
         let number = match shared.core().files.first_key_value() {
@@ -400,7 +398,7 @@ async fn delete(shared: &Shared, upto: u64) -> Result<()> {
         let io = |err| Error::io(&err, format!("delete {path}"));
         shared.disk.remove_file(&path).await.map_err(io)?;
         shared.disk.sync_dir(&shared.dir).await.map_err(io)?;
-        // The last handle of a long file takes the system some time: nobody waits for the lock meanwhile.
+        // Closing a large deleted file is slow, so it happens outside the lock.
         let file = shared.core().files.remove(&number);
         drop(file);
     }

@@ -38,7 +38,7 @@ use crate::protocol::{RaftVerb, Replacement};
 use crate::rpc::router::Router;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
-/// Batches of entries that a replica has to apply and cannot: it waits for its files.
+/// How many committed batches may queue while the state machine cannot apply them.
 const WAITING_BATCHES: u64 = 1 << 20;
 
 /// What a group needs of its node.
@@ -52,7 +52,7 @@ pub struct Surroundings {
     pub disk: Arc<dyn Disk>,
     /// Timers and sizes.
     pub options: Arc<Options>,
-    /// What happens is said here.
+    /// Receives the group's events.
     pub events: Events,
 }
 
@@ -74,26 +74,26 @@ pub struct Group {
     dropped: watch::Sender<Option<ReplicaId>>,
     disk: Arc<dyn Disk>,
     events: Events,
-    /// A log that is behind by no more than that is as good as caught up.
+    /// A log that lags by at most this many entries counts as caught up.
     batch: u64,
     /// Entries that are kept for followers that lag.
     keep: u64,
-    /// A snapshot of which nothing comes for so long is given up.
+    /// A snapshot transfer is aborted after this long without progress.
     silent: Duration,
 }
 
-/// Why a replica may lead.
+/// The conditions under which a replica stands for election.
 struct Stands {
     is_fit: bool,
     is_serving: bool,
 }
 
-/// What a replica believes of its group.
+/// A replica's raft status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// Whether it leads.
     pub is_leader: bool,
-    /// Who leads.
+    /// The leader, if it is known.
     pub leader: Option<(ReplicaId, NodeId)>,
     /// The newest term it knows.
     pub term: u64,
@@ -104,7 +104,7 @@ pub struct Standing {
 }
 
 impl Group {
-    /// Starts the replica: its log is replayed up to the committed index that it remembers, and it takes part.
+    /// Starts the replica, and replays its log up to the saved commit index.
     pub async fn open(
         region: RegionId,
         replica: ReplicaId,
@@ -141,8 +141,7 @@ impl Group {
             enable_pre_vote: Some(true),
             // `reversion` says why this is safe.
             allow_log_reversion: Some(true),
-            // An entry that cannot be applied yet waits, and those behind it. The replica votes and stores entries meanwhile, until so
-            // many batches of committed ones wait too.
+            // While an entry cannot be applied, the replica still votes and stores entries until this queue is full.
             state_machine_channel_size: Some(WAITING_BATCHES),
             ..openraft::Config::default()
         };
@@ -205,8 +204,8 @@ impl Group {
         self.replica
     }
 
-    /// Forms the group of `members`, unless it is formed already: then a majority has its first entry, which says who they are.
-    /// Asked of one member; of another one, with the same members, if that one does not answer.
+    /// Forms the group of `members`, unless it is formed already. Returns when a majority has the first entry, which
+    /// lists them. If one member does not answer, the caller may ask another with the same list.
     pub async fn initialize(&self, members: &BTreeMap<ReplicaId, NodeId>) -> Result<()> {
         let members: BTreeMap<u64, u64> = members.iter().map(|(replica, node)| (replica.0, node.0)).collect();
         match self.raft.initialize(members).await {
@@ -221,8 +220,7 @@ impl Group {
         }
     }
 
-    /// Has `command` committed and applied, and answers its outcome. A caller that gives up does not know whether it
-    /// will be.
+    /// Commits and applies `command`, and returns its outcome. If the caller stops waiting, the outcome is unknown.
     pub async fn propose(&self, command: Bytes) -> Result<Bytes> {
         self.outcome(self.raft.client_write(Proposal(command)).await)
     }
@@ -266,14 +264,14 @@ impl Group {
         }
     }
 
-    /// Waits until everything that was committed anywhere when it was called is applied here (ReadIndex): what is read
-    /// now is linearizable. Only the leader can say so.
+    /// Waits until all entries committed before the call are applied here (ReadIndex). A read is then linearizable.
+    /// Fails on a follower.
     pub async fn read_index(&self) -> Result<()> {
         self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map(drop).map_err(|err| self.unread(err))
     }
 
-    /// Everything up to here, and nothing that was answered before it was called is behind it. Only the leader can say so, and
-    /// a majority has confirmed that it leads; another replica that has applied it has all that was answered before it asked.
+    /// A position that covers every write acknowledged before the call. A majority confirms that this replica leads. A
+    /// follower that has applied the position can serve a linearizable read.
     pub async fn committed(&self) -> Result<LogId> {
         let read = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(|err| self.unread(err))?;
         Ok(log_id(read.read_log_id().log_id()))
@@ -298,8 +296,8 @@ impl Group {
         }
     }
 
-    /// Asks `to`, which must have a vote, to stand for election at once. Only the leader can, and it does nothing else afterwards;
-    /// whether `to` wins shows later.
+    /// Asks the voter `to` to stand for election at once, without waiting for the result. Fails on a follower. The
+    /// leader accepts no proposals afterwards.
     pub async fn transfer(&self, to: ReplicaId) -> Result<()> {
         if !self.raft.is_leader() {
             let leader = self.standing().leader;
@@ -310,7 +308,7 @@ impl Group {
             return Ok(());
         }
         if !self.standing().membership.voters.iter().all(|set| set.contains(&to)) {
-            // Where nobody else has a vote either, the region would have no leader for ever.
+            // Without another voter, the region would never have a leader again.
             let message = format!("replica {to} is not a voter in region {region}");
             return Err(Error::invalid(Invalid::Mismatch, message));
         }
@@ -318,21 +316,21 @@ impl Group {
         self.raft.trigger().transfer_leader(to.0).await.map_err(fatal)
     }
 
-    /// Begins to send the log to the replica that joins. Only the leader can. Done when that is durable on a quorum and applied
-    /// here; fine if it was done before.
+    /// Adds the joining replica as a learner. Returns when the change is committed and applied here. It is idempotent,
+    /// and fails on a follower.
     pub async fn add_learner(&self, change: &Replacement) -> Result<()> {
         self.change(change, |membership, _| members::to_learner(membership, change)).await
     }
 
-    /// Gives the vote of the replica that leaves to the one that joins, which must be a learner and not be behind (`Busy`). Only
-    /// the leader can; if it is the one that leaves, it hands over first. Done when that is durable on a quorum and applied here;
-    /// fine if it was done before.
+    /// Moves the vote of the leaving replica to the joining learner, which must have caught up (`Busy`). A leader that
+    /// leaves hands over first. Returns when the change is committed and applied here. It is idempotent, and fails on a
+    /// follower.
     pub async fn change_members(&self, change: &Replacement) -> Result<()> {
         self.change(change, |membership, is_close| members::to_voter(membership, change, is_close)).await
     }
 
-    /// Sends nothing any more to the replica that was to join. Only the leader can. Refused when it has a vote: as `Request`, or as
-    /// `Mismatch` if the other voters are none of this change.
+    /// Removes the joining learner. Fails on a follower. If the learner is a voter by now, it fails with `Request`, or
+    /// with `Mismatch` if the other voters do not match `change`.
     pub async fn remove_learner(&self, change: &Replacement) -> Result<()> {
         self.change(change, |membership, _| members::to_nothing(membership, change)).await
     }
@@ -351,19 +349,19 @@ impl Group {
         }
     }
 
-    /// Takes the step that `decide` makes of the membership as it is.
+    /// Takes the step that `decide` chooses for the current membership.
     async fn change(&self, change: &Replacement, decide: impl FnOnce(&Membership, bool) -> Step) -> Result<()> {
         if !self.raft.is_leader() {
             return Err(Error::NotLeader { region: self.region, hint: self.standing().leader });
         }
-        // Who has been deposed may know of older members than there are: what is said of them here must be so.
+        // A deposed leader may have a stale membership, so confirm leadership first.
         self.read_index().await?;
         let standing = self.standing();
         let seen = &standing.membership;
         let busy = |what: String| Err(Error::Busy { what: format!("region {}: {what}", self.region) });
         let (joins, node) = change.joins;
         let changes = match decide(seen, self.is_close(joins, seen.log_id)) {
-            // It stands in the log here; it is so when it is committed.
+            // The change is in this log, but it counts only when it is committed.
             Step::Done if standing.applied < seen.log_id => return busy("a membership change is in progress".into()),
             Step::Done => return Ok(()),
             Step::Behind => return busy(format!("replica {joins} has not caught up")),
@@ -381,7 +379,7 @@ impl Group {
                 ChangeMembers::Batch(vec![ChangeMembers::RemoveNodes(strays), ChangeMembers::AddNodes(learner)])
             }
             Step::Vote { voters } => {
-                // Who leaves would have to hand over in any case: the fewer moments without a leader.
+                // A leaving leader must hand over anyway. Doing it first shortens the time without a leader.
                 if change.leaves.0 == self.replica
                     && let Some(heir) = heir(&self.followers(), self.stall.patience())
                 {
@@ -415,8 +413,8 @@ impl Group {
         members::is_close(matched, metrics.last_log_index, added, self.batch)
     }
 
-    /// Hands leadership over whenever this replica leads and its log does not get on: appends are not durable for longer than
-    /// an election timeout. Runs until it is dropped or the replica has stopped.
+    /// Transfers leadership whenever an append of this leader takes longer than an election timeout. Runs until it is
+    /// dropped or the replica has stopped.
     pub async fn hand_over_when_stalled(&self) {
         loop {
             let late = self.stall.noticed().await;
@@ -431,13 +429,13 @@ impl Group {
                     return;
                 }
             }
-            // Time for the heir to win, for another one to be there, or for the log to get on.
+            // Wait for the successor to win, for another to appear, or for the log to recover.
             sleep(self.stall.patience()).await;
         }
     }
 
-    /// Hands leadership over if this replica leads and there is somebody to hand over to. Waits until that has won, an election
-    /// timeout at most.
+    /// Transfers leadership if this replica leads and has a successor. Waits at most an election timeout for the
+    /// result.
     pub async fn hand_over(&self) {
         if let Some(heir) = heir(&self.followers(), self.stall.patience())
             && self.transfer(heir).await.is_ok()
@@ -446,7 +444,7 @@ impl Group {
         }
     }
 
-    /// Hands leadership over whenever this replica leads, as soon as there is somebody to hand over to. Runs until it is dropped.
+    /// Transfers leadership whenever this replica leads and has a successor. Runs until it is dropped.
     pub async fn keep_handing_over(&self) -> Infallible {
         let mut metrics = self.raft.metrics();
         loop {
@@ -456,18 +454,18 @@ impl Group {
                 }
             }
             self.hand_over().await;
-            // Time for the heir to win, or for somebody to be there.
+            // Wait for the successor to win, or for one to appear.
             sleep(self.stall.patience()).await;
         }
     }
 
-    /// Whether it is fit to lead: else it does not stand for election when it hears of no leader. It votes, and may be asked to lead, in
-    /// any case.
+    /// Sets whether the replica is fit to lead. An unfit one starts no election, but it still votes and accepts a
+    /// transfer.
     pub fn stand(&self, is_fit: bool) {
         self.elect(|stands| stands.is_fit = is_fit);
     }
 
-    /// The same, for whether others can reach it.
+    /// As [`Group::stand`], for whether requests can reach the replica.
     pub fn serve(&self, is_serving: bool) {
         self.elect(|stands| stands.is_serving = is_serving);
     }
@@ -502,8 +500,8 @@ impl Group {
         metrics.replication.as_ref()?.get(&self.replica.0)?.as_ref().map(log_id)
     }
 
-    /// Tells raft that the machine's files reach further: the log before may be purged. Not before those that are being sent a
-    /// snapshot have what follows it.
+    /// Tells raft of a flush, and purges the log before it. First waits until the receivers of a snapshot have the
+    /// entries that follow it.
     pub async fn flushed(&self) -> Result<()> {
         while self.needs_log() {
             sleep(self.stall.patience()).await;
@@ -520,14 +518,14 @@ impl Group {
         let purged = self.machine.flushed().0.map_or(0, |flushed| flushed.index.saturating_sub(self.keep));
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        // Who does not lead feeds nobody.
+        // Only a leader sends snapshots.
         let matched = |replica: ReplicaId| metrics.replication.as_ref()?.get(&replica.0)?.as_ref().map(|id| id.index);
         let lags = |replica| metrics.replication.is_some() && matched(replica) < Some(purged);
         self.feeding.needs_log(lags)
     }
 
-    /// Takes the entries up to index `upto` out of the log, those too that are kept for followers that lag; not what files do not
-    /// have, nor what somebody needs behind a snapshot that is being sent (`Busy`). Whether files have all of them.
+    /// Purges the flushed entries up to index `upto`, including those kept for lagging followers. Returns whether all
+    /// were flushed. Fails with `Busy` while the receiver of a snapshot needs the log.
     pub async fn purge(&self, upto: u64) -> Result<bool> {
         if self.needs_log() {
             return Err(Error::Busy { what: format!("replica {} is sending a snapshot", self.replica) });
@@ -543,8 +541,8 @@ impl Group {
         let mut metrics = self.raft.metrics();
         let knows = |known: Option<LogId>| known.is_some_and(|known| known.index >= flushed.index);
         while !knows(metrics.borrow_watched().snapshot.as_ref().map(log_id)) {
-            // It does not listen while it is busy with an older one. Being asked changes its metrics, too: that is no reason to ask
-            // again at once.
+            // Raft ignores the trigger while it builds an older snapshot. The trigger itself changes the metrics, so a
+            // change is no reason to repeat it at once.
             self.raft.trigger().snapshot().await.map_err(fatal)?;
             let told = async {
                 while !knows(metrics.borrow_watched().snapshot.as_ref().map(log_id)) {
@@ -557,7 +555,7 @@ impl Group {
         Ok(())
     }
 
-    /// What this replica believes of its group.
+    /// This replica's raft status.
     pub fn standing(&self) -> Standing {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -572,11 +570,11 @@ impl Group {
         }
     }
 
-    /// Waits until `standing` differs from what it was. That of a replica that has stopped never does: whoever waits is ended with it.
+    /// Waits until the status differs from `seen`. Never returns if the replica has stopped.
     pub async fn changed(&self, seen: &Standing) {
         let mut metrics = self.raft.server_metrics();
         while self.standing() == *seen {
-            // Raft tells of a change before `standing` shows it: whoever looks between the two looks again.
+            // Raft signals a change before `standing` shows it, so the timeout checks again.
             if let Ok(Err(_)) = timeout(self.stall.patience(), metrics.changed()).await {
                 std::future::pending::<()>().await;
             }
@@ -660,14 +658,14 @@ impl Group {
         let received: Vec<String> = snapshot.files.iter().map(|file| file.path.clone()).collect();
         let snapshot = openraft::Snapshot { meta, snapshot };
         let installed = self.raft.install_full_snapshot(raft_vote(transfer.vote), snapshot).await.map_err(fatal)?;
-        // Files of a snapshot that was installed have other names by now. One that came a second time is not installed.
+        // An installed snapshot's files were renamed. Those of a duplicate are left over.
         for path in &received {
             let _ = remove_if_there(self.disk.as_ref(), path).await;
         }
         Ok(Progress::Installed(vote(&installed.vote)))
     }
 
-    /// Stops taking part and waits until nothing of it runs any more.
+    /// Stops the replica and waits for its tasks to end.
     pub async fn stop(&self) {
         if let Err(err) = self.raft.shutdown().await {
             tracing::warn!(replica = %self.replica, %err, "a replica did not stop cleanly");

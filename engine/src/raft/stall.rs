@@ -1,15 +1,14 @@
-//! A leader whose log does not get on hands over.
+//! A leader whose log stalls transfers leadership.
 //!
-//! openraft commits what a majority of the others has made durable, and heartbeats need no log. So a leader whose disk hangs
-//! would lead on for as long as it hangs: what it appends piles up in its memory, it can write no file, and the next thing that
-//! its raft instance does wait for (a vote) stops it in the middle of whatever it leads. As a follower it does no harm:
-//! it gets the next entries when it has answered for those before.
+//! openraft commits entries that a majority has made durable, and heartbeats need no log. A leader whose disk hangs
+//! would therefore keep leading. Its appends would pile up in memory, it could not flush, and its next vote would block
+//! it. As a follower it does no harm, because it gets new entries only after it has acknowledged the previous ones.
 //!
-//! The heir must do better: it has entries that are not durable on the leader, and its own appends are not slow. If all disks are
-//! slow the leader stays, because an election needs fsyncs too.
+//! The successor must do better: it has entries that are not durable on the leader, and its own appends are not slow.
+//! If all disks are slow the leader stays, because an election needs fsyncs too.
 //!
-//! [`Stall`] notices, from the appends themselves: no timer runs while nothing is appended. [`heir`] chooses.
-//! [`Group::hand_over_when_stalled`](super::Group::hand_over_when_stalled) acts.
+//! [`Stall`] times the appends, so an idle log has no timer. [`heir`] chooses the successor.
+//! [`Group::hand_over_when_stalled`](super::Group::hand_over_when_stalled) starts the transfer.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -22,7 +21,7 @@ use tokio::time::sleep;
 
 use crate::types::{LogId, ReplicaId};
 
-/// How many appends of a replica are late: not durable although they were made an election timeout ago.
+/// Counts a replica's late appends: those that are not durable after an election timeout.
 pub struct Stall {
     patience: Duration,
     late: watch::Sender<u64>,
@@ -39,7 +38,7 @@ impl Stall {
         self.patience
     }
 
-    /// What `append` gives; until then, once it took too long, it counts as late.
+    /// Awaits `append`. It counts as late from the timeout until it ends.
     pub async fn follow<T>(&self, append: impl Future<Output = T>) -> T {
         let mut append = pin!(append);
         tokio::select! {
@@ -68,7 +67,7 @@ impl Stall {
             && !self.slow.lock().unwrap_or_else(PoisonError::into_inner).contains(&follower.replica)
     }
 
-    /// Waits until some are late, and says how many.
+    /// Waits until an append is late, and returns how many are.
     pub async fn noticed(&self) -> u64 {
         let mut late = self.late.subscribe();
         *late.wait_for(|late| *late > 0).await.expect("the sender lives as long as this")
@@ -79,16 +78,16 @@ impl Stall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Follower {
     pub replica: ReplicaId,
-    /// The last entry that it has as the leader has it.
+    /// The last entry that matches the leader's log.
     pub matched: Option<LogId>,
-    /// How long it has not answered; none: never yet.
+    /// The time since its last reply. None: it has never replied.
     pub silent: Option<Duration>,
 }
 
-/// Who should lead instead: of those that are there the one that has most, so that it is ready first. None: nobody could.
+/// The best successor: the responsive follower with the longest log. None if no follower responds.
 pub fn heir(followers: &[Follower], patience: Duration) -> Option<ReplicaId> {
     let there = followers.iter().filter(|follower| follower.silent.is_some_and(|silent| silent < patience));
-    // Of equals the first.
+    // The first one wins a tie.
     there.rev().max_by_key(|follower| follower.matched).map(|follower| follower.replica)
 }
 

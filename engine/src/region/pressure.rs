@@ -1,19 +1,16 @@
-//! Who may put how much into memory: decided from sizes alone. It is told what memtables hold and which writes come and go,
-//! and says who waits, who goes on, who is refused, and which memtables are to be flushed.
+//! Admission control for write memory. From the sizes of memtables and writes, it decides which writes proceed, wait or
+//! fail, and which memtables to flush.
 //!
-//! * What counts against a limit is what memtables hold and what was let in and is not answered yet: of writes that come at
-//!   the same time each counts for the next.
-//! * A write waits behind the writes of its region that wait, and behind nobody else's: a region at its own limit holds up no
-//!   other one. (At the node's limit all wait; that is what the limit is for.)
-//! * So many writes of a region wait at most: each has a place on the connection that it came by, and others need some too.
-//! * Whenever something changes *all* who wait are looked at again, in the order in which they came.
-//! * Only writes of clients ask. What is committed is applied whatever it takes: a replica that got that as a follower may hold
-//!   more than any limit, and then writes wait, or are refused, when it leads.
-//! * A fill's batch waits while the node's memtables hold half of the write buffer, or those of its view an eighth. The rest is
-//!   for the batches in flight.
-//! * A write of any size gets in once nothing else is there: it counts as half of a limit at most.
+//! - Memtables count against the limits, and so do admitted writes until they are answered.
+//! - A write queues only behind writes of its own region. At the node's limit, all regions wait.
+//! - A region's queue is bounded, because each waiting write holds a slot of its connection.
+//! - After each change, all waiting writes are checked again in order of arrival.
+//! - Committed entries are always applied. A follower may therefore exceed any limit, and stall writes once it leads.
+//! - A fill's batch waits while the node's memtables hold half of the write buffer, or those of its view an eighth. The
+//!   rest is for the batches in flight.
+//! - A write counts as at most half of a limit, so one of any size fits into empty memory.
 //!
-//! Not here: waiting, waking, flushing (`buffer`), and what a region flushes by itself (`flush`: its memtable is full).
+//! Not here: waiting, waking and flushing (`buffer`), and the flush of a full memtable (`flush`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,22 +26,22 @@ const LEAST_FILL_LIMIT: Each = Each { region: 8 << 20, node: 16 << 20 };
 pub struct Limits {
     /// Above it the biggest memtables of the node are flushed.
     pub flush: u64,
-    /// Above it writes wait: of a region, and of all of the node.
+    /// Writes wait above this limit.
     pub stall: Each,
-    /// With those that wait: above it writes are refused at once.
+    /// Writes are refused above this limit. Waiting writes count towards it.
     pub reject: Each,
-    /// Writes of a region that wait; more are refused at once.
+    /// The most writes that may wait in a region. Further ones are refused.
     pub queue: u64,
 }
 
-/// The two bounds that a write has to keep to.
+/// A limit for each region, and one for the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Each {
     pub region: u64,
     pub node: u64,
 }
 
-/// Whose bound it is.
+/// Which of the two limits applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     Region,
@@ -55,18 +52,18 @@ pub enum Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Share(pub u64);
 
-/// A write that was not refused, until it is over.
+/// A write that is admitted or waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// What is to become of a write.
+/// The decision about a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Admitted(Ticket),
-    /// Until [`Pressure::resume`] names it. Its region's limit, or who waits there, keeps it, or the node's limit.
+    /// The write waits at this limit until [`Pressure::resume`] returns it.
     Stalled(Ticket, Scope),
     Rejected(Full),
-    /// So many of its region wait already.
+    /// The write is refused, because this many are waiting in its region.
     Crowded(u64),
 }
 
@@ -74,9 +71,9 @@ pub enum Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Full {
     pub scope: Scope,
-    /// What is held and let in.
+    /// Bytes in memtables and in admitted writes.
     pub used: u64,
-    /// What waits.
+    /// Bytes of waiting writes.
     pub waiting: u64,
     pub limit: u64,
 }
@@ -86,11 +83,11 @@ pub struct Full {
 pub struct Due {
     pub share: Share,
     pub bytes: u64,
-    /// Whose writes wait, or who holds too much.
+    /// The limit that calls for the flush.
     pub why: Scope,
 }
 
-/// See the module.
+/// The write memory of a node.
 #[derive(Debug)]
 pub struct Pressure {
     limits: Limits,
@@ -98,7 +95,7 @@ pub struct Pressure {
     /// Of all shares.
     node: Sums,
     writes: BTreeMap<Ticket, Write>,
-    /// Those of the writes that wait.
+    /// The waiting writes.
     queue: BTreeSet<Ticket>,
     /// The last write or batch was refused at this limit. It needs a flush as a waiting one does, or each retry is refused too.
     refused: Option<(Share, Scope)>,
@@ -108,15 +105,15 @@ pub struct Pressure {
     next_ticket: u64,
 }
 
-/// What a replica has.
+/// The write memory of a replica.
 #[derive(Debug, Default)]
 struct Sizes {
-    /// Of `sums.held`, what the memtable has that takes the writes.
+    /// The part of `sums.held` that is in the mutable memtable.
     mutable: u64,
     sums: Sums,
     /// Writes that wait.
     queued: u64,
-    /// A flush of it is under way, or was asked for.
+    /// A flush is running or was requested.
     is_flushing: bool,
 }
 
@@ -125,7 +122,7 @@ struct Sizes {
 struct Sums {
     /// In memtables.
     held: u64,
-    /// Of writes that were let in.
+    /// Of admitted writes.
     let_in: u64,
     /// Of writes that wait.
     waiting: u64,
@@ -134,12 +131,12 @@ struct Sums {
 #[derive(Clone, Copy, Debug)]
 struct Write {
     share: Share,
-    /// What it counts as.
+    /// The bytes that count against the limits.
     bytes: u64,
 }
 
 impl Limits {
-    /// What the options say.
+    /// The limits in `options`.
     pub fn of(options: &Options) -> Limits {
         Limits {
             flush: options.write_buffer_bytes,
@@ -182,7 +179,7 @@ impl Pressure {
         share
     }
 
-    /// A replica is closed: what it holds counts no longer, and what waits for it is over.
+    /// Releases the memory of a closed replica, and ends its writes.
     pub fn close(&mut self, share: Share) {
         let writes: Vec<Ticket> =
             self.writes.iter().filter(|(_, write)| write.share == share).map(|(ticket, _)| *ticket).collect();
@@ -192,7 +189,7 @@ impl Pressure {
         }
     }
 
-    /// The replica's memtables hold so much now: the one that takes the writes, and those that a flush is writing or is to.
+    /// Records the sizes of the replica's mutable and frozen memtables.
     pub fn holds(&mut self, share: Share, mutable: u64, frozen: u64) {
         if let Some(sizes) = self.shares.get_mut(&share) {
             self.node.held = self.node.held - sizes.sums.held + mutable + frozen;
@@ -201,14 +198,14 @@ impl Pressure {
         }
     }
 
-    /// A flush of the replica begins, or is over, whatever came of it.
+    /// Records that a flush has begun or ended, with any outcome.
     pub fn flushing(&mut self, share: Share, is_flushing: bool) {
         if let Some(sizes) = self.shares.get_mut(&share) {
             sizes.is_flushing = is_flushing;
         }
     }
 
-    /// A write of `bytes` comes. None: the replica is closed.
+    /// Decides about a write of `bytes`. None: the replica is closed.
     pub fn write(&mut self, share: Share, bytes: u64) -> Option<Verdict> {
         let bytes = bytes.min(self.limits.stall.region / 2).min(self.limits.stall.node / 2);
         let sizes = self.shares.get(&share)?;
@@ -252,7 +249,7 @@ impl Pressure {
         is_full || self.is_fill_waiting
     }
 
-    /// The write is over, whatever came of it: applied, failed, or given up while it waited.
+    /// Ends a write that was applied, failed or stopped waiting.
     pub fn over(&mut self, ticket: Ticket) {
         let Some(Write { share, bytes }) = self.writes.remove(&ticket) else { return };
         if self.queue.contains(&ticket) {
@@ -269,7 +266,7 @@ impl Pressure {
         self.queue.contains(&ticket)
     }
 
-    /// Those that need not wait any longer.
+    /// Admits the waiting writes that now fit, and returns them.
     pub fn resume(&mut self) -> Vec<Ticket> {
         let mut resumed = Vec::new();
         let mut behind = BTreeSet::new();
@@ -288,7 +285,7 @@ impl Pressure {
         resumed
     }
 
-    /// The memtables that are to be flushed and are not.
+    /// The memtables that need a flush and have none running.
     pub fn due(&mut self) -> Vec<Due> {
         let mut due = BTreeMap::new();
         let mut node_waits = std::mem::take(&mut self.is_fill_waiting);
@@ -303,9 +300,9 @@ impl Pressure {
         if node_waits || self.node.held > self.limits.flush {
             let mut biggest: Vec<(Share, u64)> =
                 self.shares.iter().map(|(share, sizes)| (*share, sizes.mutable)).collect();
-            // Of equals the one that was opened first.
+            // The replica that was opened first wins a tie.
             biggest.sort_by_key(|(share, bytes)| (Reverse(*bytes), *share));
-            // What is frozen is on its way already.
+            // Frozen memtables are already being flushed.
             let mut stays: u64 = biggest.iter().map(|(_, bytes)| bytes).sum();
             for (share, bytes) in biggest {
                 if stays <= self.limits.flush / 2 {
@@ -326,7 +323,7 @@ impl Pressure {
         asked
     }
 
-    /// What keeps a write from being let in, if anything does.
+    /// The limit that blocks `write`, if any.
     fn blocked(&self, write: Write) -> Option<Scope> {
         let sums = [(Scope::Region, self.shares.get(&write.share)?.sums), (Scope::Node, self.node)];
         let is_full = |(scope, sums): &(Scope, Sums)| {
