@@ -55,6 +55,28 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
 
     /// Removes the empty folder `path`.
     async fn remove_dir(&self, path: &str) -> io::Result<()>;
+
+    /// The size of the disk and its free part, if they are known. The call must not wait for the device.
+    fn space(&self) -> Option<Space> {
+        None
+    }
+}
+
+/// The size of a disk and its free part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Space {
+    /// The size of the disk.
+    pub total_bytes: u64,
+    /// The bytes that can still be written.
+    pub free_bytes: u64,
+}
+
+impl Space {
+    /// A disk of `total_bytes`, of which `free_bytes` are free.
+    pub fn new(total_bytes: u64, free_bytes: u64) -> Space {
+        Space { total_bytes, free_bytes }
+    }
 }
 
 /// An open file. Calls may overlap; each takes effect as a whole at some moment between its start and its return.

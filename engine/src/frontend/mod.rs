@@ -26,6 +26,7 @@ mod deadline;
 mod describe;
 mod file_checksum;
 mod flush;
+mod full_disks;
 mod index;
 pub mod ingest;
 mod insert;
@@ -60,6 +61,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::GreedyMemoryPool;
 
 use self::deadline::Deadline;
+pub(crate) use self::full_disks::added_bytes;
 pub use self::parquet_file::parquet_reader;
 pub use self::partition::split;
 use self::route::Routes;

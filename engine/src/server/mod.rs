@@ -20,6 +20,7 @@ mod rejoin;
 mod repair;
 #[cfg(test)]
 mod scripts;
+mod space;
 mod store;
 #[cfg(test)]
 mod tests;

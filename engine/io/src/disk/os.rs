@@ -4,16 +4,16 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 
-use super::{Disk, File, Open};
+use super::{Disk, File, Open, Space};
 
-/// Files of the operating system, below one folder.
+/// Files of the operating system, below one folder. Only their owner has access to the files and folders that it creates.
 #[derive(Debug)]
 pub struct OsDisk {
     root: PathBuf,
@@ -73,7 +73,7 @@ impl Disk for OsDisk {
         let file = self
             .at(path, move |path| {
                 let mut options = fs::OpenOptions::new();
-                options.read(true).write(how != Open::Read).create_new(how == Open::Create).open(path)
+                options.read(true).write(how != Open::Read).create_new(how == Open::Create).mode(0o600).open(path)
             })
             .await?;
         Ok(Arc::new(OsFile(Arc::new(file))))
@@ -95,7 +95,7 @@ impl Disk for OsDisk {
     }
 
     async fn create_dir(&self, path: &str) -> io::Result<()> {
-        self.at(path, |path| fs::create_dir_all(path)).await
+        self.at(path, |path| fs::DirBuilder::new().recursive(true).mode(0o700).create(path)).await
     }
 
     async fn sync_dir(&self, path: &str) -> io::Result<()> {
@@ -113,6 +113,14 @@ impl Disk for OsDisk {
 
     async fn remove_dir(&self, path: &str) -> io::Result<()> {
         self.at(path, |path| fs::remove_dir(path)).await
+    }
+
+    #[allow(clippy::unnecessary_cast, reason = "the types differ between systems")]
+    fn space(&self) -> Option<Space> {
+        // A file system without a fixed size reports no blocks.
+        let found = nix::sys::statvfs::statvfs(&self.root).ok().filter(|found| found.blocks() > 0)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size() as u64);
+        Some(Space::new(bytes(found.blocks() as u64), bytes(found.blocks_available() as u64)))
     }
 }
 

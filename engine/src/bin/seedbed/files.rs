@@ -8,17 +8,12 @@ use std::path::Path;
 
 use engine::error::{Error, Result};
 
-/// Creates the folder and its missing parents, durably.
-pub fn make_folder(path: &Path) -> Result<()> {
-    engine::disk::create_folder_durably(path).map_err(at(path))
-}
-
-/// As `make_folder`. A folder that it creates is closed to other users.
+/// Creates the folder and its missing parents, durably. A new folder is closed to other users.
 pub fn make_private_folder(path: &Path) -> Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    make_folder(path)?;
+    engine::disk::create_folder_durably(path).map_err(at(path))?;
     fs::set_permissions(path, Permissions::from_mode(0o700)).map_err(at(path))
 }
 

@@ -15,12 +15,12 @@ use futures::future::join_all;
 
 use crate::client::Client;
 use crate::config::Config;
-use crate::files::make_folder;
+use crate::files::make_private_folder;
 
 pub async fn init(config: &Config) -> Result<()> {
     let (node, data) = config.member()?;
     refuse_formed(&Client::new(config)?, &node).await?;
-    make_folder(&data)?;
+    make_private_folder(&data)?;
     let _lock = lock(&data)?;
     Node::init(&node, &OsDisk::new(data)).await
 }
@@ -28,7 +28,7 @@ pub async fn init(config: &Config) -> Result<()> {
 pub async fn join(config: &Config) -> Result<()> {
     let (node, data) = config.member()?;
     let seams = seams(config, &node, data.clone())?;
-    make_folder(&data)?;
+    make_private_folder(&data)?;
     let _lock = lock(&data)?;
     Node::join(&node, &seams, Duration::from_secs(30)).await
 }

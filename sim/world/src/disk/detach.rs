@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use seedbed_io::disk::{Disk, File, Open};
+use seedbed_io::disk::{Disk, File, Open, Space};
 
 use super::FileClass;
 use super::mount::Mounted;
@@ -98,6 +98,10 @@ impl<C: FileClass, T: 'static> Drop for InFlight<'_, C, T> {
 
 #[async_trait]
 impl<C: FileClass> Disk for Detached<C> {
+    fn space(&self) -> Option<Space> {
+        self.disk.space()
+    }
+
     async fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {
         let file = match how {
             Open::Create => self.on_path(path, |disk, path| async move { disk.open(&path, how).await }).await?,

@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use madsim::time::TimeHandle;
-use seedbed_io::disk::{Disk, File, Open};
+use seedbed_io::disk::{Disk, File, Open, Space};
 
 use super::fault::{Failure, Fate, Met, Moment, Op, Site};
 use super::{FileClass, Harm, Shared, Stall, State};
@@ -248,6 +248,11 @@ impl<C: FileClass> Mounted<C> {
 
 #[async_trait]
 impl<C: FileClass> Disk for Mounted<C> {
+    fn space(&self) -> Option<Space> {
+        let state = self.shared.state();
+        Some(Space::new(state.options.capacity, state.options.capacity.saturating_sub(state.store.used())))
+    }
+
     async fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {
         let call = self.begin(if how == Open::Create { Op::Create } else { Op::Look }, path).await;
         let result = if how == Open::Create {

@@ -120,7 +120,7 @@ async fn create(path: &Path, cluster: &str, count: usize, port: Option<u16>) -> 
         ];
         files::write(&file, &sections.join("\n"))?;
         let (config, data) = Config::load(&file)?.member()?;
-        files::make_folder(&data)?;
+        files::make_private_folder(&data)?;
         wait_until_unused(&data).await?;
         let disk = OsDisk::new(data);
         if stored_cluster(&disk).await?.is_none() {

@@ -1,0 +1,62 @@
+//! Refuses writes before the disk is full.
+//!
+//! Once an append to the log has failed, the outcome of its writes is unknown and the whole store must be reopened. A
+//! node therefore refuses new rows while it still has a reserve. A refused write was never proposed. The reserve is for
+//! votes, flushes and the statements that free space.
+//!
+//! Followers refuse such requests too, which tells a frontend whether another leader would help. Raft's own messages
+//! are never refused.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::disk::Disk;
+use crate::error::{Error, IoKind, Result};
+use crate::frontend::added_bytes;
+use crate::protocol::Request;
+use crate::protocol::meta::MetaRequest;
+use crate::types::NodeId;
+
+/// The reserve is a sixteenth of the disk, up to this size.
+const RESERVE_BYTES: u64 = 256 << 20;
+
+/// A new session needs only this much room, because DROP TABLE needs a session.
+const SESSION_BYTES: u64 = 8 << 10;
+
+/// Counts the bytes of a node's admitted writes, which the disk may not show yet.
+#[derive(Default)]
+pub(super) struct DiskAdmission {
+    in_flight: AtomicU64,
+}
+
+/// The bytes of one request. They count until this is dropped.
+pub(super) struct Admitted<'a> {
+    in_flight: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl DiskAdmission {
+    /// Fails with `storage_full` if `request` adds data and the disk of `node` has no room for it.
+    pub fn admit(&self, request: &Request, disk: &dyn Disk, node: NodeId) -> Result<Option<Admitted<'_>>> {
+        let Some(bytes) = added_bytes(request) else { return Ok(None) };
+        let Some(space) = disk.space() else { return Ok(None) };
+        let reserve = match request {
+            Request::Meta(MetaRequest::OpenSession) => SESSION_BYTES,
+            _ => RESERVE_BYTES.min(space.total_bytes / 16),
+        };
+
+        let admitted = Admitted { in_flight: &self.in_flight, bytes: bytes as u64 };
+        let needed = self.in_flight.fetch_add(admitted.bytes, Ordering::Relaxed) + admitted.bytes + reserve;
+        if space.free_bytes >= needed {
+            return Ok(Some(admitted));
+        }
+        let free = space.free_bytes;
+        let message = format!("the disk of node {node} is full: {free} bytes are free, and it needs {needed}");
+        Err(Error::Io { kind: IoKind::StorageFull, message })
+    }
+}
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        self.in_flight.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
