@@ -2,10 +2,12 @@
 //!
 //! Each module states the contract of its trait and implements it on the operating system. The crate `seedbed-world`
 //! implements the same traits in a deterministic simulation. Code that uses only these traits and tokio runs on both.
+//! [`compute`] keeps long computations off the threads that serve them.
 
 #![warn(missing_docs)]
 
 pub mod clock;
+pub mod compute;
 pub mod disk;
 mod id;
 pub mod net;

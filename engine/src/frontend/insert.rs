@@ -121,27 +121,33 @@ impl Session {
         let positions = positions(&insert.columns.clone().unwrap_or_else(all), &table)?;
         let columns = table.schema.columns();
         let snapshot = self.frontend().snapshot();
-        let evaluator = self.frontend().planner().evaluator(snapshot.now()).within(deadline.budget());
         let mut given: Vec<Option<ArrayRef>> = vec![None; columns.len()];
         let rows = match &insert.source {
             Source::Values(values) => {
                 width(values.width(), positions.len(), &table)?;
+                let evaluator = self.frontend().planner().evaluator(snapshot.now()).within(deadline.budget());
                 for (at, position) in positions.iter().enumerate() {
                     given[*position] = Some(values.column(at, &columns[*position], &table.name, &evaluator)?);
                 }
-                values.rows()
+                complete(&table, given, values.rows(), &evaluator)?
             }
             Source::Query(query) => {
                 let (schema, batches) = self.frontend().query(query, &snapshot, Duration::ZERO, deadline).await?;
                 width(schema.fields().len(), positions.len(), &table)?;
-                let batch = concat_batches(&schema, &batches).map_err(|err| invalid(err.into()))?;
-                for (cells, position) in batch.columns().iter().zip(&positions) {
-                    given[*position] = Some(to_column(cells, &columns[*position], &table.name)?);
-                }
-                batch.num_rows()
+                let rows = batches.iter().map(RecordBatch::num_rows).sum();
+                let frontend = self.frontend().clone();
+                let table = table.clone();
+                let completing = move || {
+                    let batch = concat_batches(&schema, &batches).map_err(|err| invalid(err.into()))?;
+                    for (cells, position) in batch.columns().iter().zip(positions) {
+                        given[position] = Some(to_column(cells, &table.schema.columns()[position], &table.name)?);
+                    }
+                    let evaluator = frontend.planner().evaluator(snapshot.now()).within(deadline.budget());
+                    complete(&table, given, rows, &evaluator)
+                };
+                self.frontend().convert(rows, deadline, completing).await?
             }
         };
-        let rows = complete(&table, given, rows, &evaluator)?;
         self.put(&table, rows, None, deadline).await
     }
 

@@ -6,6 +6,7 @@
 //! 2. [`Routes::table`](route::Routes::table) finds the tables that it names, in the cache or at meta.
 //! 3. A query is planned by DataFusion over [`RegionTable`](scan::RegionTable)s; each reads pages of its regions, each
 //!    region at one sequence, with projection and filters pushed down and regions that cannot match left out.
+//!    It computes on a thread of its own ([`running`]).
 //! 4. Rows to write are completed (casts, defaults, NOT NULL) and [split](partition::split) by the table's rule; each
 //!    region's rows are sent as parts of the statement, regions at the same time, under ids that make a resent part apply
 //!    once ([`OpenStatement`](session::OpenStatement)).
@@ -21,6 +22,7 @@
 mod admin;
 mod change;
 mod check;
+mod checkpoint;
 mod checksum;
 mod deadline;
 mod describe;
@@ -38,6 +40,7 @@ mod partition;
 mod query;
 mod route;
 mod row_id;
+mod running;
 mod scan;
 #[cfg(test)]
 mod scripts;
@@ -59,6 +62,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::GreedyMemoryPool;
+use seedbed_io::compute::Threads;
 
 use self::deadline::Deadline;
 pub(crate) use self::full_disks::added_bytes;
@@ -111,6 +115,7 @@ struct Shared {
     /// The names of the brokers in the node's configuration. None: the frontend is a client's, and does not know them.
     brokers: Option<Vec<String>>,
     users: UserCache,
+    threads: Threads,
 }
 
 impl Frontend {
@@ -126,9 +131,9 @@ impl Frontend {
         let memory = usize::try_from(options.queries_memory_bytes).unwrap_or(usize::MAX);
         let memory = Arc::new(GreedyMemoryPool::new(memory));
         let users = UserCache::default();
-        Frontend {
-            shared: Arc::new(Shared { routes, planner: Planner::new(), clock, options, memory, brokers: None, users }),
-        }
+        let planner = Planner::with_memory(usize::try_from(options.query_memory_bytes).unwrap_or(usize::MAX));
+        let threads = running::threads();
+        Frontend { shared: Arc::new(Shared { routes, planner, clock, options, memory, brokers: None, users, threads }) }
     }
 
     /// Makes CREATE SOURCE refuse all other brokers. The frontend must not have been cloned.

@@ -10,19 +10,22 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::sql::sqlparser::ast;
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout};
 
 use super::deadline::Deadline;
 use super::query::{bytes, late};
-use super::{Output, Session};
+use super::running::StopOnDrop;
+use super::{Frontend, Output, Session};
 use crate::access::Role;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::Statement;
 
 const BUFFERED_BYTES: usize = 1 << 20;
+
+type Batches = BoxStream<'static, Result<RecordBatch>>;
 
 /// An [`Output`] whose rows may still have to be read.
 #[derive(Debug)]
@@ -49,7 +52,7 @@ impl From<Output> for Streamed {
 pub struct RowStream {
     schema: SchemaRef,
     buffered: VecDeque<RecordBatch>,
-    rest: Option<BoxStream<'static, Result<RecordBatch>>>,
+    rest: Option<Batches>,
     /// What remains of the statement's timeout. The time between calls of `next` does not count.
     left: Duration,
 }
@@ -73,14 +76,32 @@ impl RowStream {
         }
     }
 
+    /// Reads the first [`BUFFERED_BYTES`] of `rest`.
+    async fn buffering(schema: SchemaRef, rest: Batches, deadline: Deadline) -> Result<RowStream> {
+        let left = deadline.left().max(Duration::from_millis(1));
+        let mut rows = RowStream { schema, buffered: VecDeque::new(), rest: Some(rest), left };
+        let mut buffered_bytes = 0;
+        while buffered_bytes < BUFFERED_BYTES {
+            let Some(batch) = rows.read().await? else { break };
+            if batch.num_rows() > 0 {
+                buffered_bytes += bytes(&batch).max(batch.num_rows());
+                rows.buffered.push_back(batch);
+            }
+        }
+        Ok(rows)
+    }
+
     async fn read(&mut self) -> Result<Option<RecordBatch>> {
         let Some(rest) = &mut self.rest else { return Ok(None) };
-        // A timeout does not fire while batches are ready at once.
-        if self.left.is_zero() {
-            return Err(late());
-        }
         let began = Instant::now();
-        let batch = timeout(self.left, rest.next()).await.map_err(|_| late())?.transpose()?;
+        // A timeout does not fire while batches are ready at once.
+        let next = if self.left.is_zero() { None } else { timeout(self.left, rest.next()).await.ok() };
+        let Some(batch) = next else {
+            // Dropping the stream stops the query.
+            *rest = futures::stream::repeat(Err(late())).boxed();
+            return Err(late());
+        };
+        let batch = batch.transpose()?;
         self.left = self.left.saturating_sub(began.elapsed());
         if batch.is_none() {
             self.rest = None;
@@ -125,18 +146,30 @@ impl Session {
             Ok(None) | Err(Error::Invalid { code: Invalid::QueryTooLarge, .. }) => {}
             Err(err) => return Err(err),
         }
-        let plan = frontend.plan_query(query, &snapshot, self.staleness(), deadline.renewable()).await?;
-        let (schema, rest) = (plan.schema(), Some(frontend.batches(plan, &frontend.result())));
-        let left = deadline.left().max(Duration::from_millis(1));
-        let mut rows = RowStream { schema, buffered: VecDeque::new(), rest, left };
-        let mut buffered_bytes = 0;
-        while buffered_bytes < BUFFERED_BYTES {
-            let Some(batch) = rows.read().await? else { break };
-            if batch.num_rows() > 0 {
-                buffered_bytes += bytes(&batch).max(batch.num_rows());
-                rows.buffered.push_back(batch);
+
+        let (running, stop) = frontend.start_query();
+        let buffering = {
+            let frontend = frontend.clone();
+            let query = query.clone();
+            let staleness = self.staleness();
+            async move {
+                let plan = frontend.plan_query(&query, &snapshot, staleness, deadline.renewable(), &running).await?;
+                RowStream::buffering(plan.schema(), frontend.batches(plan, running), deadline).await
             }
-        }
+        };
+        let mut rows = frontend.on_thread(deadline, buffering.boxed()).await?;
+        rows.rest = rows.rest.map(|rest| on_threads(frontend.clone(), rest, stop));
         Ok(rows)
     }
+}
+
+/// Computes each batch of `rest` on a thread. The query holds none while its client reads.
+fn on_threads(frontend: Frontend, rest: Batches, stop: StopOnDrop) -> Batches {
+    let batches = futures::stream::try_unfold((frontend, rest, stop), |(frontend, rest, stop)| async move {
+        // `RowStream::read` has the timeout.
+        let never = Deadline::after(Duration::MAX);
+        let (batch, rest) = frontend.on_thread(never, rest.into_future().map(Ok).boxed()).await?;
+        Ok(batch.transpose()?.map(|batch| (batch, (frontend, rest, stop))))
+    });
+    batches.boxed()
 }

@@ -14,6 +14,7 @@ use super::deadline::Deadline;
 use super::file_checksum::IngestedFile;
 use super::partition::split;
 use super::route::mismatch;
+use super::running::FEW_ROWS;
 use super::session::OpenStatement;
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
@@ -79,15 +80,17 @@ impl Frontend {
         written: &mut Written,
         deadline: Deadline,
     ) -> Result<()> {
-        let images = Images { rows: normalized(images.rows), ..images };
+        let shares = match images.rows.num_rows() {
+            ..=FEW_ROWS => self.cut(table, images)?,
+            rows => {
+                let frontend = self.clone();
+                let table = table.clone();
+                self.convert(rows, deadline, move || frontend.cut(&table, images)).await?
+            }
+        };
         let mut parts = Vec::new();
-        for share in split(&images.rows, table)? {
-            let expected = match (&images.expected, &share.positions) {
-                (Some(expected), Some(positions)) => Some(taken(expected, positions)),
-                (expected, _) => expected.clone(),
-            };
-            let region = &table.regions[share.region];
-            let left = self.chunks(Images { rows: share.rows, op: images.op, expected, file: images.file.clone() })?;
+        for (region, left) in shares {
+            let region = &table.regions[region];
             parts.push(Part { region, rows: 0, chunks: 0, left, conflicts: BTreeSet::new(), failure: None });
         }
         let mut table = Cow::Borrowed(table);
@@ -140,6 +143,20 @@ impl Frontend {
             None => Ok(()),
             Some(failure) => Err(written.failed(failure, in_part)),
         }
+    }
+
+    /// The pieces of `images` for each region, with the region's position in `table`.
+    fn cut(&self, table: &TableDef, images: Images) -> Result<Vec<(usize, VecDeque<Chunk>)>> {
+        let mut shares = Vec::new();
+        for share in split(&normalized(images.rows), table)? {
+            let expected = match (&images.expected, &share.positions) {
+                (Some(expected), Some(positions)) => Some(taken(expected, positions)),
+                (expected, _) => expected.clone(),
+            };
+            let images = Images { rows: share.rows, op: images.op, expected, file: images.file.clone() };
+            shares.push((share.region, self.chunks(images)?));
+        }
+        Ok(shares)
     }
 
     /// Cuts rows into pieces that the options and a frame allow.

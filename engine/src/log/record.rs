@@ -56,9 +56,7 @@ pub(super) enum Change {
     /// All entries up to here are committed.
     Committed(LogId),
     /// The entries from this index on are gone.
-    Truncate {
-        from: u64,
-    },
+    Truncate { from: u64 },
     /// The log starts after this entry.
     Purge(LogId),
     /// The replica is obsolete; records before this one do not count.

@@ -44,7 +44,7 @@ impl Connection<'_> {
             self.wire.send(&CopyData::new((line + "\n").into()))?;
         }
         let mut rows = 0;
-        while cursor.advance(&self.cancel).await? {
+        while cursor.advance(&self.cancel, self.wire).await? {
             let mut line = String::new();
             for (at, is_quoted) in are_quoted.iter().enumerate() {
                 format.write(at, cursor.text(at, true)?, *is_quoted, &mut line);

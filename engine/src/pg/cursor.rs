@@ -10,6 +10,7 @@ use super::dialect::Names;
 use super::failure::{Failure, Outcome, without_nul};
 use super::types::{WireType, modifier};
 use super::value::{Cells, cast};
+use super::wire::Wire;
 use crate::frontend::RowStream;
 
 /// A column of a result, as the client is told.
@@ -101,9 +102,10 @@ impl Cursor {
     }
 
     /// Moves to the next row. False: there is none.
-    pub async fn advance(&mut self, cancel: &Cancel) -> Outcome<bool> {
+    pub async fn advance(&mut self, cancel: &Cancel, wire: &mut Wire) -> Outcome<bool> {
         while self.next == self.length {
-            let Some(batch) = cancel.unless_requested(self.rows.next_batch()).await.ok_or_else(cancelled)?? else {
+            let next = wire.watching(self.rows.next_batch());
+            let Some(batch) = cancel.unless_requested(next).await.ok_or_else(cancelled)?? else {
                 return Ok(false);
             };
             (self.cells, self.length, self.next) = (self.convert(&batch)?, batch.num_rows(), 0);

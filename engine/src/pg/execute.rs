@@ -66,7 +66,7 @@ impl Connection<'_> {
     pub async fn send_rows(&mut self, cursor: &mut Cursor, most: Option<u64>) -> Outcome<()> {
         let (mut count, has_nanos) = (0, self.settings.wants_nanoseconds());
         while most != Some(count) {
-            if !cursor.advance(&self.cancel).await? {
+            if !cursor.advance(&self.cancel, self.wire).await? {
                 let tag = cursor.tag;
                 return self.complete(if tag == "SELECT" { format!("{tag} {count}") } else { tag.to_string() });
             }
@@ -131,7 +131,7 @@ impl Connection<'_> {
         if matches!(statement.class().effect, Effect::Defines | Effect::Checks) {
             return Ok(running.await?);
         }
-        match self.cancel.unless_requested(running).await {
+        match self.cancel.unless_requested(self.wire.watching(running)).await {
             Some(result) => Ok(result?),
             None if self.session.last_statement() == before => Err(cancelled()),
             None => {

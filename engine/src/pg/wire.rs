@@ -7,19 +7,23 @@ use std::time::Duration;
 use bytes::BytesMut;
 use pgwire::messages::{DecodeContext, Message, PgWireFrontendMessage, ProtocolVersion, SslNegotiationMetaMessage};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 
 use super::failure::{Failure, Outcome};
 use crate::error::{Error, Invalid};
 use crate::net::Stream;
+use crate::rpc::watch_client;
 
 /// Maximum size of a message before the login is complete, as in PostgreSQL.
 pub(super) const LOGIN_MESSAGE_BYTES: usize = 10_000;
 
 /// The output is written when it reaches this size.
 const OUTPUT_BYTES: usize = 64 << 10;
+
+/// During a statement, up to this much of the client's next messages is read to see whether the stream ends.
+const READ_AHEAD_BYTES: usize = 1 << 20;
 
 /// Input is read and discarded for this long after a fatal error. Closing with unread input would reset the connection, and the client
 /// could lose the error.
@@ -100,11 +104,13 @@ pub(super) struct Wire {
     output: BytesMut,
     /// How long the client may neither send nor read.
     idle: Duration,
+    /// When the end of the stream was met during a statement.
+    left_at: Option<Instant>,
 }
 
 impl Wire {
     pub fn new(stream: Box<dyn Stream>, idle: Duration) -> Wire {
-        Wire { stream, input: BytesMut::new(), output: BytesMut::new(), idle }
+        Wire { stream, input: BytesMut::new(), output: BytesMut::new(), idle, left_at: None }
     }
 
     pub async fn receive_opening(&mut self) -> Outcome<PgWireFrontendMessage> {
@@ -123,6 +129,23 @@ impl Wire {
             }
             self.read().await?;
         }
+    }
+
+    /// Runs `work`, whose queries end if the client leaves.
+    pub async fn watching<T>(&mut self, work: impl Future<Output = T>) -> T {
+        watch_client(self.departure(), work).await
+    }
+
+    async fn departure(&mut self) -> Instant {
+        while self.input.len() < READ_AHEAD_BYTES {
+            if let Some(at) = self.left_at {
+                return at;
+            }
+            if matches!(self.stream.read_buf(&mut self.input).await, Ok(0) | Err(_)) {
+                self.left_at = Some(Instant::now());
+            }
+        }
+        std::future::pending().await
     }
 
     /// Adds `message` to the output.

@@ -20,6 +20,7 @@
 
 mod admit;
 mod client;
+mod departure;
 mod dial;
 mod frame;
 mod pace;
@@ -36,6 +37,7 @@ use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
 pub use client::Peers;
+pub(crate) use departure::{client_left, watch_client};
 pub use frame::{HEADER_BYTES, Peek, peek};
 pub(crate) use pace::Pace;
 pub use server::{serve, serve_guarded};

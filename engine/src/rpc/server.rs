@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -18,9 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Handler;
 use super::admit::{Admitted, CLIENTS, Caller, Door};
 use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, Peek, decode, encode};
+use super::{Handler, watch_client};
 use crate::error::{Error, Invalid, Result};
 use crate::event::Events;
 use crate::net::{Guard, Listener, Stream};
@@ -264,9 +265,13 @@ impl Work {
             // The caller has timed out. Running the request now would only surprise it.
             Err(Error::Deadline { waiting_for: "the peer to start the request".into() })
         } else {
-            match &self.caller {
-                Caller::Node(from) => self.handler.handle(*from, self.request, within).await,
-                Caller::User(user) => self.handler.handle_as(user, self.request, within).await,
+            let handling = match &self.caller {
+                Caller::Node(from) => self.handler.handle(*from, self.request, within),
+                Caller::User(user) => self.handler.handle_as(user, self.request, within),
+            };
+            match self.kind {
+                Kind::Sql => watch_client(answers.closed().map(|()| Instant::now()), handling).await,
+                _ => handling.await,
             }
         };
         let body = encode(&answer, limit).or_else(|err| encode(&Err::<Response, _>(err), limit));

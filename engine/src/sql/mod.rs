@@ -20,6 +20,7 @@ mod create;
 mod definition;
 mod error;
 mod lookup;
+mod meter;
 mod names;
 mod parameters;
 mod parser;
@@ -50,6 +51,7 @@ pub use definition::{create_index_statements, create_statement, create_statement
 pub(crate) use definition::{default_text, indexed_columns, shown_columns};
 pub use error::invalid;
 pub(crate) use lookup::Lookup;
+pub(crate) use meter::{Meter, array_bytes};
 pub use names::{nearest, suggest};
 pub use parameters::ParameterTypes;
 pub use parser::{parse, redact};

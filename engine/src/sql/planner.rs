@@ -4,7 +4,7 @@
 //! own copy with its own time, so that `now()` is the node's clock and the same all through the statement: DataFusion's
 //! ways in (`SessionContext::sql`) ask the system's.
 //!
-//! Everything runs in one partition, see [`chain`](super::chain): no task is spawned and no order depends on a scheduler.
+//! Everything runs in one partition, see [`chain`](super::chain): no order depends on a scheduler.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -17,11 +17,11 @@ use datafusion::config::ConfigOptions;
 use datafusion::datasource::cte_worktable::CteWorkTable;
 use datafusion::datasource::{TableProvider, provider_as_source};
 use datafusion::error::DataFusionError;
-use datafusion::execution::TaskContext;
 use datafusion::execution::context::SQLOptions;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
+use datafusion::execution::{FunctionRegistry, TaskContext};
 use datafusion::execution::{SessionState, SessionStateBuilder, SessionStateDefaults};
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner};
@@ -47,6 +47,7 @@ use super::compat::exact::{exact, folded};
 use super::compat::literals::with_all_digits;
 use super::compat::{conversions, optimizer};
 use super::error::invalid;
+use super::meter::{Meter, metered, metered_if_costly};
 use super::parser::expression;
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid, Result};
@@ -54,6 +55,9 @@ use crate::types::{Column, ColumnDefault, Timestamp};
 
 /// What an UPDATE or DELETE calls its table while it reads: no table can be called so.
 pub const TARGET: &str = "__target";
+
+/// The memory for a query's folded constants. Planning copies them often, so larger ones are computed when it runs.
+const FOLDED_BYTES: usize = 256 << 10;
 
 /// The tables that a query may name, by name (`schema.name` where it has one).
 pub type Tables = BTreeMap<String, Arc<dyn TableProvider>>;
@@ -63,6 +67,8 @@ pub struct Planner {
     base: SessionState,
     runtime: Arc<RuntimeEnv>,
     version: PlanVersion,
+    /// The memory for the constants of one statement. None: they have no bound.
+    constant_bytes: Option<usize>,
 }
 
 impl Planner {
@@ -103,7 +109,25 @@ impl Planner {
             .with_optimizer_rules(optimizer::rules())
             .with_physical_optimizer_rules(rules)
             .build();
-        Planner { base, runtime, version }
+        Planner { base, runtime, version, constant_bytes: None }
+    }
+
+    /// A planner for the statements of clients. The constants of a statement may take `bytes` of memory.
+    pub(crate) fn with_memory(bytes: usize) -> Planner {
+        let mut planner = Planner { constant_bytes: Some(bytes), ..Planner::new() };
+        for name in sorted(planner.base.scalar_functions().keys()) {
+            let function = metered_if_costly(planner.base.scalar_functions()[&name].clone());
+            planner.base.register_udf(function).expect("a session accepts any function");
+        }
+        planner
+    }
+
+    /// Runs a step of planning that folds constants. DataFusion leaves an expression as it is if folding it fails.
+    fn folding<T>(&self, budget: &Budget, step: impl FnOnce() -> T) -> T {
+        match self.constant_bytes {
+            Some(bytes) => Meter::of_size(bytes.min(FOLDED_BYTES), budget.clone()).scope(step),
+            None => step(),
+        }
     }
 
     /// What a statement that begins at `now` is planned with.
@@ -146,7 +170,8 @@ impl Planner {
         budget: &Budget,
     ) -> Result<LogicalPlan> {
         let plan = self.plan_as_written(state, query, tables, budget)?;
-        exact(plan, simplify_context(state.execution_props()), self.version, budget).map_err(invalid)
+        self.folding(budget, || exact(plan, simplify_context(state.execution_props()), self.version, budget))
+            .map_err(invalid)
     }
 
     /// DataFusion's plan of `query`, before its constants get their types. It may have parameters.
@@ -160,9 +185,9 @@ impl Planner {
         budget.check_query(query).map_err(invalid)?;
         let names = Names { state, tables };
         let options = ParserOptions::from(&state.config_options().sql_parser);
-        let plan = SqlToRel::new_with_options(&names, options)
-            .sql_statement_to_plan(ast::Statement::Query(Box::new(with_all_digits(query.clone(), self.version))))
-            .map_err(invalid)?;
+        let statement = ast::Statement::Query(Box::new(with_all_digits(query.clone(), self.version)));
+        let planner = SqlToRel::new_with_options(&names, options);
+        let plan = self.folding(budget, || planner.sql_statement_to_plan(statement)).map_err(invalid)?;
         budget.check_plan(&plan).map_err(invalid)?;
         SQLOptions::new()
             .with_allow_ddl(false)
@@ -185,11 +210,20 @@ impl Planner {
         plan: &LogicalPlan,
         budget: &Budget,
     ) -> Result<(LogicalPlan, Arc<dyn ExecutionPlan>)> {
-        let optimized = optimizer::optimize(state, plan, budget).map_err(invalid)?;
-        budget.check_time().map_err(invalid)?;
-        let physical = state.query_planner().create_physical_plan(&optimized, state).await.map_err(invalid)?;
-        budget.check_time().map_err(invalid)?;
+        let optimized = self.folding(budget, || optimizer::optimize(state, plan, budget)).map_err(invalid)?;
+        let physical = physical_within(state, &optimized, budget).await?;
         Ok((optimized, physical))
+    }
+
+    /// The physical plan of [`Planner::optimized_within`], with expressions that ask the query's [`Meter`].
+    pub(crate) async fn metered_within(
+        &self,
+        state: &SessionState,
+        plan: &LogicalPlan,
+        budget: &Budget,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let optimized = self.folding(budget, || optimizer::optimize(state, plan, budget));
+        physical_within(state, &optimized.and_then(metered).map_err(invalid)?, budget).await
     }
 
     /// What one physical plan is run with. When its memory is used up, the query fails.
@@ -216,6 +250,7 @@ impl Planner {
             base: &self.base,
             props: started(now, self.base.config_options().clone()),
             budget: Budget::until(|| false),
+            meter: Meter::of_size(self.constant_bytes.unwrap_or(usize::MAX), Budget::default()),
         }
     }
 }
@@ -230,6 +265,13 @@ impl std::fmt::Debug for Planner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Planner").finish_non_exhaustive()
     }
+}
+
+async fn physical_within(state: &SessionState, plan: &LogicalPlan, budget: &Budget) -> Result<Arc<dyn ExecutionPlan>> {
+    budget.check_time().map_err(invalid)?;
+    let physical = state.query_planner().create_physical_plan(plan, state).await.map_err(invalid)?;
+    budget.check_time().map_err(invalid)?;
+    Ok(physical)
 }
 
 fn config() -> SessionConfig {
@@ -288,12 +330,13 @@ pub struct Evaluator<'a> {
     base: &'a SessionState,
     props: ExecutionProps,
     budget: Budget,
+    meter: Arc<Meter>,
 }
 
 impl Evaluator<'_> {
     /// The same evaluator, bounded by `budget`.
     pub fn within(self, budget: Budget) -> Self {
-        Evaluator { budget, ..self }
+        Evaluator { meter: self.meter.within(budget.clone()), budget, ..self }
     }
 
     /// What the statement may take.
@@ -358,9 +401,11 @@ impl Evaluator<'_> {
             .map_err(invalid)?;
         self.budget.check_expression(&expr).map_err(invalid)?;
         let simplifier = ExprSimplifier::new(simplify_context(props));
-        let expr = folded(expr, &simplifier).map_err(invalid)?;
-        let expr = simplifier.coerce(expr, &schema).and_then(conversions::in_constant).map_err(invalid)?;
-        simplifier.simplify(expr).map_err(invalid)
+        let simplified = || {
+            let expr = simplifier.coerce(folded(expr, &simplifier)?, &schema)?;
+            simplifier.simplify(conversions::in_constant(expr)?)
+        };
+        self.meter.scope(simplified).map_err(invalid)
     }
 
     fn array(&self, expr: Expr, rows: usize) -> Result<ArrayRef> {
@@ -368,7 +413,7 @@ impl Evaluator<'_> {
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let batch = RecordBatch::try_new_with_options(Arc::new(ArrowSchema::empty()), vec![], &options)
             .map_err(|err| invalid(err.into()))?;
-        expr.evaluate(&batch).and_then(|value| value.into_array(rows)).map_err(invalid)
+        self.meter.scope(|| expr.evaluate(&batch)).and_then(|value| value.into_array(rows)).map_err(invalid)
     }
 }
 

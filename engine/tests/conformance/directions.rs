@@ -96,7 +96,7 @@ const UNITS: &[Unit] = &[
         ],
     ),
     // Speaks to PostgreSQL clients, and runs their statements in sessions.
-    unit("pg", &["types", "error", "options", "net", "access", "catalog", "sql", "frontend"]),
+    unit("pg", &["types", "error", "options", "net", "access", "catalog", "rpc", "sql", "frontend"]),
     // Reads a region that is led here and sends its changes to views. It knows nothing of the node or its store.
     unit(
         "fill",
@@ -151,9 +151,9 @@ const LIBRARIES: &[(&str, &[&str], &str)] = &[
         "tokio",
         &[
             "disk", "net", "tls", "log", "rpc", "raft", "region", "meta", "frontend", "pg", "fill", "kafka", "source",
-            "server", "storage",
+            "server", "storage", "sql",
         ],
-        "the other modules are pure; storage waits only for the disk, and yields between row groups",
+        "the other modules are pure; storage only waits for the disk and yields; sql only has a task-local meter",
     ),
 ];
 

@@ -64,12 +64,13 @@ fn main() -> ExitCode {
 }
 
 fn run(args: Args) -> Result<()> {
-    // A query may keep a thread for seconds, and others are to go on.
+    // Spare workers keep raft going while others parse a long statement or encode a large result.
     let threads = 2 * std::thread::available_parallelism().map_or(1, usize::from) + 2;
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    // The stack that the deepest statements are tested with. The simulation's builder lacks the method.
+    // The stack that the deepest statements are tested with. Queries and their sorts must leave blocking threads for
+    // the disk. The simulation's builder lacks both methods.
     #[cfg(not(madsim))]
-    runtime.thread_stack_size(16 << 20);
+    runtime.thread_stack_size(16 << 20).max_blocking_threads(2_048);
     let runtime =
         runtime.worker_threads(threads).enable_all().build().map_err(|err| Error::io(&err, "start the runtime"))?;
     let done = runtime.block_on(dispatch(args.command));

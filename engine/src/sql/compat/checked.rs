@@ -232,7 +232,8 @@ pub fn checked(expr: Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<Trans
 }
 
 /// Functions that have a value for all arguments.
-const TOTAL: [&str; 14] = [
+const TOTAL: [&str; 16] = [
+    "||",
     "btrim",
     "character_length",
     "coalesce",
@@ -244,6 +245,7 @@ const TOTAL: [&str; 14] = [
     "octet_length",
     "regexp_like",
     "rtrim",
+    "spread",
     "starts_with",
     "strpos",
     "upper",

@@ -8,6 +8,7 @@
 mod access;
 mod backup;
 mod http;
+mod limits;
 mod postgres;
 mod sql;
 mod start;
