@@ -225,12 +225,10 @@ impl ReplicaLog {
         state
     }
 
-    /// Adds entries at the end. They can be read at once.
+    /// Appends entries. They are readable at once.
     ///
     /// # Panics
-    ///
-    /// If the first one is not the next (index 0, or one more than the last one's), or they are not consecutive: raft
-    /// would have lost its log.
+    /// If their indexes do not continue the log without a gap.
     pub fn append(&self, entries: Vec<Entry>) -> Flushed {
         // Checksums and size checks need no lock.
         let mut checked = Vec::with_capacity(entries.len());
@@ -243,6 +241,7 @@ impl ReplicaLog {
             let crc = crc32fast::hash(&entry.payload);
             checked.push((entry, crc));
         }
+
         let replica = self.replica;
         let mut hole = None;
         let flushed = self.log.flushed(|core| {
@@ -261,7 +260,8 @@ impl ReplicaLog {
                 events.detail(|| Event::Appended { replica, entries: checked.iter().map(digest).collect() });
             }
         });
-        // Not under the lock: the other replicas' logs are sound.
+
+        // Panic outside the lock, so that the other replicas can still use the log.
         assert!(hole.is_none(), "{}", hole.unwrap_or_default());
         flushed
     }
@@ -429,7 +429,7 @@ impl ReplicaLog {
         bytes.map_err(|err| Error::io(&err, format!("read {}", replay::path(&self.log.shared.dir, from.segment))))
     }
 
-    /// The payload of the record at `at` of `bytes`, if it is the one that was written.
+    /// The payload of the record at `at`, if it is intact and belongs to the entry `id`.
     fn payload(&self, bytes: &Bytes, at: usize, id: LogId, slot: &Slot) -> Option<Bytes> {
         let header = Header::decode(bytes.get(at..)?.first_chunk()?, slot.place)?;
         let from = at + HEADER;

@@ -21,9 +21,9 @@ pub(super) fn number_of(name: &str) -> Option<u64> {
 pub(super) enum Cursor {
     /// Nothing was read yet: any batch may be the first one.
     Start,
-    /// The last record was of this batch, and not its last one.
+    /// In the middle of this batch.
     Within(u64),
-    /// The last record was the last one of this batch.
+    /// At the end of this batch.
     After(u64),
 }
 
@@ -123,7 +123,7 @@ impl<'a> Scan<'a> {
         let mut offset = self.offset as usize;
         while let Some(bytes) = self.bytes[offset..].first_chunk::<HEADER>() {
             let place = Place { segment: self.segment, offset: offset as u64 };
-            // Decoding costs a checksum, therefore only bytes that could be of such a batch are decoded.
+            // Decoding computes a checksum, so filter by the batch number first.
             let header = Header::peek_batch(bytes).filter(|it| *it >= batch).and_then(|_| Header::decode(bytes, place));
             match header {
                 Some(header) if header.batch > batch => return Some((place.offset, header.batch)),
@@ -141,7 +141,7 @@ mod tests {
     use super::super::record::Record;
     use super::*;
 
-    /// Opened records stand for any: they are the shortest.
+    /// Appends a batch of the shortest records.
     fn batch(segment: u64, bytes: &mut Vec<u8>, number: u64, records: u64) {
         for left in (0..records).rev() {
             let record = if bytes.is_empty() { Record::Segment(segment) } else { Record::Trim(0) };
@@ -150,7 +150,7 @@ mod tests {
         }
     }
 
-    /// Reads all that is sound; where it ended, and how.
+    /// Reads all valid records, and returns the step that ended the scan.
     fn scan(bytes: &[u8]) -> (Scan<'_>, Step) {
         let mut scan = Scan::new(3, bytes, Cursor::Start);
         loop {

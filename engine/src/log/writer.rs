@@ -212,7 +212,7 @@ impl Core {
         if self.ended.is_some() {
             return None;
         }
-        // Committed positions alone would not make a batch.
+        // Force a batch, so that pending commit positions are written.
         drop(self.wait());
         self.closing = true;
         let (done, closed) = oneshot::channel();
@@ -253,7 +253,7 @@ impl Core {
             self.pending.trim = Some(trim);
         }
         let end = Place { segment: current, offset: self.pending.end };
-        // A batch without records takes no number: numbers have no gaps.
+        // An empty batch is not written, so it must not use up a number.
         let number = if self.pending.records.is_empty() { self.pending.number - 1 } else { self.pending.number };
         let mut batch = mem::replace(&mut self.pending, Batch::after(number, end, segment_bytes));
         self.writing = mem::take(&mut batch.entries);
@@ -332,6 +332,7 @@ async fn write_batches(shared: &Shared, wake: &mut mpsc::Receiver<()>) -> Result
             is_last = is_last || wake.recv().await.is_none();
             continue;
         };
+
         let waiting = mem::take(&mut batch.waiting);
         let result = write(shared, &batch, &mut buffer).await;
         if let Err(err) = &result {
@@ -359,6 +360,7 @@ async fn write(shared: &Shared, batch: &Batch, buffer: &mut BytesMut) -> Result<
             let file = shared.disk.open(&path, Open::Create).await.map_err(io)?;
             shared.core().files.insert(number, file);
         }
+
         let file = shared.core().files[&number].clone();
         batch.encode(buffer);
         let bytes = mem::take(buffer).freeze();
@@ -374,6 +376,7 @@ async fn write(shared: &Shared, batch: &Batch, buffer: &mut BytesMut) -> Result<
             shared.newest.send_replace(number);
         }
     }
+
     let mut core = shared.core();
     core.written = Place { segment: batch.start.segment, offset: batch.end };
     for &(replica, vote) in &batch.votes {

@@ -1,4 +1,4 @@
-//! One replica's membership in its raft group: proposing, reading, moving leadership, answering its peers.
+//! One replica of a raft group: proposals, reads, leader transfers, membership changes and its peers' messages.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -41,7 +41,7 @@ use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 /// How many committed batches may queue while the state machine cannot apply them.
 const WAITING_BATCHES: u64 = 1 << 20;
 
-/// What a group needs of its node.
+/// The context that a group gets from its node.
 #[derive(Clone)]
 pub struct Surroundings {
     /// Sends to the other replicas.
@@ -132,9 +132,9 @@ impl Group {
             election_timeout_min: options.election_min_ms,
             election_timeout_max: options.election_max_ms,
             max_payload_entries: options.raft_batch_entries,
-            // A flush is the snapshot: the region says when.
+            // A flush is the snapshot, so the region decides when to take one.
             snapshot_policy: SnapshotPolicy::Never,
-            // The group asks for each purge itself. Openraft's policy would take back a further purge that still waits for a follower.
+            // The group requests each purge. openraft's policy would cancel one that still waits for a follower.
             max_in_snapshot_log_to_keep: u64::MAX,
             purge_batch_size: 1,
             replication_lag_threshold: options.raft_keep_entries.max(options.raft_batch_entries),
@@ -147,6 +147,7 @@ impl Group {
         };
         let config =
             config.validate().map_err(|err| Error::Busy { what: format!("raft refuses its options: {err}") })?;
+
         let stall = Arc::new(Stall::new(Duration::from_millis(options.election_max_ms)));
         let heartbeats = Heartbeats::new(log.clone());
         let guard = VoteGuard::new(region, log.clone(), is_new, around);
@@ -164,11 +165,13 @@ impl Group {
             reversions: Arc::new(Reversions::new(region, events.clone())),
             dropped: dropped.clone(),
         };
+
         let is_stopped = watch::Sender::new(false);
         let driver = Driver::new(machine.clone(), refusal.clone(), is_stopped.subscribe());
         let raft = Raft::new(replica.0, Arc::new(config), network, store, driver).await;
         let raft = raft.map_err(|err| refusal.take().unwrap_or_else(|| fatal(err)))?;
         guard.start(raft.metrics());
+
         let (receiver, disk, events) = (Receiver::default(), disk.clone(), events.clone());
         let (keep, silent) = (options.raft_keep_entries, Duration::from_millis(options.rpc_timeout_ms) * 10);
         let stands = Mutex::new(Stands { is_fit: true, is_serving: true });
@@ -209,7 +212,7 @@ impl Group {
     pub async fn initialize(&self, members: &BTreeMap<ReplicaId, NodeId>) -> Result<()> {
         let members: BTreeMap<u64, u64> = members.iter().map(|(replica, node)| (replica.0, node.0)).collect();
         match self.raft.initialize(members).await {
-            // So far the entry is in the memory of this replica only.
+            // So far the entry may exist only in this replica's memory.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
                 self.applied(LogId { term: 0, index: 0 }).await
             }
@@ -335,8 +338,8 @@ impl Group {
         self.change(change, |membership, _| members::to_nothing(membership, change)).await
     }
 
-    /// Removes each learner whose node has dropped it. A late request can add the learner of a move that was given up, and meta does
-    /// not know of it. Runs until it is dropped.
+    /// Removes each learner whose node has dropped it. A late request can add the learner of an aborted move, unknown
+    /// to meta. Runs until it is dropped.
     pub async fn remove_dropped_learners(&self) {
         let mut dropped = self.dropped.subscribe();
         while dropped.changed().await.is_ok() {
@@ -356,6 +359,7 @@ impl Group {
         }
         // A deposed leader may have a stale membership, so confirm leadership first.
         self.read_index().await?;
+
         let standing = self.standing();
         let seen = &standing.membership;
         let busy = |what: String| Err(Error::Busy { what: format!("region {}: {what}", self.region) });
@@ -390,6 +394,7 @@ impl Group {
             }
             Step::Remove => ChangeMembers::RemoveNodes([joins.0].into()),
         };
+
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: seen.log_id.map(raft_log_id) };
         match self.raft.change_membership_if(changes, false, [unchanged]).await {
             Ok(_) => Ok(()),
@@ -405,7 +410,7 @@ impl Group {
         }
     }
 
-    /// Whether the log of `replica`, which became a member by the entry `added` or before, is close behind this one.
+    /// Whether `replica` has the entry `added` and has nearly caught up.
     fn is_close(&self, replica: ReplicaId, added: Option<LogId>) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -476,12 +481,12 @@ impl Group {
         self.raft.runtime_config().elect(stands.is_fit && stands.is_serving);
     }
 
-    /// The other voters. None of them if this replica does not lead.
+    /// The other voters. Empty unless this replica leads.
     fn followers(&self) -> Vec<Follower> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let (Some(matched), Some(heard)) = (&metrics.replication, &metrics.heartbeat) else { return Vec::new() };
-        // While the membership changes, those that stay have a vote in both sets.
+        // In a joint membership, count only the voters of both sets.
         let membership = membership(&metrics.membership_config);
         let (Some(stay), sets) = (membership.voters.last(), &membership.voters) else { return Vec::new() };
         let others = stay.iter().filter(|id| **id != self.replica && sets.iter().all(|set| set.contains(id)));
@@ -536,7 +541,7 @@ impl Group {
         Ok(flushed.index >= upto)
     }
 
-    /// Returns when raft knows that the machine's files reach to `flushed`.
+    /// Waits until raft has a snapshot at `flushed` or later.
     async fn announce(&self, flushed: LogId) -> Result<()> {
         let mut metrics = self.raft.metrics();
         let knows = |known: Option<LogId>| known.is_some_and(|known| known.index >= flushed.index);
@@ -591,7 +596,7 @@ impl Group {
         }
     }
 
-    /// Waits until the replica has stopped by itself, and says why: a failed write to the log, a failed apply.
+    /// Waits until the replica stops by itself, as after a failed append or apply, and returns the reason.
     pub async fn died(&self) -> String {
         let mut metrics = self.raft.metrics();
         loop {
@@ -604,7 +609,7 @@ impl Group {
         }
     }
 
-    /// Answers a message of another replica of the group.
+    /// Handles a message from a peer.
     pub async fn answer(&self, verb: RaftVerb, message: &Bytes) -> Result<Bytes> {
         match verb {
             RaftVerb::Append => Ok(encode(&self.append(decode(message)?).await?)),

@@ -1,4 +1,4 @@
-//! What a committed entry does to the replica.
+//! Applies committed entries. Each apply first does its reads, then changes the state in one step ([`Region::finish`]).
 
 use arrow::array::RecordBatch;
 use async_trait::async_trait;
@@ -53,7 +53,7 @@ impl Machine for Region {
 
 /// The decision on a write.
 pub(super) enum Verdict {
-    /// Its rows are to be written.
+    /// Write these rows and index entries.
     Write { rows: RecordBatch, keys: Vec<Key>, ops: Vec<Op>, entries: Vec<Entries> },
     /// It writes nothing, and has this outcome.
     Decided(Outcome),
@@ -78,6 +78,7 @@ impl Region {
             Command::Feed(feed) => return self.apply_feed(id, command, feed).await,
             Command::Backfill(chunk) => return self.apply_backfill(id, command, chunk).await,
         };
+
         let verdict = self.judge(&write).await?;
         Ok(self.finish(id, command, |state| {
             let outcome = match verdict {
@@ -91,7 +92,7 @@ impl Region {
                 Verdict::Decided(outcome) => outcome,
             };
             let encoded = encode_outcome(&outcome);
-            // A repeated request is remembered already; one of a forgotten session must stay forgotten.
+            // A retry is already recorded, and a forgotten session must stay forgotten.
             if let (Some(request), false) = (write.request, matches!(outcome, Err(Error::SessionExpired { .. })))
                 && state.side.sessions.look(request) == Seen::New
             {
@@ -137,6 +138,7 @@ impl Region {
             self.spec.events.emit(|| Event::WriteRepeated { region: self.id, replica });
             return Ok(Verdict::Decided(outcome));
         }
+
         let schema = self.version().schema().clone();
         if write.schema_version != schema.version {
             let version = write.schema_version;
@@ -144,6 +146,7 @@ impl Region {
             let changed = Error::SchemaChanged { region: self.id, version: schema.version };
             return Ok(Verdict::Decided(Err(changed)));
         }
+
         let rows = decode_batch(&write.rows, &schema.to_arrow())
             .map_err(|err| Error::Damaged { file: "log".into(), message: err.to_string() })?;
         let keys = encode_keys(&rows, &schema.key());
@@ -155,6 +158,7 @@ impl Region {
                 return Ok(Verdict::Decided(Err(Error::Conflict { region: self.id, rows: changed })));
             }
         }
+
         let ops: Vec<Op> = match write.ops.is_empty() {
             true => vec![Op::Put; rows.num_rows()],
             false => {
@@ -201,6 +205,7 @@ impl Region {
                 || state.version.mutable_bytes() as u64 >= table.memtable_bytes.unwrap_or(node.memtable_bytes);
             (outcome, state.side.sequence, state.side.digest, is_full)
         };
+
         self.visible.send_replace(sequence);
         self.note_memory();
         if is_full {

@@ -1,4 +1,4 @@
-//! Checksums: what all replicas of a region must agree on, as of one entry of its log.
+//! Checksums that compare a region's replicas at one log entry.
 //!
 //! The rows that are visible at a sequence depend only on the log, and not on a replica's files. The leader chooses a
 //! moment: its last applied entry and that entry's sequence. Each replica that has applied the entry hashes the rows
@@ -46,6 +46,7 @@ impl Region {
         if moment.sequence < version.readable() {
             return Err(Error::TooOld { region: self.id, oldest: version.readable() });
         }
+
         let columns = version.schema().columns().iter().map(|column| column.name.clone()).collect();
         let scan = Scan { columns, upto: moment.sequence, ..Scan::default() };
         let mut merge = version.scan(&scan, ROWS)?;

@@ -70,7 +70,7 @@ pub enum Command {
     Leg {
         /// The leg.
         leg: LegId,
-        /// The term of that leader.
+        /// The epoch of the attempt.
         epoch: u64,
         /// The change.
         step: LegStep,
@@ -84,14 +84,14 @@ pub enum Command {
     },
     /// In a view's region: a feeder's new leader fences the earlier ones.
     Greet {
-        /// Where it reads.
+        /// The leg and its feeder region.
         source: Source,
-        /// Its term.
+        /// The new epoch.
         epoch: u64,
     },
     /// At a region of a view: a batch.
     Absorb(Absorb),
-    /// Entries of an index, for rows that were there before it.
+    /// Index entries for rows that are older than the index.
     Backfill(Chunk),
     /// In a region of a source: rows with their offsets, or another change of the offsets.
     Feed(Feed),
@@ -121,9 +121,9 @@ impl Command {
 pub enum LegAnswer {
     /// The leg as it is now.
     Leg(Box<Leg>),
-    /// The leader of a later term reads.
+    /// Another attempt holds the leg.
     Deposed {
-        /// That term.
+        /// Its epoch.
         epoch: u64,
     },
     /// There is no such leg (any more).
@@ -135,7 +135,7 @@ pub fn encode_answer<T: Serialize>(answer: &T) -> Bytes {
     postcard::to_allocvec(answer).expect("every answer has an encoding").into()
 }
 
-/// The [`LegAnswer`], the sequences by leg, or the [`Taken`](crate::protocol::region::Taken) that [`encode_answer`] wrote.
+/// Decodes the output of [`encode_answer`].
 pub fn decode_answer<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Error> {
     postcard::from_bytes(bytes)
         .map_err(|err| Error::Unknown { message: format!("the outcome of an entry is damaged: {err}") })

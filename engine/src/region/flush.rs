@@ -87,6 +87,7 @@ pub(super) async fn work(region: Weak<Region>) {
             }
             interval = now;
         }
+
         let is_due = tokio::select! {
             biased;
             () = region.closed() => return,
@@ -95,6 +96,7 @@ pub(super) async fn work(region: Weak<Region>) {
             () = sleep_until(due) => true,
             () = region.retired.wait(Duration::from_millis(options.retry_max_ms)) => false,
         };
+
         if is_due {
             let wait = match region.flush().await {
                 Ok(()) => {
@@ -130,6 +132,8 @@ impl Region {
         let (region, replica) = (self.id, self.spec.replica);
         let (upto, rows) = (flush.upto, flush.rows);
         self.spec.events.emit(|| Event::FlushStarted { region, replica, upto, rows });
+
+        // Step 2: one file for each tree.
         let batch_rows = usize::try_from(self.spec.options.scan_batch_rows).unwrap_or(usize::MAX);
         let (disk, folder, options) = (self.spec.disk.as_ref(), &self.spec.folder, &self.spec.options);
         let mut writing = Vec::new();
@@ -148,6 +152,8 @@ impl Region {
             }
             writing.push(file);
         }
+
+        // Steps 3 and 4.
         flush.past.definition = encode_definition(&flush.table);
         flush.past.side = side.encode_with(&sections);
         let edit = Edit {
@@ -197,6 +203,7 @@ impl Region {
             added.push(Sst::open(self.spec.disk.as_ref(), &self.spec.folder, file.clone(), &self.spec.blocks).await?);
         }
         let (upto, sequence, rows) = (flush.upto, flush.past.sequence, flush.rows);
+
         self.swap("flush", |state| {
             state.manifest = Arc::new(manifest.clone());
             let (gone, kept): (Vec<_>, Vec<_>) = std::mem::take(&mut state.truncated)
@@ -219,6 +226,7 @@ impl Region {
             state.version =
                 Arc::new(next.expect("only a flush takes frozen memtables away, and there is one at a time"));
         });
+
         self.flushed.send_replace(Some(upto));
         self.compacting.due.notify_one();
         let (region, replica) = (self.id, self.spec.replica);

@@ -111,7 +111,7 @@ pub struct ReplicaSpec {
     pub fills: Arc<Notify>,
 }
 
-/// See the module.
+/// An open replica of a region.
 pub struct Region {
     id: RegionId,
     spec: ReplicaSpec,
@@ -136,7 +136,7 @@ pub struct Region {
     queue: Semaphore,
     /// In a view's region: the compiled query.
     program: Option<Program>,
-    /// How long a write waits, for each leg that writes outrun.
+    /// The write delay that each lagging leg asks for.
     slow: Mutex<BTreeMap<LegId, Duration>>,
     /// Counts the changes of legs.
     legs: watch::Sender<u64>,
@@ -153,7 +153,7 @@ pub struct Region {
     is_tended: AtomicBool,
     /// The error that kept an entry from being applied.
     stuck: Mutex<Option<Error>>,
-    /// Set when the region is closed: workers end at the next point where nothing is half done.
+    /// Set on close. The workers stop at their next safe point.
     closing: watch::Sender<bool>,
 }
 
@@ -241,6 +241,7 @@ impl Region {
                 table.name
             ),
         })?;
+
         let mut ssts = Vec::with_capacity(state.files.len());
         let mut damage = Vec::new();
         for meta in state.files.values() {
@@ -268,6 +269,7 @@ impl Region {
         let part = spec.buffer.open(id, replica, full.clone());
         spec.events.emit(|| Event::ReplicaOpened { region: id, replica, flushed, flushed_sequence: sequence });
         spec.events.emit(|| Event::VersionSwapped { region: id, replica, why: "open".into() });
+
         let region = Arc::new(Region {
             id,
             state: Mutex::new(State {
@@ -305,6 +307,7 @@ impl Region {
             closing: watch::Sender::new(false),
             spec,
         });
+
         let workers = vec![
             tokio::spawn(flush::work(Arc::downgrade(&region))),
             tokio::spawn(compact::work(Arc::downgrade(&region))),
@@ -390,7 +393,7 @@ impl Region {
     /// Waits, for at most `within`, until the node's memtables leave room for the batch of a fill.
     pub(crate) async fn until_room_for_fill(&self, within: Duration) {
         let table = self.state.lock().expect("no panic holds the lock").table.clone();
-        // The memtables of a table also hold its users' writes, so an index does not divide the room among the regions.
+        // A table's memtables also hold its users' writes, so an index does not divide the room among the regions.
         let regions = if table.view.is_some() { table.partition.regions() as usize } else { 1 };
         self.part.until_room_for_fill(regions, within).await;
     }

@@ -1,8 +1,7 @@
-//! Pins: what is visible when one is applied stays readable, with everything behind it, until it goes.
+//! A pin keeps a sequence and all later ones readable, on every replica.
 //!
-//! A pin is replicated state: it takes its sequence when its entry is applied (never earlier: a proposer does not know what
-//! will be visible by then), stands in snapshots, and binds every replica's flushes and compactions. They go by the pins as
-//! of the last flush, which is enough: a later pin has a later sequence than everything that they drop.
+//! It takes its sequence when its entry is applied, because the proposer cannot know what will be visible by then.
+//! Compaction uses the pins as of the last flush. That is enough, since a later pin is newer than all flushed versions.
 
 use bytes::Bytes;
 
@@ -14,7 +13,7 @@ use crate::protocol::region::{PinStatus, WriteAnswer};
 use crate::types::{LegId, LogId, Sequence, Timestamp};
 
 impl Region {
-    /// The pins, by name; then what legs of views pin.
+    /// The named pins, then those of legs.
     pub fn pins(&self) -> Vec<PinStatus> {
         let state = self.state.lock().expect("no panic holds the lock");
         let status = |name: String, sequence: Sequence, at| PinStatus {
@@ -32,7 +31,7 @@ impl Region {
         named.chain(state.side.legs.iter().filter_map(of_leg)).collect()
     }
 
-    /// About how many bytes were written since.
+    /// Estimates the bytes written after `sequence`.
     pub fn bytes_since(&self, sequence: Sequence) -> u64 {
         self.version().bytes_since(sequence)
     }

@@ -48,7 +48,7 @@ pub enum Scope {
     Node,
 }
 
-/// A region's replica on the node, for as long as it is open.
+/// Identifies an open replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Share(pub u64);
 
@@ -97,7 +97,8 @@ pub struct Pressure {
     writes: BTreeMap<Ticket, Write>,
     /// The waiting writes.
     queue: BTreeSet<Ticket>,
-    /// The last write or batch was refused at this limit. It needs a flush as a waiting one does, or each retry is refused too.
+    /// The last write or batch was refused at this limit. It needs a flush as a waiting one does, or each retry is
+    /// refused too.
     refused: Option<(Share, Scope)>,
     /// A fill was told to wait. It needs a flush too.
     is_fill_waiting: bool,
@@ -216,11 +217,13 @@ impl Pressure {
                 return Some(Verdict::Rejected(Full { scope, used, waiting: sums.waiting, limit }));
             }
         }
+
         let write = Write { share, bytes };
         let blocked = self.blocked(write).or((sizes.queued > 0).then_some(Scope::Region));
         if blocked.is_some() && sizes.queued >= self.limits.queue {
             return Some(Verdict::Crowded(sizes.queued));
         }
+
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
         self.writes.insert(ticket, write);
@@ -297,6 +300,7 @@ impl Pressure {
                 Scope::Node => node_waits = true,
             }
         }
+
         if node_waits || self.node.held > self.limits.flush {
             let mut biggest: Vec<(Share, u64)> =
                 self.shares.iter().map(|(share, sizes)| (*share, sizes.mutable)).collect();
@@ -312,6 +316,7 @@ impl Pressure {
                 due.entry(share).or_insert(Scope::Node);
             }
         }
+
         let mut asked = Vec::new();
         for (share, why) in due {
             let sizes = self.shares.get_mut(&share).expect("only what is open waits");
@@ -366,12 +371,12 @@ impl fmt::Display for Full {
 
 #[cfg(test)]
 mod tests {
-    //! Golden scripts: `testscripts/pressure/*`. After each command: who goes on, and what is to be flushed.
+    //! Golden scripts: `testscripts/pressure/*`. Each command prints the resumed writes and the due flushes.
     //!
     //! - `limits flush=N region_stall=N region_reject=N stall=N reject=N [queue=N]`
     //! - `open`, `close SHARE`
-    //! - `holds SHARE MUTABLE [frozen=N]`: what its memtables hold
-    //! - `flush SHARE`, `flushed SHARE`: a flush begins and is over
+    //! - `holds SHARE MUTABLE [frozen=N]`: the size of its memtables
+    //! - `flush SHARE`, `flushed SHARE`: a flush starts and ends
     //! - `write SHARE BYTES`, `over TICKET`
 
     use std::error::Error as StdError;

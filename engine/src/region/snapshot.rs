@@ -59,6 +59,7 @@ impl Region {
             let files = state.version.files().chain(&state.truncated);
             (state.manifest.clone(), files.cloned().collect::<Vec<Arc<Sst>>>())
         };
+
         let side = Side::decode(&state.past.side)?;
         let header = Header {
             past: state.past.clone(),
@@ -111,6 +112,7 @@ impl Region {
         let table = Arc::new(decode_definition(&header.past.definition)?);
         let disk = self.spec.disk.as_ref();
         let mut files = self.files().await?;
+
         let mut add = Vec::with_capacity(header.files.len());
         let mut writing = Vec::with_capacity(header.files.len());
         for (meta, received) in header.files.iter().zip(&snapshot.files) {
@@ -128,6 +130,7 @@ impl Region {
         for meta in &add {
             ssts.push(Sst::open(disk, &self.spec.folder, meta.clone(), &self.spec.blocks).await?);
         }
+
         let remove = files.manifest.state().files.keys().copied().collect();
         let edit =
             Edit { add, remove, past: Some(header.past.clone()), oldest: Some(header.oldest), window: header.window };
@@ -136,6 +139,7 @@ impl Region {
             // The folder is empty now. If this fails, the next open of the replica removes it.
             let _ = disk.remove_dir(parent(&received.path)).await;
         }
+
         let (flushed, sequence) = (header.past.flushed, header.past.sequence);
         let manifest = Arc::new(files.manifest.state().clone());
         self.swap("install", |state| {
@@ -153,6 +157,7 @@ impl Region {
             state.ends = Ends::new(sequence, self.spec.options.fill_reach());
             self.retired.add(old.files().cloned().chain(std::mem::take(&mut state.truncated)));
         });
+
         self.visible.send_replace(sequence);
         self.flushed.send_replace(flushed);
         // All files were replaced, including any damaged one.
