@@ -19,6 +19,7 @@ use crate::scenario::condition::Condition;
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::period::Period;
 use crate::scenario::position::{Problem, Problems, toml_problems};
+use crate::scenario::steps::all_steps;
 use crate::scenario::target::Target;
 use crate::scenario::{Action, Cluster, DrawnRule, Exempt, Expect, Rule, Scenario, Step, Until, Wait, WorkloadKind};
 
@@ -212,7 +213,7 @@ impl Plan {
     /// The data files that it reads, relative to the scenario, with the lines of the steps.
     pub fn loads(&self) -> Vec<(u32, &str)> {
         let mut files = Vec::new();
-        for step in self.all_steps() {
+        for step in all_steps(&self.steps) {
             if let Action::Load(load) = &step.action
                 && load.dialect.content.is_none()
             {
@@ -225,27 +226,12 @@ impl Plan {
     /// The events that steps wait for.
     pub fn awaited(&self) -> Vec<&Condition> {
         let mut events = Vec::new();
-        for step in self.all_steps() {
+        for step in all_steps(&self.steps) {
             if let Action::Wait(Wait { until: Until::Event(condition), .. }) = &step.action {
                 events.push(condition);
             }
         }
         events
-    }
-
-    /// Every step, also those that are repeated, each once.
-    fn all_steps(&self) -> Vec<&Step> {
-        fn of<'a>(steps: &'a [Step], all: &mut Vec<&'a Step>) {
-            for step in steps {
-                all.push(step);
-                if let Action::Repeat { steps, .. } = &step.action {
-                    of(steps, all);
-                }
-            }
-        }
-        let mut all = Vec::new();
-        of(&self.steps, &mut all);
-        all
     }
 
     /// Whether it has random faults: such a plan has no reviewed story.
@@ -279,7 +265,7 @@ impl Plan {
         for planned in &self.faults {
             self.check_fault(&planned.name, &planned.fault)?;
         }
-        for step in self.all_steps() {
+        for step in all_steps(&self.steps) {
             let name = format!("the step of line {}", step.line);
             match &step.action {
                 Action::Fault(fault) => self.check_fault(&name, fault)?,
@@ -348,6 +334,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::scenario::fault::properties::Loss;
     use crate::scenario::fault::{FileClass, StormKind};
     use crate::scenario::parse;
 
@@ -449,10 +436,8 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
         assert_eq!(all.difference(&kinds(&usual)).collect::<Vec<_>>(), ["lying_disk"]);
         assert!(usual.faults.iter().all(|fault| lying.faults.contains(fault)));
         let damage = |plan: &Plan| -> Vec<(bool, Option<FileClass>)> {
-            let damage = plan.faults.iter().filter(|fault| {
-                let (_, kind) = fault.label().rsplit_once('/').unwrap();
-                kind.parse::<StormKind>().unwrap().is_damage()
-            });
+            let damage = plan.faults.iter().filter(|planned| planned.fault.properties().destroys == Loss::Durable);
+            let damage = damage.filter(|planned| !planned.name.contains("/bad_sector/"));
             let files = |fault: &Fault| match fault {
                 Fault::Disk(fault) => Some(fault.files),
                 _ => None,

@@ -102,7 +102,7 @@ impl Explore {
         let name = base.scenario.name.clone();
         if tolerance::damages_disks(&base.plan) {
             note(format!(
-                "warning: {name} has faults of disks. One more fault may lose data that no replica can restore"
+                "warning: {name} destroys durable data. One more fault may lose data that no replica can restore"
             ));
         }
         let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit)?;

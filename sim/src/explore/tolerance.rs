@@ -10,10 +10,10 @@ use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::scenario::clients::STEPS;
-use crate::scenario::fault::Fault;
+use crate::scenario::fault::properties::{Loss, Role};
 use crate::scenario::happened::Happened;
-use crate::scenario::kafka::BrokerEffect;
 use crate::scenario::period::Period;
+use crate::scenario::steps::{all_steps, each_step, fault_of};
 use crate::scenario::{Action, Statement, Step, Unknown, Until};
 
 /// The time that a step without `within` has, unless it retries.
@@ -28,42 +28,12 @@ const RUN_EXTRA_MS: u64 = 600_000;
 /// The statements that succeed whenever they are sent, once the earlier steps have succeeded.
 const TIMELESS: &[&str] = &["alter", "create", "delete", "drop", "insert", "select", "truncate", "update", "wait"];
 
-/// The faults that destroy no durable data.
-const HARMLESS: &[&str] = &[
-    "broker",
-    "clock",
-    "clog",
-    "crash",
-    "crash_loop",
-    "cut",
-    "half_open",
-    "heal",
-    "isolate",
-    "link",
-    "messages",
-    "option",
-    "partition",
-    "pause",
-    "power_loss",
-    "reset",
-    "restart",
-    "resume",
-    "slow",
-    "sql",
-    "starve",
-    "transfer_leader",
-];
-
-/// Whether the plan damages disks. Its author then chose a damage that the replicas can just repair, and one more fault may be
-/// too much.
+/// Whether the plan destroys durable data. The replicas may just be able to repair that, but not after one more fault.
 pub fn damages_disks(plan: &Plan) -> bool {
-    let of_steps = flattened(&plan.steps).into_iter().filter_map(|step| match &step.action {
-        Action::Fault(fault) => Some(fault),
-        _ => None,
-    });
+    let of_steps = all_steps(&plan.steps).into_iter().filter_map(fault_of);
     let of_rules = plan.rules.iter().map(|rule| &rule.fault);
     let of_storms = plan.faults.iter().map(|planned| &planned.fault);
-    of_steps.chain(of_rules).chain(of_storms).any(|fault| !HARMLESS.contains(&fault.verb()))
+    of_steps.chain(of_rules).chain(of_storms).any(|fault| fault.properties().destroys == Loss::Durable)
 }
 
 /// Whether a step of the plan starts a fill.
@@ -89,7 +59,7 @@ pub fn relax(plan: &mut Plan) {
     plan.expect.happened = failures.filter_map(without_count).collect();
     plan.expect.may_idle = true;
     plan.budget.ms = plan.budget.ms.saturating_add(RUN_EXTRA_MS);
-    plan.steps.iter_mut().for_each(|step| relax_step(step, &can_retry));
+    each_step(&mut plan.steps, &mut |step| relax_step(step, &can_retry));
 }
 
 /// Whether a run of a relaxed plan ended at something that another fault may legally break.
@@ -99,13 +69,14 @@ pub fn is_inconclusive(plan: &Plan, report: &SeedReport) -> bool {
         return false;
     }
     // Such a rule relies on the steps that run when it fires, and it may now fire at another time.
-    let has_timed_rule = plan.rules.iter().any(|rule| needs_its_moment(&rule.fault));
+    let mut of_rules = plan.rules.iter().map(|rule| rule.fault.properties());
+    let has_timed_rule = of_rules.any(|fault| fault.role == Role::Statement || fault.awaits.is_some());
     let line = cause.strip_prefix("line ").and_then(|rest| rest.split(' ').next()?.parse::<u32>().ok());
     let Some(line) = line else {
         let is_stall = report.outcome == Outcome::Liveness && !cause.contains("after the faults");
         return has_timed_rule && (is_stall || cause.starts_with("the rule "));
     };
-    let steps = flattened(&plan.steps);
+    let steps = all_steps(&plan.steps);
     // Any other line is that of a `holds` query.
     let Some(at) = steps.iter().position(|step| step.line == line) else { return false };
     let may_differ = |step: &&Step| match &step.action {
@@ -134,7 +105,6 @@ fn relax_step(step: &mut Step, can_retry: &impl Fn(&Statement) -> bool) {
             step.action = Action::Sql(statement);
         }
         Action::Wait(wait) => wait.within.ms = wait.within.ms.saturating_add(STEP_EXTRA_MS),
-        Action::Repeat { steps, .. } => steps.iter_mut().for_each(|step| relax_step(step, can_retry)),
         _ => {}
     }
 }
@@ -186,20 +156,6 @@ fn must_succeed(step: &Step) -> bool {
     }
 }
 
-/// Whether the fault is a statement, or lasts until a step ends it.
-fn needs_its_moment(fault: &Fault) -> bool {
-    match fault {
-        Fault::Sql(_) => true,
-        Fault::PowerLoss(death) | Fault::Crash(death) => death.restart_after.is_none(),
-        Fault::Pause(stay) | Fault::Starve(stay) => stay.lasts.is_none(),
-        Fault::Isolate(cutoff) => cutoff.lasts.is_none(),
-        Fault::Partition { lasts, .. } | Fault::Clog { lasts, .. } => lasts.is_none(),
-        Fault::Broker(fault) => fault.effect == BrokerEffect::Down && fault.lasts.is_none(),
-        Fault::Disk(disk) => disk.lasts.is_none() && disk.times.is_none(),
-        _ => false,
-    }
-}
-
 fn reads_cluster_state(sql: &str) -> bool {
     let words = words(sql);
     let is_command = words.starts_with("show") || (words.starts_with("admin") && !words.starts_with("admin check"));
@@ -212,22 +168,11 @@ fn words(sql: &str) -> String {
 }
 
 fn statements(steps: &[Step]) -> Vec<&Statement> {
-    let statements = flattened(steps).into_iter().filter_map(|step| match &step.action {
+    let statements = all_steps(steps).into_iter().filter_map(|step| match &step.action {
         Action::Sql(statement) => Some(statement),
         _ => None,
     });
     statements.collect()
-}
-
-fn flattened(steps: &[Step]) -> Vec<&Step> {
-    let mut all = Vec::new();
-    for step in steps {
-        all.push(step);
-        if let Action::Repeat { steps, .. } = &step.action {
-            all.extend(flattened(steps));
-        }
-    }
-    all
 }
 
 #[cfg(test)]
@@ -298,5 +243,15 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
         assert!(is(&timed, Outcome::Liveness, &at(1)));
         assert!(!is(&timed, Outcome::Liveness, "liveness: not converged # s after the faults were lifted"));
         assert!(!is(&timed, Outcome::Safety, "raft: two leaders"));
+    }
+
+    #[test]
+    fn a_slow_disk_is_no_damage() {
+        let damages =
+            |keys| damages_disks(&relaxed(&format!("[[step]]\ndisk = {{ node = 'n1', op = 'read', {keys} }}")));
+        assert_eq!(
+            ["effect = 'slow', delay = '1ms'", "effect = 'eio'", "effect = 'rot'"].map(damages),
+            [false, false, true]
+        );
     }
 }

@@ -12,6 +12,7 @@ use super::{Plan, check_share};
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::scenario::Action;
 use crate::scenario::fault::Fault;
+use crate::scenario::steps::all_steps;
 use crate::text::{as_text, one_of};
 
 /// A fault that is not injected.
@@ -76,7 +77,7 @@ impl Branch {
 impl Plan {
     /// Every step, rule, storm fault and branch that asks for a fault.
     pub fn sources(&self) -> Vec<Source> {
-        let steps = self.all_steps().into_iter().filter(|step| matches!(step.action, Action::Fault(_)));
+        let steps = all_steps(&self.steps).into_iter().filter(|step| matches!(step.action, Action::Fault(_)));
         let branches = (1..).zip(&self.branches).filter(|(_, branch)| branch.fault.is_some());
         (steps.map(|step| Source::Step(step.line)))
             .chain(self.rules.iter().map(|rule| Source::Rule(rule.name.clone())))

@@ -28,8 +28,7 @@ pub(super) fn faults(storm: &Storm, nodes: u32, profile: Profile, draws: &Draws)
             let Some(target) = draws.pick(format_args!("{name}/target"), targets).cloned() else { continue };
             let drawn = Drawn { name: &name, target, nodes, profile, draws };
             let Some(fault) = drawn.fault(*kind) else { continue };
-            let deadly = matches!(kind, StormKind::PowerLoss | StormKind::Crash);
-            let writes_pending = deadly && draws.chance(format_args!("{name}/writes pending"), 0.5);
+            let writes_pending = fault.is_a_death() && draws.chance(format_args!("{name}/writes pending"), 0.5);
             let repairable = kind.is_damage() && profile != Profile::Unbounded;
             faults.push(PlannedFault { name, at: Period::ms(at), writes_pending, repairable, fault });
         }

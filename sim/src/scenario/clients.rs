@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::period::Period;
 use super::position::one_of;
+use super::steps::all_steps;
 use super::target::Target;
 use super::{Action, Step, Workload};
 
@@ -79,14 +80,10 @@ pub fn settings<'a>(clients: &'a Clients, name: &str) -> Option<&'a Client> {
 /// The names that settings can apply to, sorted.
 pub(super) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a str> {
     let mut found: Vec<&str> = workloads.iter().map(|workload| workload.name.as_str()).collect();
-    for step in steps {
+    for step in all_steps(steps) {
         let client = match &step.action {
             Action::Sql(statement) => &statement.client,
             Action::Load(load) => &load.client,
-            Action::Repeat { steps, .. } => {
-                found.extend(names(steps, &[]));
-                continue;
-            }
             _ => continue,
         };
         let client = client.as_deref().unwrap_or(STEPS);
@@ -100,11 +97,8 @@ pub(super) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a
 
 /// Whether a `load` step has the client called `name`.
 pub(super) fn loads(steps: &[Step], name: &str) -> bool {
-    steps.iter().any(|step| match &step.action {
-        Action::Load(load) => load.client.as_deref().unwrap_or(STEPS) == name,
-        Action::Repeat { steps, .. } => loads(steps, name),
-        _ => false,
-    })
+    let is_named = |client: &Option<String>| client.as_deref().unwrap_or(STEPS) == name;
+    all_steps(steps).iter().any(|step| matches!(&step.action, Action::Load(load) if is_named(&load.client)))
 }
 
 /// The clients of a workload are called `WORKLOAD/1`, `WORKLOAD/2` and so on.

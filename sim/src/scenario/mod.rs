@@ -24,6 +24,7 @@ mod raw;
 pub mod schema;
 pub mod sending;
 pub mod sql_type;
+pub(crate) mod steps;
 mod synonyms;
 pub mod target;
 pub mod write;

@@ -282,20 +282,12 @@ pub(crate) mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::scenario::{Step, parse, read_quickly};
+    use crate::scenario::{parse, read_quickly, steps};
 
     /// The scenario without what depends on the layout of its file.
     fn without_lines(scenario: &Scenario) -> Scenario {
-        fn clear(steps: &mut [Step]) {
-            for step in steps {
-                step.line = 0;
-                if let Action::Repeat { steps, .. } = &mut step.action {
-                    clear(steps);
-                }
-            }
-        }
         let mut scenario = Scenario { cells: Vec::new(), ..scenario.clone() };
-        clear(&mut scenario.steps);
+        steps::each_step(&mut scenario.steps, &mut |step| step.line = 0);
         scenario.rules.iter_mut().for_each(|drawn| drawn.rule.line = 0);
         scenario.expect.holds.iter_mut().for_each(|held| held.line = 0);
         scenario

@@ -1,12 +1,13 @@
 //! The scenario that the search starts from: what the seed ran, with only the expectation that failed.
 
 use super::goal::{Goal, without_claims};
-use super::parts::{each_step, free_line, statement};
+use super::parts::{free_line, statement};
 use super::passes::expand_storms;
 use super::search::Seen;
 use crate::plan::Plan;
 use crate::reduce::kept::Kept;
 use crate::scenario::answer::Answer;
+use crate::scenario::steps::each_step;
 use crate::scenario::{Action, DrawnRule, Scenario, Statement, Step, Unknown, Workload, parse};
 
 /// What `[expect]` claims where only the oracles are to check: it must claim something.

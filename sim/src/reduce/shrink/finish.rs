@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::draft::ALWAYS;
 use super::goal::Goal;
-use super::parts::{Size, all_steps, each_step, fault_of, faults, is_damage, retain_steps};
+use super::parts::{Size, faults};
 use super::passes::without_faults;
 use super::search::Found;
 use super::{Error, Lab, safety_oracles};
@@ -16,6 +16,7 @@ use crate::plan::Plan;
 use crate::reduce::trials::Halt;
 use crate::run::Setup;
 use crate::scenario::fault::{Death, Fault, Profile};
+use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
 use crate::scenario::target::Target;
 use crate::scenario::{self, Action, Exempt, Scenario};
 use crate::text::printable_line;
@@ -124,7 +125,7 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, time: Duration,
 
 /// A profile matters only to storms, and `unbounded` also to what the cluster need not survive.
 fn needed_profile(scenario: &Scenario, profile: Profile) -> Profile {
-    let has_damage = faults(scenario).into_iter().any(is_damage);
+    let has_damage = faults(scenario).into_iter().any(|fault| fault.properties().needs_replicas());
     let matters = !scenario.storms.is_empty() || profile == Profile::Unbounded && has_damage;
     if matters { profile } else { Profile::Default }
 }

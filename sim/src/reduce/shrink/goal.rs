@@ -5,12 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use super::parts::{
-    all_steps, ends, fault_of, faults, is_damage, is_lasting, made_by, retain_steps, statement, words, workload_words,
-};
+use super::parts::{ends, faults, made_by, statement, words, workload_words};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::scenario::fault::{Fault, Profile};
+use crate::scenario::steps::{all_steps, fault_of, retain_steps};
 use crate::scenario::{Action, Scenario, Statement, Step, Until, WorkloadKind};
 use crate::text::without_numbers;
 
@@ -97,7 +96,7 @@ impl Goal {
 
     /// Whether the cluster may lose nodes and replicas: no fault relies on the other replicas.
     pub fn may_thin(scenario: &Scenario) -> bool {
-        let relies = |fault: &&Fault| is_damage(fault) || is_lasting(fault);
+        let relies = |fault: &&Fault| fault.properties().needs_replicas() || fault.properties().awaits.is_some();
         scenario.storms.is_empty() && scenario.cluster.store.is_none() && !faults(scenario).iter().any(relies)
     }
 
@@ -152,7 +151,9 @@ impl Goal {
     fn pinned<'a>(&self, before: &'a Scenario, after: &Scenario, grounds: &Grounds) -> Vec<&'a Step> {
         let steps = all_steps(&before.steps);
         // What lies between two damages may be the time that the replicas need to repair the first.
-        let damages = all_steps(&after.steps).into_iter().filter(|step| fault_of(step).is_some_and(is_damage));
+        let damages = all_steps(&after.steps)
+            .into_iter()
+            .filter(|step| fault_of(step).is_some_and(|fault| fault.properties().needs_replicas()));
         let damages: Vec<usize> =
             damages.filter_map(|kept| steps.iter().position(|step| step.line == kept.line)).collect();
         let repairs = |at: usize| damages.first().is_some_and(|first| *first < at) && damages.last() > Some(&at);

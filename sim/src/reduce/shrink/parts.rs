@@ -12,7 +12,9 @@ use serde_json::Value;
 
 use super::sql::Sql;
 use crate::plan::Plan;
-use crate::scenario::fault::{DiskEffect, DiskOp, Fault, Profile};
+use crate::scenario::fault::properties::{End, Role};
+use crate::scenario::fault::{Fault, Profile};
+use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
 use crate::scenario::{Action, Scenario, Statement, Step, Until, Wait, Workload, WorkloadKind};
 use crate::text::counted;
 
@@ -66,10 +68,10 @@ impl Size {
     }
 
     fn add(&mut self, fault: &Fault, times: u64) {
-        match fault {
-            Fault::Sql(_) => self.statements += times,
-            Fault::Option(_) | Fault::Heal | Fault::Resume(_) => {}
-            _ => self.faults += times,
+        match fault.properties().role {
+            Role::Statement => self.statements += times,
+            Role::Disruption | Role::Ends(End::Restart) => self.faults += times,
+            Role::Setting | Role::Ends(_) => {}
         }
     }
 }
@@ -78,38 +80,6 @@ impl fmt::Display for Size {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} and {}", counted(self.faults, "fault"), counted(self.statements, "statement"))
     }
-}
-
-/// Every step, also those inside of `repeat`.
-pub fn all_steps(steps: &[Step]) -> Vec<&Step> {
-    let mut all = Vec::new();
-    for step in steps {
-        all.push(step);
-        if let Action::Repeat { steps, .. } = &step.action {
-            all.extend(all_steps(steps));
-        }
-    }
-    all
-}
-
-/// Changes every step, also those inside of `repeat`.
-pub fn each_step(steps: &mut [Step], change: &mut impl FnMut(&mut Step)) {
-    for step in steps {
-        change(step);
-        if let Action::Repeat { steps, .. } = &mut step.action {
-            each_step(steps, change);
-        }
-    }
-}
-
-/// Keeps the steps that `stays` names, also inside of `repeat`.
-pub fn retain_steps(steps: &mut Vec<Step>, stays: &impl Fn(&Step) -> bool) {
-    steps.retain_mut(|step| {
-        if let Action::Repeat { steps, .. } = &mut step.action {
-            retain_steps(steps, stays);
-        }
-        !matches!(&step.action, Action::Repeat { steps, .. } if steps.is_empty()) && stays(step)
-    });
 }
 
 /// The first line that no step, rule or `holds` query has. All lines after it are free too.
@@ -131,52 +101,15 @@ pub fn faults(scenario: &Scenario) -> Vec<&Fault> {
     steps.chain(scenario.rules.iter().map(|drawn| &drawn.rule.fault)).collect()
 }
 
-/// The fault of a step, if it is one.
-pub fn fault_of(step: &Step) -> Option<&Fault> {
-    match &step.action {
-        Action::Fault(fault) => Some(fault),
-        _ => None,
-    }
-}
-
-/// Whether the fault destroys what was stored. The cluster survives it only with its other replicas.
-pub fn is_damage(fault: &Fault) -> bool {
-    use DiskEffect::{BadSector, Eio, Lie, Misdirect, Rot};
-    match fault {
-        Fault::Wipe(_) | Fault::WipeLog(_) | Fault::WipeReplica(_) => true,
-        Fault::Disk(disk) if disk.effect == Eio => matches!(disk.op, DiskOp::Read | DiskOp::Any),
-        Fault::Disk(disk) => [BadSector, Lie, Misdirect, Rot].contains(&disk.effect),
-        _ => false,
-    }
-}
-
-/// The verb that ends the fault, if the fault does not end by itself.
-fn ended_by(fault: &Fault) -> Option<&'static str> {
-    let (lasts, end) = match fault {
-        Fault::PowerLoss(death) | Fault::Crash(death) | Fault::LoseLogEnd(death) => (death.restart_after, "restart"),
-        Fault::Wipe(death) | Fault::WipeLog(death) | Fault::WipeReplica(death) => (death.restart_after, "restart"),
-        Fault::Pause(stay) => (stay.lasts, "resume"),
-        Fault::Starve(stay) => (stay.lasts, "heal"),
-        Fault::Isolate(cutoff) => (cutoff.lasts, "heal"),
-        Fault::Link(link) => (link.lasts, "heal"),
-        Fault::Partition { lasts, .. } | Fault::Clog { lasts, .. } => (*lasts, "heal"),
-        _ => return None,
-    };
-    lasts.is_none().then_some(end)
-}
-
-/// Whether the fault lasts until a step ends it, or until all steps are done.
-pub fn is_lasting(fault: &Fault) -> bool {
-    match fault {
-        Fault::Disk(disk) => disk.lasts.is_none() && disk.times.is_none() && !disk.effect.is_deadly(),
-        other => ended_by(other).is_some(),
-    }
+/// Whether `fault` lasts until a step like `end`.
+fn is_ended_by(fault: &Fault, end: &Fault) -> bool {
+    fault.properties().awaits.map(Role::Ends) == Some(end.properties().role)
 }
 
 /// The faults that need an end, each with its position among all steps. That of a rule is 0.
 fn open_faults<'a>(steps: &'a [Step], rules: impl Iterator<Item = &'a Fault>) -> Vec<(usize, &'a Fault)> {
     let steps = all_steps(steps).into_iter().enumerate().filter_map(|(at, step)| Some((at + 1, fault_of(step)?)));
-    steps.chain(rules.map(|fault| (0, fault))).filter(|(_, fault)| ended_by(fault).is_some()).collect()
+    steps.chain(rules.map(|fault| (0, fault))).filter(|(_, fault)| fault.properties().awaits.is_some()).collect()
 }
 
 /// The lines of the steps that end one of the `open` faults.
@@ -185,7 +118,7 @@ fn needed_ends(steps: &[Step], open: &[(usize, &Fault)]) -> BTreeSet<u32> {
     let mut needed = BTreeSet::new();
     for (at, fault) in open {
         let later = steps[*at..].iter().filter_map(|step| Some((step.line, fault_of(step)?)));
-        let ends: Vec<(u32, &Fault)> = later.filter(|(_, end)| Some(end.verb()) == ended_by(fault)).collect();
+        let ends: Vec<(u32, &Fault)> = later.filter(|(_, end)| is_ended_by(fault, end)).collect();
         let fits = |end: &Fault| *end == Fault::Heal || end.targets() == fault.targets();
         match ends.iter().find(|(_, end)| fits(end)).filter(|_| *at > 0) {
             Some((line, _)) => drop(needed.insert(*line)),
@@ -201,7 +134,7 @@ pub fn ends(scenario: &Scenario) -> BTreeSet<u32> {
     let open = open_faults(&scenario.steps, scenario.rules.iter().map(|drawn| &drawn.rule.fault));
     let mut ends = needed_ends(&scenario.steps, &open);
     let rules = scenario.rules.iter().map(|drawn| &drawn.rule);
-    let rules = rules.filter(|rule| open.iter().any(|(_, fault)| ended_by(fault) == Some(rule.fault.verb())));
+    let rules = rules.filter(|rule| open.iter().any(|(_, fault)| is_ended_by(fault, &rule.fault)));
     ends.extend(rules.map(|rule| rule.line));
     ends
 }

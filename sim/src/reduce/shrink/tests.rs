@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::finish::relative;
 use super::goal::Goal;
-use super::parts::{Size, all_steps};
+use super::parts::Size;
 use super::search::{Attempt, Found, Search, Seen, Test};
 use crate::outcome::Outcome;
 use crate::outcome::injected::{Anchor, InjectedFault, Source};
@@ -14,6 +14,7 @@ use crate::plan::Plan;
 use crate::reduce::trials::Halt;
 use crate::run::script::Sent;
 use crate::scenario::fault::Profile;
+use crate::scenario::steps::all_steps;
 use crate::scenario::{Action, Scenario, parse, write};
 
 /// Fails if `fails` says so of the text and the seed. A statement takes 10 ms, and every rule and storm injects.
@@ -255,4 +256,12 @@ fn data_is_found_from_the_folder_of_the_new_file() {
     assert_eq!(way("/p/scenarios/regressions", "/p/scenarios/data"), "../data");
     assert_eq!(way("/p/scenarios", "/p/scenarios/data"), "data");
     assert_eq!(way("/p/target/sim", "/p"), "../..");
+}
+
+#[test]
+fn a_lost_log_end_keeps_the_other_replicas() {
+    let with =
+        |verb| scenario(&format!("step = [{{ {verb} = 'n1', restart_after = '1s' }}]\nexpect.holds = ['SELECT 1']"));
+    assert!(Goal::may_thin(&with("power_loss")));
+    assert!(!Goal::may_thin(&with("lose_log_end")));
 }

@@ -9,9 +9,11 @@ use engine::options::Options;
 use engine::sql::{Statement, WaitFor, parse};
 
 use crate::plan::Plan;
-use crate::scenario::fault::{Direction, Fault};
+use crate::scenario::fault::Fault;
+use crate::scenario::fault::properties::{Outage, Properties};
 use crate::scenario::period::Period;
 use crate::scenario::progress::FillDetail;
+use crate::scenario::steps::{all_steps, fault_of};
 use crate::scenario::target::{Region, Regions, Target};
 use crate::scenario::{Action, Step, Trigger, Until, WorkloadKind};
 
@@ -112,29 +114,18 @@ pub(super) enum Impact {
 pub(super) fn impact(fault: &Fault, source: &Region, options: &Options) -> Impact {
     // Long enough for a split vote and a second election.
     let is_long = |time: Option<Period>| time.is_none_or(|time| time.ms >= 3 * options.election_max_ms);
-    let leads = |target: &Target| is_leader_of(target, source);
-    match fault {
-        Fault::PowerLoss(death) | Fault::Crash(death) | Fault::Wipe(death) => match &death.target {
-            target if leads(target) && is_long(death.restart_after) => Impact::Moves,
-            target if leads(target) => Impact::Ends,
-            Target::EveryNode => Impact::Ends,
-            Target::EveryLeader(table) if matches!(source, Region::Of(name, _) if name == table) => Impact::Ends,
-            _ => Impact::Uncertain,
-        },
-        Fault::Restart(target) if leads(target) || *target == Target::EveryNode => Impact::Ends,
-        Fault::WipeLog(death) | Fault::WipeReplica(death) if leads(&death.target) => Impact::Ends,
-        Fault::Pause(stay) if leads(&stay.target) && is_long(stay.lasts) => Impact::Moves,
-        Fault::Isolate(cut) if leads(&cut.target) && is_long(cut.lasts) && cut.direction == Direction::Both => {
-            Impact::Moves
+    let Properties { outage, targets, .. } = fault.properties();
+    let leads = targets.iter().any(|target| is_leader_of(target, source));
+    let of_table = |target: &&Target| matches!((target, source), (Target::EveryLeader(a), Region::Of(b, _)) if a == b);
+    match outage {
+        Outage::Down(time) | Outage::Unreachable(time) if leads && is_long(time) => Impact::Moves,
+        Outage::Down(_) | Outage::Interrupted if leads || targets.contains(&&Target::EveryNode) => Impact::Ends,
+        Outage::Down(_) if targets.iter().any(of_table) => Impact::Ends,
+        Outage::Handover(Regions::One(region), None) if is_source(region, source) => Impact::Moves,
+        Outage::Handover(Regions::One(region), Some(_)) if is_source(region, source) => Impact::Ends,
+        Outage::Uncertain | Outage::Down(_) | Outage::Interrupted | Outage::Unreachable(_) | Outage::Handover(..) => {
+            Impact::Uncertain
         }
-        Fault::TransferLeader { region: Regions::One(region), back_after, .. } if is_source(region, source) => {
-            if back_after.is_some() {
-                Impact::Ends
-            } else {
-                Impact::Moves
-            }
-        }
-        _ => Impact::Uncertain,
     }
 }
 
@@ -150,13 +141,7 @@ pub(super) fn is_source(region: &Region, source: &Region) -> bool {
 
 /// Whether the plan has one rule and no other fault.
 pub(super) fn has_one_fault(plan: &Plan) -> bool {
-    fn has_fault(steps: &[Step]) -> bool {
-        steps.iter().any(|step| match &step.action {
-            Action::Repeat { steps, .. } => has_fault(steps),
-            action => matches!(action, Action::Fault(_)),
-        })
-    }
-    plan.rules.len() == 1 && plan.faults.is_empty() && !has_fault(&plan.steps)
+    plan.rules.len() == 1 && plan.faults.is_empty() && all_steps(&plan.steps).into_iter().find_map(fault_of).is_none()
 }
 
 #[cfg(test)]

@@ -307,15 +307,11 @@ impl Writer<'_> {
             Target::EveryNode => "all nodes".to_string(),
             other => other.to_string(),
         };
+        let properties = fault.properties();
+        if let (Some(noun), [target]) = (properties.noun, properties.targets.as_slice()) {
+            return format!("{noun} {}", whom(target));
+        }
         match fault {
-            Fault::PowerLoss(death) => format!("power loss of {}", whom(&death.target)),
-            Fault::Crash(death) => format!("crash of {}", whom(&death.target)),
-            Fault::Wipe(death) => format!("loss of the disk of {}", whom(&death.target)),
-            Fault::WipeLog(death) => format!("loss of the log of {}", whom(&death.target)),
-            Fault::WipeReplica(death) => format!("loss of the replica's files on {}", whom(&death.target)),
-            Fault::Restart(target) => format!("restart of {}", whom(target)),
-            Fault::Pause(stay) => format!("pause of {}", whom(&stay.target)),
-            Fault::Isolate(cutoff) => format!("isolation of {}", whom(&cutoff.target)),
             Fault::TransferLeader { region: Regions::One(region), .. } if detail::is_source(region, &source) => {
                 "leader transfer of the source".to_string()
             }

@@ -63,10 +63,13 @@ impl Injector {
             DiskEffect::BadSector => Effect::BadSector,
             DiskEffect::Misdirect => Effect::Misdirect,
             DiskEffect::Lie => Effect::Lie,
-            deadly => {
-                let before = matches!(deadly, DiskEffect::PowerLossBefore | DiskEffect::CrashBefore);
+            DiskEffect::PowerLossBefore
+            | DiskEffect::PowerLossAfter
+            | DiskEffect::CrashBefore
+            | DiskEffect::CrashAfter => {
+                let before = matches!(fault.effect, DiskEffect::PowerLossBefore | DiskEffect::CrashBefore);
                 let moment = if before { Moment::Before } else { Moment::After };
-                let power = matches!(deadly, DiskEffect::PowerLossBefore | DiskEffect::PowerLossAfter);
+                let power = fault.properties().cuts_power();
                 for node in &nodes {
                     let (label, injection, nth) = (label.to_string(), self.current, fault.nth);
                     self.aim(*node, Aim { label, injection, moment, power, class, ops, nth, met: 0 });

@@ -221,7 +221,7 @@ impl Injector {
 
     /// As [`Injector::fire`]. The victims neither write nor send anything from this moment on.
     fn fire_and_halt(&self, fired: Strike) {
-        let power = matches!(fired.fault, Fault::PowerLoss(_));
+        let power = fired.fault.properties().cuts_power();
         self.fire(fired).into_iter().for_each(|node| self.cluster.halt(node, power));
     }
 
@@ -239,7 +239,7 @@ impl Injector {
             };
             let killer = || Killer::Branch(injection.label.clone());
             for victim in self.inject_death(&injection, death, killer).unwrap_or_default() {
-                self.cluster.halt(victim, injection.cuts_power());
+                self.cluster.halt(victim, injection.fault.properties().cuts_power());
                 halted.push(victim);
             }
         }
@@ -251,7 +251,12 @@ impl Injector {
         let injector = self.begin(injection).ok()?;
         let nodes = injector.running(&injection.name, &death.target, injection.it);
         for node in &nodes {
-            injector.doom(*node, injection.cuts_power(), death.restart_after.map(|after| after.duration()), killer());
+            injector.doom(
+                *node,
+                injection.fault.properties().cuts_power(),
+                death.restart_after.map(|after| after.duration()),
+                killer(),
+            );
         }
         if nodes.is_empty() {
             injector.record(|record| record.hit = false);

@@ -38,7 +38,8 @@ use crate::outcome::injected::{InjectedFault, Source};
 use crate::outcome::report::Effect as Did;
 use crate::plan::PlannedFault;
 use crate::run::cluster::{Cluster, Still};
-use crate::scenario::fault::{DiskEffect, Fault};
+use crate::scenario::fault::Fault;
+use crate::scenario::fault::properties::{End, Role};
 use accounts::Account;
 use disks::Reach;
 pub use history::History;
@@ -141,17 +142,7 @@ impl Injection {
 
     /// A `restart` disrupts only if its node runs, which is known when it is applied.
     fn always_disrupts(&self) -> bool {
-        !self.fault.is_an_end() && !matches!(self.fault, Fault::Restart(_) | Fault::Option(_) | Fault::Sql(_))
-    }
-
-    fn cuts_power(&self) -> bool {
-        match &self.fault {
-            Fault::PowerLoss(_) | Fault::Wipe(_) | Fault::WipeReplica(_) | Fault::WipeLog(_) | Fault::LoseLogEnd(_) => {
-                true
-            }
-            Fault::Disk(disk) => matches!(disk.effect, DiskEffect::PowerLossBefore | DiskEffect::PowerLossAfter),
-            _ => false,
-        }
+        self.fault.properties().role == Role::Disruption
     }
 }
 
@@ -225,16 +216,10 @@ impl Injector {
             _ => fault.targets().into_iter().flat_map(|target| self.nodes(name, target, *it)).collect(),
         };
         for node in victims.into_iter().filter(|node| self.cluster.is_up(*node)) {
-            if injection.cuts_power() {
+            if fault.properties().cuts_power() {
                 self.name_power_loss(node);
             }
-            if let Fault::PowerLoss(death)
-            | Fault::Crash(death)
-            | Fault::WipeReplica(death)
-            | Fault::WipeLog(death)
-            | Fault::LoseLogEnd(death) = fault
-                && death.restart_after.is_none()
-            {
+            if fault.properties().awaits == Some(End::Restart) {
                 self.shared().spared.insert(node);
             }
         }

@@ -4,11 +4,12 @@ use super::schema::change_sql;
 use super::steps::{Side, change_step, insert};
 use super::{Edit, edit, in_chunks, ladder};
 use crate::reduce::shrink::goal::Goal;
-use crate::reduce::shrink::parts::{all_steps, each_step, free_line, statement};
+use crate::reduce::shrink::parts::{free_line, statement};
 use crate::reduce::shrink::search::{Found, Seen};
 use crate::reduce::shrink::sql;
 use crate::run::script::{BATCH_ROWS, Sent};
 use crate::scenario::period::Period;
+use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::{Action, Load, Mix, Scenario, Step, Workload, WorkloadKind};
 
 /// Workloads that sent at most this many statements are written out.

@@ -8,11 +8,12 @@ use super::{Edit, edit, in_chunks, ladder};
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::plan::{Plan, PlannedFault};
 use crate::reduce::shrink::goal::Goal;
-use crate::reduce::shrink::parts::{all_steps, ends, fault_of, free_line, is_lasting, retain_steps};
+use crate::reduce::shrink::parts::{ends, free_line};
 use crate::reduce::shrink::search::{Found, Seen};
 use crate::scenario::condition::Condition;
 use crate::scenario::fault::{Death, Fault};
 use crate::scenario::period::Period;
+use crate::scenario::steps::{all_steps, fault_of, retain_steps};
 use crate::scenario::target::Target;
 use crate::scenario::{Action, DrawnRule, Rule, Scenario, Storm, Trigger, Until, Wait};
 
@@ -190,7 +191,7 @@ pub(super) fn simplify(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
         );
         edits.extend(MILDER.map(|milder| change_rule(line, move |rule| milder(&mut rule.fault))));
         // If it came earlier it could block statements that must end before it does.
-        if is_lasting(&rule.fault) {
+        if rule.fault.properties().awaits.is_some() {
             continue;
         }
         edits.extend(

@@ -7,9 +7,10 @@ use super::steps::{change_step, is_table};
 use super::{Edit, edit, in_chunks};
 use crate::outcome::Outcome;
 use crate::reduce::shrink::goal::Goal;
-use crate::reduce::shrink::parts::{all_steps, each_step, made_by, rename, words, workload_words};
+use crate::reduce::shrink::parts::{made_by, rename, words, workload_words};
 use crate::reduce::shrink::search::Found;
 use crate::reduce::shrink::sql::{self, Sql};
+use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::target::Target;
 use crate::scenario::{Action, Disks, Scenario, Step, default_options};
 

@@ -3,10 +3,11 @@
 use super::{Edit, edit, in_chunks, ladder};
 use crate::outcome::Outcome;
 use crate::reduce::shrink::goal::Goal;
-use crate::reduce::shrink::parts::{all_steps, each_step, ends, free_line, made_by, retain_steps};
+use crate::reduce::shrink::parts::{ends, free_line, made_by};
 use crate::reduce::shrink::search::{Found, Seen};
 use crate::reduce::shrink::sql::Sql;
 use crate::scenario::period::Period;
+use crate::scenario::steps::{all_steps, each_step, retain_steps};
 use crate::scenario::{Action, Scenario, Step, Unknown, Until, Wait};
 
 /// A `repeat` of at most this many steps in all is written out.

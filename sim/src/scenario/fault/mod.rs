@@ -1,6 +1,8 @@
 //! The faults that a scenario can name. What each does to the cluster is written where it is carried out.
 
-use engine::server::message::Kind;
+pub(crate) mod properties;
+
+use engine::protocol::Kind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,6 +12,7 @@ use super::kafka::BrokerFault;
 use super::period::{Offset, Period, as_text};
 use super::position::one_of;
 use super::target::{Region, Regions, Target};
+use properties::{End, Loss, Outage, Role};
 
 /// One fault (or its end), ready to be carried out but for the choice of whom it hits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -456,24 +459,6 @@ words! {
     }
 }
 
-impl StormKind {
-    /// With fewer nodes it could do nothing, or nothing that can be repaired.
-    pub fn least_nodes(self) -> u32 {
-        match self {
-            StormKind::Wipe | StormKind::WipeReplica | StormKind::WipeLog => 3,
-            StormKind::Partition | StormKind::TransferLeader | StormKind::TransferAndBack | StormKind::Starve => 2,
-            StormKind::Rot | StormKind::MisdirectedWrite => 2,
-            _ => 1,
-        }
-    }
-
-    /// Whether it destroys what was written: a storm does so only as far as its profile allows.
-    pub fn is_damage(self) -> bool {
-        use StormKind::{MisdirectedWrite, Rot, Wipe, WipeLog, WipeReplica};
-        matches!(self, Wipe | WipeReplica | WipeLog | Rot | MisdirectedWrite)
-    }
-}
-
 impl MessageEffect {
     /// Whether a correct engine survives it. No sender resends a `sql` request, because that has no request id.
     pub fn applies_to(self, kind: Kind) -> bool {
@@ -492,24 +477,6 @@ impl MessageEffect {
             MessageEffect::LoseAnswer => "answer lost",
             MessageEffect::Late => "request held",
             MessageEffect::Repeat => "request copied",
-        }
-    }
-}
-
-impl DiskEffect {
-    /// Whether the node dies of it.
-    pub fn is_deadly(&self) -> bool {
-        use DiskEffect::{CrashAfter, CrashBefore, PowerLossAfter, PowerLossBefore};
-        matches!(self, PowerLossBefore | PowerLossAfter | CrashBefore | CrashAfter)
-    }
-
-    /// The only operation that it goes with, if there is one.
-    pub fn only_with(&self) -> Option<DiskOp> {
-        match self {
-            DiskEffect::Rot | DiskEffect::BadSector => Some(DiskOp::Read),
-            DiskEffect::Misdirect => Some(DiskOp::Write),
-            DiskEffect::Lie => Some(DiskOp::Fsync),
-            _ => None,
         }
     }
 }
@@ -539,72 +506,28 @@ as_text!(FrameKind);
 impl Fault {
     /// The word that scenarios use for it.
     pub fn verb(&self) -> &'static str {
-        match self {
-            Fault::PowerLoss(_) => "power_loss",
-            Fault::Crash(_) => "crash",
-            Fault::Restart(_) => "restart",
-            Fault::Pause(_) => "pause",
-            Fault::Resume(_) => "resume",
-            Fault::Slow { .. } => "slow",
-            Fault::CrashLoop { .. } => "crash_loop",
-            Fault::Wipe(_) => "wipe",
-            Fault::WipeReplica(_) => "wipe_replica",
-            Fault::WipeLog(_) => "wipe_log",
-            Fault::LoseLogEnd(_) => "lose_log_end",
-            Fault::TransferLeader { .. } => "transfer_leader",
-            Fault::Isolate(_) => "isolate",
-            Fault::Starve(_) => "starve",
-            Fault::Partition { .. } => "partition",
-            Fault::Link(_) => "link",
-            Fault::Clog { .. } => "clog",
-            Fault::Reset { .. } => "reset",
-            Fault::HalfOpen { .. } => "half_open",
-            Fault::Heal => "heal",
-            Fault::Cut { .. } => "cut",
-            Fault::Messages(_) => "messages",
-            Fault::Disk(_) => "disk",
-            Fault::Clock { .. } => "clock",
-            Fault::Broker(_) => "broker",
-            Fault::Option(_) => "option",
-            Fault::Sql(_) => "sql",
-        }
+        self.properties().verb
     }
 
-    /// Everyone it names.
+    /// The targets that it names.
     pub fn targets(&self) -> Vec<&Target> {
-        match self {
-            Fault::PowerLoss(death) | Fault::Crash(death) | Fault::LoseLogEnd(death) => vec![&death.target],
-            Fault::Wipe(death) | Fault::WipeReplica(death) | Fault::WipeLog(death) => vec![&death.target],
-            Fault::Pause(stay) | Fault::Starve(stay) => vec![&stay.target],
-            Fault::Isolate(cutoff) => vec![&cutoff.target],
-            Fault::Restart(target) | Fault::Resume(target) => vec![target],
-            Fault::Slow { target, .. } | Fault::CrashLoop { target, .. } => vec![target],
-            Fault::Link(link) => [&link.node].into_iter().chain(&link.to).collect(),
-            Fault::Clog { target, to, .. } | Fault::Reset { target, to } | Fault::HalfOpen { target, to } => {
-                [target].into_iter().chain(to).collect()
-            }
-            Fault::TransferLeader { to, .. } => to.iter().collect(),
-            Fault::Partition { from, to, .. } => from.iter().chain(to).collect(),
-            Fault::Cut { from, to, .. } => from.iter().chain(to).collect(),
-            Fault::Disk(fault) => vec![&fault.node],
-            Fault::Clock { node, .. } => vec![node],
-            Fault::Heal | Fault::Messages(_) | Fault::Broker(_) | Fault::Option(_) | Fault::Sql(_) => Vec::new(),
-        }
+        self.properties().targets
     }
 
-    /// Whether it is no fault, but ends some.
+    /// Whether it only ends other faults. A `restart` may also kill.
     pub fn is_an_end(&self) -> bool {
-        matches!(self, Fault::Resume(_) | Fault::Heal)
+        matches!(self.properties().role, Role::Ends(end) if end != End::Restart)
     }
 
-    /// Whether nodes die of it at once.
+    /// Whether it only kills nodes. It can then take effect within an event.
     pub fn is_a_death(&self) -> bool {
-        matches!(self, Fault::PowerLoss(_) | Fault::Crash(_))
+        let properties = self.properties();
+        matches!(properties.outage, Outage::Down(_)) && properties.destroys != Loss::Durable
     }
 
     /// Whether it means something only inside a rule.
     pub fn needs_event(&self) -> bool {
-        let region_is_it = matches!(self, Fault::TransferLeader { region: Regions::One(Region::It), .. });
+        let region_is_it = matches!(self.properties().outage, Outage::Handover(Regions::One(Region::It), _));
         region_is_it || self.targets().into_iter().any(Target::needs_event)
     }
 }
