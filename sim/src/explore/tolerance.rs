@@ -9,6 +9,7 @@ use engine::sql;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
+use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::clients::STEPS;
 use crate::scenario::fault::properties::{Loss, Role};
 use crate::scenario::happened::Happened;
@@ -51,7 +52,8 @@ pub fn relax(plan: &mut Plan) {
     let can_retry = |one: &Statement| {
         one.node.is_none() && clients.get(one.client.as_deref().unwrap_or(STEPS)).is_none_or(|it| it.protocol.is_none())
     };
-    let loses_answers = statements(&plan.steps).iter().any(|one| !can_retry(one) && one.unknown != Unknown::Ignore);
+    let is_open = |one: &Statement| !can_retry(one) || one.accepts(&[UNKNOWN_OUTCOME, PARTIAL]);
+    let loses_answers = statements(&plan.steps).iter().any(|one| is_open(one) && one.unknown != Unknown::Ignore);
     let has_ttl = statements(&plan.steps).iter().any(|one| words(&one.sql).contains("ttl"));
     plan.expect.holds.retain(|held| !loses_answers && !has_ttl && !reads_cluster_state(&held.sql));
     // Without such a claim, a view that fails is a finding.
@@ -81,7 +83,8 @@ pub fn is_inconclusive(plan: &Plan, report: &SeedReport) -> bool {
     let Some(at) = steps.iter().position(|step| step.line == line) else { return false };
     let may_differ = |step: &&Step| match &step.action {
         Action::Sql(one) => {
-            one.unknown == Unknown::Ignore || (one.start.is_some() && report.outcome == Outcome::Safety)
+            let is_open = one.unknown == Unknown::Ignore || one.accepts(&[UNKNOWN_OUTCOME, PARTIAL]);
+            is_open || (one.start.is_some() && report.outcome == Outcome::Safety)
         }
         Action::Load(load) => load.unknown == Unknown::Ignore,
         _ => false,
@@ -115,8 +118,7 @@ fn relax_statement(statement: &mut Statement, can_retry: &impl Fn(&Statement) ->
     if statement.one_of.iter().all(|answer| answer.error.is_none()) {
         statement.one_of.clear();
     }
-    let times_out = statement.answers().iter().any(|one| matches!(one.error.as_deref(), Some("unknown" | "deadline")));
-    if times_out || statement.unknown == Unknown::Ignore {
+    if statement.accepts(&[DEADLINE, UNKNOWN_OUTCOME, PARTIAL]) || statement.unknown == Unknown::Ignore {
         return;
     }
     if !can_retry(statement) {
@@ -253,5 +255,13 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
             ["effect = 'slow', delay = '1ms'", "effect = 'eio'", "effect = 'rot'"].map(damages),
             [false, false, true]
         );
+    }
+
+    #[test]
+    fn a_step_that_expects_an_unknown_outcome_is_not_retried() {
+        let plan = relaxed("[[step]]\nsql = 'DELETE FROM u'\nwithin = '200ms'\nerror = 'unknown_outcome'");
+        let last = statements(&plan.steps)[5];
+        assert_eq!((last.unknown, last.within), (Unknown::Fail, Some(Period::ms(200))));
+        assert!(plan.expect.holds.is_empty(), "another fault may decide whether it is applied");
     }
 }

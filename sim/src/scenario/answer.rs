@@ -19,6 +19,13 @@ const DOUBLE_DIGITS: usize = 12;
 /// The lines of a difference that are shown.
 const SHOWN_LINES: usize = 40;
 
+/// The error code of a statement that ran out of time.
+pub(crate) const DEADLINE: &str = "deadline";
+/// The error code of a write that may have been applied.
+pub(crate) const UNKNOWN_OUTCOME: &str = "unknown_outcome";
+/// The error code of a write that only some regions have applied.
+pub(crate) const PARTIAL: &str = "partial";
+
 /// Rows as a scenario writes them.
 pub type Rows = Vec<Vec<Literal>>;
 

@@ -218,6 +218,11 @@ pub struct Statement {
 }
 
 impl Statement {
+    /// Whether the step accepts one of these error codes.
+    pub(crate) fn accepts(&self, codes: &[&str]) -> bool {
+        self.answers().iter().filter_map(|answer| answer.error.as_deref()).any(|code| codes.contains(&code))
+    }
+
     /// The answers that the step accepts; at least one.
     pub fn answers(&self) -> Vec<Answer> {
         match self.one_of.is_empty() {

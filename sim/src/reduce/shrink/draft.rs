@@ -6,7 +6,7 @@ use super::passes::expand_storms;
 use super::search::Seen;
 use crate::plan::Plan;
 use crate::reduce::kept::Kept;
-use crate::scenario::answer::Answer;
+use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
 use crate::scenario::steps::each_step;
 use crate::scenario::{Action, DrawnRule, Scenario, Statement, Step, Unknown, Workload, parse};
 
@@ -54,7 +54,7 @@ pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -
 }
 
 /// Makes the steps that did not fail expect nothing of their answers. They send the same statements as before.
-fn drop_claims(draft: &mut Scenario, goal: &Goal) {
+pub(super) fn drop_claims(draft: &mut Scenario, goal: &Goal) {
     each_step(&mut draft.steps, &mut |step| match &mut step.action {
         _ if Some(step.line) == goal.line => {}
         Action::Check(sql) => {
@@ -68,7 +68,7 @@ fn drop_claims(draft: &mut Scenario, goal: &Goal) {
             }
             None => *one = without_claims(one),
             // Whether it is answered in time depends on the faults.
-            Some("unknown" | "deadline") => *one = Statement { unknown: Unknown::Ignore, ..without_claims(one) },
+            Some(UNKNOWN_OUTCOME | DEADLINE) => *one = Statement { unknown: Unknown::Ignore, ..without_claims(one) },
             _ => {}
         },
         _ => {}

@@ -265,3 +265,11 @@ fn a_lost_log_end_keeps_the_other_replicas() {
     assert!(Goal::may_thin(&with("power_loss")));
     assert!(!Goal::may_thin(&with("lose_log_end")));
 }
+
+#[test]
+fn a_draft_does_not_insist_on_an_unknown_outcome() {
+    let with = |key| scenario(&format!("step = [{{ sql = 'DELETE FROM t', {key} }}]\nexpect.holds = ['SELECT 1']"));
+    let mut draft = with("error = 'unknown_outcome'");
+    super::draft::drop_claims(&mut draft, &finding());
+    assert_eq!(draft, with("unknown = 'ignore'"));
+}
