@@ -2,13 +2,13 @@
 
 use super::PlannedFault;
 use crate::draw::Draws;
-use crate::scenario::Storm;
 use crate::scenario::fault::{
     Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, FrameKind, Profile, Side, SlowLink,
     Stay, StormKind,
 };
-use crate::scenario::period::{Offset, Period};
+use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Target};
+use crate::scenario::{Storm, build};
 use engine::server::message::Kind;
 
 /// A storm is a row of slots of equal length per kind, one fault somewhere in each: so none of them moves another.
@@ -82,22 +82,13 @@ impl Drawn<'_> {
                 Fault::Partition { from: targets(from), to: targets(to), direction, lasts }
             }
             StormKind::SlowLink => Fault::Link(SlowLink {
-                node: target,
-                to: None,
-                direction,
                 latency: Some(self.between("latency", 20, 800)),
                 bytes_per_second: Some(self.number("rate", 20, 2_000) * 1_000),
-                loss_percent: 0,
-                lasts,
+                ..build::link(target, direction, lasts)
             }),
             StormKind::LossyLink => Fault::Link(SlowLink {
-                node: target,
-                to: None,
-                direction,
-                latency: None,
-                bytes_per_second: None,
                 loss_percent: self.number("loss", 5, 40),
-                lasts,
+                ..build::link(target, direction, lasts)
             }),
             StormKind::Clog => Fault::Clog { target, to: None, direction, lasts },
             StormKind::Reset => Fault::Reset { target, to: None },
@@ -123,8 +114,7 @@ impl Drawn<'_> {
                 use DiskEffect::{CrashAfter, CrashBefore, PowerLossAfter, PowerLossBefore};
                 let effects = [PowerLossBefore, PowerLossAfter, CrashBefore, CrashAfter];
                 let (effect, nth) = (self.one_of("effect", &effects), self.number("nth", 1, 40));
-                let (op, files) = (DiskOp::Any, FileClass::Any);
-                Fault::Disk(DiskFault { node: target, files, op, nth, times: None, effect, delay: None, lasts: None })
+                Fault::Disk(DiskFault { nth, ..build::disk(target, FileClass::Any, DiskOp::Any, effect) })
             }
             StormKind::BadSector => self.damage(DiskOp::Read, FileClass::Sst, DiskEffect::BadSector, lasts),
             StormKind::Rot => self.damage(DiskOp::Read, FileClass::Sst, DiskEffect::Rot, None),
@@ -134,17 +124,14 @@ impl Drawn<'_> {
             StormKind::Clock => {
                 let offset = self.number("offset", 0, 20_000) as i64 - 10_000;
                 let drift_ppm = self.number("drift", 0, 400) as i64 - 200;
-                Fault::Clock { node: target, offset: Offset { ms: offset }, drift_ppm, freeze: None, lasts: None }
+                build::clock(target, offset, drift_ppm, None)
             }
-            StormKind::FrozenClock => {
-                Fault::Clock { node: target, offset: Offset::default(), drift_ppm: 0, freeze: lasts, lasts: None }
-            }
+            StormKind::FrozenClock => build::clock(target, 0, 0, lasts),
         })
     }
 
     fn disk(&self, op: DiskOp, effect: DiskEffect, delay: Option<Period>, lasts: Option<Period>) -> Fault {
-        let (node, files) = (self.target.clone(), FileClass::Any);
-        Fault::Disk(DiskFault { node, files, op, nth: 1, times: None, effect, delay, lasts })
+        Fault::Disk(DiskFault { delay, lasts, ..build::disk(self.target.clone(), FileClass::Any, op, effect) })
     }
 
     /// Of one operation. `repairable`: the files that are meant where what is damaged must be repairable; the disk does it to no other
@@ -152,8 +139,7 @@ impl Drawn<'_> {
     fn damage(&self, op: DiskOp, repairable: FileClass, effect: DiskEffect, lasts: Option<Period>) -> Fault {
         let files = if self.profile == Profile::Unbounded { FileClass::Any } else { repairable };
         let nth = self.number("nth", 1, 5);
-        let (node, times) = (self.target.clone(), Some(1));
-        Fault::Disk(DiskFault { node, files, op, nth, times, effect, delay: None, lasts })
+        Fault::Disk(DiskFault { nth, times: Some(1), lasts, ..build::disk(self.target.clone(), files, op, effect) })
     }
 
     /// Of requests that come all the time, whoever sends them.

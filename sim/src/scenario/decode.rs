@@ -24,7 +24,6 @@ use toml::Spanned;
 
 use super::dry_run::{DryRun, Task};
 use super::matrix::Edit;
-use super::period::Period;
 use super::position::{Problems, Source, one_of};
 use super::raw::{self, Number, Text};
 use super::target::Target;
@@ -112,7 +111,7 @@ impl Decoder<'_> {
         }
         let title = self.required(&raw.title, 0..0, "`title`: one line that says what the scenario shows");
         let seeds = self.seeds(raw.seeds);
-        let budget = self.parsed(&raw.budget).unwrap_or(Period::ms(600_000));
+        let budget = self.parsed(&raw.budget).unwrap_or(Scenario::USUAL_BUDGET);
         let clients = raw.cluster.as_mut().map(|cluster| std::mem::take(&mut cluster.get_mut().clients));
         let cluster = self.cluster(raw.cluster);
         // Steps may wait for rules: their names first.
@@ -168,16 +167,7 @@ impl Decoder<'_> {
     }
 
     fn cluster(&mut self, raw: Option<Spanned<raw::Cluster>>) -> Option<Cluster> {
-        let Some(raw) = raw else {
-            return Some(Cluster {
-                nodes: self.nodes,
-                options: self.options.clone(),
-                disks: Disks::default(),
-                store: None,
-                clients: BTreeMap::new(),
-                kafka: None,
-            });
-        };
+        let Some(raw) = raw else { return Some(Scenario::blank(self.nodes).cluster) };
         let raw = raw.into_inner();
         if let Some(nodes) = self.number(&raw.nodes, 1, 99) {
             self.nodes = nodes as u32;

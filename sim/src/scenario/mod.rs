@@ -4,6 +4,7 @@
 //! wrong. Random choices are not made here but in [`crate::plan`]; nothing here knows how a verb is carried out.
 
 pub mod answer;
+pub(crate) mod build;
 pub mod clients;
 pub mod condition;
 pub mod data;
@@ -49,8 +50,7 @@ use sql_type::SqlType;
 use target::{Regions, Target};
 
 #[cfg(test)]
-pub(crate) use decode::VERBS;
-pub(crate) use decode::WORKLOADS;
+pub(crate) use decode::{VERBS, WORKLOADS};
 pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX, dry_run, parse, read, read_quickly};
 pub(crate) use file::{read_text, within_limit};
 
@@ -86,6 +86,9 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    /// The budget of a scenario that names none.
+    pub(crate) const USUAL_BUDGET: Period = Period::ms(600_000);
+
     /// What a seed runs: this scenario, or one of its cells, with the cell's name. Cells take turns.
     pub fn of_seed(&self, seed: u64) -> (&Scenario, Option<&str>) {
         let turn = seed % (self.cells.len() as u64).max(1);

@@ -3,16 +3,15 @@
 //! Keys come from serde, not from a list here: a new field of a step, a rule or `[expect]` is written without a change
 //! to this file, provided that serde names it as the language does. The tests read back every scenario of the project.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use toml::{Table, Value};
 
 use super::condition::Test;
 use super::decode::MODIFIERS;
 use super::fault::Fault;
-use super::{Action, DrawnRule, Expect, Scenario, Storm, Trigger, Workload, default_options};
-
-/// The budget of a scenario that names none.
-const USUAL_BUDGET: &str = "10m";
+use super::{Action, DrawnRule, Expect, Scenario, Statement, Storm, Trigger, Workload, default_options};
 
 /// Keys that are left out where they have this value: the verb or section (`*`: any), the key, and the value.
 const DEFAULTS: &[(&str, &str, &str)] = &[
@@ -34,7 +33,7 @@ const DEFAULTS: &[(&str, &str, &str)] = &[
     ("expect", "outcome", "\"pass\""),
 ];
 
-/// A list that is longer than this has one item a line.
+/// A list that is longer than this has one item a line, unless its items are single words.
 const LIST_WIDTH: usize = 100;
 
 /// Tables whose keys the language has one level higher.
@@ -53,7 +52,7 @@ pub fn text(scenario: &Scenario) -> Result<String, String> {
     if !scenario.seeds.is_empty() {
         head.push(entry("seeds", &scenario.seeds)?);
     }
-    if scenario.budget.to_string() != USUAL_BUDGET {
+    if scenario.budget != Scenario::USUAL_BUDGET {
         head.push(entry("budget", &scenario.budget)?);
     }
     let goal: Vec<String> = scenario.goal.lines().map(|line| format!("# {line}").trim_end().to_string()).collect();
@@ -88,6 +87,7 @@ fn cluster(scenario: &Scenario) -> Result<Entries, String> {
 fn action(action: &Action) -> Result<Entries, String> {
     match action {
         Action::Fault(one) => fault(one),
+        Action::Sql(one) => statement(one),
         Action::Repeat { times, steps } => {
             let steps = steps.iter().map(|step| Ok(format!("    {},\n", inline(&self::action(&step.action)?))));
             let steps = steps.collect::<Result<String, String>>()?;
@@ -95,6 +95,21 @@ fn action(action: &Action) -> Result<Entries, String> {
         }
         _ => variant(action).map(|(verb, body)| step(&verb, body)),
     }
+}
+
+/// Adjacent error codes of `one_of` are written as one list, and a single answer without `one_of`.
+fn statement(statement: &Statement) -> Result<Entries, String> {
+    let groups = statement.one_of.chunk_by(|a, b| a.error.is_some() && b.error.is_some()).map(|group| match group {
+        [one] => table(one),
+        errors => table(&BTreeMap::from([("error", Vec::from_iter(errors.iter().map(|one| &one.error)))])),
+    });
+    let answers = groups.collect::<Result<Vec<Table>, String>>()?;
+    let mut keys = table(&Statement { one_of: Vec::new(), ..statement.clone() })?;
+    match answers.len() {
+        0 | 1 => keys.extend(answers.into_iter().flatten().filter(|(key, _)| key != "ok")),
+        _ => _ = keys.insert("one_of".to_string(), answers.into()),
+    }
+    Ok(step("sql", Value::Table(keys)))
 }
 
 fn fault(fault: &Fault) -> Result<Entries, String> {
@@ -245,8 +260,10 @@ fn shown(value: &Value) -> String {
     match value {
         Value::Table(keys) => inline(&ordered(keys)),
         Value::Array(items) => {
+            let is_word = |item: &Value| item.as_str().is_some_and(|text| !text.contains(' '));
+            let may_break = items.len() > 1 && !items.iter().all(is_word);
             let items: Vec<String> = items.iter().map(shown).collect();
-            match items.len() > 1 && items.join(", ").len() > LIST_WIDTH {
+            match may_break && items.join(", ").len() > LIST_WIDTH {
                 true => format!("[\n    {},\n]", items.join(",\n    ")),
                 false => format!("[{}]", items.join(", ")),
             }

@@ -4,10 +4,10 @@ use super::sources::SOURCE;
 use super::walk::Walk;
 
 /// Appends its steps and returns true, or returns false if the catalog has nothing that it applies to.
-pub(super) type Action = fn(&mut Walk) -> bool;
+pub(super) type Act = fn(&mut Walk) -> bool;
 
 /// An action, the percentage of runs that have it, its weight in them, and whether it leaves the catalog alone.
-pub(super) const ACTIONS: &[(&str, Action, u64, u64, bool)] = &[
+pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("insert", Walk::insert_some, 85, 6, true),
     ("near duplicates", Walk::near_duplicates, 75, 6, true),
     ("hot key", Walk::hot_key, 45, 3, true),

@@ -2,9 +2,12 @@
 
 use super::catalog::Relation;
 use super::options::changes;
-use super::script::{RACED, Statement, VIEW_FAILED};
+use super::script::{RACED, VIEW_FAILED};
 use super::topics::{self, Topic};
 use super::walk::Walk;
+use crate::scenario::Statement;
+use crate::scenario::fault::Fault;
+use crate::scenario::target::Target;
 
 /// The deadline of a statement that needs one particular node.
 const NODE_WITHIN_MS: u64 = 15_000;
@@ -163,8 +166,7 @@ impl Walk {
         for name in changed.keys() {
             self.note("restart with", name);
         }
-        self.step(format!("option = {}", toml::Value::Table(changed)));
-        self.note("fault", "option");
+        self.inject(Fault::Option(changed.into_iter().collect()));
         true
     }
 
@@ -174,9 +176,7 @@ impl Walk {
             return false;
         }
         let is_whole = self.settings.change_timing() || self.dice.percent(50);
-        let target = if is_whole { "every node".to_string() } else { format!("n{}", self.node()) };
-        self.step(format!("restart = \"{target}\""));
-        self.note("fault", "restart");
+        self.inject(Fault::Restart(if is_whole { Target::EveryNode } else { self.target() }));
         true
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::values::Term;
+use crate::scenario::Load;
 
 /// The literals of one row, by column id.
 pub(super) type Row = BTreeMap<u64, String>;
@@ -84,7 +85,7 @@ pub(super) struct Relation {
     /// Columns that were dropped or renamed, and may come back under their names.
     pub dropped: Vec<Column>,
     /// The last `load` step, as long as it fits the columns.
-    pub last_load: Option<String>,
+    pub last_load: Option<Load>,
 }
 
 impl Relation {

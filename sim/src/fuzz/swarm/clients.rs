@@ -1,15 +1,16 @@
 //! Who sends a statement and how: named clients, their frontends, deadlines, background statements and workloads.
 
-use std::collections::BTreeSet;
-
 use super::catalog::{Column, Relation, Role};
 use super::dice::Dice;
 use super::options::Settings;
-use super::postgres::Postgres;
-use super::script::{FORGOTTEN, NODE_FAILED, RACED, Statement};
+use super::script::{FORGOTTEN, NODE_FAILED, RACED};
 use super::topics;
 use super::values::Term;
 use super::walk::Walk;
+use crate::scenario::build::millis;
+use crate::scenario::clients::Client;
+use crate::scenario::target::Target;
+use crate::scenario::{Mix, Statement, WorkloadKind};
 
 /// The client whose reads may be stale.
 const STALE: &str = "stale";
@@ -30,11 +31,9 @@ pub(super) struct Clients {
     stale_percent: u64,
     /// How old the rows of a stale read may be.
     pub staleness_ms: u64,
-    used: BTreeSet<u64>,
-    /// The clients `o0`, `o1`, .. have frontends of their own and seldom read, so their routes are old.
-    observers: BTreeSet<usize>,
     has_stale_client: bool,
-    pub postgres: Postgres,
+    /// The percentage of reads and writes that use the PostgreSQL port. 0: the run has no users.
+    pub postgres_percent: u64,
 }
 
 impl Clients {
@@ -51,24 +50,9 @@ impl Clients {
             at_node_percent: dice.pick(&[0, 0, 0, 0, 30]),
             stale_percent: dice.pick(&[0, 0, 0, 50]),
             staleness_ms: dice.pick(&[1, 30, 200, 700, 2_000, 5_000]),
-            used: BTreeSet::new(),
-            observers: BTreeSet::new(),
             has_stale_client: false,
-            postgres: Postgres::draw(dice),
+            postgres_percent: dice.pick(&[0, 0, 0, 0, 0, 25, 70]),
         }
-    }
-
-    /// The table `[cluster.clients]`, or nothing.
-    pub(super) fn text(&self, nodes: u64) -> String {
-        let line = |client: &u64| {
-            let beside = self.are_beside_nodes.then(|| format!(" beside = \"n{}\"", (client - 1) % nodes + 1));
-            let sessions = self.session_statements.map(|count| format!(" session_statements = {count}"));
-            format!("c{client} = {{{} }}\n", beside.into_iter().chain(sessions).collect::<Vec<_>>().join(","))
-        };
-        let named = self.used.iter().filter(|_| self.have_frontends).map(line);
-        let observers = self.observers.iter().map(|observer| format!("o{observer} = {{}}\n"));
-        let lines = named.chain(observers).collect::<String>() + &self.postgres.lines();
-        if lines.is_empty() { lines } else { format!("[cluster.clients]\n{lines}") }
     }
 }
 
@@ -79,7 +63,7 @@ impl Walk {
             let client = self.dice.range(1, self.clients.count);
             statement = self.by_client(client, statement);
         }
-        if statement.within_ms.is_none() && self.dice.percent(self.clients.impatient_percent) {
+        if statement.within.is_none() && self.dice.percent(self.clients.impatient_percent) {
             statement = statement.within(self.deadline_ms());
             self.note("client", "short deadline");
         }
@@ -133,12 +117,17 @@ impl Walk {
     }
 
     pub(super) fn by_client(&mut self, client: u64, statement: Statement) -> Statement {
-        self.clients.used.insert(client);
+        if self.clients.have_frontends {
+            let beside = self.clients.are_beside_nodes.then(|| Target::Node(((client - 1) % self.nodes + 1) as u32));
+            let settings = Client { beside, session_statements: self.clients.session_statements, ..Client::default() };
+            self.scenario.cluster.clients.insert(format!("c{client}"), settings);
+        }
         Statement { client: Some(format!("c{client}")), ..statement }
     }
 
+    /// An observer has a frontend of its own and seldom reads, so its routes are old.
     pub(super) fn by_observer(&mut self, observer: usize, statement: Statement) -> Statement {
-        self.clients.observers.insert(observer);
+        self.scenario.cluster.clients.insert(format!("o{observer}"), Client::default());
         Statement { client: Some(format!("o{observer}")), ..statement }
     }
 
@@ -151,7 +140,7 @@ impl Walk {
         }
         self.note("client", "frontend of a node");
         // The node may get the statement after the client has given up, and so after later changes of the catalog.
-        Statement { node: Some(self.node()), ..statement }.within(self.deadline_ms().max(500)).or(NODE_FAILED)
+        Statement { node: Some(self.target()), ..statement }.within(self.deadline_ms().max(500)).or(NODE_FAILED)
     }
 
     /// A deadline that ends within a request, within its first retries, or within an election.
@@ -179,17 +168,15 @@ impl Walk {
         let options = format!("regions = {regions}, replicas = {replicas}");
         self.push(Statement::new(format!("CREATE TABLE {name} (k BIGINT PRIMARY KEY, n INT) WITH ({options})")));
         let kind = self.dice.pick(&["mutate", "mutate", "increment"]);
-        let keys = match kind {
-            "mutate" => "mix = { insert = 4, update = 2, delete = 2, read = 2 }",
-            _ => {
-                self.push(Statement::new(format!("INSERT INTO {name} VALUES (1, 0), (2, 0)")));
-                "column = \"n\""
-            }
+        let workload = if kind == "mutate" {
+            let mix = Mix { insert: 4, update: 2, delete: 2, read: 2 };
+            WorkloadKind::Mutate { table: name.clone(), mix, staleness: None }
+        } else {
+            self.push(Statement::new(format!("INSERT INTO {name} VALUES (1, 0), (2, 0)")));
+            WorkloadKind::Increment { table: name.clone(), column: "n".to_string(), rows: 1 }
         };
-        let (clients, ops, sleep) = (self.dice.range(1, 3), self.dice.range(12, 28), self.dice.spread(5, 800));
-        self.sections.push(format!(
-            "[[workload]]\nkind = \"{kind}\"\ntable = \"{name}\"\nclients = {clients}\nops = {ops}\nsleep = \"{sleep}ms\"\n{keys}\n"
-        ));
+        let dice = &self.dice;
+        self.scenario.add_workload(workload, dice.range(1, 3), dice.range(12, 28), millis(dice.spread(5, 800)));
         self.note("workload", kind);
         let table = Relation { name, columns, regions, replicas, ..Relation::default() };
         self.catalog.put(Relation { is_frozen: true, has_workload: true, ..table });

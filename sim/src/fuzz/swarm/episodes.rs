@@ -1,9 +1,13 @@
 //! Actions of several steps that bring the cluster into a state which single statements rarely reach, and work there.
 
 use super::catalog::{Job, Relation};
-use super::script::{FORGOTTEN, Statement, Step};
+use super::script::FORGOTTEN;
 use super::topics;
 use super::walk::Walk;
+use crate::scenario::Statement;
+use crate::scenario::build::{self, millis};
+use crate::scenario::fault::{Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, Side};
+use crate::scenario::target::{Region, Target};
 
 impl Walk {
     /// Pauses a fill or a live view while its source is written, flushed, compacted and expired. It then has one large window to
@@ -65,14 +69,13 @@ impl Walk {
 
     /// Stalls the log of the node that a client sends its stale reads to. That is the first replica, which starts as the leader.
     /// Returns the node as a target.
-    fn stall_a_follower(&mut self, table: &Relation, ms: u64) -> String {
-        self.step(format!("transfer_leader = \"{}/0\"", table.name));
+    fn stall_a_follower(&mut self, table: &Relation, ms: u64) -> Target {
+        let region = Region::Of(table.name.clone(), 0);
+        self.inject(build::transfer(region.clone(), None));
         self.sleep(100 + self.settings.most("heartbeat_ms"));
-        let node = format!("follower of {}/0", table.name);
-        self.step(format!(
-            "disk = {{ node = \"{node}\", files = \"log\", op = \"write\", effect = \"stall\", for = \"{ms}ms\" }}"
-        ));
-        node
+        let stall = build::disk(Target::Follower(region.clone()), FileClass::Log, DiskOp::Write, DiskEffect::Stall);
+        self.inject(Fault::Disk(DiskFault { lasts: millis(ms), ..stall }));
+        Target::Follower(region)
     }
 
     /// One node falls behind while the others write and flush. It then catches up, often by a snapshot, and leads: only a leader
@@ -83,10 +86,10 @@ impl Walk {
             return false;
         }
         let (is_isolated, ms) = (self.dice.percent(80), 2 * self.settings.most("election_max_ms"));
-        let mut node = format!("n{}", self.node());
+        let mut node = self.target();
         match is_isolated {
             true if self.dice.percent(60) => self.strand_writes(&table, &node, ms),
-            true => self.steps.push(Step::Keys(vec![format!("isolate = \"{node}\""), format!("for = \"{ms}ms\"")])),
+            true => self.inject(build::isolate(node.clone(), ms)),
             false => node = self.stall_a_follower(&table, ms),
         }
         self.note("history", "replica catches up");
@@ -99,7 +102,7 @@ impl Walk {
         }
         self.flush_of(&table);
         match is_isolated {
-            true => self.step("heal = true".to_string()),
+            true => self.inject(Fault::Heal),
             false => self.sleep(ms),
         }
         self.sleep(self.dice.range(1, 3) * self.settings.most("heartbeat_ms"));
@@ -110,15 +113,14 @@ impl Walk {
         }
         for relation in self.catalog.relations.clone() {
             for region in 0..relation.regions {
-                let keys = [format!("transfer_leader = \"{}/{region}\"", relation.name), format!("to = \"{node}\"")];
-                self.steps.push(Step::Keys(keys.to_vec()));
+                self.inject(build::transfer(Region::Of(relation.name.clone(), region as u32), Some(node.clone())));
             }
         }
         true
     }
 
     /// Cuts `node` off from its peers while it leads. It logs writes that its successor will truncate.
-    fn strand_writes(&mut self, table: &Relation, node: &str, ms: u64) {
+    fn strand_writes(&mut self, table: &Relation, node: &Target, ms: u64) {
         self.lead_from(table, node);
         for number in 0..3 {
             let write = Statement::new(self.certain_write(table)).or_if(self.settings.forget_writes(), FORGOTTEN);
@@ -131,17 +133,15 @@ impl Walk {
     }
 
     /// Makes `node` the leader of the table's first region, if it has a replica of it.
-    fn lead_from(&mut self, table: &Relation, node: &str) {
-        self.steps
-            .push(Step::Keys(vec![format!("transfer_leader = \"{}/0\"", table.name), format!("to = \"{node}\"")]));
+    fn lead_from(&mut self, table: &Relation, node: &Target) {
+        self.inject(build::transfer(Region::Of(table.name.clone(), 0), Some(node.clone())));
         self.sleep(100);
     }
 
     /// Clients still reach the node.
-    fn part_from_peers(&mut self, node: &str, ms: u64) {
-        let others: Vec<String> = (1..=self.nodes).map(|n| format!("n{n}")).filter(|n| n != node).collect();
-        self.steps
-            .push(Step::Keys(vec![format!("partition = [[\"{node}\"], {others:?}]"), format!("for = \"{ms}ms\"")]));
+    fn part_from_peers(&mut self, node: &Target, ms: u64) {
+        let to = (1..=self.nodes as u32).map(Target::Node).filter(|other| other != node).collect();
+        self.inject(Fault::Partition { from: vec![node.clone()], to, direction: Direction::Both, lasts: millis(ms) });
     }
 
     /// Moves a replica that holds more than its newest rows: a pin, or versions that a paused view needs. The copy is then compacted.
@@ -176,7 +176,7 @@ impl Walk {
         let Some(table) = table.filter(|_| self.nodes > 2 && self.faults.are_injected()) else { return false };
         self.join_all();
         self.observe(&table);
-        self.part_from_peers(&format!("n{}", self.node()), 3 * self.settings.most("election_max_ms"));
+        self.part_from_peers(&self.target(), 3 * self.settings.most("election_max_ms"));
         match self.dice.range(0, 3) {
             0 | 1 => self.replace_table(table.clone()),
             2 => _ = self.alter(),
@@ -197,7 +197,7 @@ impl Walk {
     pub(super) fn overtake(&mut self) -> bool {
         let is_possible = self.nodes > 1 && self.faults.are_injected() && !self.settings.forget_results();
         let Some(table) = self.relation(Relation::is_writable).filter(|_| is_possible) else { return false };
-        self.step(format!("cut = {{ kind = \"truncate\", side = \"request\", times = {} }}", self.dice.range(2, 6)));
+        self.inject(build::cut("truncate", Side::Request, self.dice.range(2, 6)));
         let start = Some(self.name("s"));
         let truncate = self.by_client(1, Statement::new(format!("TRUNCATE TABLE {}", table.name)));
         self.push(Statement { start, ..truncate });
@@ -212,17 +212,16 @@ impl Walk {
         let Some(table) = table else { return false };
         self.join_all();
         // An early retry must not learn the outcome.
-        self.step(format!("cut = {{ kind = \"write\", side = \"answer\", times = {} }}", self.dice.pick(&[1, 3, 3])));
+        self.inject(build::cut("write", Side::Answer, self.dice.pick(&[1, 3, 3])));
         let write = Statement::new(self.certain_write(&table)).or_if(self.settings.forget_writes(), FORGOTTEN);
         let deadline = self.deadline_ms().max(300);
         let write = if self.dice.percent(75) { write.within(deadline) } else { write };
         let (write, start) = (self.by_client(1, write), Some(self.name("s")));
         self.push(Statement { start, ..write });
         self.sleep(self.dice.range(20, 60));
-        let verb = self.dice.pick(&["crash", "power_loss"]);
+        let how = self.dice.pick(&[Fault::Crash, Fault::PowerLoss]);
         let ms = if self.dice.percent(60) { deadline + 100 } else { self.outage_ms() };
-        let keys = [format!("{verb} = \"leader of {}/0\"", table.name), format!("restart_after = \"{ms}ms\"")];
-        self.steps.push(Step::Keys(keys.to_vec()));
+        self.inject(build::kill(how, build::leader(&table.name), ms));
         self.note("history", "lost answer");
         self.join_all();
         true
@@ -238,10 +237,9 @@ impl Walk {
             self.flush_of(&table);
         }
         self.write_certainly(&table);
-        let (files, ms) = (self.dice.pick(&["sst", "sst", "manifest"]), self.dice.range(20, 60));
-        self.step(format!(
-            "disk = {{ node = \"every node\", files = \"{files}\", op = \"fsync\", effect = \"slow\", delay = \"{ms}ms\", times = 4 }}"
-        ));
+        let files = self.dice.pick(&[FileClass::Sst, FileClass::Sst, FileClass::Manifest]);
+        let slow = build::disk(Target::EveryNode, files, DiskOp::Fsync, DiskEffect::Slow);
+        self.inject(Fault::Disk(DiskFault { delay: millis(self.dice.range(20, 60)), times: Some(4), ..slow }));
         let sql = format!("ADMIN {} TABLE {}", self.dice.pick(&["FLUSH", "FLUSH", "COMPACT"]), table.name);
         let (work, start) = (self.admin(&topics::FLUSH, &table, sql), Some(self.name("s")));
         self.push(Statement { start, ..work });
@@ -253,8 +251,8 @@ impl Walk {
     pub(super) fn break_commits(&mut self) -> bool {
         let table = self.relation(Relation::is_writable).filter(|_| self.faults.are_injected());
         let Some(table) = table else { return false };
-        let steps =
-            [("manifest", "fsync", 1), ("manifest", "fsync", 2), ("manifest", "rename", 1), ("sst", "fsync", 1)];
+        use {DiskOp::*, FileClass::*};
+        let steps = [(Manifest, Fsync, 1), (Manifest, Fsync, 2), (Manifest, Rename, 1), (Sst, Fsync, 1)];
         for (files, op, nth) in self.dice.shuffled(steps.to_vec()) {
             self.write_certainly(&table);
             let verb = self.dice.pick(&["COMPACT", "COMPACT", "FLUSH"]);
@@ -262,14 +260,11 @@ impl Walk {
                 self.flush_of(&table);
                 self.join_all();
             }
-            let (node, operation) = (format!("leader of {}/0", table.name), format!("op = \"{op}\", nth = {nth}"));
-            self.step(format!(
-                "disk = {{ node = \"{node}\", files = \"{files}\", {operation}, effect = \"eio\", times = 1 }}"
-            ));
+            let error = build::disk(build::leader(&table.name), files, op, DiskEffect::Eio);
+            self.inject(Fault::Disk(DiskFault { nth, times: Some(1), ..error }));
             let work = self.admin(&topics::COMPACTION, &table, format!("ADMIN {verb} TABLE {}", table.name));
             self.push(work);
         }
-        self.note("fault", "disk");
         true
     }
 
@@ -285,24 +280,21 @@ impl Walk {
     pub(super) fn depose(&mut self, table: &Relation) {
         let ms = 3 * self.settings.most("election_max_ms");
         let verb = self.dice.weighted(&[("isolate", 3), ("pause", 1), ("partition", 4 * u64::from(self.nodes > 2))]);
-        let node = format!("n{}", self.node());
+        let node = self.target();
         if verb == "partition" {
             self.lead_from(table, &node);
         }
         self.observe(table);
         match verb {
             "partition" => self.part_from_peers(&node, ms),
-            _ => self.steps.push(Step::Keys(vec![
-                format!("{verb} = \"leader of {}/0\"", table.name),
-                format!("for = \"{ms}ms\""),
-            ])),
+            "pause" => self.inject(build::pause(build::leader(&table.name), ms)),
+            _ => self.inject(build::isolate(build::leader(&table.name), ms)),
         }
-        self.note("fault", verb);
         self.note("history", "deposed leader");
         self.faults.caused_an_election(&table.name);
         self.write_certainly(table);
         if self.dice.percent(40) {
-            self.step(if verb == "pause" { "resume = \"every node\"" } else { "heal = true" }.to_string());
+            self.inject(if verb == "pause" { Fault::Resume(Target::EveryNode) } else { Fault::Heal });
         }
         self.observe(table);
     }
@@ -329,8 +321,7 @@ impl Walk {
             self.join_all();
         }
         self.short_sleep();
-        let verb = self.dice.pick(&["power_loss", "power_loss", "crash"]);
-        self.steps.push(Step::Keys(vec![format!("{verb} = \"every node\""), "restart_after = \"100ms\"".to_string()]));
-        self.note("fault", verb);
+        let how = self.dice.pick(&[Fault::PowerLoss, Fault::PowerLoss, Fault::Crash]);
+        self.inject(build::kill(how, Target::EveryNode, 100));
     }
 }

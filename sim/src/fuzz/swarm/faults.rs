@@ -10,11 +10,17 @@ use super::catalog::Relation;
 use super::dice::Dice;
 use super::focus::Focus;
 use super::options::Settings;
-use super::script::Step;
 use super::stutter::Stutter;
 use super::topics::{self, Topic};
 use super::walk::Walk;
-use crate::scenario::fault::{Direction, MessageEffect, Side};
+use crate::scenario::build::{self, millis, named};
+use crate::scenario::fault::{
+    Cutoff, Direction, DiskFault, DiskOp, Fault, FileClass, MessageEffect, Side, SlowLink, Stay,
+};
+use crate::scenario::fault::{DiskEffect::*, DiskOp::*, FileClass::*};
+use crate::scenario::period::Period;
+use crate::scenario::target::{Region, Regions, Target};
+use crate::scenario::{Action, Until, Wait};
 
 /// Faults that are switched on and off together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,13 +132,13 @@ impl Faults {
 /// Where a fault is injected.
 pub(super) struct Place {
     /// A target that names one node.
-    pub node: String,
-    pub region: String,
+    pub node: Target,
+    pub region: Regions,
 }
 
-/// A fault as the keys of a step.
-pub(super) struct Fault {
-    pub keys: Vec<String>,
+/// A fault, with the work that the cluster does to recover from it.
+pub(super) struct Drawn {
+    pub fault: Fault,
     /// How long it lasts.
     pub ms: u64,
     pub recovery: &'static Topic,
@@ -148,11 +154,7 @@ impl Walk {
         let percent = if self.focus.is_on(topic) { 3 * percent / 2 } else { percent };
         let Some(class) = self.next_class(percent) else { return };
         match class {
-            Class::Messages | Class::DiskError => {
-                let place = self.place(relation);
-                let fault = self.fault(class, topic, &place);
-                self.inject(fault, relation);
-            }
+            Class::Messages | Class::DiskError => self.inject_one_of(class, topic, relation),
             _ => self.faults.interrupts = Some(relation.to_string()),
         }
     }
@@ -169,37 +171,31 @@ impl Walk {
     pub(super) fn disturb(&mut self, relation: &str) {
         let immediate = self.faults.classes.iter().filter(|class| ![Class::Messages, Class::DiskError].contains(class));
         let Some(class) = self.dice.any(immediate.copied()) else { return };
-        let place = self.place(relation);
-        let fault = self.fault(class, &topics::WRITE, &place);
-        self.inject(fault, relation);
+        self.inject_one_of(class, &topics::WRITE, relation);
     }
 
-    fn inject(&mut self, fault: Fault, relation: &str) {
+    fn inject_one_of(&mut self, class: Class, topic: &'static Topic, relation: &str) {
+        let Drawn { mut fault, ms, recovery } = self.fault(class, topic, self.place(relation));
         self.faults.left = self.faults.left.saturating_sub(1);
-        self.faults.cause(fault.recovery, relation);
-        if fault.recovery == &topics::RESTART {
+        self.faults.cause(recovery, relation);
+        if recovery == &topics::RESTART {
             self.faults.cause(&topics::ELECTION, relation);
         }
-        let mut keys = fault.keys;
+
         // Some faults are ended by a step and not by a timer.
-        let end = match keys[0].split_once(" = ") {
-            Some(("pause", _)) => Some("resume = \"every node\""),
-            Some(("isolate" | "partition", _)) => Some("heal = true"),
+        let timer = match &mut fault {
+            Fault::Pause(stay) => Some((&mut stay.lasts, Fault::Resume(Target::EveryNode))),
+            Fault::Isolate(Cutoff { lasts, .. }) | Fault::Partition { lasts, .. } => Some((lasts, Fault::Heal)),
             _ => None,
         };
-        match end.filter(|_| self.dice.percent(10)) {
-            Some(end) => {
-                keys.retain(|key| !key.starts_with("for = "));
-                self.steps.push(Step::Keys(keys));
-                self.sleep(fault.ms);
-                self.step(end.to_string());
-                self.note("fault", end.split(' ').next().unwrap_or_default());
-            }
-            None => {
-                self.steps.push(Step::Keys(keys));
-                self.faults.recovery = (fault.ms > 0).then(|| (self.dice.range(1, 5), fault.ms));
-            }
+        if let Some((lasts, end)) = timer.filter(|_| self.dice.percent(10)) {
+            *lasts = None;
+            self.inject(fault);
+            self.sleep(ms);
+            return self.inject(end);
         }
+        self.inject(fault);
+        self.faults.recovery = (ms > 0).then(|| (self.dice.range(1, 5), ms));
     }
 
     /// May inject a fault between two actions, and waits for an earlier one to end.
@@ -232,21 +228,19 @@ impl Walk {
         if !self.dice.percent(75) {
             return;
         }
-        let effect = self.dice.pick(MessageEffect::WORDS);
+        let effect = self.dice.pick(MessageEffect::ALL);
         let topic = self.dice.any(self.focus.topics.iter()).filter(|_| self.dice.percent(75));
         let kinds =
             topic.map(|topic| BTreeSet::from_iter(topic.messages.iter().copied().filter(|kind| *kind != "append")));
-        let extent = match kinds.map(Vec::from_iter) {
-            Some(kinds) if effect == "repeat" => return self.echo(&kinds),
-            Some(kinds) => format!("kinds = {kinds:?}, percent = {}, times = 8", self.dice.pick(&[15, 30, 50])),
+        let (kinds, percent, times) = match kinds.map(Vec::from_iter) {
+            Some(kinds) if effect == MessageEffect::Repeat => return self.echo(&kinds),
+            Some(kinds) => (kinds, self.dice.pick(&[15, 30, 50]), 8),
             None => {
                 self.note("message", &format!("every kind {effect}"));
-                format!("percent = {}, times = {}", self.dice.pick(&[20, 50, 100]), self.dice.pick(&[1, 2, 4, 8]))
+                (Vec::new(), self.dice.pick(&[20, 50, 100]), self.dice.pick(&[1, 2, 4, 8]))
             }
         };
-        let delay = ["late", "repeat"].contains(&effect).then(|| format!(", delay = \"{}ms\"", self.lateness()));
-        self.step(format!("messages = {{ effect = \"{effect}\", {extent}{} }}", delay.unwrap_or_default()));
-        self.note("fault", "messages");
+        self.inject(build::messages(effect, &kinds, percent, times, effect.needs_delay().then(|| self.lateness())));
     }
 
     /// Each request of these kinds arrives several times more. A receiver that accepts a copy only in some states is then met in one.
@@ -256,10 +250,8 @@ impl Walk {
         for delay in [first, 2 * first, 3 * first, 6 * first, 30 * first, self.lateness(), 600_000] {
             // If all requests came again, the copy of a later one would undo the harm of an earlier one's.
             let percent = if delay > 3 * first { 50 } else { 100 };
-            let copies = format!("kinds = {kinds:?}, percent = {percent}, times = 40, delay = \"{delay}ms\"");
-            self.step(format!("messages = {{ effect = \"repeat\", {copies} }}"));
+            self.inject(build::messages(MessageEffect::Repeat, kinds, percent, 40, Some(delay)));
         }
-        self.note("fault", "messages");
     }
 
     /// Single operations fail, or kill their node, anywhere in the flushes, compactions and log writes of the run.
@@ -268,19 +260,13 @@ impl Walk {
             return;
         }
         for _ in 0..self.dice.range(2, 6) {
-            let files = self.dice.pick(&["manifest", "manifest", "manifest", "sst", "log", "any"]);
-            let ops = [("fsync", 10), ("write", 2), ("rename", 2), ("remove", 1), ("any", 2)];
-            let (op, nth) = (self.dice.weighted(&ops), self.dice.range(1, 30));
-            let effect = match self.dice.percent(70) {
-                true => "effect = \"eio\", times = 1",
-                false => self.dice.pick(&["effect = \"crash_before\"", "effect = \"power_loss_after\""]),
-            };
-            let node = self.place("").node;
-            self.step(format!(
-                "disk = {{ node = \"{node}\", files = \"{files}\", op = \"{op}\", nth = {nth}, {effect} }}"
-            ));
+            let files = self.dice.pick(&[Manifest, Manifest, Manifest, Sst, Log, FileClass::Any]);
+            let op = self.dice.weighted(&[(Fsync, 10), (Write, 2), (Rename, 2), (Remove, 1), (DiskOp::Any, 2)]);
+            let nth = self.dice.range(1, 30);
+            let effect = if self.dice.percent(70) { Eio } else { self.dice.pick(&[CrashBefore, PowerLossAfter]) };
+            let disk = build::disk(self.place("").node, files, op, effect);
+            self.inject(Fault::Disk(DiskFault { nth, times: (effect == Eio).then_some(1), ..disk }));
         }
-        self.note("fault", "disk");
     }
 
     /// The end of the steps: rules and a storm for what the run does, and often a restart of all nodes.
@@ -298,17 +284,16 @@ impl Walk {
     fn place(&self, relation: &str) -> Place {
         let relation = self.catalog.get(relation).filter(|_| self.dice.percent(75)).cloned();
         let region = match relation.or_else(|| self.relation(|_| true)).filter(|_| self.dice.percent(88)) {
-            Some(relation) => format!("{}/{}", relation.name, self.dice.range(0, relation.regions - 1)),
-            None => "meta".to_string(),
+            Some(relation) => Region::Of(relation.name, self.dice.range(0, relation.regions - 1) as u32),
+            None => Region::Meta,
         };
-        let node = match (self.dice.range(0, 9), region.as_str()) {
-            (0, _) => "random node".to_string(),
-            (1..=3, "meta") => "meta follower".to_string(),
-            (_, "meta") => "meta leader".to_string(),
-            (1..=3, _) if !self.is_single => format!("random follower of {region}"),
-            _ => format!("leader of {region}"),
+        let node = match self.dice.range(0, 9) {
+            0 => Target::RandomNode,
+            1..=3 if region == Region::Meta => Target::Follower(Region::Meta),
+            1..=3 if !self.is_single => Target::RandomFollower(region.clone()),
+            _ => Target::Leader(region.clone()),
         };
-        Place { node, region }
+        Place { node, region: Regions::One(region) }
     }
 
     /// Shorter than an election timeout, or long enough for another leader.
@@ -332,104 +317,86 @@ impl Walk {
     }
 
     /// One fault of the class. Faults of messages and disks prefer what `topic` uses.
-    pub(super) fn fault(&mut self, class: Class, topic: &'static Topic, place: &Place) -> Fault {
-        let fault = match class {
-            Class::Damage if !self.faults.has_damaged && !self.faults.storm_damages => self.damage(place),
-            Class::Death | Class::Damage => self.death(place),
-            Class::Network => self.network_fault(place),
+    pub(super) fn fault(&mut self, class: Class, topic: &'static Topic, Place { node, region }: Place) -> Drawn {
+        let drawn = match class {
+            Class::Damage if !self.faults.has_damaged && !self.faults.storm_damages => self.damage(node),
+            Class::Death | Class::Damage => self.death(node),
+            Class::Network => self.network_fault(node),
             Class::Leadership => {
-                let mut keys = vec![format!("transfer_leader = \"{}\"", place.region)];
-                keys.extend(self.dice.percent(35).then(|| format!("back_after = \"{}ms\"", self.dice.spread(1, 500))));
-                Fault { keys, ms: 0, recovery: &topics::TRANSFER }
+                let back_after = self.dice.percent(35).then(|| Period::ms(self.dice.spread(1, 500)));
+                let fault = Fault::TransferLeader { region, to: None, back_after };
+                Drawn { fault, ms: 0, recovery: &topics::TRANSFER }
             }
             Class::Messages => self.message_fault(topic),
-            Class::DiskError => self.disk_error(topic, place),
-            Class::Delay => self.delay(place),
+            Class::DiskError => self.disk_error(topic, node),
+            Class::Delay => self.delay(node),
             Class::Clock => {
-                let wrong = [
-                    "offset = \"2s\"",
-                    "offset = \"-2s\"",
-                    "offset = \"2d\"",
-                    "offset = \"-1h\"",
-                    "drift_ppm = 200",
-                    "freeze = \"3s\"",
-                ];
-                let keys = vec![format!("clock = {{ node = \"{}\", {} }}", place.node, self.dice.pick(&wrong))];
-                Fault { keys, ms: 0, recovery: &topics::WRITE }
+                let jumps = [2, -2, 48 * 3_600, -3_600].map(|seconds| (seconds * 1_000, 0, None));
+                let errors = [&jumps[..], &[(0, 200, None), (0, 0, millis(3_000))]].concat();
+                let (offset_ms, drift_ppm, freeze) = self.dice.pick(&errors);
+                Drawn { fault: build::clock(node, offset_ms, drift_ppm, freeze), ms: 0, recovery: &topics::WRITE }
             }
         };
-        let verb = fault.keys[0].split(' ').next().unwrap_or_default().to_string();
-        self.note("fault", &verb);
-        fault
+        self.note("fault", drawn.fault.verb());
+        drawn
     }
 
-    fn death(&self, place: &Place) -> Fault {
+    fn death(&self, node: Target) -> Drawn {
         let ms = self.outage_ms();
-        let log_ends = if self.nodes > 2 && !self.is_single && !self.faults.destroy_data() { 2 } else { 0 };
-        let verb =
-            self.dice.weighted(&[("power_loss", 9), ("crash", 5), ("crash_loop", 1), ("lose_log_end", log_ends)]);
-        let is_whole = ["power_loss", "crash"].contains(&verb) && self.dice.percent(15);
-        let mut keys = vec![format!("{verb} = \"{}\"", if is_whole { "every node" } else { &place.node })];
-        match verb {
-            "crash_loop" => {
-                keys.extend(["times = 3".to_string(), format!("every = \"{}ms\"", self.dice.spread(2, 500))])
-            }
-            _ => keys.push(format!("restart_after = \"{ms}ms\"")),
-        }
-        Fault { keys, ms, recovery: &topics::RESTART }
-    }
-
-    fn network_fault(&self, place: &Place) -> Fault {
-        let (ms, node) = (self.outage_ms(), &place.node);
-        let several = u64::from(self.nodes > 1);
-        let verbs = [
-            ("isolate", 8),
-            ("partition", 4 * several),
-            ("clog", 3),
-            ("starve", several),
-            ("reset", 3),
-            ("half_open", 1),
-        ];
-        let verb = self.dice.weighted(&verbs);
-        let mut keys = vec![match verb {
-            "partition" => {
-                // The sides need not cover all nodes: a node in neither reaches both.
-                let nodes = self.dice.shuffled((1..=self.nodes).map(|node| format!("n{node}")).collect());
-                let middle = self.dice.range(1, self.nodes - 1);
-                let (middle, end) = (middle as usize, self.dice.range(middle + 1, self.nodes) as usize);
-                format!("partition = [{:?}, {:?}]", &nodes[..middle], &nodes[middle..end])
-            }
-            _ => format!("{verb} = \"{node}\""),
-        }];
-        if ["reset", "half_open"].contains(&verb) {
-            return Fault { keys, ms: 0, recovery: &topics::WRITE };
-        }
-        keys.push(format!("for = \"{ms}ms\""));
-        if verb != "starve" && self.dice.percent(50) {
-            keys.push(format!("direction = \"{}\"", self.dice.pick(Direction::WORDS)));
-        }
-        Fault { keys, ms, recovery: &topics::ELECTION }
-    }
-
-    fn delay(&self, place: &Place) -> Fault {
-        let (ms, node) = (self.outage_ms(), &place.node);
-        let lasts = format!("for = \"{ms}ms\"");
-        let disk = |effect: String| vec![format!("disk = {{ node = \"{node}\", {effect}, {lasts} }}")];
-        let link = |limit: String| vec![format!("link = {{ node = \"{node}\", {limit}, {lasts} }}")];
-        let keys = match self.dice.range(0, 9) {
-            0 => vec![format!("slow = \"{node}\""), lasts.clone()],
-            1 => link(format!("latency = \"{}ms\"", self.dice.spread(10, 800))),
-            2 => link(self.dice.pick(&["bytes_per_second = 20000", "loss_percent = 30"]).to_string()),
-            3 | 4 => disk(format!("op = \"fsync\", effect = \"slow\", delay = \"{}ms\"", self.dice.range(10, 300))),
-            5 => disk(format!("op = \"any\", effect = \"slow\", delay = \"{}ms\"", self.dice.range(2, 30))),
-            6 | 7 => {
-                let (files, op) =
-                    (self.dice.pick(&["any", "log", "sst", "manifest"]), self.dice.pick(&["any", "fsync", "read"]));
-                disk(format!("files = \"{files}\", op = \"{op}\", effect = \"stall\""))
-            }
-            _ => vec![format!("pause = \"{node}\""), lasts.clone()],
+        let may_lose_log_end = self.nodes > 2 && !self.is_single && !self.faults.destroy_data();
+        let one_or_all = || if self.dice.percent(15) { Target::EveryNode } else { node.clone() };
+        let fault = match self.dice.range(0, if may_lose_log_end { 16 } else { 14 }) {
+            0..=8 => build::kill(Fault::PowerLoss, one_or_all(), ms),
+            9..=13 => build::kill(Fault::Crash, one_or_all(), ms),
+            14 => Fault::CrashLoop { target: node, times: 3, every: Period::ms(self.dice.spread(2, 500)) },
+            _ => build::kill(Fault::LoseLogEnd, node, ms),
         };
-        Fault { keys, ms, recovery: &topics::ELECTION }
+        Drawn { fault, ms, recovery: &topics::RESTART }
+    }
+
+    fn network_fault(&self, target: Target) -> Drawn {
+        let ms = self.outage_ms();
+        let lasts = millis(ms);
+        let lasting = |fault| Drawn { fault, ms, recovery: &topics::ELECTION };
+        let momentary = |fault| Drawn { fault, ms: 0, recovery: &topics::WRITE };
+        let direction = || if self.dice.percent(50) { self.dice.pick(Direction::ALL) } else { Direction::Both };
+        let partition = || {
+            // The sides need not cover all nodes: a node in neither reaches both.
+            let mut from = self.dice.shuffled((1..=self.nodes as u32).map(Target::Node).collect());
+            let middle = self.dice.range(1, self.nodes - 1);
+            from.truncate(self.dice.range(middle + 1, self.nodes) as usize);
+            Fault::Partition { to: from.split_off(middle as usize), from, direction: direction(), lasts }
+        };
+        let several = u64::from(self.nodes > 1);
+        self.dice.weighted::<&dyn Fn(Target) -> Drawn>(&[
+            (&|target| lasting(Fault::Isolate(Cutoff { target, direction: direction(), lasts })), 8),
+            (&|_| lasting(partition()), 4 * several),
+            (&|target| lasting(Fault::Clog { target, to: None, direction: direction(), lasts }), 3),
+            (&|target| lasting(Fault::Starve(Stay { target, lasts })), several),
+            (&|target| momentary(Fault::Reset { target, to: None }), 3),
+            (&|target| momentary(Fault::HalfOpen { target, to: None }), 1),
+        ])(target)
+    }
+
+    fn delay(&self, node: Target) -> Drawn {
+        let ms = self.outage_ms();
+        let lasts = millis(ms);
+        let link = build::link(node.clone(), Direction::Both, lasts);
+        let slow = DiskFault { lasts, ..build::disk(node.clone(), FileClass::Any, DiskOp::Any, Slow) };
+        let fault = match self.dice.range(0, 9) {
+            0 => Fault::Slow { target: node, percent: 75, lasts },
+            1 => Fault::Link(SlowLink { latency: millis(self.dice.spread(10, 800)), ..link }),
+            2 if self.dice.pick(&[true, false]) => Fault::Link(SlowLink { bytes_per_second: Some(20_000), ..link }),
+            2 => Fault::Link(SlowLink { loss_percent: 30, ..link }),
+            3 | 4 => Fault::Disk(DiskFault { op: Fsync, delay: millis(self.dice.range(10, 300)), ..slow }),
+            5 => Fault::Disk(DiskFault { delay: millis(self.dice.range(2, 30)), ..slow }),
+            6 | 7 => {
+                let files = self.dice.pick(&[FileClass::Any, Log, Sst, Manifest]);
+                Fault::Disk(DiskFault { files, op: self.dice.pick(&[DiskOp::Any, Fsync, Read]), effect: Stall, ..slow })
+            }
+            _ => build::pause(node, ms),
+        };
+        Drawn { fault, ms, recovery: &topics::ELECTION }
     }
 
     /// A kind of request that `topic` sends, or sometimes any kind.
@@ -437,47 +404,40 @@ impl Walk {
         if self.dice.percent(90) { self.dice.pick(topic.messages) } else { self.dice.pick(Kind::ALL).1 }
     }
 
-    fn message_fault(&mut self, topic: &'static Topic) -> Fault {
+    fn message_fault(&mut self, topic: &'static Topic) -> Drawn {
         let (kind, times, late) = (self.message_kind(topic), self.dice.pick(&[1, 1, 2, 4]), self.lateness());
         // The engine does not order these against their opposites: a late `close` would undo the `open` that follows it.
         let late_weight = if ["close", "pin", "unpin"].contains(&kind) { 0 } else { 3 };
         // A request of the kind `sql` has no id, so a copy of it would run again.
         let repeat_weight = if kind == "sql" { 0 } else { late_weight };
         let effect = self.dice.weighted(&[("lost", 3), ("late", late_weight), ("repeated", repeat_weight)]);
-        let (side, nth) = (self.dice.pick(Side::WORDS), self.dice.spread(1, 4));
-        let cut = format!("kind = \"{kind}\", side = \"{side}\", nth = {nth}, times = {times}");
-        let key = match effect {
-            "lost" => format!("cut = {{ {cut} }}"),
-            "late" => format!("cut = {{ {cut}, late = \"{late}ms\" }}"),
-            _ => format!(
-                "messages = {{ effect = \"repeat\", kinds = [\"{kind}\"], times = {times}, delay = \"{late}ms\" }}"
-            ),
+        let (side, nth) = (self.dice.pick(Side::ALL), self.dice.spread(1, 4));
+        let cut = |late| Fault::Cut { kind: named(kind), side, nth, times, late, from: None, to: None };
+        let fault = match effect {
+            "lost" => cut(None),
+            "late" => cut(millis(late)),
+            _ => build::messages(MessageEffect::Repeat, &[kind], 100, times, Some(late)),
         };
         self.note("message", &format!("{kind} {effect}"));
-        Fault { keys: vec![key], ms: 0, recovery: topic }
+        Drawn { fault, ms: 0, recovery: topic }
     }
 
-    fn disk_error(&self, topic: &Topic, place: &Place) -> Fault {
-        let files = if self.dice.percent(85) { self.dice.pick(topic.classes) } else { "any" };
-        let ops = [("fsync", 8), ("write", 4), ("rename", 3), ("read", 2), ("any", 3), ("remove", 1), ("truncate", 1)];
-        let op = if topic.files.is_empty() { "read" } else { self.dice.weighted(&ops) };
-        let node = if self.dice.percent(25) { "every node" } else { &place.node };
-        let what = format!("node = \"{node}\", files = \"{files}\", op = \"{op}\", nth = {}", self.dice.range(1, 4));
+    fn disk_error(&self, topic: &Topic, node: Target) -> Drawn {
+        let files = if self.dice.percent(85) { named(self.dice.pick(topic.classes)) } else { FileClass::Any };
+        let ops = [(Fsync, 8), (Write, 4), (Rename, 3), (Read, 2), (DiskOp::Any, 3), (Remove, 1), (Truncate, 1)];
+        let op = if topic.files.is_empty() { Read } else { self.dice.weighted(&ops) };
+        let node = if self.dice.percent(25) { Target::EveryNode } else { node };
+        let mut disk = DiskFault { nth: self.dice.range(1, 4), ..build::disk(node, files, op, Eio) };
         if self.dice.percent(25) {
-            let effect = self.dice.pick(&["power_loss_before", "power_loss_after", "crash_before", "crash_after"]);
-            let keys = vec![format!("disk = {{ {what}, effect = \"{effect}\" }}")];
-            return Fault { keys, ms: 0, recovery: &topics::RESTART };
+            disk.effect = self.dice.pick(&[PowerLossBefore, PowerLossAfter, CrashBefore, CrashAfter]);
+            return Drawn { fault: Fault::Disk(disk), ms: 0, recovery: &topics::RESTART };
         }
-        let effect = if op == "write" && self.dice.percent(50) { "full" } else { "eio" };
-        let extent = match self.dice.percent(75) {
-            true => format!("times = {}", self.dice.pick(&[1, 1, 1, 2, 3])),
-            false => format!("for = \"{}ms\"", self.dice.spread(50, 3_000)),
-        };
-        Fault {
-            keys: vec![format!("disk = {{ {what}, effect = \"{effect}\", {extent} }}")],
-            ms: 0,
-            recovery: &topics::REPAIR,
+        disk.effect = if op == Write && self.dice.percent(50) { Full } else { Eio };
+        match self.dice.percent(75) {
+            true => disk.times = Some(self.dice.pick(&[1, 1, 1, 2, 3])),
+            false => disk.lasts = millis(self.dice.spread(50, 3_000)),
         }
+        Drawn { fault: Fault::Disk(disk), ms: 0, recovery: &topics::REPAIR }
     }
 
     /// One node loses data, is repaired, and loses data again. The second repair meets what the first has left.
@@ -486,33 +446,29 @@ impl Walk {
             return false;
         }
         self.faults.has_damaged = true;
-        let node = self.node();
+        let node = self.target();
         for _ in 0..2 {
-            let verb = self.dice.pick(&["wipe", "wipe", "wipe_log", "wipe_replica"]);
-            self.steps.push(Step::Keys(vec![format!("{verb} = \"n{node}\""), "restart_after = \"100ms\"".to_string()]));
-            self.step("wait = { converged = \"*\", within = \"4m\" }".to_string());
+            let how = self.dice.pick(&[Fault::Wipe, Fault::Wipe, Fault::WipeLog, Fault::WipeReplica]);
+            self.inject(build::kill(how, node.clone(), 100));
+            self.steps.push(Action::Wait(Wait { until: Until::Converged(Regions::All), within: Period::ms(240_000) }));
             self.act(true);
         }
         true
     }
 
     /// Destroys data on one node. The end of a log is spared, because damage there looks like a torn write.
-    fn damage(&mut self, place: &Place) -> Fault {
+    fn damage(&mut self, node: Target) -> Drawn {
         self.faults.has_damaged = true;
-        let (ms, node) = (self.outage_ms(), &place.node);
-        let disk = |rest: &str| {
-            vec![format!("disk = {{ node = \"{node}\", {rest}, nth = {}, times = 1 }}", self.dice.range(1, 3))]
+        let ms = self.outage_ms();
+        let once = |disk| Fault::Disk(DiskFault { nth: self.dice.range(1, 3), times: Some(1), ..disk });
+        let fault = match self.dice.range(0, 6) {
+            0 => build::kill(Fault::Wipe, node, ms),
+            1 => build::kill(Fault::WipeReplica, node, ms),
+            2 => build::kill(Fault::WipeLog, node, ms),
+            3 | 4 => once(build::disk(node, Sst, Read, Rot)),
+            5 => once(build::disk(node, Sst, Read, BadSector)),
+            _ => once(build::disk(node, self.dice.pick(&[Sst, Manifest]), Write, Misdirect)),
         };
-        let keys = match self.dice.pick(&["wipe", "wipe_replica", "wipe_log", "rot", "rot", "bad_sector", "misdirect"])
-        {
-            "rot" => disk("files = \"sst\", op = \"read\", effect = \"rot\""),
-            "bad_sector" => disk("files = \"sst\", op = \"read\", effect = \"bad_sector\""),
-            "misdirect" => disk(&format!(
-                "files = \"{}\", op = \"write\", effect = \"misdirect\"",
-                self.dice.pick(&["sst", "manifest"])
-            )),
-            wipe => vec![format!("{wipe} = \"{node}\""), format!("restart_after = \"{ms}ms\"")],
-        };
-        Fault { keys, ms, recovery: &topics::REPAIR }
+        Drawn { fault, ms, recovery: &topics::REPAIR }
     }
 }

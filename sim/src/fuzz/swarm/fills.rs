@@ -2,12 +2,13 @@
 
 use super::catalog::{Column, Job, Merge, Relation, Role};
 use super::queries::Query;
-use super::script::{JOB_FAILED, Statement, VIEW_FAILED};
+use super::script::{JOB_FAILED, VIEW_FAILED};
 use super::tables::GROUPS_MAX;
 use super::topics;
 use super::values::{Family, Term};
 use super::walk::Walk;
 use crate::fuzz::with;
+use crate::scenario::Statement;
 
 const VIEWS_MAX: usize = 3;
 const INDEXES_MAX: usize = 2;

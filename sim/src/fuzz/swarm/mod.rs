@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `walk`, `actions` | draws the actions of a run and takes them |
 //! | `drills` | very short runs that repeat one action |
-//! | `catalog`, `script` | the state of the walk, and its steps |
+//! | `catalog`, `script` | the state of the walk, and the legal answers of its statements |
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
 //! | `tables`, `writes`, `fills`, `sources`, `admin`, `postgres`, `episodes`, `view_episodes` | the actions |
 //! | `expressions`, `queries` | the grammar of reads and views |
@@ -48,6 +48,7 @@ use std::path::Path;
 
 use super::Generator;
 use crate::scenario::Scenario;
+use crate::scenario::build::{self, millis, named};
 use walk::Walk;
 
 /// The name of every short scenario, as reports and `sim replay` use it.
@@ -63,25 +64,30 @@ pub fn scenario(seed: u64, directory: &Path) -> Result<Scenario, String> {
 
 /// The scenario of `seed` as a file that runs by itself.
 pub fn text(seed: u64) -> String {
-    let walk = Walk::of(seed);
-    let mut parts = vec![
-        format!(
-            "# Generated: sim fuzz --short --print {seed}. With the name {FILE} and this seed it is the same run.\n\
-             # Goal: acknowledged rows survive, reads are right, replicas agree, and views equal their queries.\n\
-             title = \"generated with seed {seed}\"\nseeds = [{seed}]\n"
-        ),
-        cluster(&walk),
-        walk.clients.text(walk.nodes),
-    ];
-    parts.extend(walk.steps.iter().map(ToString::to_string));
-    parts.extend(walk.sections.iter().cloned());
+    Generator::Short.text(seed)
+}
+
+pub(super) fn draw(seed: u64) -> Scenario {
+    let Walk { mut scenario, steps, dice, focus, settings, features, .. } = Walk::of(seed);
+    scenario.steps = build::steps(steps);
+    scenario.cluster.options = settings.first.clone().try_into().expect("each range fits the type of its option");
+
+    let disks = &mut scenario.cluster.disks;
+    disks.sector_bytes = dice.percent(40).then(|| dice.pick(&[8, 64, 4_096]));
+    // Reads take no virtual time by default, so nothing could happen in the middle of a scan or a compaction.
+    // A page of rows can take a thousand reads, and a request that outlasts its timeout never succeeds.
+    let ms = dice.pick(&[1, 1, 4]);
+    disks.read_page = millis(ms).filter(|_| dice.percent(40) && settings.least("rpc_timeout_ms") >= 1_000 * ms);
+    disks.bytes_per_second = dice.percent(10).then_some(200_000);
+
+    scenario.expect.scan_percent = Some(focus.scan_percent);
+    scenario.expect.image_percent = Some(focus.image_percent);
+    scenario.expect.happened.push(named("Applied"));
     // A claim about failed views tells the `views` oracle that they may fail.
-    let may_fail = walk.settings.fail_views() || walk.features.contains("view:may fail");
-    let failures = if may_fail { ", \"ViewFailed at most 10000 times\"" } else { "" };
-    let checks = format!("scan_percent = {}\nimage_percent = {}", walk.focus.scan_percent, walk.focus.image_percent);
-    parts.push(format!("[expect]\nmay_idle = true\n{checks}\nhappened = [\"Applied\"{failures}]\n"));
-    parts.retain(|part| !part.is_empty());
-    parts.join("\n")
+    if settings.fail_views() || features.contains("view:may fail") {
+        scenario.expect.happened.push(named("ViewFailed at most 10000 times"));
+    }
+    scenario
 }
 
 /// What the scenario of `seed` contains, each as `family:name`, like `action:truncate` or `fault:power_loss`.
@@ -96,30 +102,4 @@ pub fn features(seed: u64) -> BTreeSet<String> {
         options.keys().for_each(|name| walk.note("option", name));
     }
     walk.features
-}
-
-fn cluster(walk: &Walk) -> String {
-    let mut text = format!("[cluster]\nnodes = {}\n", walk.nodes);
-    let options = options::changes(&options::usual(), &walk.settings.first);
-    if !options.is_empty() {
-        text += &format!("options = {}\n", toml::Value::Table(options));
-    }
-    text.extend(walk.source.as_ref().map(|source| source.cluster()));
-    let mut disks = Vec::new();
-    if walk.dice.percent(40) {
-        disks.push(format!("sector_bytes = {}", walk.dice.pick(&[8, 64, 4_096])));
-    }
-    // Reads take no virtual time by default, so nothing could happen in the middle of a scan or a compaction.
-    // A page of rows can take a thousand reads, and a request that outlasts its timeout never succeeds.
-    let read_ms = walk.dice.pick(&[1, 1, 4]);
-    if walk.dice.percent(40) && walk.settings.least("rpc_timeout_ms") >= 1_000 * read_ms {
-        disks.push(format!("read_page = \"{read_ms}ms\""));
-    }
-    if walk.dice.percent(10) {
-        disks.push("bytes_per_second = 200000".to_string());
-    }
-    if !disks.is_empty() {
-        text += &format!("disks = {{ {} }}\n", disks.join(", "));
-    }
-    text
 }

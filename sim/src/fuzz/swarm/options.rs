@@ -7,7 +7,7 @@ use toml::{Table, Value};
 
 use super::dice::Dice;
 use super::focus::Focus;
-use crate::fuzz::options::put_in_order;
+use crate::fuzz::long::options::put_in_order;
 use crate::scenario::default_options;
 
 /// Options that are drawn together, because a run reaches one's limit only with the others.

@@ -1,9 +1,11 @@
 //! Users, and the clients that log in as them on the PostgreSQL port.
 
-use super::dice::Dice;
-use super::script::{NODE_FAILED, Statement};
+use super::script::NODE_FAILED;
 use super::topics;
 use super::walk::Walk;
+use crate::scenario::Statement;
+use crate::scenario::build::named;
+use crate::scenario::clients::Client;
 
 /// The name, the protocol and the user of each client.
 const CLIENTS: [(&str, &str, &str); 3] =
@@ -15,32 +17,9 @@ const READER: &str = "reader";
 /// The verifier of the password `sesame`, with one iteration, so that a login costs little CPU.
 const VERIFIER: &str = "SCRAM-SHA-256$1:c2FsdA==$lZU05lXPhDPuT5ol93bHrgyEAVEDFH3Wtdn9MH8E1dw=:2f49cWsiNk9DEeogN8XfxwNNZVXDWKRO22cNpjFcGTw=";
 
-#[derive(Debug)]
-pub(super) struct Postgres {
-    /// The percentage of reads and writes that go through the port. 0: the run has no users.
-    percent: u64,
-    /// The clients that have sent a statement, as indexes into [`CLIENTS`].
-    used: [bool; 3],
-}
-
-impl Postgres {
-    pub(super) fn draw(dice: &Dice) -> Postgres {
-        Postgres { percent: dice.pick(&[0, 0, 0, 0, 0, 25, 70]), used: [false; 3] }
-    }
-
-    /// The lines of `[cluster.clients]`.
-    pub(super) fn lines(&self) -> String {
-        let used = CLIENTS.iter().zip(self.used).filter(|(_, is_used)| *is_used);
-        used.map(|((name, protocol, user), _)| {
-            format!("{name} = {{ protocol = \"{protocol}\", user = \"{user}\", password = \"sesame\" }}\n")
-        })
-        .collect()
-    }
-}
-
 impl Walk {
     pub(super) fn create_users(&mut self) {
-        if self.clients.postgres.percent > 0 {
+        if self.clients.postgres_percent > 0 {
             self.push(Statement::new(format!("CREATE USER root PASSWORD '{VERIFIER}' ROLE admin")));
             self.push(Statement::new(format!("CREATE USER guest PASSWORD '{VERIFIER}' ROLE read_only")));
         }
@@ -48,9 +27,9 @@ impl Walk {
 
     /// Whether a statement that names no client goes through the port.
     pub(super) fn draws_postgres(&self, statement: &Statement) -> bool {
-        self.clients.postgres.percent > 0
+        self.clients.postgres_percent > 0
             && statement.client.is_none()
-            && self.dice.percent(self.clients.postgres.percent)
+            && self.dice.percent(self.clients.postgres_percent)
     }
 
     /// `statement` for a client that may write.
@@ -59,20 +38,21 @@ impl Walk {
     }
 
     fn by_postgres_client(&mut self, client: usize, statement: Statement) -> Statement {
-        let (name, protocol, _) = CLIENTS[client];
-        self.clients.postgres.used[client] = true;
+        let (name, protocol, user) = CLIENTS[client];
+        let [user, password] = [user, "sesame"].map(|text| Some(text.to_string()));
+        let settings = Client { protocol: Some(named(protocol)), user, password, ..Client::default() };
+        self.scenario.cluster.clients.insert(name.to_string(), settings);
         self.note("client", protocol);
-        let statement = Statement { client: Some(name.to_string()), node: Some(self.node()), ..statement };
+        let statement = Statement { client: Some(name.to_string()), node: Some(self.target()), ..statement };
         // A table may change between the description of a statement and its rows.
         statement.within(self.deadline_ms().max(500)).or(NODE_FAILED).or_if(self.is_racing, &["unsupported"])
     }
 
     /// The read-only user tries to write.
     pub(super) fn forbidden_write(&mut self) -> bool {
-        let table = self.relation(|table| table.is_writable()).filter(|_| self.clients.postgres.percent > 0);
+        let table = self.relation(|table| table.is_writable()).filter(|_| self.clients.postgres_percent > 0);
         let Some(table) = table else { return false };
-        let write = Statement { must_fail: true, ..Statement::new(self.certain_write(&table)) };
-        let write = self.by_postgres_client(2, write.or(&["permission_denied"]));
+        let write = self.by_postgres_client(2, Statement::refused(&self.certain_write(&table), "permission_denied"));
         self.aim(&topics::WRITE, &table.name);
         self.push(write);
         true
@@ -80,7 +60,7 @@ impl Walk {
 
     /// Creates, alters and drops a user that no client logs in as.
     pub(super) fn change_user(&mut self) -> bool {
-        if self.clients.postgres.percent == 0 {
+        if self.clients.postgres_percent == 0 {
             return false;
         }
         // Their results must not push out that of a statement in the background.

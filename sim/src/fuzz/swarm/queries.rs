@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::catalog::{Relation, Role};
-use super::script::{Statement, VIEW_FAILED};
+use super::script::VIEW_FAILED;
 use super::topics;
 use super::values::{Family, Term};
 use super::walk::Walk;
+use crate::scenario::Statement;
 
 /// A query that a view can have.
 #[derive(Clone, Debug, Default)]

@@ -3,12 +3,14 @@
 use engine::event::Event;
 
 use super::catalog::Relation;
-use super::faults::{Cause, Class, Fault, Place};
+use super::faults::{Cause, Class, Drawn, Place};
 use super::topics;
 use super::walk::Walk;
-use crate::fuzz::quoted;
+use crate::scenario::build::{self, millis, named};
 use crate::scenario::durable::{FileKind, When};
-use crate::scenario::fault::{Side, StormKind};
+use crate::scenario::fault::{Fault, Side, StormKind};
+use crate::scenario::target::{Region, Regions, Target};
+use crate::scenario::{Rule, Trigger};
 
 const PROGRESS: &[&str] = &[
     "0%",
@@ -27,9 +29,9 @@ const PROGRESS: &[&str] = &[
 impl Walk {
     /// May add a rule at a place in the fill of the new view or index `name`.
     pub(super) fn aim_at_progress(&mut self, name: &str, feeder: &Relation) {
-        let trigger = |walk: &Walk| {
-            let each = if walk.dice.percent(30) { "each = \"region\"\n" } else { "" };
-            format!("fill = \"{name}\"\nprogress = \"{}\"\n{each}", walk.dice.pick(PROGRESS))
+        let add_rule = |walk: &mut Walk, fault| {
+            let in_each_region = walk.dice.percent(30);
+            walk.scenario.add_rule(build::rule_in_fill(name, walk.dice.pick(PROGRESS), in_each_region, fault));
         };
         // A rule's statement must succeed, so its outcome must stay known.
         let is_certain = !self.settings.forget_writes() && !self.settings.forget_results();
@@ -39,7 +41,7 @@ impl Walk {
                 1 => format!("ALTER TABLE {} SET (memtable_rows = {})", feeder.name, self.dice.range(1, 8)),
                 _ => self.certain_write(feeder),
             };
-            self.sections.push(format!("[[on]]\n{}do = {{ sql = {} }}\n", trigger(self), quoted(&sql)));
+            add_rule(self, Fault::Sql(sql));
             self.note("trigger", "progress with a statement");
             if let Some(table) = self.catalog.relations.iter_mut().find(|table| table.name == feeder.name) {
                 table.is_frozen = true;
@@ -49,18 +51,21 @@ impl Walk {
             self.focus.is_on(if name.starts_with('v') { &topics::VIEW_FILL } else { &topics::INDEX_FILL });
         let rules = self.dice.range(0, if is_in_focus { 2 } else { 1 });
         for _ in 0..rules * u64::from(self.faults.are_injected()) {
-            let node = self.dice.pick(&["leader of it", "leader of it", "leader of it", "meta leader", "random node"]);
-            let target = format!("leader of {name}/0");
-            let node = if name.starts_with('v') && self.dice.percent(25) { target } else { node.to_string() };
-            let fault = self.rule_fault(&topics::VIEW_FILL, &Place { node, region: "it".to_string() });
-            self.sections.push(format!("[[on]]\n{}do = {{ {} }}\n", trigger(self), fault.keys.join(", ")));
+            let node = self.dice.weighted(&[
+                (Target::Leader(Region::It), 3),
+                (Target::Leader(Region::Meta), 1),
+                (Target::RandomNode, 1),
+            ]);
+            let node = if name.starts_with('v') && self.dice.percent(25) { build::leader(name) } else { node };
+            let drawn = self.rule_fault(&topics::VIEW_FILL, Place { node, region: Regions::One(Region::It) });
+            add_rule(self, drawn.fault);
             self.note("trigger", "progress");
-            self.expect_recovery(&fault, &feeder.name);
+            self.expect_recovery(drawn.recovery, &feeder.name);
         }
     }
 
     /// A fault for a rule. Damage is left to steps and storms, because a rule may fire more than once.
-    fn rule_fault(&mut self, topic: &'static topics::Topic, place: &Place) -> Fault {
+    fn rule_fault(&mut self, topic: &'static topics::Topic, place: Place) -> Drawn {
         let class = match self.dice.pick(&self.faults.classes) {
             Class::Damage | Class::Clock => Class::Death,
             _ if self.dice.percent(25) => Class::Death,
@@ -69,9 +74,9 @@ impl Walk {
         self.fault(class, topic, place)
     }
 
-    fn expect_recovery(&mut self, fault: &Fault, relation: &str) {
+    fn expect_recovery(&mut self, topic: &'static topics::Topic, relation: &str) {
         if let Some(last) = self.faults.causes.last().cloned() {
-            self.faults.causes.push(Cause { topic: fault.recovery, relation: relation.to_string(), ..last });
+            self.faults.causes.push(Cause { topic, relation: relation.to_string(), ..last });
         }
     }
 
@@ -104,11 +109,10 @@ impl Walk {
         let Some(topic) = topic.filter(|_| self.nodes > 1 && self.dice.percent(60)) else { return };
         let kind = self.dice.pick(topic.messages);
         let nth = self.dice.spread(1, if kind == "absorb" { self.data.rows } else { 6 });
-        let (times, ms) = (self.dice.range(1, if self.is_single { 5 } else { 2 }), self.dice.spread(5, 300));
-        self.sections.push(format!(
-            "[[on]]\nsending = {{ kind = \"{kind}\", side = \"request\", when = \"after\" }}\nnth = {nth}\ntimes = {times}\n\
-             do = {{ crash = \"it\", restart_after = \"{ms}ms\" }}\n"
-        ));
+        let times = self.dice.range(1, if self.is_single { 5 } else { 2 });
+        let crash = build::kill(Fault::Crash, Target::It, self.dice.spread(5, 300));
+        let rule = build::rule(build::sending(kind, Side::Request, When::After), nth, crash);
+        self.scenario.add_rule(Rule { times, ..rule });
         self.note("trigger", &format!("sending {kind}"));
     }
 
@@ -117,42 +121,32 @@ impl Walk {
         let moves = self.faults.causes.iter().filter(|cause| cause.topic == &topics::MOVE);
         let Some(cause) = self.dice.any(moves).filter(|_| self.dice.percent(60)).cloned() else { return };
         let nth = cause.replicas + self.dice.range(1, if self.is_single { 7 } else { 14 });
-        let (verb, ms) = (self.dice.pick(&["crash", "power_loss"]), self.outage_ms());
-        self.sections.push(format!(
-            "[[on]]\nevent = \"MembershipEffective\"\nnth = {nth}\nafter = \"{}ms\"\n\
-             do = {{ {verb} = \"it\", restart_after = \"{ms}ms\" }}\n",
-            self.dice.range(1, 6)
-        ));
+        let death = build::kill(self.dice.pick(&[Fault::Crash, Fault::PowerLoss]), Target::It, self.outage_ms());
+        let after = millis(self.dice.range(1, 6));
+        self.scenario.add_rule(Rule { after, ..build::rule(named("MembershipEffective"), nth, death) });
     }
 
     /// `count`: how often the run causes the topic.
     fn add_rule(&mut self, cause: &Cause, count: u64) {
-        let (topic, when) = (cause.topic, self.dice.pick(When::WORDS));
+        let (topic, when) = (cause.topic, self.dice.pick(When::ALL));
         let mut nth = self.dice.range(1, count * self.dice.range(1, self.nodes));
         let mut has_region = false;
-        let mut is_event = false;
         let (trigger, name) = match self.dice.range(0, 9) {
             0 | 1 if self.nodes > 1 => {
-                let (kind, side) = (self.message_kind(topic), self.dice.pick(Side::WORDS));
+                let (kind, side) = (self.message_kind(topic), self.dice.pick(Side::ALL));
                 nth += match kind {
                     "vote" => cause.replicas - cause.groups,
                     "absorb" => self.dice.spread(0, self.data.rows),
                     "append" => self.dice.range(0, 40 * cause.replicas),
                     _ => 0,
                 };
-                (
-                    format!("sending = {{ kind = \"{kind}\", side = \"{side}\", when = \"{when}\" }}"),
-                    format!("sending {kind}"),
-                )
+                (build::sending(kind, side, when), format!("sending {kind}"))
             }
             2..=4 if !topic.files.is_empty() => {
                 let file = self.dice.pick(if self.dice.percent(90) { topic.files } else { FileKind::WORDS });
-                let step = self.dice.pick(file.parse::<FileKind>().expect("topics name kinds of file").steps());
+                let step = self.dice.pick(named::<FileKind>(file).steps());
                 nth += if file == "log segment" { self.dice.range(0, 20 * cause.replicas) } else { 0 };
-                (
-                    format!("durable = {{ file = \"{file}\", step = \"{step}\", when = \"{when}\" }}"),
-                    format!("durable {file}"),
-                )
+                (build::durable(named(file), step, when), format!("durable {file}"))
             }
             _ => {
                 let event =
@@ -160,7 +154,6 @@ impl Walk {
                 let mut fields =
                     Event::SCHEMA.iter().filter(|(name, _)| *name == event).flat_map(|(_, fields)| fields.iter());
                 has_region = fields.any(|(field, _)| *field == "region");
-                is_event = true;
                 // The start of the cluster and the creation of regions emit these too.
                 nth += match event {
                     "NodeStarted" | "LogOpened" => self.nodes,
@@ -175,28 +168,29 @@ impl Walk {
                     "ProcedureStep" => self.dice.range(0, 3 * cause.groups),
                     _ => 0,
                 };
-                (format!("event = \"{event}\""), event.to_string())
+                (named(event), event.to_string())
             }
         };
-        let leader = format!("leader of {}/0", cause.relation);
+
         let node = match self.dice.range(0, 9) {
-            0 => "meta leader",
-            3 | 4 if topic == &topics::VIEW_FILL || topic == &topics::LIVE_VIEW => &leader,
-            1 | 2 if has_region => "leader of it",
-            _ => "it",
+            0 => Target::Leader(Region::Meta),
+            3 | 4 if topic == &topics::VIEW_FILL || topic == &topics::LIVE_VIEW => build::leader(&cause.relation),
+            1 | 2 if has_region => Target::Leader(Region::It),
+            _ => Target::It,
         };
-        let region = if has_region { "it" } else { "*" };
-        let fault = self.rule_fault(topic, &Place { node: node.to_string(), region: region.to_string() });
-        let is_death = ["power_loss = \"it\"", "crash = \"it\""].contains(&fault.keys[0].as_str());
-        let timing = match self.dice.range(0, 9) {
-            0 | 1 => format!("after = \"{}ms\"\n", self.dice.spread(1, 50)),
-            2..=6 if is_death && is_event => "at_once = true\n".to_string(),
-            7 | 8 => format!("times = {}\n", self.dice.range(2, 3)),
-            _ => String::new(),
-        };
-        self.sections.push(format!("[[on]]\n{trigger}\nnth = {nth}\n{timing}do = {{ {} }}\n", fault.keys.join(", ")));
+        let region = if has_region { Regions::One(Region::It) } else { Regions::All };
+        let drawn = self.rule_fault(topic, Place { node, region });
+        let kills_it = drawn.fault.is_a_death() && drawn.fault.targets() == [&Target::It];
+        let mut rule = build::rule(trigger, nth, drawn.fault);
+        match self.dice.range(0, 9) {
+            0 | 1 => rule.after = millis(self.dice.spread(1, 50)),
+            2..=6 => rule.at_once = kills_it && matches!(rule.on, Trigger::Event(_)),
+            7 | 8 => rule.times = self.dice.range(2, 3),
+            _ => {}
+        }
+        self.scenario.add_rule(rule);
         self.note("trigger", &name);
-        self.expect_recovery(&fault, &cause.relation);
+        self.expect_recovery(drawn.recovery, &cause.relation);
     }
 
     /// In some runs, one or two faults at times that have nothing to do with the steps.
@@ -205,21 +199,13 @@ impl Walk {
         if !(damages || self.faults.are_injected() && self.dice.percent(10)) {
             return;
         }
-        let fits = |word: &&str| {
-            word.parse::<StormKind>().is_ok_and(|kind| {
-                let destroys = kind.is_damage() || kind == StormKind::BadSector;
-                u64::from(kind.least_nodes()) <= self.nodes && destroys == damages
-            })
+        let fits = |kind: &StormKind| {
+            let destroys = kind.is_damage() || *kind == StormKind::BadSector;
+            u64::from(kind.least_nodes()) <= self.nodes && destroys == damages
         };
-        let mut kinds = self.dice.shuffled(StormKind::WORDS.iter().copied().filter(fits).collect());
+        let mut kinds = self.dice.shuffled(StormKind::ALL.iter().copied().filter(fits).collect());
         kinds.truncate(self.dice.range(1, 2) as usize);
-        let (from, length) = (self.dice.range(50, 400), self.dice.spread(100, 5_000));
-        let until = from + length;
-        self.sections.push(format!(
-            "[[storm]]\nkinds = {kinds:?}\nfrom = \"{from}ms\"\nuntil = \"{until}ms\"\nevery = \"{length}ms\"\n"
-        ));
-        for kind in kinds {
-            self.note("storm", kind);
-        }
+        kinds.iter().for_each(|kind| self.note("storm", &kind.to_string()));
+        self.scenario.add_storm(kinds, self.dice.range(50, 400), self.dice.spread(100, 5_000), 1, Vec::new());
     }
 }

@@ -1,18 +1,17 @@
-//! The steps of a generated scenario and their text.
+//! The answers that a generated statement accepts.
 
-use std::collections::BTreeSet;
-use std::fmt;
-
-use crate::fuzz::quoted;
+use crate::scenario::answer::{Answer, DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
+use crate::scenario::build::{self, millis};
+use crate::scenario::{Statement, Unknown};
 
 /// A client whose deadline expires gets one of these.
-pub(super) const GAVE_UP: &[&str] = &["deadline", "unknown_outcome", "partial"];
+pub(super) const GAVE_UP: &[&str] = &[DEADLINE, UNKNOWN_OUTCOME, PARTIAL];
 
 /// A statement at a node's own frontend is not resent when the node or the connection fails.
 pub(super) const NODE_FAILED: &[&str] = &["io", "stopped", "busy", "session_expired", "damaged"];
 
 /// A region has forgotten the session of a write that may have been applied.
-pub(super) const FORGOTTEN: &[&str] = &["unknown_outcome", "partial"];
+pub(super) const FORGOTTEN: &[&str] = &[UNKNOWN_OUTCOME, PARTIAL];
 
 /// A statement that overlaps a change of the catalog may meet the definitions before or after that change.
 pub(super) const RACED: &[&str] = &[
@@ -25,8 +24,8 @@ pub(super) const RACED: &[&str] = &[
     "not_null",
     "missing_key",
     "plan",
-    "partial",
-    "unknown_outcome",
+    PARTIAL,
+    UNKNOWN_OUTCOME,
 ];
 
 /// A statement on a view that may have failed, or that was not created because its feeder had failed.
@@ -35,88 +34,40 @@ pub(super) const VIEW_FAILED: &[&str] = &["view_failed", "unknown_table"];
 /// The same for a statement on its job.
 pub(super) const JOB_FAILED: &[&str] = &["view_failed", "out_of_range"];
 
-/// An `sql` step with its legal outcomes.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Statement {
-    pub sql: String,
-    pub client: Option<String>,
-    pub node: Option<u64>,
-    /// Without a deadline the client resends the statement until it has an answer.
-    pub within_ms: Option<u64>,
-    pub errors: BTreeSet<&'static str>,
-    pub must_fail: bool,
-    /// If it succeeds, it returns no row.
-    pub is_empty: bool,
-    pub start: Option<String>,
-}
-
 impl Statement {
+    /// A statement that is resent until it succeeds. The first item of its `one_of` is that success.
     pub(super) fn new(sql: String) -> Statement {
-        Statement { sql, ..Statement::default() }
+        Statement { one_of: vec![Answer { ok: true, ..Answer::default() }], ..build::statement(&sql) }
+    }
+
+    pub(super) fn refused(sql: &str, error: &str) -> Statement {
+        build::statement(sql).or(&[error])
     }
 
     /// Also accepts these errors.
-    pub(super) fn or(mut self, errors: &[&'static str]) -> Statement {
-        self.errors.extend(errors);
+    pub(super) fn or(mut self, errors: &[&str]) -> Statement {
+        self.one_of.extend(errors.iter().map(|code| Answer { error: Some(code.to_string()), ..Answer::default() }));
+        self.one_of.sort_by(|a, b| a.error.cmp(&b.error));
+        self.one_of.dedup();
         self
     }
 
-    pub(super) fn or_if(self, condition: bool, errors: &[&'static str]) -> Statement {
+    pub(super) fn or_if(self, condition: bool, errors: &[&str]) -> Statement {
         if condition { self.or(errors) } else { self }
     }
 
+    /// The client gives up after this time.
     pub(super) fn within(self, ms: u64) -> Statement {
-        Statement { within_ms: Some(ms), ..self }.or(GAVE_UP)
+        Statement { within: millis(ms), unknown: Unknown::Ignore, ..self }.or(GAVE_UP)
     }
 
     pub(super) fn is_write(&self) -> bool {
         ["INSERT", "UPDATE", "DELETE"].iter().any(|verb| self.sql.starts_with(verb))
     }
 
-    pub(super) fn without_rows(self) -> Statement {
-        Statement { is_empty: true, ..self }
-    }
-}
-
-#[derive(Clone, Debug)]
-pub(super) enum Step {
-    Statement(Statement),
-    /// The keys of any other step, like `sleep = "1s"`.
-    Keys(Vec<String>),
-}
-
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "[[step]]")?;
-        match self {
-            Step::Keys(keys) => keys.iter().try_for_each(|key| writeln!(f, "{key}")),
-            Step::Statement(statement) => write!(f, "{statement}"),
-        }
-    }
-}
-
-impl fmt::Display for Statement {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "sql = {}", quoted(&self.sql))?;
-        if let Some(client) = &self.client {
-            writeln!(f, "client = \"{client}\"")?;
-        }
-        if let Some(node) = self.node {
-            writeln!(f, "node = \"n{node}\"")?;
-        }
-        match self.within_ms {
-            Some(ms) => writeln!(f, "within = \"{ms}ms\"\nunknown = \"ignore\"")?,
-            None => writeln!(f, "unknown = \"retry\"")?,
-        }
-        let errors = format!("error = {:?}", Vec::from_iter(&self.errors));
-        let success = if self.is_empty { "rows = 0" } else { "ok = true" };
-        if self.must_fail {
-            writeln!(f, "{errors}")?;
-        } else if !self.errors.is_empty() {
-            writeln!(f, "one_of = [{{ {success} }}, {{ {errors} }}]")?;
-        } else if self.is_empty {
-            writeln!(f, "{success}")?;
-        }
-        self.start.iter().try_for_each(|name| writeln!(f, "start = \"{name}\""))
+    /// If it succeeds, it returns no row.
+    pub(super) fn without_rows(mut self) -> Statement {
+        self.one_of[0] = Answer { rows: Some(0), ..Answer::default() };
+        self
     }
 }

@@ -1,11 +1,14 @@
 //! A source, the producers of its topic, and the faults of the brokers. Views and indexes are created on it as on any table.
 
 use super::catalog::{Column, Merge, Relation, Role};
-use super::script::Statement;
 use super::topics;
 use super::values::{Term, Type};
 use super::walk::Walk;
 use crate::fuzz::with;
+use crate::scenario::build::{self, millis};
+use crate::scenario::fault::{Fault, Side};
+use crate::scenario::kafka::{BrokerEffect, BrokerFault, Kafka, Message, Produce, Transaction};
+use crate::scenario::{Action, Statement};
 
 /// The name of the action, and of the topic.
 pub(super) const SOURCE: &str = "source";
@@ -15,21 +18,14 @@ pub(super) const SOURCE: &str = "source";
 pub(super) struct Source {
     name: String,
     brokers: u64,
-    /// The partitions that the topic starts with, and those that it has now.
-    partitions: (u64, u64),
+    /// The partitions that the topic has now.
+    partitions: u64,
     is_paused: bool,
     skips: bool,
     /// The topic has a message that cannot be decoded.
     has_bad_message: bool,
     /// The brokers may have lost what the source needs.
     may_have_gap: bool,
-}
-
-impl Source {
-    /// The key of `[cluster]`.
-    pub(super) fn cluster(&self) -> String {
-        format!("kafka = {{ brokers = {}, topics = {{ {SOURCE} = {} }} }}\n", self.brokers, self.partitions.0)
-    }
 }
 
 impl Walk {
@@ -39,8 +35,9 @@ impl Walk {
             return;
         }
         let (name, partitions) = (self.name("k"), self.dice.range(1, 3));
-        let mut source =
-            Source { name, brokers: self.dice.range(1, 3), partitions: (partitions, partitions), ..Source::default() };
+        let mut source = Source { name, brokers: self.dice.range(1, 3), partitions, ..Source::default() };
+        let topics = [(SOURCE.to_string(), partitions as u32)].into();
+        self.scenario.cluster.kafka = Some(Kafka { brokers: source.brokers as u32, topics });
         self.produce(&mut source, false);
         self.create_source(&mut source);
         self.produce(&mut source, false);
@@ -129,22 +126,16 @@ impl Walk {
     }
 
     fn produce(&mut self, source: &mut Source, has_bad_message: bool) {
-        let mut messages: Vec<String> = (0..self.dice.spread(1, 2 * self.data.rows)).map(|_| self.message()).collect();
+        let mut messages: Vec<Message> = (0..self.dice.spread(1, 2 * self.data.rows)).map(|_| self.message()).collect();
         if has_bad_message {
             let value = self.dice.pick(&["{", "[1]", "{\"k\": 1, \"n\": 1.5}"]);
-            messages.insert(
-                self.dice.range(0, messages.len() as u64) as usize,
-                format!("{{ key = '1', value = '{value}' }}"),
-            );
+            let bad = Message { key: Some("1".to_string()), value: Some(value.to_string()), ..Message::default() };
+            messages.insert(self.dice.range(0, messages.len() as u64) as usize, bad);
             source.has_bad_message = true;
         }
-        let mut keys = self
-            .dice
-            .weighted(&[("", 8), (", gzip = true", 2), (", transaction = 'commit'", 2), (", transaction = 'abort'", 2)])
-            .to_string();
-        if self.dice.percent(25) {
-            keys += &format!(", partition = {}", self.dice.range(0, source.partitions.1 - 1));
-        }
+        let ends = [Transaction::Commit, Transaction::Abort].map(|end| ((false, Some(end)), 2));
+        let (gzip, transaction) = self.dice.weighted(&[&[((false, None), 8), ((true, None), 2)], &ends[..]].concat());
+        let partition = self.dice.percent(25).then(|| self.dice.range(0, source.partitions - 1) as u32);
 
         let is_read = self.catalog.get(&source.name).is_some();
         if is_read {
@@ -153,9 +144,9 @@ impl Walk {
         // The reader then sends a stored delivery again. The general faults rarely cause that.
         if is_read && self.faults.are_injected() && self.dice.percent(20) {
             self.note("message", "feed lost");
-            self.step("cut = { kind = 'feed', side = 'answer', times = 1 }".to_string());
+            self.inject(build::cut("feed", Side::Answer, 1));
         }
-        self.step(format!("produce = {{ topic = '{SOURCE}'{keys}, messages = [{}] }}", messages.join(", ")));
+        self.steps.push(Action::Produce(Produce { topic: SOURCE.to_string(), partition, messages, gzip, transaction }));
         self.short_sleep();
         // The fault meets the delivery, and not the next statement.
         if let Some(relation) = self.faults.interrupts.take() {
@@ -163,10 +154,11 @@ impl Walk {
         }
     }
 
-    fn message(&self) -> String {
+    fn message(&self) -> Message {
         let key = self.data.first + self.dice.range(0, self.data.rows - 1) as i64;
+        let deletion = Message { key: Some(key.to_string()), ..Message::default() };
         if self.dice.percent(20) {
-            return format!("{{ key = '{key}' }}");
+            return deletion;
         }
         let number = if self.dice.percent(self.data.null_percent) {
             "null".to_string()
@@ -175,34 +167,29 @@ impl Walk {
         };
         let word = self.dice.pick(&["a", "b", ""]);
         let value = format!("{{\"k\": {key}, \"n\": {number}, \"a\": [{{\"w\": \"{word}\"}}]}}");
-        format!("{{ key = '{key}', value = '{value}', headers = {{ w = '{word}' }} }}")
+        Message { value: Some(value), headers: [("w".to_string(), word.to_string())].into(), ..deletion }
     }
 
     fn broker_fault(&mut self, source: &mut Source) {
-        let effects = [
-            ("move_leaders", 6),
-            ("lose_answers", 3),
-            ("cut_answers", 5),
-            ("down", 5),
-            ("expire", 4),
-            ("add_partition", 2),
-            ("expire_all", 1),
-            ("change_id", 1),
-        ];
-        let effect = self.dice.weighted(&effects);
-        let lasts = format!(", for = '{}ms'", self.dice.spread(20, 3_000));
-        let keys = match effect {
-            "move_leaders" if self.dice.percent(40) => lasts,
-            "down" if self.dice.percent(60) => format!(", number = {}{lasts}", self.dice.range(1, source.brokers)),
-            "down" => lasts,
-            "lose_answers" | "cut_answers" => format!(", times = {}", self.dice.range(1, 3)),
-            _ => String::new(),
-        };
-        source.partitions.1 += u64::from(effect == "add_partition");
-        source.may_have_gap |= matches!(effect, "expire_all" | "change_id");
-        self.note("fault", "broker");
-        self.note("broker", effect);
-        self.step(format!("broker = {{ effect = '{effect}'{keys} }}"));
+        use BrokerEffect::*;
+        let effect = self.dice.weighted(&[
+            (MoveLeaders, 6),
+            (LoseAnswers, 3),
+            (CutAnswers, 5),
+            (Down, 5),
+            (Expire, 4),
+            (AddPartition, 2),
+            (ExpireAll, 1),
+            (ChangeId, 1),
+        ]);
+        let lasts = millis(self.dice.spread(20, 3_000));
+        let lasts = lasts.filter(|_| effect == Down || effect == MoveLeaders && self.dice.percent(40));
+        let number = (effect == Down && self.dice.percent(60)).then(|| self.dice.range(1, source.brokers) as u32);
+        let times = effect.keys().contains(&"times").then(|| self.dice.range(1, 3));
+        source.partitions += u64::from(effect == AddPartition);
+        source.may_have_gap |= matches!(effect, ExpireAll | ChangeId);
+        self.note("broker", &effect.to_string());
+        self.inject(Fault::Broker(BrokerFault { effect, topic: None, number, times, lasts }));
     }
 
     fn wait_for_source(&mut self, source: &mut Source) {

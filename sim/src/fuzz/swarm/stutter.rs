@@ -5,13 +5,18 @@
 
 use super::dice::Dice;
 use super::options::changes;
-use super::script::Step;
 use super::walk::Walk;
+use crate::scenario::Rule;
+use crate::scenario::build::{self, millis, named};
+use crate::scenario::durable::When;
+use crate::scenario::fault::{Death, Fault, Side};
+use crate::scenario::target::{Region, Target};
 
 /// The fault of a run that stutters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stutter {
-    verb: &'static str,
+    /// None: the leader hands over instead.
+    kills: Option<fn(Death) -> Fault>,
     /// The percentage of actions that it follows.
     percent: u64,
     /// In a fill, all nodes die together. That leaves the regions of a view at different positions.
@@ -20,15 +25,12 @@ pub(super) struct Stutter {
 
 impl Stutter {
     pub(super) fn draw(dice: &Dice, is_single: bool) -> Stutter {
-        let verb = if is_single { dice.pick(&["crash", "power_loss"]) } else { "transfer_leader" };
-        Stutter { verb, percent: dice.pick(&[25, 50, 80]), is_everywhere: dice.percent(35) }
+        let kills = is_single.then(|| dice.pick(&[Fault::Crash, Fault::PowerLoss]));
+        Stutter { kills, percent: dice.pick(&[25, 50, 80]), is_everywhere: dice.percent(35) }
     }
 
-    fn keys(self, dice: &Dice, node: &str, region: &str) -> Vec<String> {
-        match self.verb {
-            "transfer_leader" => vec![format!("transfer_leader = \"{region}\"")],
-            verb => vec![format!("{verb} = \"{node}\""), format!("restart_after = \"{}ms\"", dice.spread(2, 60))],
-        }
+    fn fault(self, dice: &Dice, node: Target, region: Region) -> Fault {
+        self.kills.map_or(build::transfer(region, None), |how| build::kill(how, node, dice.spread(2, 60)))
     }
 }
 
@@ -39,12 +41,13 @@ impl Walk {
         // Views get less work from the steps than their tables.
         let table = self.relation(|table| !table.is_view()).filter(|_| self.dice.percent(60));
         let Some(relation) = table.or_else(|| self.relation(|_| true)) else { return };
-        let region = format!("{}/{}", relation.name, self.dice.range(0, relation.regions - 1));
+        let region = Region::Of(relation.name, self.dice.range(0, relation.regions - 1) as u32);
         if self.dice.percent(60) {
             self.short_sleep();
         }
-        self.steps.push(Step::Keys(stutter.keys(&self.dice, &format!("leader of {region}"), &region)));
-        self.note("stutter", stutter.verb);
+        let fault = stutter.fault(&self.dice, Target::Leader(region.clone()), region);
+        self.note("stutter", fault.verb());
+        self.inject(fault);
     }
 
     /// Rules that interrupt the sender of batches every few batches, in fills and in live views.
@@ -56,11 +59,10 @@ impl Walk {
             let (stride, mut nth) = (self.dice.pick(&[3, 5, 9]), 0);
             for _ in 0..self.dice.range(3, 8) {
                 nth += self.dice.range(2, stride);
-                let node = if stutter.is_everywhere { "every node" } else { "it" };
-                let (after, fault) = (self.dice.spread(1, 12), stutter.keys(&self.dice, node, "it").join(", "));
-                self.sections.push(format!(
-                    "[[on]]\nevent = \"{event}\"\nnth = {nth}\nafter = \"{after}ms\"\ndo = {{ {fault} }}\n"
-                ));
+                let node = if stutter.is_everywhere { Target::EveryNode } else { Target::It };
+                let after = millis(self.dice.spread(1, 12));
+                let fault = stutter.fault(&self.dice, node, Region::It);
+                self.scenario.add_rule(Rule { after, ..build::rule(named(event), nth, fault) });
             }
         }
     }
@@ -73,11 +75,8 @@ impl Walk {
         let mut nth = 0;
         for _ in 0..self.dice.range(4, 7) {
             nth += self.dice.range(1, 3);
-            self.sections.push(format!(
-                "[[on]]\nsending = {{ kind = \"absorb\", side = \"request\", when = \"after\" }}\nnth = {nth}\n\
-                 do = {{ power_loss = \"it\", restart_after = \"{}ms\" }}\n",
-                self.dice.range(5, 40)
-            ));
+            let fault = build::kill(Fault::PowerLoss, Target::It, self.dice.range(5, 40));
+            self.scenario.add_rule(build::rule(build::sending("absorb", Side::Request, When::After), nth, fault));
         }
     }
 
@@ -97,11 +96,8 @@ impl Walk {
             let changed = changes(&before, &next);
             if !changed.is_empty() {
                 // Each change is made at the start before the one that gets it.
-                let trigger = match start {
-                    0 => "event = \"Applied\"".to_string(),
-                    _ => format!("event = \"NodeStarted\"\nnth = {}", self.nodes + start),
-                };
-                self.sections.push(format!("[[on]]\n{trigger}\ndo = {{ option = {} }}\n", toml::Value::Table(changed)));
+                let (event, nth) = if start == 0 { ("Applied", 1) } else { ("NodeStarted", self.nodes + start) };
+                self.scenario.add_rule(build::rule(named(event), nth, Fault::Option(changed.into_iter().collect())));
             }
             before = next;
         }

@@ -1,11 +1,12 @@
 //! CREATE, ALTER and DROP TABLE.
 
 use super::catalog::{Column, Merge, Relation, Role};
-use super::script::{RACED, Statement};
+use super::script::RACED;
 use super::topics;
 use super::values::{Family, TYPES, Term, Type};
 use super::walk::Walk;
 use crate::fuzz::with;
+use crate::scenario::Statement;
 
 /// A run has at most about this many raft groups beside meta. Their heartbeats are the cost of virtual time.
 pub(super) const GROUPS_MAX: u64 = 6;
@@ -297,7 +298,7 @@ impl Walk {
             2 => (format!("DROP INDEX missing ON {name}"), "unknown_index"),
             _ => (format!("CREATE TABLE {name} (k INT PRIMARY KEY)"), "duplicate_table"),
         };
-        self.push(Statement { must_fail: true, ..Statement::new(sql) }.or(&[error]));
+        self.push(Statement::refused(&sql, error));
         true
     }
 

@@ -6,14 +6,13 @@ use engine::protocol::Kind;
 use engine::sql::{AdminVerb, JobVerb, Statement};
 use engine::types::TableOptions;
 
-use super::script::Step;
 use super::walk::Walk;
 use super::*;
 use crate::plan::Plan;
 use crate::scenario::clients::Protocol;
-use crate::scenario::fault::{DiskEffect, MessageEffect, StormKind};
+use crate::scenario::fault::{DiskEffect, Fault, MessageEffect, StormKind};
 use crate::scenario::kafka::BrokerEffect;
-use crate::scenario::{VERBS, dry_run, job};
+use crate::scenario::{Action, VERBS, dry_run, job};
 
 /// Enough seeds for the rarest feature. They are only generated, not run.
 const MANY: u64 = 6_000;
@@ -51,9 +50,12 @@ fn every_option_message_type_and_fault_is_generated() {
     let kinds = Kind::ALL.iter().map(|(_, kind)| format!("message:{kind} "));
     wanted.extend(kinds.filter(|kind| !found.iter().any(|feature| feature.starts_with(kind))));
     // A disk that lies loses acknowledged rows, so only the storm kind has it, under `--profile lying`.
-    let effects = DiskEffect::WORDS.iter().filter(|effect| **effect != "lie");
-    let effects = effects.map(|effect| format!("effect = \"{effect}\""));
-    wanted.extend(effects.filter(|effect| !(0..MANY).any(|seed| text(seed).contains(effect))));
+    let mut effects = BTreeSet::from_iter(DiskEffect::ALL.iter().filter(|effect| **effect != DiskEffect::Lie));
+    let mut steps = (0..MANY).flat_map(|seed| Walk::of(seed).steps);
+    while let Some(step) = steps.next().filter(|_| !effects.is_empty()) {
+        effects.retain(|effect| !matches!(&step, Action::Fault(Fault::Disk(disk)) if disk.effect == **effect));
+    }
+    wanted.extend(effects.iter().map(|effect| format!("disk:{effect}")));
     assert!(wanted.is_empty(), "never generated: {wanted:?}");
 }
 
@@ -84,13 +86,13 @@ fn a_flush_may_be_refused_while_a_job_is_paused() {
     for seed in 0..MANY {
         let mut is_paused = false;
         for step in Walk::of(seed).steps {
-            let Step::Statement(step) = step else { continue };
+            let Action::Sql(step) = step else { continue };
             match step.sql.split(' ').next() {
                 Some("PAUSE") => is_paused |= step.sql.starts_with("PAUSE JOB"),
                 Some("RESUME" | "CANCEL" | "DROP" | "REFILL" | "TRUNCATE") => is_paused = false,
                 Some("FLUSH") if is_paused => {
                     flushes += 1;
-                    assert!(step.errors.contains("view_not_ready"), "seed {seed}: {}", step.sql);
+                    assert!(step.accepts(&["view_not_ready"]), "seed {seed}: {}", step.sql);
                 }
                 _ => {}
             }
@@ -159,7 +161,7 @@ fn every_kind_of_statement_is_generated() {
     let mut missing: BTreeSet<&str> = KINDS.iter().copied().collect();
     let mut steps = (0..MANY).flat_map(|seed| Walk::of(seed).steps);
     while let Some(step) = steps.next().filter(|_| !missing.is_empty()) {
-        if let Step::Statement(step) = step {
+        if let Action::Sql(step) = step {
             let parsed = engine::sql::parse(&job::with_id(&step.sql, |_| 1));
             missing.remove(kind_of(&parsed.unwrap_or_else(|err| panic!("{}: {err}", step.sql))));
         }

@@ -6,9 +6,12 @@ use super::catalog::{Job, Merge, Relation};
 use super::expressions::sum_type;
 use super::fills::{STAGGERED, dividing};
 use super::queries::Query;
-use super::script::{FORGOTTEN, Statement, Step};
+use super::script::FORGOTTEN;
 use super::values::Term;
 use super::walk::Walk;
+use crate::scenario::Statement;
+use crate::scenario::build;
+use crate::scenario::fault::Fault;
 
 impl Walk {
     /// Once in a run: three views, each on the one before, and the last often on both. Then the first lags or fails, and the last must
@@ -163,9 +166,7 @@ impl Walk {
                 self.insert_numbers(&table.name, [self.data.first + self.dice.range(0, 30) as i64]);
                 self.short_sleep();
             }
-            let verb = self.dice.pick(&["crash", "power_loss"]);
-            let keys = [format!("{verb} = \"leader of {}/0\"", table.name), "restart_after = \"10ms\"".to_string()];
-            self.steps.push(Step::Keys(keys.to_vec()));
+            self.inject(build::kill(self.dice.pick(&[Fault::Crash, Fault::PowerLoss]), build::leader(&table.name), 10));
         }
         true
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::actions::{ACTIONS, Action, action_named};
+use super::actions::{ACTIONS, Act, action_named};
 use super::catalog::{Catalog, Relation};
 use super::clients::Clients;
 use super::dice::Dice;
@@ -13,9 +13,13 @@ use super::drills::{self, Drill};
 use super::faults::Faults;
 use super::focus::Focus;
 use super::options::Settings;
-use super::script::{FORGOTTEN, RACED, Statement, Step};
+use super::script::{FORGOTTEN, RACED};
 use super::sources::Source;
 use super::topics;
+use crate::scenario::fault::Fault;
+use crate::scenario::period::Period;
+use crate::scenario::target::Target;
+use crate::scenario::{Action, Scenario, Statement};
 
 /// The walk stops when it has about this many steps.
 const STEPS: (u64, u64) = (14, 48);
@@ -59,9 +63,9 @@ pub(super) struct Walk {
     pub clients: Clients,
     pub faults: Faults,
     pub source: Option<Source>,
-    pub steps: Vec<Step>,
-    /// Rules, storms and workloads.
-    pub sections: Vec<String>,
+    pub steps: Vec<Action>,
+    /// Everything but the steps.
+    pub scenario: Scenario,
     pub features: BTreeSet<String>,
     /// A change of the catalog runs in the background.
     pub is_racing: bool,
@@ -156,7 +160,7 @@ impl Walk {
             catalog: Catalog::default(),
             source: None,
             steps: Vec::new(),
-            sections: Vec::new(),
+            scenario: Scenario::blank(nodes as u32),
             features: BTreeSet::new(),
             is_racing: false,
             has_reused_a_name: false,
@@ -187,15 +191,15 @@ impl Walk {
         let more = if self.focus.is_view_logic() { 10 } else { 0 };
         let mut length = self.steps.len() + (more + self.dice.range(STEPS.0, STEPS.1)) as usize;
         // Most runs have a fill, after some history and with steps left to overlap it.
-        let mut fills: Vec<(usize, Action)> = Vec::new();
+        let mut fills: Vec<(usize, Act)> = Vec::new();
         let (views, indexes) = self.focus.fill_percents;
-        for (percent, action) in [(views, Walk::create_view as Action), (indexes, Walk::create_index as Action)] {
+        for (percent, action) in [(views, Walk::create_view as Act), (indexes, Walk::create_index as Act)] {
             if self.dice.percent(percent) {
                 fills.push((self.dice.range(0, length as u64 / 2) as usize, action));
             }
         }
         if self.focus.is_view_logic() {
-            fills.extend([(0, Walk::create_view as Action); 2]);
+            fills.extend([(0, Walk::create_view as Act); 2]);
         }
         let episode_at = self.dice.range(0, 3 * length as u64 / 4 / self.episodes.len().max(1) as u64) as usize;
         while self.steps.len() < length || !fills.is_empty() {
@@ -306,21 +310,21 @@ impl Walk {
             self.join_all();
         }
         for at in &self.started {
-            if let Step::Statement(started) = &mut self.steps[*at] {
-                started.errors.extend(RACED);
+            if let Action::Sql(started) = &mut self.steps[*at] {
+                *started = std::mem::take(started).or(RACED);
             }
         }
         if self.is_racing || !self.dice.percent(self.overlap_percent) {
             return self.push(statement);
         }
         let name = self.name("s");
-        self.steps.push(Step::Statement(Statement { start: Some(name.clone()), ..statement }));
+        self.steps.push(Action::Sql(Statement { start: Some(name.clone()), ..statement }));
         self.note("client", "overlaps a definition");
         self.is_racing = true;
         self.short_sleep();
         self.act(true);
         self.is_racing = false;
-        self.step(format!("join = \"{name}\""));
+        self.steps.push(Action::Join(name));
     }
 
     /// Appends the statement as it is. A fault that was aimed at it is injected while it runs.
@@ -333,35 +337,33 @@ impl Walk {
         let mut statement = statement.or_if(may_be_misled || may_be_split, FORGOTTEN);
         let Some(relation) = self.faults.interrupts.take() else {
             self.started.extend(statement.start.is_some().then_some(self.steps.len()));
-            return self.steps.push(Step::Statement(statement));
+            return self.steps.push(Action::Sql(statement));
         };
         let join = statement.start.is_none().then(|| self.name("s"));
         self.started.extend(statement.start.is_some().then_some(self.steps.len()));
         statement.start = statement.start.take().or(join.clone());
-        self.steps.push(Step::Statement(statement));
+        self.steps.push(Action::Sql(statement));
         self.short_sleep();
         self.disturb(&relation);
-        if let Some(name) = join {
-            self.step(format!("join = \"{name}\""));
-        }
+        self.steps.extend(join.map(Action::Join));
     }
 
     pub(super) fn join_all(&mut self) {
         for at in std::mem::take(&mut self.started) {
-            if let Step::Statement(Statement { start: Some(name), .. }) = &self.steps[at] {
-                let join = format!("join = \"{name}\"");
-                self.step(join);
+            if let Action::Sql(Statement { start: Some(name), .. }) = &self.steps[at] {
+                self.steps.push(Action::Join(name.clone()));
             }
         }
     }
 
-    /// Appends a step with one key.
-    pub(super) fn step(&mut self, key: String) {
-        self.steps.push(Step::Keys(vec![key]));
+    /// Appends a step with the fault.
+    pub(super) fn inject(&mut self, fault: Fault) {
+        self.note("fault", fault.verb());
+        self.steps.push(Action::Fault(fault));
     }
 
     pub(super) fn sleep(&mut self, ms: u64) {
-        self.step(format!("sleep = \"{ms}ms\""));
+        self.steps.push(Action::Sleep(Period::ms(ms)));
     }
 
     /// Sleeps for a part of the time that a statement takes.
@@ -393,5 +395,9 @@ impl Walk {
 
     pub(super) fn node(&self) -> u64 {
         self.dice.range(1, self.nodes)
+    }
+
+    pub(super) fn target(&self) -> Target {
+        Target::Node(self.node() as u32)
     }
 }

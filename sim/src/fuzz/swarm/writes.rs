@@ -2,11 +2,14 @@
 
 use super::catalog::{Column, Merge, Relation, Role, Row};
 use super::queries::names;
-use super::script::{FORGOTTEN, RACED, Statement, Step};
+use super::script::{FORGOTTEN, RACED};
 use super::topics;
 use super::values::Family;
 use super::walk::Walk;
-use crate::fuzz::quoted;
+use crate::scenario::build::{self, named};
+use crate::scenario::data::Dialect;
+use crate::scenario::fault::MessageEffect;
+use crate::scenario::{Action, Load, Statement, Unknown};
 
 impl Walk {
     fn writable(&self) -> Option<Relation> {
@@ -229,10 +232,7 @@ impl Walk {
         let (number, turns, mut clients) = (self.row_number(), self.dice.range(10, 24), Vec::new());
         for _ in 0..turns {
             if self.faults.are_injected() && self.dice.percent(70) {
-                let delay = self.dice.range(10, 150);
-                self.step(format!(
-                    "messages = {{ effect = \"repeat\", kinds = [\"write\"], times = 1, delay = \"{delay}ms\" }}"
-                ));
+                self.inject(build::messages(MessageEffect::Repeat, &["write"], 100, 1, Some(self.dice.range(10, 150))));
             }
             let known = self.dice.any(clients.iter().cloned()).filter(|_| self.dice.percent(50));
             let client = known.unwrap_or_else(|| self.name("d"));
@@ -402,13 +402,27 @@ impl Walk {
             let line = |number: i64| {
                 table.columns.iter().map(|column| self.csv_cell(column, number)).collect::<Vec<_>>().join(",") + "\n"
             };
-            let content = format!("{}\n{}", names(&table.terms()).replace(' ', ""), (from..=to).map(line).collect::<String>());
-            format!(
-                "load = {{ table = \"{}\", file = \"rows.csv\", content = {content:?}, delimiter = \",\", decimal = \".\", batch = {}, ingest = {} }}",
-                table.name,
-                self.dice.pick(&[4, 500]),
-                quoted(&format!("file{}", self.steps.len())),
-            )
+            let header = names(&table.terms()).replace(' ', "");
+            let content = Some(format!("{header}\n{}", (from..=to).map(line).collect::<String>()));
+            Load {
+                table: table.name.clone(),
+                file: "rows.csv".to_string(),
+                rows: None,
+                batch: self.dice.pick(&[4, 500]),
+                ingest: Some(format!("file{}", self.steps.len())),
+                pieces: false,
+                casts: [].into(),
+                client: None,
+                within: None,
+                unknown: Unknown::Retry,
+                start: None,
+                dialect: Dialect {
+                    content,
+                    delimiter: Some(named(",")),
+                    decimal: Some(named(".")),
+                    ..Dialect::default()
+                },
+            }
         });
         table.last_load = Some(load.clone());
         // A file in pieces is refused after a TRUNCATE has removed some of them, or if a region has forgotten some.
@@ -417,12 +431,12 @@ impl Walk {
             && !table.is_frozen
             && self.settings.least("ingested_files") > 100;
         if is_kept && self.dice.percent(60) {
-            load = format!("{}, pieces = true }}", load.trim_end_matches(" }"));
+            load.pieces = true;
             self.note("load", "pieces");
         }
         self.aim(&topics::WRITE, &table.name);
         self.catalog.put(table);
-        self.steps.push(Step::Keys(vec![load, "unknown = \"retry\"".to_string()]));
+        self.steps.push(Action::Load(load));
         true
     }
 

@@ -1,14 +1,15 @@
 //! The scenario that the search starts from: what the seed ran, with only the expectation that failed.
 
 use super::goal::{Goal, without_claims};
-use super::parts::{free_line, statement};
+use super::parts::free_line;
 use super::passes::expand_storms;
 use super::search::Seen;
 use crate::plan::Plan;
 use crate::reduce::kept::Kept;
 use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
+use crate::scenario::build::statement;
 use crate::scenario::steps::each_step;
-use crate::scenario::{Action, DrawnRule, Scenario, Statement, Step, Unknown, Workload, parse};
+use crate::scenario::{Action, DrawnRule, Scenario, Statement, Step, Unknown, Workload};
 
 /// What `[expect]` claims where only the oracles are to check: it must claim something.
 pub const ALWAYS: &str = "NodeStarted";
@@ -16,9 +17,9 @@ pub const ALWAYS: &str = "NodeStarted";
 /// The scenario, and whether it runs exactly as the seed's plan did.
 pub fn draft(kept: &Kept, source: Option<&Scenario>, goal: &Goal, seen: &Seen) -> Result<(Scenario, bool), String> {
     let plan = &kept.plan;
-    let text = format!("# A draft.\ntitle = \"a draft\"\n[expect]\nmay_idle = true\nhappened = [\"{ALWAYS}\"]\n");
-    let mut draft =
-        parse(&text, &plan.scenario, &plan.scenario, &kept.data).map_err(|problems| problems.to_string())?;
+    let mut draft = Scenario { name: plan.scenario.clone(), directory: kept.data.clone(), ..Scenario::blank(1) };
+    (draft.goal, draft.title) = ("A draft.".to_string(), "a draft".to_string());
+    draft.expect.happened.push(ALWAYS.parse()?);
     let source = source.filter(|source| Plan::resolve_as(source, plan.seed, plan.profile) == *plan);
     let cell = source.map(|source| source.of_seed(plan.seed).0);
     (draft.budget, draft.cluster, draft.steps) = (plan.budget, plan.cluster.clone(), plan.steps.clone());

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use super::parts::{ends, faults, made_by, statement, words, workload_words};
+use super::parts::{ends, faults, made_by, words, workload_words};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
+use crate::scenario::build::statement;
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::steps::{all_steps, fault_of, retain_steps};
 use crate::scenario::{Action, Scenario, Statement, Step, Until, WorkloadKind};

@@ -89,12 +89,6 @@ pub fn free_line(scenario: &Scenario) -> u32 {
     steps.chain(rules).chain(scenario.expect.holds.iter().map(|held| held.line)).max().unwrap_or(0) + 1
 }
 
-/// A statement that is resent until it is answered, and expects nothing of the answer.
-pub fn statement(sql: &str) -> Statement {
-    let keys = serde_json::json!({ "sql": sql, "unknown": "retry" });
-    serde_json::from_value(keys).expect("all other keys of a statement are optional")
-}
-
 /// The faults of all steps and rules.
 pub fn faults(scenario: &Scenario) -> Vec<&Fault> {
     let steps = all_steps(&scenario.steps).into_iter().filter_map(fault_of);

@@ -272,6 +272,8 @@ macro_rules! words {
         impl $type {
             /// The words.
             pub const WORDS: &'static [&'static str] = &[$($text),*];
+            /// The values, in the order of the words.
+            pub const ALL: &'static [$type] = &[$($type::$name),*];
         }
 
         impl fmt::Display for $type {

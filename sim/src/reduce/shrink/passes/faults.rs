@@ -6,10 +6,11 @@
 use super::steps::{Side, change_step, insert, remove_lines, round_periods};
 use super::{Edit, edit, in_chunks, ladder};
 use crate::outcome::injected::{InjectedFault, Source};
-use crate::plan::{Plan, PlannedFault};
+use crate::plan::Plan;
 use crate::reduce::shrink::goal::Goal;
 use crate::reduce::shrink::parts::{ends, free_line};
 use crate::reduce::shrink::search::{Found, Seen};
+use crate::scenario::build::{self, named};
 use crate::scenario::condition::Condition;
 use crate::scenario::fault::{Death, Fault};
 use crate::scenario::period::Period;
@@ -63,7 +64,11 @@ pub fn expand_storms(scenario: &mut Scenario, plan: &Plan, seen: &Seen) {
         let (name, fault) = match &injected.source {
             Source::Storm(name) => match plan.faults.iter().find(|planned| planned.name == *name) {
                 Some(planned) if planned.repairable => {
-                    scenario.storms.extend(single_storm(planned, after, scenario.storms.len()));
+                    // Only a storm limits damage to what the replicas can repair, so the fault stays one.
+                    if let Some(Ok(kind)) = planned.label().rsplit_once('/').map(|(_, kind)| kind.parse()) {
+                        let targets = planned.fault.targets().into_iter().cloned().collect();
+                        scenario.add_storm(vec![kind], after.ms, 1, 1, targets);
+                    }
                     continue;
                 }
                 planned => (name.clone(), planned.map(|planned| planned.fault.clone())),
@@ -76,19 +81,9 @@ pub fn expand_storms(scenario: &mut Scenario, plan: &Plan, seen: &Seen) {
         let Some(fault) = fault.filter(|_| scenario.rules.iter().all(|drawn| drawn.rule.name != name)) else {
             continue;
         };
-        let on = Trigger::Event(Condition { event: START.to_string(), node: None, fields: Vec::new() });
-        let (line, after) = (free_line(scenario), Some(after));
-        let rule = Rule { name, line, on, nth: 1, times: 1, after, at_once: false, each: None, fault };
+        let rule = Rule { name, line: free_line(scenario), after: Some(after), ..build::rule(named(START), 1, fault) };
         scenario.rules.push(DrawnRule { rule, nth_most: 1 });
     }
-}
-
-/// Only a storm limits damage to what the replicas can repair. So such a fault stays a storm, of one millisecond.
-fn single_storm(planned: &PlannedFault, from: Period, before: usize) -> Option<Storm> {
-    let kinds = vec![planned.label().rsplit_once('/')?.1.parse().ok()?];
-    let targets = planned.fault.targets().into_iter().cloned().collect();
-    let (name, until) = (format!("storm {}", before + 1), Period::ms(from.ms + 1));
-    Some(Storm { name, kinds, from, until, every: Period::ms(1), targets })
 }
 
 fn is_single(storm: &Storm) -> bool {

@@ -131,7 +131,7 @@ fn unroll(scenario: &mut Scenario, line: u32, failed: Option<u32>) {
 pub(super) fn tidy(best: &Found, goal: &Goal, _: usize) -> Vec<Edit> {
     let mut edits = Vec::new();
     if goal.outcome != Outcome::Liveness {
-        edits.push(edit(|scenario, _| scenario.budget = scenario.budget.min(Period::ms(600_000))));
+        edits.push(edit(|scenario, _| scenario.budget = scenario.budget.min(Scenario::USUAL_BUDGET)));
     }
     edits.push(edit(|scenario, _| join_sleeps(&mut scenario.steps)));
     for step in all_steps(&best.scenario.steps).into_iter().filter(|step| Some(step.line) != goal.line) {

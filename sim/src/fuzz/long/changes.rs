@@ -3,6 +3,10 @@
 use super::tables::{CLIENTS, Merge, Table};
 use super::views::{Index, View};
 use super::{Dice, sleep, sql, sql_to_all};
+use crate::scenario::Action;
+use crate::scenario::build;
+use crate::scenario::fault::Fault;
+use crate::scenario::target::{Region, Target};
 
 /// Rows that one statement writes at most.
 const ROWS: u64 = 150;
@@ -27,8 +31,8 @@ const CHANGES: &[&str] = &[
 ];
 
 /// All steps between the creation of the tables and the end.
-pub(super) fn draw(dice: &Dice, tables: &[Table], views: &[View], indexes: &[Index]) -> Vec<String> {
-    let mut changes: Vec<(u64, String)> = Vec::new();
+pub(super) fn draw(dice: &Dice, tables: &[Table], views: &[View], indexes: &[Index]) -> Vec<Action> {
+    let mut changes: Vec<(u64, Action)> = Vec::new();
     let at = |name: &str| dice.range(format_args!("when/{name}"), 0, 999);
     for table in tables {
         let name = &table.name;
@@ -39,6 +43,7 @@ pub(super) fn draw(dice: &Dice, tables: &[Table], views: &[View], indexes: &[Ind
             changes.extend(step.map(|step| (at(&format!("{name}/{change}")), step)));
         }
     }
+
     // A view comes after those that it reads.
     let mut created: Vec<(&str, u64)> = Vec::new();
     for view in views {
@@ -54,15 +59,17 @@ pub(super) fn draw(dice: &Dice, tables: &[Table], views: &[View], indexes: &[Ind
     }
     changes.extend(indexes.iter().map(|index| (at(&index.name), sql(&index.create()))));
     if dice.has("change", "other options") {
-        // Not what anybody draws, so that it is another one.
-        let other = "[[step]]\noption = { raft_keep_entries = 1017 }\n\n[[step]]\nrestart = \"n1\"\n";
-        changes.push((at("other options"), other.to_string()));
+        // The value is outside the drawn range, so it is always a change.
+        let option = Fault::Option([("raft_keep_entries".to_string(), 1017.into())].into());
+        changes.push((at("other options"), Action::Fault(option)));
     }
-    // Of the same place the one that was put down first comes first.
+
     changes.sort_by_key(|(place, _)| *place);
     let mut steps = Vec::new();
     for (number, (_, step)) in changes.into_iter().enumerate() {
+        let restart = matches!(step, Action::Fault(Fault::Option(_))).then_some(Fault::Restart(Target::Node(1)));
         steps.push(step);
+        steps.extend(restart.map(Action::Fault));
         if dice.has("pause", number) {
             steps.push(sleep(dice.spread(format_args!("pause/{number}"), 1, 2_000)));
         }
@@ -71,7 +78,7 @@ pub(super) fn draw(dice: &Dice, tables: &[Table], views: &[View], indexes: &[Ind
 }
 
 /// The step of a change; none where it would take away what a client counts on, or what such a table cannot do.
-fn statement(change: &str, table: &Table, number: u64) -> Option<String> {
+fn statement(change: &str, table: &Table, number: u64) -> Option<Action> {
     let name = &table.name;
     let is_kept = table.increments.is_some();
     let can_change = table.merge != Merge::Append;
@@ -91,9 +98,9 @@ fn statement(change: &str, table: &Table, number: u64) -> Option<String> {
         "group" => format!("SELECT v % 10 AS g, count(*), min(k) FROM {name} GROUP BY v % 10"),
         "look up" => format!("SELECT * FROM {name} WHERE v = {number}"),
         "hand over" if table.replicas > 1 => {
-            // Somebody may be down just then.
-            let steps = format!("[{{ transfer_leader = \"{name}/0\" }}, {{ sleep = \"700ms\" }}]");
-            return Some(format!("[[step]]\nrepeat = 4\nsteps = {steps}\n"));
+            // A node may be down at the first attempt.
+            let transfer = Action::Fault(build::transfer(Region::Of(name.clone(), 0), None));
+            return Some(Action::Repeat { times: 4, steps: build::steps(vec![transfer, sleep(700)]) });
         }
         _ => return None,
     };

@@ -1,7 +1,6 @@
 //! Tables and the rows that statements write.
 //!
-//! Rows of statements have a `k` below [`CLIENTS`], those of clients are above it: so statements change whole groups of rows, and
-//! no client finds its rows gone.
+//! Steps write rows with a `k` below [`CLIENTS`], and workloads above it. So no step removes the rows of a client.
 
 use super::{Dice, with};
 
@@ -80,7 +79,7 @@ fn table(dice: &Dice, name: &str, (least, most): (u64, u64)) -> Table {
     columns.push(("v", "BIGINT", "value * 7 % 1000"));
     columns.extend(FIELDS.iter().filter(|(field, ..)| has(field)));
 
-    // Not both: what clients count on must stay, and those that mutate take away what they wrote.
+    // A table has one workload: `increment` needs its rows to stay, and `mutate` deletes rows.
     let has_clients = dice.has("workload", name);
     let increments = has_clients && *dice.pick(format_args!("{name}/clients"), &[true, false, false]);
     let increments = increments.then(|| dice.range(format_args!("{name}/increments"), 5, 60));
@@ -116,8 +115,7 @@ fn table(dice: &Dice, name: &str, (least, most): (u64, u64)) -> Table {
         Merge::LastNonNull => options.push("merge_mode = last_non_null".to_string()),
         Merge::Append => options.push("merge_mode = append".to_string()),
     }
-    // The first ttl takes the rows of statements, in days, and leaves those of clients; the other one nothing. So the end does
-    // not depend on the time.
+    // One TTL expires only the steps' rows, and the other none. So the result does not depend on timing.
     if time.is_some_and(|(_, of_type, _)| of_type == "TIMESTAMP(3)") && increments.is_none() && has("ttl") {
         options.push(format!("ttl = '{}'", dice.pick(format_args!("{name}/ttl"), &["25d", "3650d"])));
     }

@@ -1,10 +1,9 @@
-//! Materialized views and indexes. Every view has a column `v BIGINT`, as every table has: so any of them can be read by the next.
+//! Materialized views and indexes. Every table and view has a column `v BIGINT`, so a view can read any of them.
 
 use super::tables::{Merge, Table};
 use super::{Dice, with};
 
-/// Queries of views over one relation, `THIS` and `OTHER` being names of any that has a `v`. Nothing in them depends on the order of
-/// rows or can fail to be computed.
+/// The queries of views. `THIS` and `OTHER` stand for relations. No query can fail or depends on the order of rows.
 const QUERIES: &[(&str, &str)] = &[
     ("filter", "SELECT * FROM THIS WHERE v % 3 <> 0"),
     ("computed", "SELECT v * 2 + 1 AS v, v % 10 AS g FROM THIS WHERE v > 20"),
@@ -81,7 +80,7 @@ pub(super) fn draw(dice: &Dice, tables: &[Table], replicas: (u64, u64)) -> Vec<V
         count("regions", 1, if *kind == "total" { 1 } else { 4 });
         count("replicas", replicas.0, replicas.1);
         count("fill_chunk_rows", 1, 1_000);
-        // Slower than that, and it is filled longer than anybody waits.
+        // A slower fill would outlast the wait for it.
         count("fill_rate_limit", 40, 100_000);
         let name = format!("v{}", number + 1);
         let create = format!("CREATE MATERIALIZED VIEW {name}{} AS {text}", with(&options));

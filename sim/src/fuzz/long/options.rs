@@ -1,12 +1,13 @@
-//! Options of the nodes, over their whole legal range as far as a run ends with them: what is shorter than a message takes is
-//! legal, and nobody would ever be answered.
+//! Options of the nodes, over as much of their legal range as lets a run end.
+
+use engine::options::Options;
 
 use super::Dice;
 use crate::scenario::default_options;
 
-/// Each option with the least and the most that is drawn. Where the least is not the least legal value, it says why.
+/// Each option with the least and the most that is drawn. A comment explains a raised minimum.
 const RANGES: &[(&str, u64, u64)] = &[
-    // A message takes up to 5 ms, an fsync up to 3, and nobody is elected before it has made several.
+    // A message takes up to 5 ms, an fsync up to 3, and an election needs several of each.
     ("heartbeat_ms", 50, 2_000),
     ("election_min_ms", 300, 6_000),
     ("election_max_ms", 600, 12_000),
@@ -20,13 +21,13 @@ const RANGES: &[(&str, u64, u64)] = &[
     ("block_cache_bytes", 0, 1 << 20),
     ("memtable_rows", 1, 5_000),
     ("memtable_bytes", 1_024, 1 << 20),
-    // What is refused must be more than one statement takes: else it is refused for ever.
+    // A buffer must hold one statement, or that statement is refused for ever.
     ("write_buffer_bytes", 1 << 16, 1 << 22),
     ("write_buffer_stall_bytes", 1 << 17, 1 << 23),
     ("write_buffer_reject_bytes", 1 << 18, 1 << 24),
     ("region_buffer_stall_bytes", 1 << 16, 1 << 22),
     ("region_buffer_reject_bytes", 1 << 17, 1 << 23),
-    // More often than that the processor has nothing else to do.
+    // More frequent flushes would dominate the run.
     ("flush_interval_ms", 200, 600_000),
     ("version_keep_ms", 0, 60_000),
     ("compaction_active_runs", 1, 64),
@@ -36,7 +37,7 @@ const RANGES: &[(&str, u64, u64)] = &[
     ("compaction_output_bytes", 1, 1 << 20),
     ("compaction_jobs", 1, 4),
     ("expire_interval_ms", 100, 60_000),
-    // Less than an hour at a time, and old rows take longer to go than the run.
+    // With steps below an hour, expiry outlasts the run.
     ("expire_step_ms", 3_600_000, 1 << 40),
     ("fill_chunk_rows", 1, 8_192),
     ("fill_chunk_bytes", 1, 1 << 20),
@@ -51,7 +52,7 @@ const RANGES: &[(&str, u64, u64)] = &[
     ("manifest_checkpoint_edits", 1, 100),
     ("sst_row_group_rows", 1, 10_000),
     ("scan_batch_rows", 1, 8_192),
-    // With less, all the replicas of a lost disk take minutes to arrive: a piece is sent when the one before it is there.
+    // Chunks are sent one at a time. With smaller ones, rebuilding a disk takes minutes.
     ("snapshot_chunk_bytes", 1_024, 1 << 20),
     // A slow disk answers within half a second.
     ("rpc_timeout_ms", 600, 5_000),
@@ -73,7 +74,7 @@ const RANGES: &[(&str, u64, u64)] = &[
     ("mend_pause_max_ms", 100, 3_600_000),
 ];
 
-/// Options that are never drawn: what they bound is no part of a run this small, or it would have to fail when it is met.
+/// Options that are never drawn: a run this small does not reach their limits, or would have to fail there.
 #[cfg(test)]
 pub(super) const FIXED: &[&str] = &[
     "fill_stale_bytes",
@@ -97,7 +98,7 @@ pub(super) const FIXED: &[&str] = &[
     "user_cache_ms",
 ];
 
-/// The second option is at least so many times the first, in halves. Elections need room to differ, the others are legal so.
+/// The second option is at least so many times the first, in halves. Election timeouts need room to differ.
 const ORDER: &[(&str, &str, i64)] = &[
     ("heartbeat_ms", "election_min_ms", 4),
     ("election_min_ms", "election_max_ms", 3),
@@ -109,22 +110,18 @@ const ORDER: &[(&str, &str, i64)] = &[
     ("retry_max_ms", "mend_pause_max_ms", 2),
 ];
 
-/// The line of the cluster's options; nothing if all are as usual.
-pub(super) fn draw(dice: &Dice) -> String {
-    let usual = toml::Table::try_from(default_options()).unwrap_or_default();
-    let mut drawn = usual.clone();
+pub(super) fn draw(dice: &Dice) -> Options {
+    let mut drawn = toml::Table::try_from(default_options()).unwrap_or_default();
     for (name, least, most) in RANGES.iter().filter(|(name, ..)| dice.has("option", name)) {
         let value = dice.spread(format_args!("option/{name}"), *least, *most);
         drawn.insert((*name).to_string(), toml::Value::Integer(value as i64));
     }
     put_in_order(&mut drawn);
-    let changed = drawn.iter().filter(|(name, value)| usual.get(*name) != Some(value));
-    let changed: Vec<String> = changed.map(|(name, value)| format!("{name} = {value}")).collect();
-    if changed.is_empty() { String::new() } else { format!("options = {{ {} }}\n", changed.join(", ")) }
+    drawn.try_into().expect("each range fits the type of its option")
 }
 
 /// Raises each option that [`ORDER`] bounds by another one.
-pub(super) fn put_in_order(options: &mut toml::Table) {
+pub(in crate::fuzz) fn put_in_order(options: &mut toml::Table) {
     let number = |table: &toml::Table, name: &str| table.get(name).and_then(toml::Value::as_integer).unwrap_or(0);
     for (lower, upper, halves) in ORDER {
         let least = (number(options, lower) * halves + 1) / 2;
