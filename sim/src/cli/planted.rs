@@ -180,8 +180,7 @@ impl Planted {
 impl Bug {
     /// Whether that is the signature of a failure that its oracle found.
     fn is_to_be_found_by(&self, signature: &str) -> bool {
-        let rest = signature.strip_prefix(&self.oracle);
-        self.oracle.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
+        self.oracle.is_empty() || crate::outcome::cause::begins_with(signature, &self.oracle)
     }
 
     fn read(path: &Path, text: &str) -> Result<Bug, String> {

@@ -7,6 +7,7 @@
 use engine::sql;
 
 use crate::outcome::Outcome;
+use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
@@ -66,18 +67,19 @@ pub fn relax(plan: &mut Plan) {
 
 /// Whether a run of a relaxed plan ended at something that another fault may legally break.
 pub fn is_inconclusive(plan: &Plan, report: &SeedReport) -> bool {
-    let Some(cause) = report.signature.strip_prefix(&format!("{}: ", report.outcome)) else { return false };
     if !matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness) {
         return false;
     }
     // Such a rule relies on the steps that run when it fires, and it may now fire at another time.
     let mut of_rules = plan.rules.iter().map(|rule| rule.fault.properties());
     let has_timed_rule = of_rules.any(|fault| fault.role == Role::Statement || fault.awaits.is_some());
-    let line = cause.strip_prefix("line ").and_then(|rest| rest.split(' ').next()?.parse::<u32>().ok());
-    let Some(line) = line else {
-        let is_stall = report.outcome == Outcome::Liveness && !cause.contains("after the faults");
-        return has_timed_rule && (is_stall || cause.starts_with("the rule "));
+    let line = match Cause::of(&report.signature) {
+        Cause::Step(line) => line,
+        Cause::Rule(_) => return has_timed_rule,
+        Cause::Budget(_) | Cause::Other(_) => return has_timed_rule && report.outcome == Outcome::Liveness,
+        Cause::Oracle(..) | Cause::Convergence(_) => return false,
     };
+
     let steps = all_steps(&plan.steps);
     // Any other line is that of a `holds` query.
     let Some(at) = steps.iter().position(|step| step.line == line) else { return false };

@@ -1,5 +1,6 @@
 //! How a seed ends, and what a sweep's process exits with.
 
+pub(crate) mod cause;
 pub mod curve;
 pub mod injected;
 pub mod report;

@@ -39,7 +39,7 @@ impl Before {
         };
         let what =
             format!("{what}\nThis is a mistake in {file}: the engine refuses the statement as invalid. {advice}");
-        Failed { outcome: Outcome::Harness, what }
+        Failed::new(Outcome::Harness, what)
     }
 
     fn is_right(&self, clients: &Clients, sql: &str, code: Invalid) -> bool {

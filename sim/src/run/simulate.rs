@@ -23,12 +23,12 @@ use super::{fills, probes, scans, workload};
 use crate::draw::Draws;
 use crate::oracle::{LIVENESS, ViewOracle, Violation};
 use crate::outcome::Outcome;
+use crate::outcome::cause::{Cause, Part, headline};
 use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
 use crate::plan::Plan;
 use crate::run::cluster::Cluster;
 use crate::scenario::Held;
 use crate::scenario::period::Period;
-use crate::text::without_numbers;
 use crate::trace::{self, Trace};
 
 /// Runs it, and in the middle of it the misbehaviour of a `trial`. The caller's thread must be fresh.
@@ -64,7 +64,8 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
             () = sleep_in_a_task(plan.budget.duration()) => {
                 let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
                 let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
-                Ended::Failed(Failed { outcome: Outcome::Liveness, what })
+                let cause = Cause::Budget(plan.budget.to_string());
+                Ended::Failed(Failed { outcome: Outcome::Liveness, cause, what })
             }
         };
         // The run goes on for a moment after the trace has ended. What it finds then is not part of the prefix.
@@ -162,10 +163,7 @@ impl Run {
         let hub = self.hub.clone();
         let draws = hub.draws().clone();
         let trace = hub.trace().clone();
-        let broken = |err: engine::Error| Failed {
-            outcome: Outcome::Harness,
-            what: format!("the cluster does not start: {err}"),
-        };
+        let broken = |err: engine::Error| Failed::new(Outcome::Harness, format!("the cluster does not start: {err}"));
         let start = "the cluster's start".to_string();
         hub.state().under_way.insert(start.clone());
         let listener = Arc::new(Listener::new(hub.clone(), self.records.history.clone()));
@@ -219,7 +217,7 @@ impl Run {
         let to_the_end = async {
             let mut is_whole = excused(steps.run(&plan.steps).await)?;
             for working in working {
-                let ended = working.await.map_err(|err| Failed { outcome: Outcome::Harness, what: err.to_string() })?;
+                let ended = working.await.map_err(|err| Failed::new(Outcome::Harness, err.to_string()))?;
                 is_whole &= excused(ended)?;
             }
             Ok::<bool, Failed>(is_whole)
@@ -251,10 +249,9 @@ impl Run {
         let bound = Duration::from_millis(
             10 * options.election_max_ms + 10 * options.retry_max_ms + 5 * options.rpc_timeout_ms + 60_000 + replacing,
         );
-        clients.learn().await.map_err(|err| Failed {
-            outcome: Outcome::Liveness,
-            what: format!("the catalog cannot be read after the faults are over: {err}"),
-        })?;
+        let stuck = |part, what| Failed { outcome: Outcome::Liveness, cause: Cause::Convergence(part), what };
+        let unread = |part, name, err| stuck(part, format!("{name} cannot be read after the faults are over: {err}"));
+        clients.learn().await.map_err(|err| unread(Part::Catalog, "the catalog", err))?;
         let everything = || self.hub.state().standing();
         let deadline = now() + bound;
         loop {
@@ -277,7 +274,7 @@ impl Run {
                 if self.hub.state().excuse(&late(&what)) {
                     break;
                 }
-                return Err(Failed { outcome: Outcome::Liveness, what });
+                return Err(stuck(Part::Replicas, what));
             }
             madsim::time::sleep(Duration::from_millis(200)).await;
         }
@@ -285,7 +282,7 @@ impl Run {
         let beyond_repair = self.hub.state().is_beyond_repair();
         let may_stop = |stop: &Stop| beyond_repair && matches!(stop.0, engine::Error::Damaged { .. });
         if let Some((node, stop)) = cluster.stopped().iter().find(|(_, stop)| !may_stop(stop)) {
-            return Err(Failed { outcome: Outcome::Safety, what: format!("{node} stopped by itself: {stop}") });
+            return Err(Failed::new(Outcome::Safety, format!("{node} stopped by itself: {stop}")));
         }
         let judged = self.hub.state().images.judge_given_up(|node| injector.has_damaged(node));
         clients.fail_on(judged);
@@ -302,13 +299,9 @@ impl Run {
         for node in cluster.ids() {
             probes::look_at_disk(cluster, &self.hub, node).await;
         }
-        clients.compare_all().await.map_err(|err| Failed {
-            outcome: Outcome::Liveness,
-            what: format!("the tables cannot be read after the faults are over: {err}"),
-        })?;
+        clients.compare_all().await.map_err(|err| unread(Part::Tables, "the tables", err))?;
         for Held { line, sql } in plan.expect.holds.iter().filter(|_| is_whole) {
-            let at_line = |failed: Failed| Failed { what: format!("line {line}: {}", failed.what), ..failed };
-            check(clients, sql).await.map_err(at_line)?;
+            check(clients, sql).await.map_err(|failed| failed.at_line(*line))?;
         }
         for query in plan.expect.result.iter().filter(|_| is_whole) {
             result.push(rows_of(clients, query).await?);
@@ -344,7 +337,7 @@ impl Run {
             self.hub.fail(violation);
         }
         let is_whole = matches!(ended, Ended::Finished { is_whole: true });
-        if let Ended::Failed(Failed { outcome: Outcome::Liveness, what }) = &ended {
+        if let Ended::Failed(Failed { outcome: Outcome::Liveness, what, .. }) = &ended {
             self.hub.state().excuse(&late(what));
         }
         let mut report = summary(&self.records, report);
@@ -358,20 +351,14 @@ impl Run {
             return report;
         }
         match ended {
-            Ended::Failed(Failed { outcome, what })
+            Ended::Failed(Failed { outcome, cause, what })
                 if outcome != Outcome::Liveness || !report.exempted.contains_key(LIVENESS) =>
             {
                 let at_ms = Some(report.virtual_ms);
-                let first = what.split([':', '\n']).next().unwrap_or_default();
-                // The eighth lines of two scenarios have nothing to do with each other; the eighth client does what the ninth does.
-                let signature = match first.starts_with("line ") {
-                    true => format!("{outcome}: {first} of {}", plan.scenario),
-                    false => format!("{outcome}: {}", without_numbers(first)),
-                };
                 let oracle = if outcome == Outcome::Liveness { LIVENESS } else { "" };
                 report.failure = Some(Failure { oracle: oracle.to_string(), what, at_ms, ..Failure::default() });
                 report.outcome = outcome;
-                report.signature = signature;
+                report.signature = cause.signature(outcome, &plan.scenario);
                 return report;
             }
             Ended::Finished { .. } | Ended::Found | Ended::Stopped(_) | Ended::Failed(_) => {}
@@ -427,8 +414,7 @@ impl Run {
 
 /// The run itself finds that it does not end.
 fn late(what: &str) -> Violation {
-    let signature = what.split([':', '\n']).next().unwrap_or_default().to_string();
-    Violation { oracle: LIVENESS, signature, evidence: vec![what.to_string()] }
+    Violation { oracle: LIVENESS, signature: headline(what).to_string(), evidence: vec![what.to_string()] }
 }
 
 /// What is known of a run that does not come to its end, as seen from outside of it.
@@ -489,7 +475,7 @@ async fn look(cluster: Cluster, hub: Hub, draws: Draws, moment: u64) {
 }
 
 async fn rows_of(clients: &Clients, query: &str) -> Result<ResultRows, Failed> {
-    let wrong = |what: String| Failed { outcome: Outcome::Safety, what: format!("{query}: {what}") };
+    let wrong = |what: String| Failed::new(Outcome::Safety, format!("{query}: {what}"));
     let before = Before::now(clients);
     let output = clients.execute("result", query, Duration::from_secs(60)).await;
     let output = output.map_err(|err| before.failure(clients, query, &err, format!("{query}: {err}")))?;

@@ -18,6 +18,7 @@ use super::inject::Injector;
 use super::probes;
 use super::refusal::Before;
 use crate::outcome::Outcome;
+pub(super) use crate::outcome::cause::Failed;
 use crate::run::cluster::Cluster;
 use crate::scenario::clients::STEPS;
 use crate::scenario::period::Period;
@@ -29,15 +30,6 @@ use crate::text::counted;
 const WITHIN: Duration = Duration::from_secs(60);
 /// What one gets that is resent until it is answered.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1_800);
-
-/// Why the steps did not go through.
-#[derive(Clone, Debug)]
-pub struct Failed {
-    /// What kind of failure it is.
-    pub outcome: Outcome,
-    /// What went wrong, with the line of the scenario.
-    pub what: String,
-}
 
 /// What goes on beside the steps. The first of it that fails ends the run, whatever the steps wait for.
 #[derive(Clone)]
@@ -100,7 +92,7 @@ impl Steps {
     }
 
     async fn step(&mut self, step: &Step) -> Result<(), Failed> {
-        let at_line = |failed| at_line(step.line, failed);
+        let at_line = |failed: Failed| failed.at_line(step.line);
         let what = format!("the step of line {}", step.line);
         self.hub.state().under_way.insert(what.clone());
         super::script::begun(step.line);
@@ -109,7 +101,7 @@ impl Steps {
             Action::Load(load) => self.load(step.line, load).await.map_err(at_line)?,
             Action::Produce(produce) => {
                 let produced = self.clients.kafka().and_then(|kafka| kafka.produce(produce));
-                produced.map_err(|what| at_line(Failed { outcome: Outcome::Harness, what }))?;
+                produced.map_err(|what| at_line(Failed::new(Outcome::Harness, what)))?;
                 let told =
                     format!("produce to {}: {}", produce.topic, counted(produce.messages.len() as u64, "message"));
                 self.hub.state().story.step(step.line, told);
@@ -168,7 +160,7 @@ impl Steps {
         task: impl Future<Output = Result<(), Failed>> + Send + 'static,
     ) -> Result<(), Failed> {
         let Some(name) = start else { return task.await };
-        let task = async move { task.await.map_err(|failed| at_line(line, failed)) };
+        let task = async move { task.await.map_err(|failed: Failed| failed.at_line(line)) };
         self.started.insert(name.clone(), self.beside.spawn(task));
         Ok(())
     }
@@ -205,7 +197,7 @@ impl Steps {
             let mut pulse = self.hub.pulse();
             let _ = madsim::time::timeout(Duration::from_millis(200), pulse.changed()).await;
         }
-        Err(Failed { outcome: Outcome::Liveness, what: format!("the wait timed out after {}: {last}", wait.within) })
+        Err(Failed::new(Outcome::Liveness, format!("the wait timed out after {}: {last}", wait.within)))
     }
 
     /// Whether it is so; else why not. `nodes`: whom it is about, `counter` and `used`: the events that it is about.
@@ -263,10 +255,6 @@ impl Steps {
             }
         }
     }
-}
-
-fn at_line(line: u32, failed: Failed) -> Failed {
-    Failed { what: format!("line {line}: {}", failed.what), ..failed }
 }
 
 /// The time for a step: its own, else its client's, else what `unknown` needs.
@@ -345,7 +333,7 @@ async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(
         return Err(wrong(format!("there is no table {}", load.table)));
     };
     // Data that is not what the table needs is no fault of the product's.
-    let unfit = |what: String| Failed { outcome: Outcome::Harness, what };
+    let unfit = |what: String| Failed::new(Outcome::Harness, what);
     let mut batches = clients.rows(&table, &load).map_err(unfit)?;
     super::script::loaded(line, &batches);
     let client = load.client.as_deref().unwrap_or(STEPS);
@@ -408,7 +396,7 @@ fn head(sql: &str) -> String {
 }
 
 fn wrong(what: String) -> Failed {
-    Failed { outcome: Outcome::Safety, what }
+    Failed::new(Outcome::Safety, what)
 }
 
 /// What could not be answered in time, or not for damage, is the liveness's matter, all else is wrong.
@@ -421,5 +409,5 @@ pub(super) fn failed(err: &Error, what: String) -> Failed {
         }
         _ => what,
     };
-    Failed { outcome: if late { Outcome::Liveness } else { Outcome::Safety }, what }
+    Failed::new(if late { Outcome::Liveness } else { Outcome::Safety }, what)
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::parts::{ends, faults, made_by, words, workload_words};
 use crate::outcome::Outcome;
+use crate::outcome::cause::{CHECK_FAILED, Cause, headline};
 use crate::outcome::report::SeedReport;
 use crate::scenario::build::statement;
 use crate::scenario::fault::{Fault, Profile};
@@ -18,9 +19,6 @@ use crate::text::without_numbers;
 const NOT_MONOTONE: &[&str] = &[
     "having", "except", "exists", "join", "limit", "offset", "over", "count", "sum", "avg", "min", "max", "any", "all",
 ];
-
-/// The signature of a workload of kind `check` whose query returned a row.
-const CHECK_FAILED: &str = "a query returned rows that must return none";
 
 /// A failure, and what the scenario must keep for it to mean the same.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,10 +52,8 @@ impl Goal {
     /// The failure of `report`.
     pub fn of(report: &SeedReport, profile: Profile) -> Goal {
         let what = report.failure.as_ref().map_or("", |failure| failure.what.as_str());
-        let at_line = what.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
-        let at_line = at_line.filter(|_| report.signature.starts_with(&format!("{}: line ", report.outcome)));
-        let line = at_line.and_then(|(line, _)| line.parse().ok());
-        let cause = at_line.map_or_else(String::new, |(_, message)| cause(message));
+        let line = if let Cause::Step(line) = Cause::of(&report.signature) { Some(line) } else { None };
+        let cause = line.and(what.split_once(": ")).map_or_else(String::new, |(_, message)| cause(message));
         Goal { outcome: report.outcome, signature: report.signature.clone(), line, cause, profile, has_control: false }
     }
 
@@ -72,7 +68,11 @@ impl Goal {
 
     /// Whether a mistake in the scenario could cause it too.
     pub fn is_expectation(&self) -> bool {
-        self.line.is_some() || self.outcome == Outcome::Liveness || self.signature.contains(CHECK_FAILED)
+        self.line.is_some() || self.outcome == Outcome::Liveness || self.is_of_a_check()
+    }
+
+    fn is_of_a_check(&self) -> bool {
+        matches!(Cause::of(&self.signature), Cause::Oracle(_, words) | Cause::Other(words) if words == CHECK_FAILED)
     }
 
     /// Whether `after`, an edit of `before`, passes on a correct engine if `before` does.
@@ -110,7 +110,7 @@ impl Goal {
         let step = steps.iter().find(|step| Some(step.line) == self.line).map(|step| &step.action);
         let held = scenario.expect.holds.iter().find(|held| Some(held.line) == self.line).map(|held| &held.sql);
         let of_workloads = scenario.workloads.iter().filter_map(|workload| match &workload.kind {
-            WorkloadKind::Check { query, .. } if self.signature.contains(CHECK_FAILED) => Some(query),
+            WorkloadKind::Check { query, .. } if self.is_of_a_check() => Some(query),
             // It waits for rows.
             WorkloadKind::Increment { table, .. } if self.outcome == Outcome::Liveness => Some(table),
             _ => None,
@@ -241,6 +241,6 @@ fn cause(message: &str) -> String {
     let first = message.lines().next().unwrap_or_default();
     match engine::Error::CODES.iter().filter_map(|code| Some((first.find(&format!("[{code}]"))?, code))).min() {
         Some((_, code)) => format!("[{code}]"),
-        None => without_numbers(first.split(':').next().unwrap_or_default()).replace("# rows", "# row"),
+        None => without_numbers(headline(first)).replace("# rows", "# row"),
     }
 }

@@ -7,6 +7,8 @@ use super::links::Cut;
 use super::wipes::Part;
 use super::{Injection, Injector};
 use crate::net::SimNet;
+use crate::outcome::cause::Cause;
+use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::run::cluster::Still;
 use crate::run::steps::{Failed, PATIENCE, failed};
@@ -208,21 +210,29 @@ impl Injector {
                 set
             }
             Fault::Sql(sql) => {
-                let statement = madsim::task::spawn(self.clone().send_statement(label.to_string(), sql.clone()));
+                let statement = madsim::task::spawn(self.clone().send_statement(
+                    injection.source.clone(),
+                    label.to_string(),
+                    sql.clone(),
+                ));
                 self.shared().statements.push(statement);
                 true
             }
         }
     }
 
-    async fn send_statement(self, label: String, sql: String) -> Result<(), Failed> {
+    async fn send_statement(self, source: Source, label: String, sql: String) -> Result<(), Failed> {
         let sql = self.hub.with_job_id(&sql, PATIENCE).await;
+        let of_source = |failed| match &source {
+            Source::Rule(name) => Failed { cause: Cause::Rule(name.clone()), ..failed },
+            Source::Step(_) | Source::Storm(_) | Source::Branch(_) => failed,
+        };
         let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
         let before = crate::run::refusal::Before::now(&self.clients);
         let refused = |err| before.failure(&self.clients, &sql, &err, format!("{label}: {sql}: {err}"));
-        self.clients.execute(&label, &sql, PATIENCE).await.map_err(refused)?;
+        self.clients.execute(&label, &sql, PATIENCE).await.map_err(refused).map_err(of_source)?;
         self.credit(&label, 1);
-        self.clients.learn().await.map_err(wrong)
+        self.clients.learn().await.map_err(wrong).map_err(of_source)
     }
 
     /// Waits for the answers to the statements that rules have sent so far.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use engine::frontend::Output;
 
 use super::{Client, unfit};
+use crate::outcome::cause::CHECK_FAILED;
 use crate::run::clients::as_text;
 use crate::run::steps::Failed;
 use crate::scenario::period::Period;
@@ -33,7 +34,7 @@ pub(super) async fn run(client: Client, query: &str, staleness: Option<Period>, 
         if !rows.is_empty() {
             let shown = rows.iter().take(5).map(|row| row.join(", "));
             let evidence = std::iter::once(query.to_string()).chain(shown).collect();
-            return Err(client.wrong(op, "a query returned rows that must return none at any time", evidence));
+            return Err(client.wrong(op, CHECK_FAILED, evidence));
         }
     }
     Ok(())

@@ -57,7 +57,7 @@ pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, besid
         running.push(beside.spawn(client.run(workload.kind.clone(), ops)));
     }
     for client in running {
-        client.await.map_err(|err| Failed { outcome: Outcome::Harness, what: err.to_string() })??;
+        client.await.map_err(|err| Failed::new(Outcome::Harness, err.to_string()))??;
     }
     match &workload.kind {
         WorkloadKind::Ddl { table } => ddl::end(&clients, &workload.name, table).await,
@@ -224,11 +224,11 @@ impl Client {
         let what = format!("{signature}: {}", evidence.join("; "));
         let (oracle, signature) = (ClientOracle::NAME, signature.to_string());
         self.clients.fail_on(Err(Violation { oracle, signature, evidence }));
-        Failed { outcome: Outcome::Safety, what }
+        Failed::new(Outcome::Safety, what)
     }
 }
 
 /// The scenario is not what the workload needs.
 fn unfit(what: String) -> Failed {
-    Failed { outcome: Outcome::Harness, what }
+    Failed::new(Outcome::Harness, what)
 }

@@ -1,0 +1,111 @@
+//! Why a run failed. Only this module converts between causes and signatures.
+//!
+//! Run directories store signatures, so the words here must stay. The message of a typed cause may be reworded freely.
+
+use super::Outcome;
+use crate::text::without_numbers;
+
+/// The finding of a `check` workload whose query returned a row.
+pub(crate) const CHECK_FAILED: &str = "a query returned rows that must return none at any time";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// An oracle's name and its finding.
+    Oracle(String, String),
+    /// The step or `holds` query on this line.
+    Step(u32),
+    /// The statement of the rule with this name.
+    Rule(String),
+    /// This much virtual time is used up.
+    Budget(String),
+    /// This part of the cluster did not recover after the faults.
+    Convergence(Part),
+    /// Any other failure, by its [`headline`].
+    Other(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Catalog,
+    Replicas,
+    Tables,
+}
+
+impl Cause {
+    /// Failures with one signature are reported as one.
+    pub(crate) fn signature(&self, outcome: Outcome, scenario: &str) -> String {
+        let words = match self {
+            Cause::Oracle(oracle, finding) => return format!("{oracle}: {finding}"),
+            Cause::Step(line) => return format!("{outcome}: line {line} of {scenario}"),
+            Cause::Rule(name) => &format!("the rule \"{name}\""),
+            Cause::Budget(time) => &format!("the budget of {time} of virtual time is used up"),
+            Cause::Convergence(Part::Catalog) => "the catalog cannot be read after the faults are over",
+            Cause::Convergence(Part::Replicas) => "not converged # s after the faults were lifted",
+            Cause::Convergence(Part::Tables) => "the tables cannot be read after the faults are over",
+            Cause::Other(words) => words,
+        };
+        format!("{outcome}: {}", without_numbers(headline(words)))
+    }
+
+    /// The cause that a signature stands for. Its texts have `#` for each number.
+    pub(crate) fn of(signature: &str) -> Cause {
+        let (finder, words) = signature.split_once(": ").unwrap_or((signature, ""));
+        let Ok(outcome) = finder.parse() else { return Cause::Oracle(finder.to_string(), words.to_string()) };
+        let between = |start: &str, end: char| words.strip_prefix(start)?.split(end).next().map(str::to_string);
+        let parts = [Part::Catalog, Part::Replicas, Part::Tables].map(Cause::Convergence);
+        (parts.into_iter().find(|cause| cause.signature(outcome, "") == signature))
+            .or_else(|| between("line ", ' ')?.parse().ok().map(Cause::Step))
+            .or_else(|| between("the rule \"", '"').map(Cause::Rule))
+            .or_else(|| between("the budget of ", ' ').map(Cause::Budget))
+            .unwrap_or_else(|| Cause::Other(words.to_string()))
+    }
+}
+
+/// Whether the signature begins with these whole clauses, like the name of an oracle or of an outcome.
+pub(crate) fn begins_with(signature: &str, clauses: &str) -> bool {
+    signature.strip_prefix(clauses).is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
+}
+
+/// The first clause of a message.
+pub(crate) fn headline(message: &str) -> &str {
+    message.split([':', '\n']).next().unwrap_or_default()
+}
+
+/// A failure that the run notices without an oracle.
+#[derive(Clone, Debug)]
+pub(crate) struct Failed {
+    pub outcome: Outcome,
+    pub cause: Cause,
+    /// The message for the user.
+    pub what: String,
+}
+
+impl Failed {
+    pub(crate) fn new(outcome: Outcome, what: String) -> Failed {
+        Failed { outcome, cause: Cause::Other(headline(&what).to_string()), what }
+    }
+
+    pub(crate) fn at_line(self, line: u32) -> Failed {
+        Failed { cause: Cause::Step(line), what: format!("line {line}: {}", self.what), ..self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_signatures_are_written_and_read() {
+        for (cause, signature) in [
+            (Cause::Oracle("raft".into(), "line 3".into()), "raft: line 3"),
+            (Cause::Step(12), "liveness: line 12 of x"),
+            (Cause::Rule("after the faults".into()), "liveness: the rule \"after the faults\""),
+            (Cause::Budget("#m".into()), "liveness: the budget of #m of virtual time is used up"),
+            (Cause::Convergence(Part::Tables), "liveness: the tables cannot be read after the faults are over"),
+            (Cause::Other("client w/#, statement #".into()), "liveness: client w/#, statement #"),
+        ] {
+            assert_eq!(cause.signature(Outcome::Liveness, "x"), signature);
+            assert_eq!(Cause::of(signature), cause);
+        }
+    }
+}
