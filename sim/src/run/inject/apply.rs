@@ -12,7 +12,8 @@ use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::run::cluster::Still;
 use crate::run::steps::{Failed, PATIENCE, failed};
-use crate::scenario::fault::{Fault, Side};
+use crate::scenario::fault::{Death, Fault, Side, Stay};
+use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use engine::types::NodeId;
 
@@ -22,79 +23,18 @@ impl Injector {
         let (name, label, fault) = (injection.name.as_str(), injection.label.as_str(), &injection.fault);
         let (reach, it) = (injection.reach, injection.it);
         match fault {
-            Fault::PowerLoss(death) | Fault::Crash(death) => {
-                let power = matches!(fault, Fault::PowerLoss(_));
-                // A node counts as hit even if the same rule has just killed it for another of its regions.
-                let nodes = self.nodes(name, &death.target, it);
-                for node in &nodes {
-                    let (was_up, stays) = (self.cluster.is_up(*node), death.restart_after.is_none());
-                    // Keeping down a node that would have come back is an effect too.
-                    let stays = (was_up || stays) && self.keep_down(*node, stays);
-                    // Before the kill, which takes a moment: another injection of the rule may find the node down meanwhile.
-                    if was_up || stays {
-                        self.credit(label, 1);
-                    }
-                    if was_up {
-                        self.kill(*node, power).await;
-                    }
-                }
-                if let Some(after) = death.restart_after {
-                    self.later(after.duration(), nodes.clone(), Injector::bring_back);
-                }
-                !nodes.is_empty()
-            }
-            Fault::Restart(target) => {
-                let nodes = self.nodes(name, target, it);
-                for node in &nodes {
-                    let is_spared = self.shared().spared.remove(node);
-                    if self.cluster.is_up(*node) {
-                        if is_spared || self.branches.has_muted(&injection.source) {
-                            self.record(|record| record.muted = true);
-                            self.shared().muted.insert(label.to_string());
-                            continue;
-                        }
-                        self.record(|record| record.disrupts = true);
-                        self.kill(*node, false).await;
-                    }
-                    self.keep_down(*node, false);
-                    self.did(label, Did::Restarts, u64::from(self.cluster.boot(*node)));
-                }
-                !nodes.is_empty()
-            }
-            Fault::Pause(stay) => {
-                let nodes = self.running(name, &stay.target, it);
-                for node in &nodes {
-                    self.did(label, Did::Pauses, u64::from(self.cluster.pause(*node, Still::Paused)));
-                }
-                if let Some(lasts) = stay.lasts {
-                    self.later(lasts.duration(), nodes.clone(), |injector, node| {
-                        injector.cluster.resume(node, Still::Paused);
-                    });
-                }
-                !nodes.is_empty()
-            }
-            Fault::Resume(target) => {
-                let nodes = self.nodes(name, target, it);
-                for node in &nodes {
-                    self.did(label, Did::Resumes, u64::from(self.cluster.resume(*node, Still::Paused)));
-                }
-                !nodes.is_empty()
-            }
-            Fault::Slow { target, percent, lasts } => {
-                let nodes = self.running(name, target, it);
-                let lasts = lasts.map(|lasts| lasts.duration());
-                for node in &nodes {
-                    madsim::task::spawn(self.clone().slow(label.to_string(), *node, *percent, lasts));
-                }
-                !nodes.is_empty()
-            }
-            Fault::CrashLoop { target, times, every } => {
-                let nodes = self.nodes(name, target, it);
-                for node in &nodes {
-                    madsim::task::spawn(self.clone().crash_loop(label.to_string(), *node, *times, every.duration()));
-                }
-                !nodes.is_empty()
-            }
+            Fault::PowerLoss(death) | Fault::Crash(death) => self.kill_nodes(injection, death).await,
+            Fault::Restart(target) => self.restart_nodes(injection, target).await,
+            Fault::Pause(stay) => self.pause_nodes(injection, stay),
+            Fault::Resume(target) => on_each(self.nodes(name, target, it), |node| {
+                self.did(label, Did::Resumes, u64::from(self.cluster.resume(node, Still::Paused)))
+            }),
+            Fault::Slow { target, percent, lasts } => on_each(self.running(name, target, it), |node| {
+                madsim::task::spawn(self.clone().slow(label.to_string(), node, *percent, lasts.map(Period::duration)));
+            }),
+            Fault::CrashLoop { target, times, every } => on_each(self.nodes(name, target, it), |node| {
+                madsim::task::spawn(self.clone().crash_loop(label.to_string(), node, *times, every.duration()));
+            }),
             Fault::Wipe(death) => self.wipe(reach, name, label, death, it).await,
             Fault::WipeReplica(death) => self.wipe_part(Part::Replica, reach, name, label, death, it).await,
             Fault::WipeLog(death) => self.wipe_part(Part::Log, reach, name, label, death, it).await,
@@ -112,14 +52,9 @@ impl Injector {
                 }
                 asked
             }
-            Fault::Starve(stay) => {
-                let nodes = self.nodes(name, &stay.target, it);
-                let lasts = stay.lasts.map(|lasts| lasts.duration());
-                for node in &nodes {
-                    madsim::task::spawn(self.clone().starve(label.to_string(), *node, lasts));
-                }
-                !nodes.is_empty()
-            }
+            Fault::Starve(stay) => on_each(self.nodes(name, &stay.target, it), |node| {
+                madsim::task::spawn(self.clone().starve(label.to_string(), node, stay.lasts.map(Period::duration)));
+            }),
             Fault::Isolate(cutoff) => {
                 let nodes = self.nodes(name, &cutoff.target, it);
                 let cut_off = |node: &NodeId| self.obstruct(&[*node], &self.others(*node), cutoff.direction);
@@ -179,27 +114,7 @@ impl Injector {
             }
             Fault::Disk(fault) => self.fail_disk(reach, name, label, fault, it),
             Fault::Clock { node, offset, drift_ppm, freeze, lasts } => {
-                let nodes = self.nodes(name, node, it);
-                for node in &nodes {
-                    let clock = self.cluster.clock(*node);
-                    let before = clock.ahead_ms();
-                    clock.step(offset.ms);
-                    clock.set_drift(*drift_ppm);
-                    let is_off = clock.ahead_ms() != before || *drift_ppm != 0 || freeze.is_some();
-                    self.did(label, Did::ClocksChanged, u64::from(is_off));
-                    if freeze.is_some() {
-                        clock.freeze();
-                    }
-                }
-                if let Some(freeze) = freeze {
-                    self.later(freeze.duration(), nodes.clone(), |injector, node| injector.cluster.clock(node).thaw());
-                }
-                if let Some(lasts) = lasts {
-                    self.later(lasts.duration(), nodes.clone(), |injector, node| {
-                        injector.cluster.clock(node).correct()
-                    });
-                }
-                !nodes.is_empty()
+                self.set_clocks(injection, node, offset.ms, *drift_ppm, *freeze, *lasts)
             }
             Fault::Option(changes) => {
                 let set = self.set_options(changes);
@@ -219,6 +134,93 @@ impl Injector {
                 true
             }
         }
+    }
+
+    async fn kill_nodes(&self, injection: &Injection, death: &Death) -> bool {
+        let Injection { name, label, it, fault, .. } = injection;
+        // A node counts as hit even if the same rule has just killed it for another of its regions.
+        let nodes = self.nodes(name, &death.target, *it);
+        for node in &nodes {
+            let (was_up, stays) = (self.cluster.is_up(*node), death.restart_after.is_none());
+            // Keeping down a node that would have come back is an effect too.
+            let stays = (was_up || stays) && self.keep_down(*node, stays);
+            // Before the kill, which takes a moment: another injection of the rule may find the node down meanwhile.
+            if was_up || stays {
+                self.credit(label, 1);
+            }
+            if was_up {
+                self.kill(*node, fault.properties().cuts_power()).await;
+            }
+        }
+        if let Some(after) = death.restart_after {
+            self.later(after.duration(), nodes.clone(), Injector::bring_back);
+        }
+        !nodes.is_empty()
+    }
+
+    async fn restart_nodes(&self, injection: &Injection, target: &Target) -> bool {
+        let Injection { name, label, it, .. } = injection;
+        let nodes = self.nodes(name, target, *it);
+        for node in &nodes {
+            let is_spared = self.shared().spared.remove(node);
+            if self.cluster.is_up(*node) {
+                if is_spared || self.branches.has_muted(&injection.source) {
+                    self.record(|record| record.muted = true);
+                    self.shared().muted.insert(label.to_string());
+                    continue;
+                }
+                self.record(|record| record.disrupts = true);
+                self.kill(*node, false).await;
+            }
+            self.keep_down(*node, false);
+            self.did(label, Did::Restarts, u64::from(self.cluster.boot(*node)));
+        }
+        !nodes.is_empty()
+    }
+
+    fn pause_nodes(&self, injection: &Injection, stay: &Stay) -> bool {
+        let Injection { name, label, it, .. } = injection;
+        let nodes = self.running(name, &stay.target, *it);
+        for node in &nodes {
+            self.did(label, Did::Pauses, u64::from(self.cluster.pause(*node, Still::Paused)));
+        }
+        if let Some(lasts) = stay.lasts {
+            self.later(lasts.duration(), nodes.clone(), |injector, node| {
+                injector.cluster.resume(node, Still::Paused);
+            });
+        }
+        !nodes.is_empty()
+    }
+
+    fn set_clocks(
+        &self,
+        injection: &Injection,
+        node: &Target,
+        offset_ms: i64,
+        drift_ppm: i64,
+        freeze: Option<Period>,
+        lasts: Option<Period>,
+    ) -> bool {
+        let Injection { name, label, it, .. } = injection;
+        let nodes = self.nodes(name, node, *it);
+        for node in &nodes {
+            let clock = self.cluster.clock(*node);
+            let before = clock.ahead_ms();
+            clock.step(offset_ms);
+            clock.set_drift(drift_ppm);
+            let is_off = clock.ahead_ms() != before || drift_ppm != 0 || freeze.is_some();
+            self.did(label, Did::ClocksChanged, u64::from(is_off));
+            if freeze.is_some() {
+                clock.freeze();
+            }
+        }
+        if let Some(freeze) = freeze {
+            self.later(freeze.duration(), nodes.clone(), |injector, node| injector.cluster.clock(node).thaw());
+        }
+        if let Some(lasts) = lasts {
+            self.later(lasts.duration(), nodes.clone(), |injector, node| injector.cluster.clock(node).correct());
+        }
+        !nodes.is_empty()
     }
 
     async fn send_statement(self, source: Source, label: String, sql: String) -> Result<(), Failed> {
@@ -256,4 +258,10 @@ impl Injector {
             _ => false,
         }
     }
+}
+
+/// Returns whether there was a node.
+fn on_each(nodes: Vec<NodeId>, apply: impl Fn(NodeId)) -> bool {
+    nodes.iter().copied().for_each(apply);
+    !nodes.is_empty()
 }
