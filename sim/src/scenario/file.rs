@@ -6,8 +6,8 @@ use std::path::Path;
 
 use super::data::encoding;
 use super::dry_run::DryRun;
-use super::position::{Problem, Problems, Source, toml_problems};
-use super::{Scenario, decode, matrix, raw};
+use super::position::{Problem, Problems, Source};
+use super::{Scenario, decode, matrix};
 
 /// The size of a scenario file at most. The TOML parser needs up to a hundred times as much memory.
 pub const SCENARIO_BYTES_MAX: usize = 4 << 20;
@@ -83,9 +83,7 @@ fn of_cells(
     let mut scenarios = Vec::new();
     let mut problems: BTreeMap<(usize, usize, String), Vec<&str>> = BTreeMap::new();
     for cell in &cells {
-        let raw =
-            toml::from_str::<raw::Scenario>(&cell.text).map_err(|err| toml_problems(shown, text, &cell.edits, &err));
-        match raw.and_then(|raw| decode::scenario(raw, text, &cell.edits, shown, name, directory, dry_run.as_mut())) {
+        match decode::scenario(text, cell, shown, name, directory, dry_run.as_mut()) {
             Ok(scenario) => scenarios.push((cell.name.clone(), scenario)),
             Err(Problems(found)) => found.into_iter().for_each(|Problem { line, column, message, .. }| {
                 problems.entry((line, column, message)).or_default().push(&cell.name);

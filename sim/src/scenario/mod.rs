@@ -17,6 +17,8 @@ pub(crate) mod folders;
 pub mod happened;
 pub mod job;
 pub mod kafka;
+mod keys;
+mod language;
 mod matrix;
 pub mod period;
 pub mod position;
@@ -49,10 +51,10 @@ use sending::Sending;
 use sql_type::SqlType;
 use target::{Regions, Target};
 
-#[cfg(test)]
-pub(crate) use decode::{VERBS, WORKLOADS};
 pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX, dry_run, parse, read, read_quickly};
 pub(crate) use file::{read_text, within_limit};
+#[cfg(test)]
+pub(crate) use language::WORKLOADS;
 
 /// One scenario as its file says it.
 #[derive(Clone, Debug, PartialEq)]
@@ -88,6 +90,7 @@ pub struct Scenario {
 impl Scenario {
     /// The budget of a scenario that names none.
     pub(crate) const USUAL_BUDGET: Period = Period::ms(600_000);
+    const USUAL_NODES: u32 = 3;
 
     /// What a seed runs: this scenario, or one of its cells, with the cell's name. Cells take turns.
     pub fn of_seed(&self, seed: u64) -> (&Scenario, Option<&str>) {

@@ -151,10 +151,18 @@ pub(crate) fn one_of(what: &str, given: &str, known: &[&str]) -> String {
 
 /// The error of serde or of the TOML parser, in the words of the scenario language.
 pub(crate) fn toml_problems(path: &str, text: &str, edits: &[Edit], err: &toml::de::Error) -> Problems {
-    let span = err.span().unwrap_or(0..0);
+    fatal_problem(path, text, edits, (err.span().unwrap_or(0..0), err.message().to_string()))
+}
+
+pub(super) fn fatal_problem(path: &str, text: &str, edits: &[Edit], (span, error): (Range<usize>, String)) -> Problems {
     let at = original(edits, span.start);
-    let message = unquoted_duration(text, at, err.message()).or_else(|| pasted(text, at, err.message()));
-    Source::new(path, text, edits).only(span, message.unwrap_or_else(|| reworded(err.message())))
+    let message = unquoted_duration(text, at, &error).or_else(|| pasted(text, at, &error));
+    Source::new(path, text, edits).only(span, message.unwrap_or_else(|| reworded(&error)))
+}
+
+/// Checks that the word is known. The error is that of [`one_of`].
+pub(super) fn among(what: &str, given: &str, known: &[&str]) -> Result<(), String> {
+    if known.contains(&given) { Ok(()) } else { Err(one_of(what, given, known)) }
 }
 
 /// The keys of scenarios and plans whose values are durations.
@@ -215,7 +223,7 @@ fn pasted(text: &str, at: usize, message: &str) -> Option<String> {
     if line.trim_start().starts_with("```") {
         return Some("the line is a Markdown code fence; remove it".to_string());
     }
-    if ["unknown ", "invalid type", "invalid value", "missing field", "duplicate"]
+    if ["unknown ", "expected a key", "invalid type", "invalid value", "missing field", "duplicate"]
         .iter()
         .any(|kind| message.starts_with(kind))
     {

@@ -1,427 +1,200 @@
-//! The file as serde reads it: flat structs of options with their places, unknown keys refused. Nothing is checked here
-//! beyond names and types; no `untagged`, no `flatten`, because they lose the places.
+//! The first pass over a file: each value with its position, checked against the [`Key`] that declares it.
+//!
+//! An unknown key or a wrong type ends the pass. Any other mistake is recorded, and its value then counts as absent.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::ops::Range;
 
-use serde::Deserialize;
-use serde::de::{Deserializer, MapAccess, Visitor};
-use toml::Spanned;
+use serde::de::DeserializeOwned;
+use toml::de::{DeTable, DeValue, ValueDeserializer};
+use toml::{Spanned, Table, Value};
 
-pub(super) type Text = Option<Spanned<String>>;
-pub(super) type Number = Option<Spanned<i64>>;
-pub(super) type Any = Option<Spanned<toml::Value>>;
-pub(super) type Table = BTreeMap<Spanned<String>, Spanned<toml::Value>>;
+use super::position::{Source, one_of};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Scenario {
-    pub title: Text,
-    /// Read before, and put into the rest: see `matrix.rs`.
-    #[expect(dead_code, reason = "its name must be known")]
-    pub matrix: Option<toml::Table>,
-    #[serde(default)]
-    pub seeds: Vec<Spanned<i64>>,
-    pub budget: Text,
-    pub cluster: Option<Spanned<Cluster>>,
-    #[serde(default)]
-    pub step: Vec<Spanned<Step>>,
-    #[serde(default)]
-    pub on: Vec<Spanned<Rule>>,
-    #[serde(default)]
-    pub workload: Vec<Spanned<Workload>>,
-    #[serde(default)]
-    pub storm: Vec<Spanned<Storm>>,
-    pub expect: Option<Spanned<Expect>>,
+/// The declaration of a key. The parser, the writer and the JSON schema all derive from it.
+pub(super) struct Key {
+    /// Empty for the items of a list or a map.
+    pub name: &'static str,
+    pub shape: Shape,
+    pub schema: serde_json::Value,
+    pub default: Option<Value>,
+    /// For a required key, the error without it.
+    pub missing: Option<String>,
+    /// For a verb, the keys that may stand beside it.
+    pub modifiers: &'static [&'static str],
+    /// Checks what the shape cannot, like keys that depend on each other.
+    pub check: fn(&Node, &mut Source),
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Cluster {
-    pub nodes: Number,
-    #[serde(default)]
-    pub options: Table,
-    pub disks: Option<Spanned<Disks>>,
-    pub store: Option<Spanned<Store>>,
-    #[serde(default)]
-    pub clients: BTreeMap<Spanned<String>, Client>,
-    pub kafka: Option<Spanned<Kafka>>,
+pub(super) type Parser = fn(&str) -> Result<(), String>;
+
+pub(super) enum Shape {
+    Text(Parser),
+    /// Text that names nodes. The second pass checks that they exist.
+    Target(Parser),
+    /// The same for regions.
+    Regions(Parser),
+    Number(i64, i64),
+    Flag,
+    /// The second pass checks it.
+    Any,
+    List(Box<Key>),
+    /// The named keys, and the declaration of all others if the table may have others.
+    Table(Vec<Key>, Option<Box<Key>>),
+    /// Refers to another declaration, which may contain this one.
+    Like(fn() -> &'static Key),
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Kafka {
-    pub brokers: Number,
-    #[serde(default)]
-    pub topics: BTreeMap<String, Spanned<i64>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Produce {
-    pub topic: Text,
-    pub partition: Number,
-    #[serde(default)]
-    pub messages: Vec<super::kafka::Message>,
-    #[serde(default)]
-    pub gzip: bool,
-    pub transaction: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Broker {
-    pub effect: Text,
-    pub topic: Text,
-    pub number: Number,
-    pub times: Number,
-    #[serde(rename = "for")]
-    pub lasts: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Client {
-    pub beside: Text,
-    pub within: Text,
-    pub session_statements: Number,
-    pub protocol: Text,
-    pub user: Text,
-    pub password: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Store {
-    pub file: Text,
-    pub folder: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Disks {
-    pub capacity: Number,
-    pub bytes_per_second: Number,
-    pub read_page: Text,
-    pub sector_bytes: Number,
-}
-
-/// A step, or what a rule does: exactly one verb, and words that go with it.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Step {
-    pub sql: Text,
-    pub load: Option<Spanned<Load>>,
-    pub produce: Option<Spanned<Produce>>,
-    pub join: Text,
-    pub wait: Option<Spanned<Wait>>,
-    pub check: Text,
-    pub sleep: Text,
-    pub repeat: Number,
-    pub power_loss: Text,
-    pub crash: Text,
-    pub restart: Text,
-    pub crash_loop: Text,
-    pub wipe: Text,
-    pub wipe_replica: Text,
-    pub wipe_log: Text,
-    pub lose_log_end: Text,
-    pub pause: Text,
-    pub resume: Text,
-    pub slow: Text,
-    pub transfer_leader: Text,
-    pub isolate: Text,
-    pub starve: Text,
-    pub partition: Option<Spanned<Vec<Vec<Spanned<String>>>>>,
-    pub link: Option<Spanned<Link>>,
-    pub clog: Text,
-    pub reset: Text,
-    pub half_open: Text,
-    pub heal: Option<Spanned<bool>>,
-    pub cut: Option<Spanned<Cut>>,
-    pub messages: Option<Spanned<Messages>>,
-    pub disk: Option<Spanned<Disk>>,
-    pub clock: Option<Spanned<Clock>>,
-    pub broker: Option<Spanned<Broker>>,
-    pub option: Option<Spanned<Table>>,
-
-    /// A code, or a list of codes.
-    pub error: Any,
-    pub rows: Number,
-    pub returns: Any,
-    pub one_of: Option<Spanned<Vec<Spanned<Answer>>>>,
-    pub client: Text,
-    pub node: Text,
-    pub within: Text,
-    pub unknown: Text,
-    pub start: Text,
-    pub steps: Option<Spanned<Vec<Spanned<Step>>>>,
-    pub restart_after: Text,
-    pub times: Number,
-    pub every: Text,
-    pub percent: Number,
-    #[serde(rename = "for")]
-    pub lasts: Text,
-    pub to: Text,
-    pub back_after: Text,
-    pub direction: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Load {
-    pub table: Text,
-    pub file: Text,
-    pub rows: Number,
-    pub batch: Number,
-    pub ingest: Text,
-    pub pieces: Option<Spanned<bool>>,
-    #[serde(default)]
-    pub casts: BTreeMap<Spanned<String>, Spanned<String>>,
-    pub content: Text,
-    pub format: Text,
-    pub encoding: Text,
-    pub delimiter: Text,
-    pub header: Option<Spanned<bool>>,
-    pub decimal: Text,
-    pub date_format: Text,
-    /// A text, or a list of texts.
-    pub null: Any,
-    #[serde(default)]
-    pub columns: BTreeMap<String, String>,
-}
-
-/// An item of `one_of`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Answer {
-    pub ok: Option<Spanned<bool>>,
-    pub error: Any,
-    pub rows: Number,
-    pub returns: Any,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Wait {
-    pub ready: Text,
-    pub leader: Text,
-    pub converged: Text,
-    pub up: Text,
-    pub down: Text,
-    pub event: Text,
-    pub fired: Text,
-    pub within: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Link {
-    pub node: Text,
-    pub to: Text,
-    pub direction: Text,
-    pub latency: Text,
-    pub bytes_per_second: Number,
-    pub loss_percent: Number,
-    #[serde(rename = "for")]
-    pub lasts: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Cut {
-    pub kind: Text,
-    pub side: Text,
-    pub nth: Number,
-    pub times: Number,
-    pub late: Text,
-    pub from: Text,
-    pub to: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Messages {
-    pub effect: Text,
-    pub kinds: Option<Spanned<Vec<Spanned<String>>>>,
-    pub percent: Number,
-    pub times: Number,
-    pub delay: Text,
-    #[serde(rename = "for")]
-    pub lasts: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Disk {
-    pub node: Text,
-    pub files: Text,
-    pub op: Text,
-    pub nth: Number,
-    pub times: Number,
-    pub effect: Text,
-    pub delay: Text,
-    #[serde(rename = "for")]
-    pub lasts: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Clock {
-    pub node: Text,
-    pub offset: Text,
-    pub drift_ppm: Number,
-    pub freeze: Text,
-    #[serde(rename = "for")]
-    pub lasts: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Workload {
-    pub name: Text,
-    pub kind: Text,
-    pub table: Text,
-    pub column: Text,
-    pub query: Text,
-    pub rows: Number,
-    pub clients: Number,
-    pub ops: Number,
-    pub load_percent: Number,
-    pub sleep: Text,
-    pub data: Text,
-    pub mix: Option<Spanned<Mix>>,
-    pub staleness: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Mix {
-    pub insert: Number,
-    pub update: Number,
-    pub delete: Number,
-    pub read: Number,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Storm {
-    pub name: Text,
-    #[serde(default)]
-    pub kinds: Vec<Spanned<String>>,
-    pub from: Text,
-    pub until: Text,
-    pub every: Text,
-    #[serde(default)]
-    pub targets: Vec<Spanned<String>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Expect {
-    #[serde(default)]
-    pub result: Vec<Spanned<String>>,
-    #[serde(default)]
-    pub holds: Vec<Spanned<String>>,
-    #[serde(default)]
-    pub happened: Vec<Spanned<String>>,
-    #[serde(default)]
-    pub exempt: Vec<Spanned<Exempt>>,
-    #[serde(default)]
-    pub may_idle: bool,
-    pub scan_percent: Number,
-    pub image_percent: Number,
-    pub fills: Text,
-    pub outcome: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Exempt {
-    pub oracle: Text,
-    pub reason: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Durable {
-    pub file: Text,
-    pub step: Text,
-    pub when: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Sending {
-    pub kind: Text,
-    pub side: Text,
-    pub when: Text,
-}
-
-/// A rule: some words of its own; every other key is a field of its event, so no derived struct can list them.
-#[derive(Default)]
-pub(super) struct Rule {
-    pub name: Text,
-    pub event: Text,
-    pub durable: Option<Spanned<Durable>>,
-    pub sending: Option<Spanned<Sending>>,
-    pub fill: Text,
-    /// A number of rows, or text.
-    pub progress: Any,
-    /// A number, or the least and the most.
-    pub nth: Any,
-    pub times: Number,
-    pub after: Text,
-    pub at_once: Option<Spanned<bool>>,
-    pub each: Text,
-    pub action: Option<Spanned<Step>>,
-    pub node: Text,
-    pub fields: Vec<(Spanned<String>, Spanned<toml::Value>)>,
-}
-
-/// The words of a rule that are no fields of events.
-pub(super) const RULE_KEYS: &[&str] = &[
-    "name", "event", "durable", "sending", "fill", "progress", "nth", "times", "after", "at_once", "each", "do", "node",
-];
-
-impl<'de> Deserialize<'de> for Rule {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Rule, D::Error> {
-        struct RuleVisitor;
-
-        impl<'de> Visitor<'de> for RuleVisitor {
-            type Value = Rule;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a rule")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Rule, A::Error> {
-                let mut rule = Rule::default();
-                while let Some(key) = map.next_key::<Spanned<String>>()? {
-                    match key.get_ref().as_str() {
-                        "name" => rule.name = Some(map.next_value()?),
-                        "event" => rule.event = Some(map.next_value()?),
-                        "durable" => rule.durable = Some(map.next_value()?),
-                        "sending" => rule.sending = Some(map.next_value()?),
-                        "fill" => rule.fill = Some(map.next_value()?),
-                        "progress" => rule.progress = Some(map.next_value()?),
-                        "nth" => rule.nth = Some(map.next_value()?),
-                        "times" => rule.times = Some(map.next_value()?),
-                        "after" => rule.after = Some(map.next_value()?),
-                        "at_once" => rule.at_once = Some(map.next_value()?),
-                        "each" => rule.each = Some(map.next_value()?),
-                        "do" => rule.action = Some(map.next_value()?),
-                        "node" => rule.node = Some(map.next_value()?),
-                        _ => {
-                            let value = map.next_value()?;
-                            rule.fields.push((key, value));
-                        }
-                    }
-                }
-                Ok(rule)
-            }
+impl Key {
+    /// The named keys of a table, or of the tables in a list.
+    pub(super) fn keys(&self) -> &[Key] {
+        match &self.shape {
+            Shape::Table(keys, _) => keys,
+            Shape::List(item) => item.keys(),
+            _ => &[],
         }
-
-        deserializer.deserialize_map(RuleVisitor)
     }
+
+    pub(super) fn names(&self) -> Vec<&'static str> {
+        self.keys().iter().map(|key| key.name).collect()
+    }
+
+    /// The name is a constant of the caller, never user input.
+    pub(super) fn key(&self, name: &str) -> &Key {
+        self.keys().iter().find(|key| key.name == name).unwrap_or_else(|| panic!("`{name}` is not declared"))
+    }
+}
+
+/// A value of the file.
+pub(super) struct Node {
+    pub key: &'static Key,
+    pub name: Spanned<String>,
+    /// The entries of a table, or the items of a list.
+    pub children: Vec<Node>,
+    span: Range<usize>,
+    scalar: Option<Value>,
+}
+
+/// A mistake after which nothing more can be read: its position and its message.
+pub(super) type Fatal = (Range<usize>, String);
+
+pub(super) fn read(text: &str, key: &'static Key, source: &mut Source) -> Result<Node, Fatal> {
+    let root = DeValue::Table(DeTable::parse(text).map_err(fatal)?.into_inner());
+    Node::read(Spanned::new(0..0, String::new()), &Spanned::new(0..0, root), key, source)
+}
+
+impl Node {
+    fn read(
+        name: Spanned<String>,
+        raw: &Spanned<DeValue>,
+        key: &'static Key,
+        source: &mut Source,
+    ) -> Result<Node, Fatal> {
+        let mut node = Node { key, name, children: Vec::new(), span: raw.span(), scalar: None };
+        match (&key.shape, raw.get_ref()) {
+            (Shape::Like(other), _) => return Node::read(node.name, raw, other(), source),
+            (Shape::List(key), DeValue::Array(items)) => {
+                for item in items {
+                    node.children.push(Node::read(Spanned::new(item.span(), String::new()), item, key, source)?);
+                }
+            }
+            (Shape::Table(keys, others), DeValue::Table(entries)) => {
+                for (name, value) in entries {
+                    let known = keys.iter().find(|key| key.name == name.get_ref()).or(others.as_deref());
+                    let known = known.ok_or_else(|| (name.span(), one_of("a key", name.get_ref(), &key.names())))?;
+                    let name = Spanned::new(name.span(), name.get_ref().to_string());
+                    node.children.push(Node::read(name, value, known, source)?);
+                }
+                let absent = keys.iter().filter(|key| key.missing.is_some() && node.child(key.name).is_none());
+                absent.flat_map(|key| &key.missing).for_each(|message| source.wrong(raw.span(), message));
+            }
+            // These two fail, with serde's description of the value.
+            (Shape::List(_), _) => _ = typed::<Vec<bool>>(raw)?,
+            (Shape::Table(..), _) => _ = typed::<BTreeMap<String, bool>>(raw)?,
+            (Shape::Text(parse) | Shape::Target(parse) | Shape::Regions(parse), _) => {
+                let text: String = typed(raw)?;
+                let checked = key.missing.clone().filter(|_| text.trim().is_empty()).map_or_else(|| parse(&text), Err);
+                node.scalar = source.take(raw.span(), checked).map(|()| text.into());
+            }
+            (Shape::Number(least, most), _) => {
+                node.scalar = source.take(raw.span(), in_range(typed(raw)?, *least, *most))
+            }
+            (Shape::Flag, _) => node.scalar = Some(Value::Boolean(typed(raw)?)),
+            (Shape::Any, _) => node.scalar = Some(typed(raw)?),
+        }
+        (key.check)(&node, source);
+        Ok(node)
+    }
+
+    pub(super) fn span(&self) -> Range<usize> {
+        self.span.clone()
+    }
+
+    /// The entry with this declared name, if the file has it.
+    pub(super) fn child(&self, name: &str) -> Option<&Node> {
+        let name = self.key.key(name).name;
+        self.children.iter().find(|child| child.name.get_ref() == name)
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.child(name).is_some()
+    }
+
+    /// The position of the entry, or without it that of the table.
+    pub(super) fn at(&self, name: &str) -> Range<usize> {
+        self.child(name).unwrap_or(self).span()
+    }
+
+    /// The children of the entry.
+    pub(super) fn items(&self, name: &str) -> &[Node] {
+        self.child(name).map_or(&[], |child| &child.children)
+    }
+
+    /// The valid value of the entry, or else its default.
+    pub(super) fn get<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        self.child(name).and_then(Node::value).or_else(|| self.key.key(name).default.clone())?.try_into().ok()
+    }
+
+    /// The values of these entries.
+    pub(super) fn table(&self, names: &[&str]) -> Table {
+        names.iter().filter_map(|name| Some((name.to_string(), self.get(name)?))).collect()
+    }
+
+    /// The entries whose names are not declared.
+    pub(super) fn others(&self) -> impl Iterator<Item = &Node> {
+        self.children.iter().filter(|child| self.key.keys().iter().all(|key| key.name != child.name.get_ref()))
+    }
+
+    /// Empty unless it is valid text.
+    pub(super) fn text(&self) -> &str {
+        self.scalar.as_ref().and_then(Value::as_str).unwrap_or_default()
+    }
+
+    /// The valid parts of the value, with the defaults.
+    pub(super) fn value(&self) -> Option<Value> {
+        match self.key.shape {
+            Shape::List(_) => Some(Value::Array(self.children.iter().filter_map(Node::value).collect())),
+            Shape::Table(..) => {
+                let others = self.others().filter_map(|child| Some((child.name.get_ref().clone(), child.value()?)));
+                Some(Value::Table(others.chain(self.table(&self.key.names())).collect()))
+            }
+            _ => self.scalar.clone(),
+        }
+    }
+}
+
+pub(super) fn in_range(number: i64, least: i64, most: i64) -> Result<Value, String> {
+    match most {
+        _ if (least..=most).contains(&number) => Ok(number.into()),
+        i64::MAX => Err(format!("expected a number of at least {least}, found {number}")),
+        _ => Err(format!("expected a number from {least} to {most}, found {number}")),
+    }
+}
+
+fn typed<T: DeserializeOwned>(raw: &Spanned<DeValue>) -> Result<T, Fatal> {
+    T::deserialize(ValueDeserializer::from(raw.clone())).map_err(fatal)
+}
+
+fn fatal(err: toml::de::Error) -> Fatal {
+    (err.span().unwrap_or(0..0), err.message().to_string())
 }

@@ -9,29 +9,11 @@ use serde::Serialize;
 use toml::{Table, Value};
 
 use super::condition::Test;
-use super::decode::MODIFIERS;
 use super::fault::Fault;
+use super::language::SCENARIO;
+use super::language::step::STEP;
+use super::raw::Key;
 use super::{Action, DrawnRule, Expect, Scenario, Statement, Storm, Trigger, Workload, default_options};
-
-/// Keys that are left out where they have this value: the verb or section (`*`: any), the key, and the value.
-const DEFAULTS: &[(&str, &str, &str)] = &[
-    ("*", "unknown", "\"fail\""),
-    ("*", "direction", "\"both\""),
-    ("*", "nth", "1"),
-    ("load", "batch", "500"),
-    ("wait", "within", "\"1m\""),
-    ("link", "loss_percent", "0"),
-    ("cut", "times", "1"),
-    ("messages", "times", "1"),
-    ("messages", "percent", "100"),
-    ("disk", "files", "\"any\""),
-    ("clock", "drift_ppm", "0"),
-    ("on", "times", "1"),
-    ("on", "at_once", "false"),
-    ("workload", "clients", "1"),
-    ("expect", "may_idle", "false"),
-    ("expect", "outcome", "\"pass\""),
-];
 
 /// A list that is longer than this has one item a line, unless its items are single words.
 const LIST_WIDTH: usize = 100;
@@ -81,7 +63,7 @@ fn cluster(scenario: &Scenario) -> Result<Entries, String> {
     if let Some(Value::Table(options)) = keys.get_mut("options") {
         options.retain(|name, value| usual.get(name) != Some(&*value));
     }
-    Ok(entries("cluster", keys))
+    Ok(entries(&[], keys))
 }
 
 fn action(action: &Action) -> Result<Entries, String> {
@@ -124,7 +106,7 @@ fn fault(fault: &Fault) -> Result<Entries, String> {
 fn step(verb: &str, body: Value) -> Entries {
     let Value::Table(mut keys) = body else { return vec![(verb.to_string(), shown(&body))] };
     let mut beside = Table::new();
-    for (word, _) in MODIFIERS.iter().filter(|(_, verbs)| verbs.contains(&verb)) {
+    for word in STEP.key(verb).modifiers {
         beside.extend(keys.remove(*word).map(|value| (word.to_string(), value)));
     }
     let value = match verb {
@@ -137,12 +119,12 @@ fn step(verb: &str, body: Value) -> Entries {
                         keys.extend(inner);
                     }
                 }
-                inline(&entries(verb, std::mem::take(&mut keys)))
+                inline(&entries(STEP.key(verb).keys(), std::mem::take(&mut keys)))
             }
         },
     };
     beside.extend(keys);
-    [vec![(verb.to_string(), value)], entries(verb, beside)].concat()
+    [vec![(verb.to_string(), value)], entries(STEP.keys(), beside)].concat()
 }
 
 fn rule(DrawnRule { rule, nth_most }: &DrawnRule) -> Result<Entries, String> {
@@ -156,7 +138,7 @@ fn rule(DrawnRule { rule, nth_most }: &DrawnRule) -> Result<Entries, String> {
         keys.insert("nth".to_string(), value(&[rule.nth, *nth_most])?);
     }
     let done = vec![("do".to_string(), inline(&fault(&rule.fault)?))];
-    Ok([vec![entry("name", &rule.name)?], trigger(&rule.on)?, entries("on", keys), done].concat())
+    Ok([vec![entry("name", &rule.name)?], trigger(&rule.on)?, entries(SCENARIO.key("on").keys(), keys), done].concat())
 }
 
 fn trigger(trigger: &Trigger) -> Result<Entries, String> {
@@ -202,7 +184,7 @@ fn workload(workload: &Workload) -> Result<Entries, String> {
     if let Some(Value::Table(mix)) = keys.get_mut("mix") {
         mix.retain(|_, share| share.as_integer() != Some(0));
     }
-    Ok(entries("workload", keys))
+    Ok(entries(SCENARIO.key("workload").keys(), keys))
 }
 
 fn storm(Storm { name, kinds, from, until, every, targets }: &Storm) -> Result<Entries, String> {
@@ -217,7 +199,7 @@ fn storm(Storm { name, kinds, from, until, every, targets }: &Storm) -> Result<E
 fn expect(expect: &Expect) -> Result<Entries, String> {
     let mut keys = table(expect)?;
     keys.insert("holds".to_string(), value(&expect.holds.iter().map(|held| &held.sql).collect::<Vec<_>>())?);
-    Ok(entries("expect", keys))
+    Ok(entries(SCENARIO.key("expect").keys(), keys))
 }
 
 /// Without the name that the section at this position has by default.
@@ -227,13 +209,9 @@ fn unnamed(mut keys: Entries, what: &str, at: usize) -> Entries {
 }
 
 /// The keys of a verb or a section in their order, without those that are empty or have their default.
-fn entries(of: &str, keys: Table) -> Entries {
-    let is_default = |key: &str, value: &str| {
-        // Elsewhere an empty list says something: `returns = []` expects no row.
-        let is_empty = value == "{}" || (value == "[]" && of == "expect");
-        is_empty || DEFAULTS.iter().any(|known| ["*", of].contains(&known.0) && (known.1, known.2) == (key, value))
-    };
-    ordered(&keys).into_iter().filter(|(key, value)| !is_default(key, value)).collect()
+fn entries(declared: &[Key], mut keys: Table) -> Entries {
+    keys.retain(|name, value| !declared.iter().any(|key| key.name == name && key.default.as_ref() == Some(value)));
+    ordered(&keys).into_iter().filter(|(_, value)| value != "{}").collect()
 }
 
 fn ordered(keys: &Table) -> Entries {

@@ -12,7 +12,7 @@ use crate::plan::Plan;
 use crate::scenario::clients::Protocol;
 use crate::scenario::fault::{DiskEffect, Fault, MessageEffect, StormKind};
 use crate::scenario::kafka::BrokerEffect;
-use crate::scenario::{Action, VERBS, dry_run, job};
+use crate::scenario::{Action, dry_run, job};
 
 /// Enough seeds for the rarest feature. They are only generated, not run.
 const MANY: u64 = 6_000;
@@ -41,7 +41,7 @@ fn every_option_message_type_and_fault_is_generated() {
     let table_options = TableOptions::NAMES.iter().filter(|name| **name != "merge_mode");
     wanted.extend(table_options.map(|name| format!("table option:{name}")));
     wanted.extend(["last_row", "last_non_null", "append", "no key"].map(|mode| format!("mode:{mode}")));
-    wanted.extend(VERBS.iter().skip_while(|verb| **verb != "power_loss").map(|verb| format!("fault:{verb}")));
+    wanted.extend(crate::scenario::fault::verb_names().iter().map(|verb| format!("fault:{verb}")));
     wanted.extend(StormKind::WORDS.iter().map(|kind| format!("storm:{kind}")));
     wanted.extend(MessageEffect::WORDS.iter().map(|effect| format!("message:every kind {effect}")));
     wanted.extend(BrokerEffect::WORDS.iter().map(|effect| format!("broker:{effect}")));

@@ -1,76 +1,64 @@
 //! The keys of a step that say which answers it accepts: `error`, `rows`, `returns` and `one_of`.
 
-use std::ops::Range;
-
 use engine::error::Error;
-use toml::{Spanned, Value};
+use toml::Value;
 
-use super::super::answer::{Answer, Literal, Rows};
-use super::super::position::one_of;
-use super::super::raw;
-use super::{Decoder, place};
+use super::{Decoder, Node};
+use crate::scenario::answer::{Answer, Literal, Rows};
+use crate::scenario::position::among;
 
 impl Decoder<'_> {
     /// Empty if the step accepts any success.
-    pub(super) fn answers(&mut self, raw: &mut raw::Step) -> Vec<Answer> {
-        let own = raw::Answer { ok: None, error: raw.error.take(), rows: raw.rows.take(), returns: raw.returns.take() };
-        let Some(listed) = raw.one_of.take() else { return self.answer(own) };
-        if let Some(at) = keys(&own).into_iter().find_map(|(_, at)| at) {
-            self.source.wrong(at, "`one_of` lists all accepted answers; move this key into the list");
+    pub(super) fn answers(&mut self, step: &Node) -> Vec<Answer> {
+        let own: Vec<&Node> = ["error", "rows", "returns"].iter().filter_map(|key| step.child(key)).collect();
+        let Some(listed) = step.child("one_of") else { return self.answer(&own).unwrap_or_default() };
+        if let Some(key) = own.first() {
+            self.source.wrong(key.span(), "`one_of` lists all accepted answers; move this key into the list");
         }
-        if listed.get_ref().is_empty() {
+        if listed.children.is_empty() {
             self.source.wrong(listed.span(), "expected at least one answer, like `{ rows = 1 }`");
         }
-        let mut answers = Vec::new();
-        for one in listed.into_inner() {
-            if keys(one.get_ref()).iter().all(|(_, at)| at.is_none()) {
-                self.source.wrong(one.span(), "expected `ok = true`, `error`, `rows` or `returns`");
-            }
-            answers.extend(self.answer(one.into_inner()));
-        }
-        answers
+        let answers = listed.children.iter().filter_map(|one| match one.children.is_empty() {
+            true => self.refuse(one.span(), "expected `ok = true`, `error`, `rows` or `returns`"),
+            false => self.answer(&Vec::from_iter(one.key.names().iter().filter_map(|key| one.child(key)))),
+        });
+        answers.flatten().collect()
     }
 
     /// A list of error codes is one answer for each.
-    fn answer(&mut self, raw: raw::Answer) -> Vec<Answer> {
-        let given: Vec<_> = keys(&raw).into_iter().filter_map(|(key, at)| Some((key, at?))).collect();
-        match given.as_slice() {
-            [] => return Vec::new(),
-            [_] => {}
-            [(first, _), (second, at), ..] => {
-                let message =
-                    format!("expected `{first}` or `{second}`, not both; `one_of` lists several accepted answers");
-                self.source.wrong(at.clone(), message);
-            }
+    fn answer(&mut self, given: &[&Node]) -> Option<Vec<Answer>> {
+        if let [first, second, ..] = given {
+            let both = format!("expected `{}` or `{}`, not both", first.key.name, second.key.name);
+            self.source.wrong(second.span(), format!("{both}; `one_of` lists several accepted answers"));
         }
-        if let Some(ok) = raw.ok.as_ref().filter(|ok| !ok.get_ref()) {
-            self.source.wrong(ok.span(), "expected `ok = true`; `error` names the code of an accepted failure");
+        let raw = given.first()?;
+        let mut answer = Answer::default();
+        match (raw.key.name, raw.value()?) {
+            ("error", _) => return self.failures(raw),
+            ("rows", _) => answer.rows = self.decoded(raw),
+            ("returns", rows) => answer.returns = self.source.take(raw.span(), rows_of(&rows)),
+            (_, Value::Boolean(true)) => answer.ok = true,
+            _ => self.source.wrong(raw.span(), "expected `ok = true`; `error` names the code of an accepted failure"),
         }
-        if let Some(error) = &raw.error {
-            let failure = |code: String| Answer { error: Some(code), ..Answer::default() };
-            let codes = self.texts(error, "an error code, or a list of codes");
-            if codes.is_empty() && error.get_ref().as_array().is_some_and(Vec::is_empty) {
-                self.source.wrong(error.span(), "expected at least one error code");
-            }
-            for unknown in codes.iter().filter(|code| !Error::CODES.contains(&code.as_str())) {
-                self.source.wrong(error.span(), one_of("an error code", unknown, Error::CODES));
-            }
-            return codes.into_iter().map(failure).collect();
+        Some(vec![answer])
+    }
+
+    fn failures(&mut self, raw: &Node) -> Option<Vec<Answer>> {
+        let codes = self.texts(raw, "an error code, or a list of codes")?;
+        if codes.is_empty() {
+            self.source.wrong(raw.span(), "expected at least one error code");
         }
-        let returns = raw.returns.and_then(|rows| self.source.take(rows.span(), rows_of(rows.get_ref())));
-        vec![Answer { ok: raw.ok.is_some(), error: None, rows: self.number(&raw.rows, 0, i64::MAX), returns }]
+        codes.iter().for_each(|code| _ = self.source.take(raw.span(), among("an error code", code, Error::CODES)));
+        Some(codes.into_iter().map(|code| Answer { error: Some(code), ..Answer::default() }).collect())
     }
 
     /// One text, or a list of texts.
-    pub(super) fn texts(&mut self, raw: &Spanned<Value>, what: &str) -> Vec<String> {
-        let values = raw.get_ref().as_array().map_or(std::slice::from_ref(raw.get_ref()), Vec::as_slice);
+    pub(super) fn texts(&mut self, raw: &Node, what: &str) -> Option<Vec<String>> {
+        let value = raw.value()?;
+        let values = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
         let texts: Option<Vec<String>> = values.iter().map(|value| value.as_str().map(str::to_string)).collect();
-        self.source.take(raw.span(), texts.ok_or_else(|| format!("expected {what}, in quotes"))).unwrap_or_default()
+        texts.or_else(|| self.refuse(raw.span(), format!("expected {what}, in quotes")))
     }
-}
-
-fn keys(raw: &raw::Answer) -> [(&'static str, Option<Range<usize>>); 4] {
-    [("ok", place(&raw.ok)), ("error", place(&raw.error)), ("rows", place(&raw.rows)), ("returns", place(&raw.returns))]
 }
 
 fn rows_of(value: &Value) -> Result<Rows, String> {

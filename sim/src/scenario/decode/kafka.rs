@@ -1,63 +1,36 @@
-//! `[cluster.kafka]`, the `produce` step and the `broker` fault.
+//! `[cluster.kafka]`, and the brokers and topics that steps name.
 
 use std::ops::Range;
 
 use engine::sql::Statement;
-use toml::Spanned;
 
-use super::super::kafka::{BROKER, BROKERS_MAX, BrokerEffect, BrokerFault, Kafka, PARTITIONS_MAX, Produce};
-use super::super::position::one_of;
-use super::super::raw::{self, Text};
-use super::{Decoder, MANY, place, text_span};
+use super::{Decoder, Node};
+use crate::scenario::kafka::{BROKER, Kafka, Produce};
+use crate::scenario::position::{among, one_of};
+use crate::scenario::raw::in_range;
 
 const NO_KAFKA: &str = "expected a Kafka cluster, like `kafka = { topics = { orders = 3 } }` in [cluster]";
 
 impl Decoder<'_> {
-    pub(super) fn kafka(&mut self, raw: Spanned<raw::Kafka>) -> Kafka {
-        let (span, raw) = (raw.span(), raw.into_inner());
-        if raw.topics.is_empty() {
-            self.source.wrong(span, "expected `topics`: the number of partitions of each, like { orders = 3 }");
+    pub(super) fn kafka(&mut self, raw: &Node) -> Option<Kafka> {
+        if raw.items("topics").is_empty() {
+            self.source.wrong(raw.span(), "expected `topics`: the number of partitions of each, like { orders = 3 }");
         }
-        let brokers = self.number(&raw.brokers, 1, BROKERS_MAX.into()).unwrap_or(2) as u32;
-        let mut partitions = |count| self.number(&Some(count), 1, PARTITIONS_MAX.into()).unwrap_or(1) as u32;
-        Kafka { brokers, topics: raw.topics.into_iter().map(|(name, count)| (name, partitions(count))).collect() }
+        self.decoded(raw)
     }
 
-    pub(super) fn produce(&mut self, raw: Spanned<raw::Produce>) -> Option<Produce> {
-        let (span, raw) = (raw.span(), raw.into_inner());
-        if raw.messages.is_empty() {
-            self.source.wrong(span.clone(), "expected `messages`, like [{ key = \"1\", value = '{\"id\": 1}' }]");
+    pub(super) fn produce(&mut self, raw: &Node) -> Option<Produce> {
+        if raw.items("messages").is_empty() {
+            self.source.wrong(raw.span(), "expected `messages`, like [{ key = \"1\", value = '{\"id\": 1}' }]");
         }
-        self.required(&raw.topic, span, "`topic`")?;
-        Some(Produce {
-            topic: self.topic(&raw.topic)?,
-            partition: self.number(&raw.partition, 0, MANY).map(|partition| partition as u32),
-            messages: raw.messages,
-            gzip: raw.gzip,
-            transaction: self.parsed(&raw.transaction),
-        })
+        self.check_topic(raw.at("topic"), &raw.get::<String>("topic")?);
+        self.decoded(raw)
     }
 
-    pub(super) fn broker(&mut self, raw: Spanned<raw::Broker>) -> Option<BrokerFault> {
-        let (span, raw) = (raw.span(), raw.into_inner());
-        let Some(brokers) = self.kafka.as_ref().map(|kafka| kafka.brokers) else {
-            self.source.wrong(span, NO_KAFKA);
-            return None;
-        };
-        let effect: BrokerEffect = self.required_word(&raw.effect, span, "`effect`")?;
-        let places = [place(&raw.topic), place(&raw.number), place(&raw.times), place(&raw.lasts)];
-        for (key, at) in ["topic", "number", "times", "for"].into_iter().zip(places) {
-            if let Some(at) = at.filter(|_| !effect.keys().contains(&key)) {
-                self.source.wrong(at, format!("`{key}` cannot be used with \"{effect}\""));
-            }
-        }
-        Some(BrokerFault {
-            effect,
-            topic: self.topic(&raw.topic),
-            number: self.number(&raw.number, 1, brokers.into()).map(|number| number as u32),
-            times: self.number(&raw.times, 1, MANY),
-            lasts: self.parsed(&raw.lasts),
-        })
+    pub(super) fn check_broker(&mut self, raw: &Node) {
+        let Some(kafka) = &self.cluster.kafka else { return self.source.wrong(raw.span(), NO_KAFKA) };
+        self.source.take(raw.at("number"), in_range(raw.get("number").unwrap_or(1), 1, kafka.brokers.into()));
+        raw.child("topic").into_iter().for_each(|topic| self.check_topic(topic.span(), topic.text()));
     }
 
     /// Checks that a CREATE SOURCE names the scenario's broker and one of its topics.
@@ -66,18 +39,14 @@ impl Decoder<'_> {
         for (option, value) in table.options.iter().filter(|_| table.source.is_some()) {
             match option.as_str() {
                 "broker" if value != BROKER => self.source.wrong(span.clone(), one_of("a broker", value, &[BROKER])),
-                "topic" => _ = self.topic(&Some(Spanned::new(span.clone(), value.clone()))),
+                "topic" => self.check_topic(span.clone(), value),
                 _ => {}
             }
         }
     }
 
-    fn topic(&mut self, text: &Text) -> Option<String> {
-        let name = text.as_ref()?.get_ref();
-        let found = self.kafka.as_ref().ok_or(NO_KAFKA.to_string()).and_then(|kafka| {
-            let known: Vec<&str> = kafka.topics.keys().map(String::as_str).collect();
-            if kafka.topics.contains_key(name) { Ok(name.clone()) } else { Err(one_of("a topic", name, &known)) }
-        });
-        self.source.take(text_span(text), found)
+    fn check_topic(&mut self, span: Range<usize>, name: &str) {
+        let Some(kafka) = &self.cluster.kafka else { return self.source.wrong(span, NO_KAFKA) };
+        self.source.take(span, among("a topic", name, &Vec::from_iter(kafka.topics.keys().map(String::as_str))));
     }
 }

@@ -67,14 +67,7 @@ impl Decoder<'_> {
     }
 
     pub(super) fn speaks_of_target(&mut self, span: Range<usize>, target: &Target) {
-        match target {
-            Target::Leader(region)
-            | Target::Follower(region)
-            | Target::RandomReplica(region)
-            | Target::RandomFollower(region) => self.speaks_of_region(span, region),
-            Target::EveryLeader(table) => self.speaks_of(span, table),
-            Target::Node(_) | Target::EveryNode | Target::RandomNode | Target::OldLeader | Target::It => {}
-        }
+        self.speaks_of_regions(span, &target.regions());
     }
 
     pub(super) fn speaks_of_events(&mut self, span: Range<usize>, condition: &Condition) {

@@ -1,54 +1,42 @@
 //! Rules with `fill` and `progress`.
 
-use std::ops::Range;
-
-use super::super::progress::{FillPlace, Progress};
-use super::super::raw;
-use super::super::target::Region;
-use super::{Decoder, place, text_span};
+use super::{Decoder, Node};
+use crate::scenario::progress::FillPlace;
+use crate::scenario::target::Region;
 use crate::text::one_of;
 
 const KEYS: &[&str] = &["name", "fill", "progress", "region", "each", "after", "at_once", "do"];
 
 impl Decoder<'_> {
-    pub(super) fn fill_place(&mut self, rule: &mut raw::Rule, span: Range<usize>) -> Option<FillPlace> {
-        let fill = self.required(&rule.fill, span.clone(), "`fill` beside `progress`: the name of a view or an index");
-        let progress = self.progress(&rule.progress, span);
-        for (key, at) in [("nth", place(&rule.nth)), ("times", place(&rule.times)), ("node", place(&rule.node))] {
-            if let Some(at) = at {
-                self.source
-                    .wrong(at, format!("expected no `{key}` beside `progress`: the rule fires once in a region"));
+    pub(super) fn fill_place(&mut self, rule: &Node) -> Option<FillPlace> {
+        let fill = rule.get::<String>("fill").filter(|fill| !fill.trim().is_empty());
+        match &fill {
+            Some(fill) => self.speaks_of_fill(rule.at("fill"), fill),
+            None => {
+                self.source.wrong(rule.at("fill"), "expected `fill` beside `progress`: the name of a view or an index")
             }
         }
-        let mut region = None;
-        for (key, value) in std::mem::take(&mut rule.fields) {
-            let parsed = match (key.get_ref().as_str(), value.get_ref().as_str().map(str::parse)) {
-                ("region", _) if rule.each.is_some() => Err("expected either `region` or `each`".to_string()),
-                ("region", Some(Ok(one @ Region::Of(..)))) => Ok(one),
-                ("region", _) => Err("expected one source region, like \"orders/1\"".to_string()),
-                (other, _) => {
-                    self.source.wrong(key.span(), one_of("a key of a rule with `fill`", other, KEYS));
-                    continue;
-                }
-            };
-            region = self.source.take(value.span(), parsed);
-            region.iter().for_each(|region| self.speaks_of_region(value.span(), region));
+        let progress = match rule.child("progress").and_then(Node::value) {
+            None => Err("expected `progress` beside `fill`, like \"50%\", 128 or \"going live\"".to_string()),
+            Some(toml::Value::String(text)) => text.parse(),
+            Some(toml::Value::Integer(rows)) => rows.to_string().parse(),
+            Some(other) => Err(format!("expected a share like \"50%\" or a number of rows like 128, found {other}")),
+        };
+        for key in ["nth", "times", "node"].into_iter().filter(|key| rule.has(key)) {
+            let message = format!("expected no `{key}` beside `progress`: the rule fires once in a region");
+            self.source.wrong(rule.at(key), message);
         }
-        let fill = fill?;
-        self.speaks_of_fill(text_span(&rule.fill), &fill);
-        Some(FillPlace { fill, progress: progress?, region })
-    }
 
-    fn progress(&mut self, raw: &raw::Any, rule: Range<usize>) -> Option<Progress> {
-        let Some(raw) = raw else {
-            self.source.wrong(rule, "expected `progress` beside `fill`, like \"50%\", 128 or \"going live\"");
-            return None;
-        };
-        let progress = match raw.get_ref() {
-            toml::Value::String(text) => text.parse(),
-            toml::Value::Integer(rows) => rows.to_string().parse(),
-            other => Err(format!("expected a share like \"50%\" or a number of rows like 128, found {other}")),
-        };
-        self.source.take(raw.span(), progress)
+        let mut region = None;
+        for field in rule.others() {
+            region = match (field.name.get_ref().as_str(), field.text().parse()) {
+                ("region", _) if rule.has("each") => self.refuse(field.span(), "expected either `region` or `each`"),
+                ("region", Ok(one @ Region::Of(..))) => Some(one),
+                ("region", _) => self.refuse(field.span(), "expected one source region, like \"orders/1\""),
+                (other, _) => self.refuse(field.name.span(), one_of("a key of a rule with `fill`", other, KEYS)),
+            };
+            region.iter().for_each(|region| self.speaks_of_region(field.span(), region));
+        }
+        Some(FillPlace { progress: self.source.take(rule.at("progress"), progress)?, fill: fill?, region })
     }
 }

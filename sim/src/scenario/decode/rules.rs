@@ -1,195 +1,142 @@
 //! Rules: what they wait for and what they count by.
 
-use std::ops::Range;
+use engine::event::Event;
+use toml::Value;
 
-use toml::Spanned;
-
-use super::super::condition::{Condition, Test};
-use super::super::durable::{Durable, When};
-use super::super::fault::{Fault, Side};
-use super::super::position::one_of;
-use super::super::raw::{self, Text};
-use super::super::sending::Sending;
-use super::super::target::Target;
-use super::super::{Action, DrawnRule, Each, Rule, Trigger};
-use super::{Decoder, MANY, VERBS, text_span};
+use super::{Decoder, Node};
+use crate::scenario::condition::{Condition, Test};
+use crate::scenario::durable::Durable;
+use crate::scenario::fault::{Fault, verb_names};
+use crate::scenario::period::Period;
+use crate::scenario::position::among;
+use crate::scenario::sending::Sending;
+use crate::scenario::target::Target;
+use crate::scenario::{Action, DrawnRule, Each, Rule, Trigger};
 
 impl Decoder<'_> {
-    pub(super) fn rule(&mut self, raw: Spanned<raw::Rule>, number: usize) -> Option<DrawnRule> {
-        let span = raw.span();
-        let line = self.source.line(span.start);
-        let mut raw = raw.into_inner();
-        let name = raw.name.take().map_or_else(|| format!("rule {number}"), Spanned::into_inner);
+    pub(super) fn rule(&mut self, raw: &Node, number: usize) -> Option<DrawnRule> {
+        let name = raw.get("name").unwrap_or_else(|| format!("rule {number}"));
         if !self.rule_names.insert(name.clone()) {
-            self.source.wrong(span.clone(), format!("there is a rule \"{name}\" already"));
+            self.source.wrong(raw.span(), format!("there is a rule \"{name}\" already"));
         }
-        let is_of_fill = raw.fill.is_some() || raw.progress.is_some();
-        let trigger = match (&raw.event, raw.durable.take(), raw.sending.take()) {
-            (None, None, None) if is_of_fill => self.fill_place(&mut raw, span.clone()).map(Trigger::Fill),
-            _ if is_of_fill => {
-                self.source
-                    .wrong(span.clone(), "expected `fill` without `event`, `durable` and `sending`; write two rules");
-                None
-            }
-            (None, Some(durable), None) => self.durable(durable, &mut raw).map(Trigger::Durable),
-            (None, None, Some(sending)) => self.sending(sending, &mut raw).map(Trigger::Sending),
-            (_, None, None) => self.event(&mut raw, span.clone()).map(Trigger::Event),
-            (event, ..) => {
-                let at = event.as_ref().map_or(span.clone(), Spanned::span);
-                self.source.wrong(at, "expected one of `event`, `durable` and `sending`; write two rules");
-                None
-            }
-        };
-        let each = self.parsed::<Each>(&raw.each);
+
+        let trigger = self.trigger(raw);
+        let each = raw.get("each");
         if let Some(Each::RegionOf(table)) = &each {
-            self.speaks_of(text_span(&raw.each), table);
+            self.speaks_of(raw.at("each"), table);
         }
-        if let (Some(each), Some(trigger)) = (&each, &trigger)
-            && let Some(lacks) = lacks(trigger, each)
-        {
-            self.source.wrong(text_span(&raw.each), lacks);
+        if let Some(lacks) = trigger.as_ref().and_then(|trigger| lacks(trigger, each.as_ref()?)) {
+            self.source.wrong(raw.at("each"), lacks);
         }
-        let (nth, nth_most) = self.nth(raw.nth);
-        let times = self.number(&raw.times, 1, MANY).unwrap_or(1);
-        let after = self.parsed(&raw.after);
-        let at_once = raw.at_once.filter(|at_once| *at_once.get_ref());
-        let Some(action) = raw.action else {
-            self.source.wrong(span, "expected `do = { .. }`: the fault or statement that the rule triggers");
-            return None;
-        };
-        let at = action.span();
-        self.in_rule = true;
-        let action = self.action(action.into_inner(), at.clone());
-        self.in_rule = false;
-        let fault = match action? {
-            Action::Fault(fault) => fault,
-            Action::Sql(statement) => Fault::Sql(statement.sql),
-            _ => {
-                let faults = VERBS[7..].join(", ");
-                self.source.wrong(at, format!("expected `sql` or a fault ({faults}): a rule cannot have other steps"));
-                return None;
-            }
-        };
-        if let Some(at_once) = at_once.as_ref().filter(|_| !fault.is_a_death() || after.is_some()) {
-            let message = "expected `at_once` with power_loss or crash and without `after`: other faults cannot take effect within the event";
-            self.source.wrong(at_once.span(), message);
+        let range = self.nth(raw);
+
+        let fault = self.rule_fault(raw)?;
+        let after: Option<Period> = raw.get("after");
+        let is_immediate = fault.is_a_death() && after.is_none();
+        if raw.get("at_once")? && !is_immediate {
+            let message = "expected `at_once` with power_loss or crash and without `after`: other faults cannot take \
+                effect within the event";
+            self.source.wrong(raw.at("at_once"), message);
         }
         // A node that dies at a place in a fill must not send the next batch.
-        let at_once = at_once.is_some() || (is_of_fill && fault.is_a_death() && after.is_none());
-        let rule = Rule { name, line, on: trigger?, nth, times, after, at_once, each, fault };
+        let at_once = is_immediate && (raw.get("at_once")? || raw.has("fill"));
+        let (nth, nth_most) = range?;
+        let line = self.source.line(raw.span().start);
+        let rule = Rule { name, line, on: trigger?, nth, times: raw.get("times")?, after, at_once, each, fault };
         Some(DrawnRule { rule, nth_most })
     }
 
-    /// `3`, or `[3, 20]`: one of these, drawn by the seed.
-    fn nth(&mut self, raw: raw::Any) -> (u64, u64) {
-        let Some(raw) = raw else { return (1, 1) };
-        let bounds = match raw.get_ref() {
-            toml::Value::Array(bounds) => bounds.as_slice(),
-            one => std::slice::from_ref(one),
+    fn rule_fault(&mut self, rule: &Node) -> Option<Fault> {
+        let Some(step) = rule.child("do") else {
+            return self.refuse(rule.span(), "expected `do = { .. }`: the fault or statement that the rule triggers");
         };
-        let numbers: Vec<u64> = bounds.iter().filter_map(|one| u64::try_from(one.as_integer()?).ok()).collect();
-        match numbers.as_slice() {
-            [one] if bounds.len() == 1 && *one > 0 => (*one, *one),
-            [least, most] if bounds.len() == 2 && 0 < *least && least <= most => (*least, *most),
+        self.in_rule = true;
+        let action = self.action(step);
+        self.in_rule = false;
+        match action? {
+            Action::Fault(fault) => Some(fault),
+            Action::Sql(statement) => Some(Fault::Sql(statement.sql)),
             _ => {
-                self.source.wrong(
-                    raw.span(),
-                    "expected a whole number from 1, or two like [3, 20] for a range that the seed draws from",
-                );
-                (1, 1)
+                let verbs = verb_names().join(", ");
+                self.refuse(step.span(), format!("expected `sql` or a fault ({verbs}): a rule cannot have other steps"))
             }
         }
     }
 
-    fn durable(&mut self, raw: Spanned<raw::Durable>, rule: &mut raw::Rule) -> Option<Durable> {
-        let span = raw.span();
-        let raw = raw.into_inner();
-        let file = self.required_word(&raw.file, span.clone(), "`file`: the kind of file");
-        let step = self.required_word(&raw.step, span.clone(), "`step`: fsync, rename or remove");
-        let when = self.required_word(&raw.when, span.clone(), &format!("`when`: {}", When::WORDS.join(" or ")));
-        let node = self.rule_node(&rule.node);
-        let mut regions = None;
-        for (field, value) in std::mem::take(&mut rule.fields) {
-            match (field.get_ref().as_str(), value.get_ref()) {
-                ("region", toml::Value::String(text)) => {
-                    regions = self.source.take(value.span(), text.parse());
-                    regions.iter().for_each(|regions| self.speaks_of_regions(value.span(), regions));
-                }
-                ("region", _) => self.source.wrong(value.span(), "expected regions, like \"flights/*\""),
-                (other, _) => {
-                    let known = [raw::RULE_KEYS, &["region"]].concat();
-                    self.source.wrong(field.span(), one_of("a key of a rule with `durable`", other, &known));
-                }
-            }
+    /// `3`, or a range like `[3, 20]`.
+    fn nth(&mut self, rule: &Node) -> Option<(u64, u64)> {
+        let wrong = "expected a whole number from 1, or two like [3, 20] for a range that the seed draws from";
+        match rule.get("nth").unwrap_or_else(|| Vec::<u64>::from_iter(rule.get("nth")))[..] {
+            [one] if one > 0 => Some((one, one)),
+            [least, most] if 0 < least && least <= most => Some((least, most)),
+            _ => self.refuse(rule.at("nth"), wrong),
         }
-        let durable = Durable { when: when?, step: step?, file: file?, node, regions };
-        self.source.take(span, durable.check()).map(|()| durable)
     }
 
-    fn sending(&mut self, raw: Spanned<raw::Sending>, rule: &mut raw::Rule) -> Option<Sending> {
-        let span = raw.span();
-        let raw = raw.into_inner();
-        let kind = self.required_word(&raw.kind, span.clone(), "`kind`: the kind of request");
-        let side = self.required_word(&raw.side, span.clone(), &format!("`side`: {}", Side::WORDS.join(" or ")));
-        let when = self.required_word(&raw.when, span, &format!("`when`: {}", When::WORDS.join(" or ")));
-        let node = self.rule_node(&rule.node);
-        for (field, _) in std::mem::take(&mut rule.fields) {
-            let message = one_of("a key of a rule with `sending`", field.get_ref(), raw::RULE_KEYS);
-            self.source.wrong(field.span(), message);
-        }
-        Some(Sending { when: when?, kind: kind?, side: side?, node })
-    }
-
-    /// The node that a rule is about.
-    fn rule_node(&mut self, raw: &Text) -> Option<u32> {
-        match self.target(raw)? {
+    fn trigger(&mut self, rule: &Node) -> Option<Trigger> {
+        let is_of_fill = rule.has("fill") || rule.has("progress");
+        let node = rule.get("node").filter(|_| !is_of_fill).and_then(|target| match target {
             Target::Node(node) => Some(node),
-            other => {
-                self.source.wrong(text_span(raw), format!("expected a node like \"n1\", found \"{other}\""));
-                None
-            }
-        }
+            other => self.refuse(rule.at("node"), format!("expected a node like \"n1\", found \"{other}\"")),
+        });
+        let (at, message) = match ["event", "durable", "sending"].map(|key| rule.child(key)) {
+            [None, None, None] if is_of_fill => return self.fill_place(rule).map(Trigger::Fill),
+            _ if is_of_fill => (rule.span(), "`fill` without `event`, `durable` and `sending`; write two rules"),
+            [Some(event), None, None] => return self.event(rule, event.text(), node).map(Trigger::Event),
+            [None, Some(durable), None] => return self.durable(rule, durable, node).map(Trigger::Durable),
+            [None, None, Some(sending)] => return self.sending(rule, sending, node).map(Trigger::Sending),
+            [None, None, None] => (rule.span(), "`event`, `fill`, `durable` or `sending`: what triggers the rule"),
+            _ => (rule.at("event"), "one of `event`, `durable` and `sending`; write two rules"),
+        };
+        self.refuse(at, format!("expected {message}"))
     }
 
-    fn event(&mut self, raw: &mut raw::Rule, span: Range<usize>) -> Option<Condition> {
-        let event = self.required(&raw.event, span, "`event`, `fill`, `durable` or `sending`: what triggers the rule");
-        let mut condition = event.and_then(|event| self.source.take(text_span(&raw.event), Condition::of(&event)));
-        let node = self.rule_node(&raw.node);
-        if let Some(condition) = &mut condition {
-            condition.node = node;
-        }
-        for (field, value) in std::mem::take(&mut raw.fields) {
-            let Some(condition) = &mut condition else { break };
-            let text = match value.get_ref() {
-                toml::Value::String(text) => text.clone(),
-                toml::Value::Integer(number) => number.to_string(),
-                toml::Value::Boolean(value) => value.to_string(),
-                other => {
-                    let message = format!("expected text or a number, found {}", other.type_str());
-                    self.source.wrong(value.span(), message);
-                    continue;
-                }
+    fn durable(&mut self, rule: &Node, raw: &Node, node: Option<u32>) -> Option<Durable> {
+        let mut regions = None;
+        for field in self.fields(rule, "a key of a rule with `durable`", &["region"]) {
+            regions = match field.value()? {
+                Value::String(text) => self.source.take(field.span(), text.parse()),
+                _ => self.refuse(field.span(), "expected regions, like \"flights/*\""),
             };
-            let known = engine::event::Event::SCHEMA
-                .iter()
-                .find(|(name, _)| *name == condition.event)
-                .is_some_and(|(_, fields)| fields.iter().any(|(name, _)| name == field.get_ref()));
-            let span = if known { value.span() } else { field.span() };
-            let event = engine::event::Event::SCHEMA.iter().find(|(name, _)| *name == condition.event);
-            let fields = event.into_iter().flat_map(|(_, fields)| fields.iter().map(|(name, _)| *name));
-            let words: Vec<&str> = raw::RULE_KEYS.iter().copied().chain(fields).collect();
-            let what = format!("a key of a rule or a field of {}", condition.event);
-            let required = condition
-                .require(field.get_ref(), &text)
-                .map_err(|message| if known { message } else { one_of(&what, field.get_ref(), &words) });
-            if self.source.take(span.clone(), required).is_some()
-                && let Some((_, Test::Region(regions))) = condition.fields.last()
-            {
-                self.speaks_of_regions(span, regions);
+            regions.iter().for_each(|regions| self.speaks_of_regions(field.span(), regions));
+        }
+        let durable = Durable { when: raw.get("when")?, step: raw.get("step")?, file: raw.get("file")?, node, regions };
+        self.source.take(raw.span(), durable.check()).map(|()| durable)
+    }
+
+    fn sending(&mut self, rule: &Node, raw: &Node, node: Option<u32>) -> Option<Sending> {
+        self.fields(rule, "a key of a rule with `sending`", &[]);
+        Some(Sending { when: raw.get("when")?, kind: raw.get("kind")?, side: raw.get("side")?, node })
+    }
+
+    fn event(&mut self, rule: &Node, event: &str, node: Option<u32>) -> Option<Condition> {
+        let mut condition = Condition { node, ..Condition::of(event).ok()? };
+        for field in self.fields(rule, &format!("a key of a rule or a field of {event}"), &fields_of(event)) {
+            let test = match field.value()? {
+                Value::String(text) => Ok(text),
+                plain @ (Value::Integer(_) | Value::Boolean(_)) => Ok(plain.to_string()),
+                other => Err(format!("expected text or a number, found {}", other.type_str())),
+            };
+            match (test.and_then(|test| condition.require(field.name.get_ref(), &test)), condition.fields.last()) {
+                (Err(message), _) => self.source.wrong(field.span(), message),
+                (Ok(()), Some((_, Test::Region(regions)))) => self.speaks_of_regions(field.span(), regions),
+                (Ok(()), _) => {}
             }
         }
-        condition
+        Some(condition)
     }
+
+    /// The entries of a rule that are among the `fields` of its trigger. Any other undeclared key is a mistake.
+    fn fields<'a>(&mut self, rule: &'a Node, what: &str, fields: &[&str]) -> Vec<&'a Node> {
+        let known = [rule.key.names().as_slice(), fields].concat();
+        let mut check = |field: &Node| self.source.take(field.name.span(), among(what, field.name.get_ref(), &known));
+        rule.others().filter(|field| check(field).is_some()).collect()
+    }
+}
+
+fn fields_of(event: &str) -> Vec<&'static str> {
+    let fields = Event::SCHEMA.iter().filter(|(name, _)| *name == event).flat_map(|(_, fields)| *fields);
+    fields.map(|(name, _)| *name).collect()
 }
 
 /// Why a rule cannot count by `each`: what it waits for does not tell.
@@ -206,8 +153,7 @@ fn lacks(trigger: &Trigger, each: &Each) -> Option<String> {
     };
     match trigger {
         Trigger::Event(condition) => {
-            let fields = engine::event::Event::SCHEMA.iter().find(|(name, _)| *name == condition.event);
-            let has = fields.is_some_and(|(_, fields)| fields.iter().any(|(name, _)| *name == field));
+            let has = fields_of(&condition.event).contains(&field);
             (!has).then(|| format!("{} has no field `{field}` to count by", condition.event))
         }
         Trigger::Durable(durable) => (!durable.file.is_of_a_replica())

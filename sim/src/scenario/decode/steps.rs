@@ -1,342 +1,141 @@
-//! Steps: statements, loads, waits, and what goes with them.
+//! Steps: their verbs, statements and waits.
 
-use std::ops::Range;
-
-use toml::Spanned;
-
-use super::super::answer::Answer;
-use super::super::condition::Condition;
-use super::super::dry_run::Task;
-use super::super::period::Period;
-use super::super::position::one_of;
-use super::super::raw::{self, Text};
-use super::super::synonyms::meant;
-use super::super::target::{Regions, table_name};
-use super::super::{Action, Statement, Step, Unknown, Until, Wait};
-use super::{Decoder, MANY, place, text_span};
+use super::{Decoder, Node};
+use crate::scenario::answer::Answer;
+use crate::scenario::dry_run::Task;
+use crate::scenario::language::step::verbs_with;
+use crate::scenario::position::{among, one_of};
+use crate::scenario::synonyms::meant;
+use crate::scenario::{Action, Statement, Step, Unknown, Until, Wait};
 
 /// Up to so many tasks, a dry run replays the steps of a `repeat` twice. Nested ones would double without end.
 const REPLAYED_TWICE_MAX: usize = 10_000;
 
-/// The words that say what a step does.
-pub(crate) const VERBS: &[&str] = &[
-    "sql",
-    "load",
-    "produce",
-    "join",
-    "wait",
-    "check",
-    "sleep",
-    "repeat",
-    "power_loss",
-    "crash",
-    "restart",
-    "crash_loop",
-    "wipe",
-    "wipe_replica",
-    "wipe_log",
-    "lose_log_end",
-    "pause",
-    "resume",
-    "slow",
-    "transfer_leader",
-    "isolate",
-    "starve",
-    "partition",
-    "link",
-    "clog",
-    "reset",
-    "half_open",
-    "heal",
-    "cut",
-    "messages",
-    "disk",
-    "clock",
-    "broker",
-    "option",
-];
-
-/// The words that go with a verb, each with the verbs that it goes with.
-pub(in crate::scenario) const MODIFIERS: &[(&str, &[&str])] = &[
-    ("error", &["sql"]),
-    ("rows", &["sql"]),
-    ("returns", &["sql"]),
-    ("one_of", &["sql"]),
-    ("client", &["sql", "load"]),
-    ("node", &["sql"]),
-    ("within", &["sql", "load"]),
-    ("unknown", &["sql", "load"]),
-    ("start", &["sql", "load"]),
-    ("steps", &["repeat"]),
-    ("restart_after", &["power_loss", "crash", "wipe", "wipe_replica", "wipe_log", "lose_log_end"]),
-    ("times", &["crash_loop"]),
-    ("every", &["crash_loop"]),
-    ("percent", &["slow"]),
-    ("for", &["pause", "slow", "isolate", "starve", "partition", "clog"]),
-    ("to", &["transfer_leader", "clog", "reset", "half_open"]),
-    ("back_after", &["transfer_leader"]),
-    ("direction", &["isolate", "partition", "clog"]),
-];
-
 impl Decoder<'_> {
-    pub(super) fn steps(&mut self, raw: Vec<Spanned<raw::Step>>) -> Vec<Step> {
-        let mut steps = Vec::new();
-        for step in raw {
-            let span = step.span();
-            let line = self.source.line(span.start);
-            steps.extend(self.action(step.into_inner(), span).map(|action| Step { line, action }));
+    /// The steps must join what they start, and nothing else. `hint` ends the error for a missing join.
+    pub(super) fn steps(&mut self, raw: &[Node], hint: &str) -> Vec<Step> {
+        let before = std::mem::take(&mut self.started);
+        let step = |raw: &Node| Some(Step { line: self.source.line(raw.span().start), action: self.action(raw)? });
+        let steps = raw.iter().filter_map(step).collect();
+        for (name, span) in std::mem::replace(&mut self.started, before) {
+            self.source.wrong(span, format!("expected a later step `join = \"{name}\"`{hint}"));
         }
         steps
     }
 
-    pub(super) fn action(&mut self, raw: raw::Step, span: Range<usize>) -> Option<Action> {
-        let (verb, at) = self.verb(&raw, span)?;
-        match verb {
-            "sql" => {
-                let statement = self.statement(raw)?;
-                let task =
-                    if self.in_rule { Task::Anytime(statement.sql.clone()) } else { Task::Sql(statement.clone()) };
-                self.tasks.push((at, task));
-                Some(Action::Sql(statement))
-            }
-            "load" => {
-                let at = raw.load.as_ref().and_then(|load| place(&load.get_ref().file)).unwrap_or(at);
-                let load = self.load(raw)?;
-                self.tasks.push((at, Task::Load(load.clone())));
-                Some(Action::Load(load))
-            }
-            "produce" => self.produce(raw.produce?).map(Action::Produce),
-            "join" => {
-                let name = raw.join?.into_inner();
-                self.tasks.push((at.clone(), Task::Join(name.clone())));
-                if self.started.remove(&name).is_none() {
-                    let open: Vec<&str> = self.started.keys().map(String::as_str).collect();
-                    let message = one_of("the name that an earlier step gave with `start`", &name, &open);
-                    self.source.wrong(at, message);
-                }
-                Some(Action::Join(name))
-            }
-            "wait" => self.wait(raw.wait?).map(Action::Wait),
+    pub(super) fn action(&mut self, step: &Node) -> Option<Action> {
+        let verb = self.verb(step)?;
+        if let Some(name) = step.child("start").filter(|_| verb.key.modifiers.contains(&"start"))
+            && self.started.insert(name.text().to_string(), name.span()).is_some()
+        {
+            self.source.wrong(name.span(), format!("\"{}\" is already running; join it first", name.text()));
+        }
+        match verb.key.name {
+            "sql" => self.statement(step, verb).map(Action::Sql),
+            "load" => self.load(step, verb).map(Action::Load),
+            "produce" => self.produce(verb).map(Action::Produce),
+            "join" => Some(Action::Join(self.join(verb))),
+            "wait" => self.wait(verb).map(Action::Wait),
             "check" => {
-                let query = raw.check?;
-                self.query(&query);
-                Some(Action::Check(query.into_inner()))
+                self.query(verb);
+                self.decoded(verb).map(Action::Check)
             }
-            "sleep" => self.parsed(&raw.sleep).map(Action::Sleep),
-            "repeat" => {
-                let times = self.number(&raw.repeat, 1, MANY)? as u32;
-                let Some(steps) = raw.steps else {
-                    self.source.wrong(at, "expected `steps = [{ .. }, ..]`: the steps to repeat");
-                    return None;
-                };
-                // The second time round nothing of the first may be open, and what was open before is joined once.
-                let before = std::mem::take(&mut self.started);
-                let first_task = self.tasks.len();
-                let steps = self.steps(steps.into_inner());
-                if times > 1 && self.tasks.len() <= REPLAYED_TWICE_MAX {
-                    self.tasks.extend_from_within(first_task..);
-                }
-                for (name, span) in std::mem::replace(&mut self.started, before) {
-                    self.source.wrong(span, format!("expected a later step `join = \"{name}\"` in the same `repeat`"));
-                }
-                Some(Action::Repeat { times, steps })
-            }
-            _ => self.fault(raw, verb, at).map(Action::Fault),
+            "sleep" => self.decoded(verb).map(Action::Sleep),
+            "repeat" => self.repeat(step),
+            _ => self.fault(step, verb).map(Action::Fault),
         }
     }
 
-    /// The one verb of a step, and that all other words go with it.
-    fn verb(&mut self, raw: &raw::Step, span: Range<usize>) -> Option<(&'static str, Range<usize>)> {
-        let verbs: Vec<_> = set_verbs(raw).into_iter().zip(VERBS).filter_map(|(at, verb)| Some((*verb, at?))).collect();
-        let (verb, at) = match verbs.as_slice() {
+    /// The one verb of a step. All other keys must be its modifiers.
+    fn verb<'a>(&mut self, step: &'a Node) -> Option<&'a Node> {
+        let is_verb = |name: &str| verbs_with(step.key.keys(), name).is_empty();
+        let (mut verbs, modifiers): (Vec<&Node>, _) = step.children.iter().partition(|child| is_verb(child.key.name));
+        verbs.sort_by_key(|verb| verb.span().start);
+        let verb = match verbs[..] {
+            [verb] => verb,
             [] => {
-                self.source.wrong(span, format!("expected an action: one of {}", VERBS.join(", ")));
-                return None;
+                let verbs = Vec::from_iter(step.key.names().into_iter().filter(|name| is_verb(name)));
+                return self.refuse(step.span(), format!("expected an action: one of {}", verbs.join(", ")));
             }
-            [(verb, at)] => (*verb, at.clone()),
-            [(first, _), (second, at), ..] => {
-                self.source
-                    .wrong(at.clone(), format!("expected one action, found `{first}` and `{second}`; write two steps"));
-                return None;
+            [first, second, ..] => {
+                let found = format!("`{}` and `{}`", first.key.name, second.key.name);
+                return self.refuse(second.span(), format!("expected one action, found {found}; write two steps"));
             }
         };
-        for (at, (word, verbs)) in set_modifiers(raw).into_iter().zip(MODIFIERS) {
-            if let Some(at) = at.clone().filter(|_| self.in_rule && verb == "sql") {
-                self.source.wrong(
-                    at,
-                    format!("`{word}` cannot be used with `sql` in a rule: the statement is sent until it succeeds"),
-                );
-            } else if let Some(at) = at
-                && !verbs.contains(&verb)
-            {
-                let fitting = MODIFIERS.iter().filter(|(_, verbs)| verbs.contains(&verb)).map(|(word, _)| *word);
-                let hint = meant(word, &fitting.collect::<Vec<_>>())
-                    .map_or(String::new(), |word| format!("; did you mean `{word}`?"));
-                self.source.wrong(at, format!("`{word}` applies to {}, not to `{verb}`{hint}", verbs.join(", ")));
+
+        for (word, at) in modifiers.iter().map(|modifier| (modifier.key.name, modifier.span())) {
+            if self.in_rule && verb.key.name == "sql" {
+                let why = "the statement is sent until it succeeds";
+                self.source.wrong(at, format!("`{word}` cannot be used with `sql` in a rule: {why}"));
+            } else if !verb.key.modifiers.contains(&word) {
+                let hint =
+                    meant(word, verb.key.modifiers).map_or(String::new(), |it| format!("; did you mean `{it}`?"));
+                let verbs = verbs_with(step.key.keys(), word).join(", ");
+                self.source.wrong(at, format!("`{word}` applies to {verbs}, not to `{}`{hint}", verb.key.name));
             }
         }
-        Some((verb, at))
+        Some(verb)
     }
 
-    fn statement(&mut self, mut raw: raw::Step) -> Option<Statement> {
-        let sql = raw.sql.take()?;
-        if sql.get_ref().trim().is_empty() {
+    fn statement(&mut self, step: &Node, sql: &Node) -> Option<Statement> {
+        if sql.text().trim().is_empty() {
             self.source.wrong(sql.span(), "expected a statement");
         }
-        let answers = self.answers(&mut raw);
-        self.parse_sql(&sql, &answers.iter().filter_map(|answer| answer.error.as_deref()).collect::<Vec<_>>());
-        let (Answer { error, rows, returns, .. }, one_of) = match <[Answer; 1]>::try_from(answers) {
-            Ok([only]) => (only, Vec::new()),
-            Err(several) => (Answer::default(), several),
+        let answers = self.answers(step);
+        self.parse_sql(sql, &answers.iter().filter_map(|answer| answer.error.as_deref()).collect::<Vec<_>>());
+        if step.has("node") && step.get("unknown") == Some(Unknown::Retry) {
+            let why = "a node cannot resend a statement under the same request id";
+            self.source.wrong(step.at("unknown"), format!("`retry` cannot be used with `node`: {why}"));
+        }
+
+        let sent = self.build(step, step.table(&["sql", "client", "node", "within", "unknown", "start"]))?;
+        let statement = match <[Answer; 1]>::try_from(answers) {
+            Ok([Answer { error, rows, returns, .. }]) => Statement { error, rows, returns, ..sent },
+            Err(one_of) => Statement { one_of, ..sent },
         };
-        let unknown = self.unknown(&raw.unknown);
-        if raw.node.is_some() && unknown == Unknown::Retry {
-            let message =
-                "`retry` cannot be used with `node`: a node cannot resend a statement under the same request id";
-            self.source.wrong(text_span(&raw.unknown), message);
-        }
-        Some(Statement {
-            sql: sql.into_inner(),
-            error,
-            rows,
-            returns,
-            one_of,
-            client: raw.client.map(Spanned::into_inner),
-            node: self.target(&raw.node),
-            within: self.parsed(&raw.within),
-            unknown,
-            start: self.start(raw.start),
-        })
+        let task = if self.in_rule { Task::Anytime(statement.sql.clone()) } else { Task::Sql(statement.clone()) };
+        self.tasks.push((sql.span(), task));
+        Some(statement)
     }
 
-    pub(super) fn unknown(&mut self, raw: &Text) -> Unknown {
-        match raw.as_ref().map(|text| text.get_ref().as_str()) {
-            None | Some("fail") => Unknown::Fail,
-            Some("retry") => Unknown::Retry,
-            Some("ignore") => Unknown::Ignore,
-            Some(other) => {
-                self.source.wrong(
-                    text_span(raw),
-                    one_of("a way to handle an unknown outcome", other, &["fail", "retry", "ignore"]),
-                );
-                Unknown::Fail
-            }
+    fn join(&mut self, name: &Node) -> String {
+        self.tasks.push((name.span(), Task::Join(name.text().to_string())));
+        if self.started.remove(name.text()).is_none() {
+            let open: Vec<&str> = self.started.keys().map(String::as_str).collect();
+            let message = one_of("the name that an earlier step gave with `start`", name.text(), &open);
+            self.source.wrong(name.span(), message);
         }
+        name.text().to_string()
     }
 
-    pub(super) fn start(&mut self, raw: Text) -> Option<String> {
-        let name = raw?;
-        if self.started.insert(name.get_ref().clone(), name.span()).is_some() {
-            self.source.wrong(name.span(), format!("\"{}\" is already running; join it first", name.get_ref()));
+    fn repeat(&mut self, step: &Node) -> Option<Action> {
+        let times = step.get("repeat")?;
+        if !step.has("steps") {
+            return self.refuse(step.at("repeat"), "expected `steps = [{ .. }, ..]`: the steps to repeat");
         }
-        Some(name.into_inner())
+        let first_task = self.tasks.len();
+        let steps = self.steps(step.items("steps"), " in the same `repeat`");
+        if times > 1 && self.tasks.len() <= REPLAYED_TWICE_MAX {
+            self.tasks.extend_from_within(first_task..);
+        }
+        Some(Action::Repeat { times, steps })
     }
 
-    fn wait(&mut self, raw: Spanned<raw::Wait>) -> Option<Wait> {
-        let span = raw.span();
-        let raw = raw.into_inner();
-        let within = self.parsed(&raw.within).unwrap_or(Period::ms(60_000));
-        const WORDS: &[&str] = &["ready", "leader", "converged", "up", "down", "event", "fired"];
-        let set = [&raw.ready, &raw.leader, &raw.converged, &raw.up, &raw.down, &raw.event, &raw.fired];
-        if set.iter().filter(|text| text.is_some()).count() != 1 {
-            self.source.wrong(span, format!("expected exactly one of {}", WORDS.join(", ")));
-            return None;
-        }
-        let until = if let Some(relation) = &raw.ready {
-            let relation_name = self.source.take(relation.span(), table_name(relation.get_ref()))?;
-            self.speaks_of(relation.span(), &relation_name);
-            Until::Ready(relation_name)
-        } else if raw.leader.is_some() {
-            Until::Leader(self.regions(&raw.leader)?)
-        } else if raw.converged.is_some() {
-            Until::Converged(self.regions(&raw.converged)?)
-        } else if raw.up.is_some() {
-            Until::Up(self.target(&raw.up)?)
-        } else if raw.down.is_some() {
-            Until::Down(self.target(&raw.down)?)
-        } else if raw.event.is_some() {
-            let event: Condition = self.parsed(&raw.event)?;
-            self.speaks_of_events(text_span(&raw.event), &event);
-            Until::Event(event)
-        } else {
-            let rule = raw.fired?;
-            if !self.rule_names.contains(rule.get_ref()) {
+    fn wait(&mut self, raw: &Node) -> Option<Wait> {
+        let conditions = Vec::from_iter(raw.key.names().into_iter().filter(|name| *name != "within"));
+        let [given] = conditions.iter().filter_map(|name| raw.child(name)).collect::<Vec<_>>()[..] else {
+            return self.refuse(raw.span(), format!("expected exactly one of {}", conditions.join(", ")));
+        };
+        let until = self.build(raw, raw.table(&conditions))?;
+        match &until {
+            Until::Ready(relation) => self.speaks_of(given.span(), relation),
+            Until::Event(event) => self.speaks_of_events(given.span(), event),
+            Until::Fired(rule) => {
                 let names: Vec<&str> = self.rule_names.iter().map(String::as_str).collect();
-                let message = one_of("the name of a rule", rule.get_ref(), &names);
-                self.source.wrong(rule.span(), message);
+                self.source.take(given.span(), among("the name of a rule", rule, &names));
             }
-            Until::Fired(rule.into_inner())
-        };
-        Some(Wait { until, within })
+            Until::Leader(_) | Until::Converged(_) | Until::Up(_) | Until::Down(_) => {}
+        }
+        Some(Wait { until, within: raw.get("within")? })
     }
-
-    fn regions(&mut self, text: &Text) -> Option<Regions> {
-        let regions = self.parsed(text)?;
-        self.speaks_of_regions(text_span(text), &regions);
-        Some(regions)
-    }
-}
-
-/// The places of the verbs that are there, in the order of [`VERBS`].
-fn set_verbs(raw: &raw::Step) -> [Option<Range<usize>>; VERBS.len()] {
-    [
-        place(&raw.sql),
-        place(&raw.load),
-        place(&raw.produce),
-        place(&raw.join),
-        place(&raw.wait),
-        place(&raw.check),
-        place(&raw.sleep),
-        place(&raw.repeat),
-        place(&raw.power_loss),
-        place(&raw.crash),
-        place(&raw.restart),
-        place(&raw.crash_loop),
-        place(&raw.wipe),
-        place(&raw.wipe_replica),
-        place(&raw.wipe_log),
-        place(&raw.lose_log_end),
-        place(&raw.pause),
-        place(&raw.resume),
-        place(&raw.slow),
-        place(&raw.transfer_leader),
-        place(&raw.isolate),
-        place(&raw.starve),
-        place(&raw.partition),
-        place(&raw.link),
-        place(&raw.clog),
-        place(&raw.reset),
-        place(&raw.half_open),
-        place(&raw.heal),
-        place(&raw.cut),
-        place(&raw.messages),
-        place(&raw.disk),
-        place(&raw.clock),
-        place(&raw.broker),
-        place(&raw.option),
-    ]
-}
-
-/// The places of the other words that are there, in the order of [`MODIFIERS`].
-fn set_modifiers(raw: &raw::Step) -> [Option<Range<usize>>; MODIFIERS.len()] {
-    [
-        place(&raw.error),
-        place(&raw.rows),
-        place(&raw.returns),
-        place(&raw.one_of),
-        place(&raw.client),
-        place(&raw.node),
-        place(&raw.within),
-        place(&raw.unknown),
-        place(&raw.start),
-        place(&raw.steps),
-        place(&raw.restart_after),
-        place(&raw.times),
-        place(&raw.every),
-        place(&raw.percent),
-        place(&raw.lasts),
-        place(&raw.to),
-        place(&raw.back_after),
-        place(&raw.direction),
-    ]
 }

@@ -1,8 +1,11 @@
-//! The faults that a scenario can name. What each does to the cluster is written where it is carried out.
+//! The faults that a scenario can name, and their wording. Each family declares its verbs in a file of its own.
 
+mod disk;
+mod environment;
+mod network;
+mod process;
 pub(crate) mod properties;
 
-use engine::protocol::Kind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,10 +14,25 @@ use std::str::FromStr;
 use super::kafka::BrokerFault;
 use super::period::{Offset, Period, as_text};
 use super::position::one_of;
+use super::raw::Key;
 use super::target::{Region, Regions, Target};
 use properties::{End, Loss, Outage, Role};
 
-/// One fault (or its end), ready to be carried out but for the choice of whom it hits.
+pub use disk::{DiskEffect, DiskFault, DiskOp, FileClass};
+pub(super) use network::check_ends;
+pub use network::{Cutoff, Direction, FrameKind, MessageEffect, MessageFault, Side, SlowLink};
+pub use process::{Death, Stay};
+
+/// The verbs of all faults. Serde's names of a variant and its fields are the verb and its keys.
+pub(super) fn verbs() -> impl Iterator<Item = Key> {
+    [process::verbs(), network::verbs(), vec![disk::verb()], environment::verbs()].into_iter().flatten()
+}
+
+pub(crate) fn verb_names() -> Vec<&'static str> {
+    verbs().map(|verb| verb.name).collect()
+}
+
+/// One fault, or its end. Its targets are resolved when it is injected.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
@@ -30,9 +48,9 @@ pub enum Fault {
     Resume(Target),
     /// Makes nodes slow: they stand still for a part of the time, in short pieces.
     Slow {
-        /// Who.
+        /// The nodes.
         target: Target,
-        /// So many of a hundred parts of the time.
+        /// The share of the time that they are paused.
         percent: u64,
         /// For how long; none: until the calm at the end.
         #[serde(rename = "for")]
@@ -40,17 +58,17 @@ pub enum Fault {
     },
     /// Kills processes again and again, each time soon after they were started.
     CrashLoop {
-        /// Whose.
+        /// The nodes.
         target: Target,
-        /// So often.
+        /// The number of crashes.
         times: u64,
-        /// So long after each start.
+        /// The time from each start to the next crash.
         every: Period,
     },
-    /// Machines lose power and all that is on their disks. With `restart_after` they get new disks then, and their nodes join the
-    /// cluster again; otherwise they are gone for good: started again, they stop by themselves.
+    /// Machines lose power and their disks. With `restart_after` they get new disks and rejoin the cluster.
+    /// Otherwise they are gone for good, and stop if they are started.
     Wipe(Death),
-    /// Machines lose power and the files of one replica: of the region that the target speaks of, else of a table's that is drawn.
+    /// Machines lose power and the files of one replica: of the target's region, or else of a random one.
     WipeReplica(Death),
     /// Machines lose power and their log.
     WipeLog(Death),
@@ -77,7 +95,7 @@ pub enum Fault {
         to: Vec<Target>,
         /// `out`: only what `from` sends is held; `in`: only what it should get.
         direction: Direction,
-        /// Healed after this and when it has held something, whichever is later; none: by `heal` or by the calm at the end.
+        /// It ends after this time, but not before it has held a message. None: at `heal` or at the calm.
         #[serde(rename = "for")]
         lasts: Option<Period>,
     },
@@ -85,9 +103,9 @@ pub enum Fault {
     Link(SlowLink),
     /// Holds what is sent between nodes, and lets all of it through at once in the end.
     Clog {
-        /// Whose links.
+        /// One end of the links.
         target: Target,
-        /// To whom; none: to everybody, clients too.
+        /// The other end. None: all nodes and clients.
         to: Option<Target>,
         /// What is held, as the target sees it.
         direction: Direction,
@@ -97,16 +115,16 @@ pub enum Fault {
     },
     /// Resets connections: both ends are told, and what was under way is lost.
     Reset {
-        /// Whose.
+        /// The nodes.
         target: Target,
-        /// To whom; none: to everybody, clients too.
+        /// The other end. None: all nodes and clients.
         to: Option<Target>,
     },
     /// Lets nodes forget their connections: the other ends are not told, and what they send is not answered.
     HalfOpen {
-        /// Who forgets.
+        /// The nodes that forget.
         target: Target,
-        /// Connections to whom; none: to everybody, clients too.
+        /// The other end. None: all nodes and clients.
         to: Option<Target>,
     },
     /// Ends all partitions and clogs, and makes all links what they usually are.
@@ -117,11 +135,11 @@ pub enum Fault {
         kind: FrameKind,
         /// The request, or its answer.
         side: Side,
-        /// From the n-th on.
+        /// The first match that is affected, from 1.
         nth: u64,
-        /// So many.
+        /// The number of affected messages.
         times: u64,
-        /// They are not lost: they arrive so much later, when their sender has given the connection up and uses another one.
+        /// They are not lost, but arrive this much later, after the sender has moved to another connection.
         late: Option<Period>,
         /// Only requests that come from here.
         from: Option<Target>,
@@ -134,11 +152,11 @@ pub enum Fault {
     Disk(DiskFault),
     /// Sets a node's wall clock wrong.
     Clock {
-        /// Whose.
+        /// The nodes.
         node: Target,
-        /// By so much.
+        /// The jump.
         offset: Offset,
-        /// And further by so many millionths of the time that passes.
+        /// The drift, in parts per million.
         drift_ppm: i64,
         /// It stands still for so long, and goes on from there.
         freeze: Option<Period>,
@@ -148,118 +166,10 @@ pub enum Fault {
     },
     /// Options that nodes get at their next start.
     Option(BTreeMap<String, toml::Value>),
-    /// What a rule has a client say, until it is answered: a flush, say, or a truncation. It must succeed.
+    /// A rule's statement. It is resent until it is answered, and must succeed.
     Sql(String),
     /// A fault of the Kafka cluster.
     Broker(BrokerFault),
-}
-
-/// Nodes that die.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Death {
-    /// Who.
-    pub target: Target,
-    /// When they come back; none: by `restart` or by the calm at the end, and without their disks never.
-    pub restart_after: Option<Period>,
-}
-
-/// Nodes that stand still.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Stay {
-    /// Who.
-    pub target: Target,
-    /// For how long; none: until `resume` or the calm at the end.
-    #[serde(rename = "for")]
-    pub lasts: Option<Period>,
-}
-
-/// Nodes that are cut off.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Cutoff {
-    /// Who.
-    pub target: Target,
-    /// What is held, as the target sees it.
-    pub direction: Direction,
-    /// For how long, and until it has held something; none: until `heal` or the calm at the end.
-    #[serde(rename = "for")]
-    pub lasts: Option<Period>,
-}
-
-/// A link that is worse than it usually is.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SlowLink {
-    /// Whose.
-    pub node: Target,
-    /// To whom; none: to everybody, clients too.
-    pub to: Option<Target>,
-    /// Which way, as the node sees it.
-    pub direction: Direction,
-    /// Everything takes so much longer.
-    pub latency: Option<Period>,
-    /// All connections of the link share it; none: what they usually have.
-    pub bytes_per_second: Option<u64>,
-    /// So many of a hundred packets are lost at first, and late therefore.
-    pub loss_percent: u64,
-    /// For how long, and until it has slowed something; none: until `heal` or the calm at the end.
-    #[serde(rename = "for")]
-    pub lasts: Option<Period>,
-}
-
-/// A fault of messages from any sender.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct MessageFault {
-    /// What happens to them.
-    pub effect: MessageEffect,
-    /// The kinds of request. Empty means all.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub kinds: Vec<FrameKind>,
-    /// The chance that it hits a message.
-    pub percent: u64,
-    /// It hits at most this many messages of each kind.
-    pub times: u64,
-    /// A late or repeated request arrives after this time, or at the calm.
-    pub delay: Option<Period>,
-    /// It hits nothing after this time. `None` lasts until the calm.
-    #[serde(rename = "for")]
-    pub lasts: Option<Period>,
-}
-
-impl MessageFault {
-    /// Whether it may hit messages of this kind.
-    pub fn covers(&self, kind: Kind) -> bool {
-        // These carry no id, so the engine cannot tell an old one from a new one.
-        let undoes_later_ones = self.effect.needs_delay() && matches!(kind, Kind::Close | Kind::Pin | Kind::Unpin);
-        let is_meant = if self.kinds.is_empty() { !undoes_later_ones } else { self.kinds.contains(&FrameKind(kind)) };
-        is_meant && self.effect.applies_to(kind)
-    }
-}
-
-/// A fault of a disk.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct DiskFault {
-    /// Whose disk.
-    pub node: Target,
-    /// Which files.
-    pub files: FileClass,
-    /// Which operations.
-    pub op: DiskOp,
-    /// From the n-th on.
-    pub nth: u64,
-    /// So many; none: all until it ends.
-    pub times: Option<u64>,
-    /// What happens to them.
-    pub effect: DiskEffect,
-    /// How long a slow operation takes.
-    pub delay: Option<Period>,
-    /// Ends after this, or when it has met its first operation, whichever is later; none: by the calm at the end.
-    #[serde(rename = "for")]
-    pub lasts: Option<Period>,
 }
 
 /// A word out of a closed set, read and printed by name.
@@ -300,88 +210,6 @@ macro_rules! words {
 pub(super) use words;
 
 words! {
-    /// Which way nothing passes.
-    Direction("a direction") {
-        /// Neither way.
-        Both = "both",
-        /// What should arrive is held.
-        In = "in",
-        /// What is sent is held.
-        Out = "out",
-    }
-    /// Which of the two frames of a call.
-    Side("a side of a call") {
-        /// What is asked.
-        Request = "request",
-        /// What is answered.
-        Answer = "answer",
-    }
-    /// What a fault does to a message.
-    MessageEffect("an effect on messages") {
-        /// The connection breaks before the request.
-        Lose = "lose",
-        /// The request is handled, and the connection breaks before its answer.
-        LoseAnswer = "lose_answer",
-        /// The connection breaks, and the request arrives later.
-        Late = "late",
-        /// The request succeeds, and arrives again later.
-        Repeat = "repeat",
-    }
-    /// Files by what they are for.
-    FileClass("a class of files") {
-        /// Every file.
-        Any = "any",
-        /// Segments of the log.
-        Log = "log",
-        /// Manifests and their checkpoints.
-        Manifest = "manifest",
-        /// SSTs.
-        Sst = "sst",
-    }
-    /// Operations of a disk.
-    DiskOp("an operation of a disk") {
-        /// Every one.
-        Any = "any",
-        /// Reading.
-        Read = "read",
-        /// Writing.
-        Write = "write",
-        /// Syncing a file or a directory.
-        Fsync = "fsync",
-        /// Renaming.
-        Rename = "rename",
-        /// Truncating.
-        Truncate = "truncate",
-        /// Removing.
-        Remove = "remove",
-    }
-    /// What a fault does to an operation of a disk.
-    DiskEffect("an effect on a disk") {
-        /// It fails; after a failed sync the page is lost.
-        Eio = "eio",
-        /// It fails for lack of space.
-        Full = "full",
-        /// It takes `delay` longer.
-        Slow = "slow",
-        /// It does not end before the fault does.
-        Stall = "stall",
-        /// A byte of what is read is another one from now on.
-        Rot = "rot",
-        /// A sector of what is read cannot be read until it is written again, or until the fault ends.
-        BadSector = "bad_sector",
-        /// What is written lands elsewhere in the file.
-        Misdirect = "misdirect",
-        /// A sync says that it is done, and is not.
-        Lie = "lie",
-        /// The power goes just before it.
-        PowerLossBefore = "power_loss_before",
-        /// The power goes just after it, before anyone hears of it.
-        PowerLossAfter = "power_loss_after",
-        /// The process dies just before it.
-        CrashBefore = "crash_before",
-        /// The process dies just after it, before anyone hears of it.
-        CrashAfter = "crash_after",
-    }
     /// Faults that a storm can consist of.
     StormKind("a kind of random fault") {
         /// See [`Fault::PowerLoss`].
@@ -461,50 +289,6 @@ words! {
     }
 }
 
-impl MessageEffect {
-    /// Whether a correct engine survives it. No sender resends a `sql` request, because that has no request id.
-    pub fn applies_to(self, kind: Kind) -> bool {
-        (self, kind) != (MessageEffect::Repeat, Kind::Sql)
-    }
-
-    /// Whether the request is held for a time.
-    pub fn needs_delay(self) -> bool {
-        matches!(self, MessageEffect::Late | MessageEffect::Repeat)
-    }
-
-    /// What it does, for reports.
-    pub fn result(self) -> &'static str {
-        match self {
-            MessageEffect::Lose => "request lost",
-            MessageEffect::LoseAnswer => "answer lost",
-            MessageEffect::Late => "request held",
-            MessageEffect::Repeat => "request copied",
-        }
-    }
-}
-
-/// The kind of a frame, by the name that the engine gives it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FrameKind(pub Kind);
-
-impl fmt::Display for FrameKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0.name())
-    }
-}
-
-impl FromStr for FrameKind {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<FrameKind, String> {
-        let names: Vec<&str> = Kind::ALL.iter().map(|(_, name)| *name).collect();
-        let found = Kind::ALL.iter().find(|(_, name)| *name == text);
-        found.map(|(kind, _)| FrameKind(*kind)).ok_or_else(|| one_of("a kind of request", text, &names))
-    }
-}
-
-as_text!(FrameKind);
-
 impl Fault {
     /// The word that scenarios use for it.
     pub fn verb(&self) -> &'static str {
@@ -536,101 +320,83 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lasts = |f: &mut fmt::Formatter<'_>, lasts: &Option<Period>| match lasts {
-            Some(period) => write!(f, " for {period}"),
-            None => Ok(()),
-        };
-        let with = |to: &Option<Target>| to.as_ref().map_or(String::new(), |to| format!(" with {to}"));
-        match self {
-            Fault::PowerLoss(death) | Fault::Crash(death) => {
-                write!(f, "{} of {}", self.verb().replace('_', " "), death.target)?;
-                death.restart_after.map_or(Ok(()), |after| write!(f, ", back after {after}"))
+        let with = |to| clause(" with ", to, "");
+        let back = |after| clause(", back after ", after, "");
+        let (what, lasts) = match self {
+            Fault::PowerLoss(death) => (format!("power loss of {}{}", death.target, back(&death.restart_after)), None),
+            Fault::Crash(death) => (format!("crash of {}{}", death.target, back(&death.restart_after)), None),
+            Fault::Restart(target) => (format!("restart of {target}"), None),
+            Fault::Pause(stay) => (format!("pause of {}", stay.target), stay.lasts),
+            Fault::Resume(target) => (format!("{target} goes on"), None),
+            Fault::Slow { target, percent, lasts } => {
+                (format!("{target} stands still {percent} % of the time"), *lasts)
             }
-            Fault::Restart(target) => write!(f, "restart of {target}"),
-            Fault::Pause(stay) => {
-                write!(f, "pause of {}", stay.target)?;
-                lasts(f, &stay.lasts)
+            Fault::CrashLoop { target, times, every } => {
+                (format!("{times} crashes of {target}, one every {every}"), None)
             }
-            Fault::Resume(target) => write!(f, "{target} goes on"),
-            Fault::Slow { target, percent, lasts: period } => {
-                write!(f, "{target} stands still {percent} % of the time")?;
-                lasts(f, period)
+            Fault::Wipe(death) => {
+                let back = clause(", back with another one after ", &death.restart_after, "");
+                (format!("loss of {} with its disk{back}", death.target), None)
             }
-            Fault::CrashLoop { target, times, every } => write!(f, "{times} crashes of {target}, one every {every}"),
-            Fault::Wipe(Death { target, restart_after }) => {
-                write!(f, "loss of {target} with its disk")?;
-                restart_after.map_or(Ok(()), |after| write!(f, ", back with another one after {after}"))
+            Fault::WipeReplica(of) => {
+                (format!("loss of {} with a replica{}", of.target, back(&of.restart_after)), None)
             }
-            Fault::WipeReplica(death) | Fault::WipeLog(death) => {
-                let what = if matches!(self, Fault::WipeLog(_)) { "its log" } else { "a replica" };
-                write!(f, "loss of {} with {what}", death.target)?;
-                death.restart_after.map_or(Ok(()), |after| write!(f, ", back after {after}"))
-            }
-            Fault::LoseLogEnd(death) => {
-                write!(f, "power loss of {} with the end of its log", death.target)?;
-                death.restart_after.map_or(Ok(()), |after| write!(f, ", back after {after}"))
-            }
-            Fault::Messages(fault) => {
-                let kinds: Vec<String> = fault.kinds.iter().map(FrameKind::to_string).collect();
-                let kinds = if kinds.is_empty() { "every kind".to_string() } else { kinds.join(", ") };
-                write!(f, "messages ({kinds}): {}", fault.effect)?;
-                fault.delay.map_or(Ok(()), |delay| write!(f, " by {delay}"))?;
-                write!(f, ", {} %, up to {} of a kind", fault.percent, fault.times)?;
-                lasts(f, &fault.lasts)
+            Fault::WipeLog(of) => (format!("loss of {} with its log{}", of.target, back(&of.restart_after)), None),
+            Fault::LoseLogEnd(of) => {
+                (format!("power loss of {} with the end of its log{}", of.target, back(&of.restart_after)), None)
             }
             Fault::TransferLeader { region, to, back_after } => {
-                write!(f, "leader of {region} hands over")?;
-                to.as_ref().map_or(Ok(()), |to| write!(f, " to {to}"))?;
-                back_after.map_or(Ok(()), |after| write!(f, ", back after {after}"))
+                (format!("leader of {region} hands over{}{}", clause(" to ", to, ""), back(back_after)), None)
             }
-            Fault::Isolate(cutoff) => {
-                write!(f, "{} cut off ({})", cutoff.target, cutoff.direction)?;
-                lasts(f, &cutoff.lasts)
+
+            Fault::Isolate(cutoff) => (format!("{} cut off ({})", cutoff.target, cutoff.direction), cutoff.lasts),
+            Fault::Starve(stay) => (format!("{} cut off until it needs a snapshot", stay.target), stay.lasts),
+            Fault::Partition { from, to, direction, lasts } => {
+                (format!("{} cut off from {} ({direction})", listed(from), listed(to)), *lasts)
             }
-            Fault::Starve(stay) => {
-                write!(f, "{} cut off until it needs a snapshot", stay.target)?;
-                lasts(f, &stay.lasts)
+            Fault::Link(SlowLink { node, to, direction, latency, bytes_per_second, loss_percent, lasts }) => {
+                let speed = clause(", ", latency, " more") + &clause(", ", bytes_per_second, " bytes a second");
+                let loss = clause(", ", &(*loss_percent > 0).then_some(loss_percent), " % lost");
+                (format!("slow link of {node}{} ({direction}){speed}{loss}", with(to)), *lasts)
             }
-            Fault::Partition { from, to, direction, lasts: period } => {
-                let names = |targets: &[Target]| targets.iter().map(Target::to_string).collect::<Vec<_>>().join(", ");
-                write!(f, "{} cut off from {} ({direction})", names(from), names(to))?;
-                lasts(f, period)
+            Fault::Clog { target, to, direction, lasts } => {
+                (format!("clogged link of {target}{} ({direction})", with(to)), *lasts)
             }
-            Fault::Link(link) => {
-                write!(f, "slow link of {}{} ({})", link.node, with(&link.to), link.direction)?;
-                link.latency.map_or(Ok(()), |latency| write!(f, ", {latency} more"))?;
-                link.bytes_per_second.map_or(Ok(()), |rate| write!(f, ", {rate} bytes a second"))?;
-                if link.loss_percent > 0 {
-                    write!(f, ", {} % lost", link.loss_percent)?;
-                }
-                lasts(f, &link.lasts)
-            }
-            Fault::Clog { target, to, direction, lasts: period } => {
-                write!(f, "clogged link of {target}{} ({direction})", with(to))?;
-                lasts(f, period)
-            }
-            Fault::Reset { target, to } => write!(f, "connections of {target}{} reset", with(to)),
-            Fault::HalfOpen { target, to } => write!(f, "connections of {target}{} forgotten", with(to)),
-            Fault::Heal => f.write_str("partitions healed"),
+            Fault::Reset { target, to } => (format!("connections of {target}{} reset", with(to)), None),
+            Fault::HalfOpen { target, to } => (format!("connections of {target}{} forgotten", with(to)), None),
+            Fault::Heal => ("partitions healed".to_string(), None),
             Fault::Cut { kind, side, nth, times, late, .. } => {
                 let what = late.map_or("lost".to_string(), |late| format!("late by {late}"));
-                write!(f, "{side} of {kind} {what}, from #{nth}, {times} times")
+                (format!("{side} of {kind} {what}, from #{nth}, {times} times"), None)
             }
-            Fault::Disk(fault) => {
-                write!(f, "disk of {}: {} of {} files: {}", fault.node, fault.op, fault.files, fault.effect)?;
-                lasts(f, &fault.lasts)
+            Fault::Messages(MessageFault { effect, kinds, percent, times, delay, lasts }) => {
+                let kinds = if kinds.is_empty() { "every kind".to_string() } else { listed(kinds) };
+                let delay = clause(" by ", delay, "");
+                (format!("messages ({kinds}): {effect}{delay}, {percent} %, up to {times} of a kind"), *lasts)
             }
-            Fault::Clock { node, offset, drift_ppm, freeze, lasts: period } => {
-                write!(f, "clock of {node} off by {offset}, drift {drift_ppm} ppm")?;
-                freeze.map_or(Ok(()), |freeze| write!(f, ", frozen for {freeze}"))?;
-                lasts(f, period)
+
+            Fault::Disk(of) => {
+                (format!("disk of {}: {} of {} files: {}", of.node, of.op, of.files, of.effect), of.lasts)
             }
-            Fault::Broker(fault) => fault.fmt(f),
-            Fault::Sql(sql) => f.write_str(sql),
+            Fault::Clock { node, offset, drift_ppm, freeze, lasts } => {
+                let frozen = clause(", frozen for ", freeze, "");
+                (format!("clock of {node} off by {offset}, drift {drift_ppm} ppm{frozen}"), *lasts)
+            }
+            Fault::Broker(fault) => (fault.to_string(), None),
+            Fault::Sql(sql) => (sql.clone(), None),
             Fault::Option(options) => {
-                f.write_str("options")?;
-                options.iter().try_for_each(|(name, value)| write!(f, " {name} = {value}"))
+                (options.iter().fold("options".to_string(), |all, (name, to)| format!("{all} {name} = {to}")), None)
             }
-        }
+        };
+        write!(f, "{what}{}", clause(" for ", &lasts, ""))
     }
+}
+
+/// Empty without a value.
+fn clause(before: &str, value: &Option<impl fmt::Display>, after: &str) -> String {
+    value.as_ref().map_or(String::new(), |value| format!("{before}{value}{after}"))
+}
+
+fn listed(items: &[impl ToString]) -> String {
+    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -1,0 +1,56 @@
+//! Faults of processes and of leadership.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::scenario::keys::*;
+use crate::scenario::period::Period;
+use crate::scenario::raw::{Key, Shape};
+use crate::scenario::target::{Regions, Target};
+
+/// Nodes that die.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Death {
+    /// The nodes.
+    pub target: Target,
+    /// When they come back; none: by `restart` or by the calm at the end, and without their disks never.
+    pub restart_after: Option<Period>,
+}
+
+/// Nodes that are paused or starved.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Stay {
+    /// The nodes.
+    pub target: Target,
+    /// For how long; none: until `resume` or the calm at the end.
+    #[serde(rename = "for")]
+    pub lasts: Option<Period>,
+}
+
+#[rustfmt::skip]
+pub(super) fn verbs() -> Vec<Key> {
+    let death = |name, help| target(name, help).beside(&["restart_after"]);
+    vec![
+        death("power_loss", "Cuts the power of these nodes. Unsynced writes may be lost, and peers are not notified."),
+        death("crash", "Kills the process on these nodes. The page cache survives, and peers see closed connections."),
+        target("restart", "Starts these nodes. A running node is crashed first."),
+        target("crash_loop", "Kills the process on these nodes repeatedly, each time soon after it starts.")
+            .beside(&["times", "every"]),
+        death("wipe", "Cuts the power of these nodes and erases their disks. Without `restart_after` they never \
+            return."),
+        death("wipe_replica", "Cuts the power of these nodes and erases one replica: of the named region, or a random \
+            one."),
+        death("wipe_log", "Cuts the power of these nodes and erases their write-ahead log."),
+        death("lose_log_end", "Cuts the power of these nodes and removes acknowledged entries from the end of their \
+            log. It removes only entries that a node holds as a follower and that all other replicas, at least two, \
+            have durably."),
+        target("pause", "Suspends these nodes without killing them.").beside(&["for"]),
+        target("resume", "Lets these paused nodes continue."),
+        target("slow", "Slows these nodes down with many short pauses.").beside(&["percent", "for"]),
+        key("transfer_leader", Shape::Regions(is::<Regions>), json!({ "type": "string" }),
+            "Asks a leader to hand over: of this region (TABLE/N, meta), or of a random one (TABLE/*, *).")
+            .beside(&["to", "back_after"]),
+    ]
+}

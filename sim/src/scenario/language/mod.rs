@@ -1,0 +1,209 @@
+//! Every key of a scenario file, declared once: its type, range, default and help.
+//!
+//! The sections are here, the steps are in [`step`], and each family of [faults](super::fault) has its own verbs.
+
+pub(super) mod step;
+
+use std::sync::LazyLock;
+
+use engine::event::Event;
+use seedbed_world::image::SECTOR_BYTES_MAX;
+use serde_json::json;
+
+use super::clients::Protocol;
+use super::condition::Condition;
+use super::durable::{FileKind, StepKind, When};
+use super::fault::{FrameKind, Side, StormKind};
+use super::happened::Happened;
+use super::kafka::{BROKERS_MAX, PARTITIONS_MAX};
+use super::keys::*;
+use super::position::among;
+use super::progress::FillDetail;
+use super::raw::{Key, Shape};
+use super::target::{Target, table_name};
+use super::{Each, Scenario};
+use crate::oracle::NAMES;
+
+/// The largest seed that is exact in JSON and in spreadsheets.
+pub(super) const SEED_MAX: i64 = (1 << 53) - 1;
+
+pub(crate) const WORKLOADS: &[&str] =
+    &["mutate", "increment", "transfer", "nexmark", "metrics", "ddl", "check", "produce"];
+
+const OUTCOMES: &[&str] = &["pass", "safety", "liveness", "panic", "vacuous"];
+
+#[rustfmt::skip]
+pub(super) static SCENARIO: LazyLock<Key> = LazyLock::new(|| {
+    let seed = count("", i64::MIN, i64::MAX, "").with("minimum", 0).with("maximum", SEED_MAX);
+    table("", "A scenario: a cluster, steps, faults, and what must be true at the end. The file begins with a comment \
+        that states its goal.", vec![
+        text("title", "One line that says what the scenario shows.")
+            .required("one line that says what the scenario shows"),
+        map("matrix", "Makes several scenarios of one file. Each key is an axis with a list of values or of tables. \
+            `$AXIS` or `$AXIS.key` in a string stands for the value. A seed runs one combination; there are at most \
+            1000.",
+            any("", json!({ "type": "array", "minItems": 1 }), "")),
+        list("seeds", "Pinned seeds. They run every time, and each may have a story snapshot.", seed)
+            .with("uniqueItems", true),
+        time("budget", "The virtual time after which the run fails with `liveness`.")
+            .or(Scenario::USUAL_BUDGET.to_string()),
+        cluster(),
+        step::steps("step", "The steps, in order. Each has one action and waits for the step before it."),
+        list("on", "Rules. Each injects a fault or sends a statement when its trigger occurs.", rule()),
+        list("workload", "Clients that run concurrently with the steps.", workload()),
+        list("storm", "Random faults, drawn by the seed.", storm()),
+        expect(),
+    ])
+});
+
+#[rustfmt::skip]
+fn cluster() -> Key {
+    table("cluster", "The nodes and their disks.", vec![
+        count("nodes", 1, 99, "The number of nodes, at most 99.").or(Scenario::USUAL_NODES),
+        table("options", "The engine's options, for every node.", Vec::new()).open(),
+        table("disks", "The size and the speed of each node's disk.", vec![
+            count("capacity", 1 << 20, 1 << 40, "The size in bytes. Default: 8 GiB."),
+            count("bytes_per_second", 1_000, 1 << 40, "The rate at which a sync makes bytes durable. Default: 256 MiB \
+                a second."),
+            time("read_page", "The time to read 4096 bytes. Default: none."),
+            count("sector_bytes", 1, SECTOR_BYTES_MAX as i64, "The unit that a power loss keeps or loses as a whole: a \
+                power of two up to 65536. Default: 512."),
+        ]),
+        table("store", "Starts the nodes from stored data folders instead of empty disks.", vec![
+            text("file", "A .tar.gz with the data folders, relative to the scenario.")
+                .required("a .tar.gz with the stores of the nodes"),
+            text("folder", "The folder in the archive that holds n1, n2, .. or data1, data2, .. Default: its top."),
+        ]),
+        map("clients", "The clients that have their own frontend, connections and route cache. Each key is the \
+            `client` of a step or the `name` of a workload. All other clients share one frontend.",
+            table("", "One client, or each client of one workload.", vec![
+                key("beside", Shape::Target(is::<Target>), json!({ "type": "string" }),
+                    "The client is on this node's side of every partition and isolation. `every node` spreads a \
+                    workload's clients over the nodes. Default: a partition does not cut the client off."),
+                time("within", "The timeout of the client's statements. A client of a workload gives the statement up \
+                    and continues. A step follows its `unknown`."),
+                count("session_statements", 1, MANY, "The client opens a new session after this many statements. \
+                    Default: never."),
+                word("protocol", is::<Protocol>, &Protocol::WORDS, "The client sends its statements to a node's \
+                    PostgreSQL port. Default: it has a frontend of its own."),
+                text("user", "The user that a client with a `protocol` logs in as. A step must create it."),
+                text("password", "That user's password."),
+            ])),
+        table("kafka", "A simulated Kafka cluster. A source names it with `broker = 'kafka'`.", vec![
+            count("brokers", 1, BROKERS_MAX.into(), "The number of brokers, at most 9.").or(2),
+            map("topics", "TOPIC = PARTITIONS: the topics, each with its number of partitions, at most 1000.",
+                count("", 1, PARTITIONS_MAX.into(), "")).implied(toml::Table::new()),
+        ]),
+    ])
+}
+
+/// Its undeclared keys are fields of the rule's event.
+#[rustfmt::skip]
+fn rule() -> Key {
+    let events: Vec<&str> = Event::SCHEMA.iter().map(|(name, _)| *name).collect();
+    let when = |name, help| word(name, is::<When>, When::WORDS, help).required("before or after");
+    let axis = json!({ "type": "string", "pattern": "^\\$" });
+    let range = list("", "", count("", 1, i64::MAX, "An end of the range.")).with("minItems", 2).with("maxItems", 2);
+    let nth = json!({ "oneOf": [count("", 1, i64::MAX, "The number of the occurrence.").schema, range.schema, axis] });
+    let triggers = [&["event"][..], &["durable"], &["sending"], &["fill", "progress"]];
+    table("", "", vec![
+        text("name", "The rule's name, for reports and for `wait = { fired = .. }`."),
+        word("event", |name| Condition::of(name).map(drop), &events, "Triggers at this event of the engine. Further \
+            keys of the rule filter by the event's fields."),
+        table("durable", "Triggers just before or after a disk operation that makes something durable.", vec![
+            word("file", is::<FileKind>, FileKind::WORDS, "The kind of file or folder.").required("the kind of file"),
+            word("step", is::<StepKind>, StepKind::WORDS, "The operation.").required("fsync, rename or remove"),
+            when("when", "Whether the rule fires before or after the operation."),
+        ]),
+        table("sending", "Triggers just before or after a node sends a message.", vec![
+            word("kind", is::<FrameKind>, &FrameKind::words(), "The kind of request.").required("the kind of request"),
+            word("side", is::<Side>, Side::WORDS, "Whether the message is the request or its answer.")
+                .required("request or answer"),
+            when("when", "Whether the rule fires before or after the message is sent."),
+        ]),
+        text("fill", "The view or index in whose fill the rule fires. It goes with `progress`."),
+        any("progress", json!({ "type": ["string", "integer"] }), "How much of a source region is durably stored when \
+            the rule fires: a share (\"50%\"), a number of rows (128), \"first batch\", each optionally \"of round \
+            2\"; or \"end of round 1\", or \"going live\". The region is the one that `region` names, each one with \
+            `each`, or else the first one that has rows."),
+        any("nth", nth, "Fires at the n-th occurrence of the trigger. With [from, to], the seed draws n.").or(1),
+        count("times", 1, MANY, "Fires at up to this many consecutive occurrences.").or(1),
+        time("after", "Fires this long after the trigger."),
+        flag("at_once", "The node that the rule kills writes and sends nothing after the event.").or(false),
+        parsed("each", is::<Each>, "Counts and fires separately for each `node`, `region`, `region of TABLE` or \
+            `replica`."),
+        key("do", Shape::Like(|| &step::STEP), json!({ "oneOf": [{ "$ref": "#/$defs/step" }, axis] }),
+            "The fault that the rule injects, or the `sql` that it sends until it succeeds. It is written like a \
+            step."),
+        target("node", "Only the triggers on this node count."),
+    ]).open().with("required", ["do"]).with("oneOf", triggers.map(|keys| json!({ "required": keys })))
+}
+
+#[rustfmt::skip]
+fn workload() -> Key {
+    let weights = ["insert", "update", "delete", "read"].map(|of| count(of, 0, MANY, &format!("The weight of {of}s.")));
+    table("", "A group of clients. It ends after `ops` statements.", vec![
+        text("name", "The workload's name, for reports."),
+        word("kind", |kind| among("a workload", kind, WORKLOADS), WORKLOADS, "What the clients do.")
+            .required(&WORKLOADS.join(" or ")),
+        parsed("table", |name| table_name(name).map(drop), "The table. For `produce`, a source. For `ddl`, the prefix \
+            of the tables that it creates. `nexmark` and `check` have none."),
+        text("column", "For `increment`: the column that is incremented."),
+        text("query", "For `check`: a query that must never return a row."),
+        count("rows", 1, MANY, "For `increment`: the workload begins when the table has this many rows.").or(1),
+        count("clients", 1, 1_000, "The number of clients, at most 1000.").or(1),
+        count("ops", 1, MANY, "The number of statements of all clients together.")
+            .required("the number of statements after which the workload ends"),
+        percent("load_percent", 100, "The first quarter of `ops` measures the cluster's throughput, and the rest runs \
+            at this share of it. Default: full speed."),
+        time("sleep", "How long a client waits before each statement. Default: none."),
+        text("data", "The name that seeds the workload's statements. Default: the scenario's name."),
+        table("mix", "For `mutate`, `transfer` and `produce`: the weight of each kind of statement.", weights.into()),
+        time("staleness", "For `mutate`, `transfer` and `check`: reads may be this old, and may go to any replica. \
+            Default: none."),
+    ])
+}
+
+#[rustfmt::skip]
+fn storm() -> Key {
+    table("", "Random faults within a span of time.", vec![
+        text("name", "The storm's name, for reports."),
+        list("kinds", "The kinds of fault that are drawn.", word("", is::<StormKind>, StormKind::WORDS, ""))
+            .with("minItems", 1).with("uniqueItems", true),
+        time("from", "When the storm begins, counted from the first step.").required("when the storm begins"),
+        time("until", "When the storm ends, counted from the first step.").required("when the storm ends"),
+        time("every", "The mean time between two faults of one kind.").or("5s"),
+        list("targets", "The targets that each fault draws from. Default: any node, and meta's leader. Partitions and \
+            cuts ignore this key. A leader transfer moves the region that the target names, or any \
+            region.", target("", "")),
+    ])
+}
+
+#[rustfmt::skip]
+fn expect() -> Key {
+    let list = |name, help, item| list(name, help, item).implied(toml::value::Array::new());
+    table("expect", "What must be true at the end of a run.", vec![
+        list("result", "Queries whose rows are the same for every seed. They are compared with the scenario's \
+            snapshot.", text("", "")),
+        list("holds", "Queries that must return no row at the end.", text("", "")),
+        list("happened", "Sentences about what must have happened; otherwise the run is `vacuous`. Each may end with \
+            \"at least N times\", \"at most N times\", both, or \"exactly N times\". A count above the upper bound \
+            fails with `safety`. The sentences:",
+            parsed("", is::<Happened>, "")).also(&Happened::forms().join(" | ")),
+        list("exempt", "Oracles whose findings are reported but do not fail the run.",
+            table("", "One exempt oracle.", vec![
+                word("oracle", |name| among("an oracle", name, NAMES), NAMES, "The oracle's name.").required(""),
+                text("reason", "Why the oracle does not apply.").required("why the oracle does not apply"),
+            ])),
+        flag("may_idle", "A fault without an effect does not make the run `vacuous`.").or(false),
+        percent("scan_percent", 100, "Limits the scans of `replicas_scan` before the end of the run to this share of \
+            its events. Each scan then reads one older sequence. Default: no limit."),
+        percent("image_percent", 100, "Has `disk_images` check a copy of the disk before some fsyncs. The n-th fsync \
+            of a kind gets this chance divided by n. Default: none."),
+        word("fills", is::<FillDetail>, FillDetail::WORDS, "Asks for a fill snapshot, with rows and keys (exact) or \
+            without (bounds). A rule with `progress` asks for one too; it is exact unless a write may race with a \
+            fill."),
+        word("outcome", |name| among("an outcome", name, OUTCOMES), OUTCOMES,
+            "How the run must end. Any value but `pass` tests that a failure is detected.").or("pass"),
+    ])
+}
