@@ -9,7 +9,7 @@ use crate::scenario::fault::{
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Target};
 use crate::scenario::{Storm, build};
-use engine::server::message::Kind;
+use engine::protocol::Kind;
 
 /// A storm is a row of slots of equal length per kind, one fault somewhere in each: so none of them moves another.
 pub(super) fn faults(storm: &Storm, nodes: u32, profile: Profile, draws: &Draws) -> Vec<PlannedFault> {

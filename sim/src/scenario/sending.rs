@@ -64,7 +64,7 @@ as_text!(Sending);
 mod tests {
     use std::time::Duration;
 
-    use engine::server::message::Kind;
+    use engine::protocol::Kind;
 
     use super::*;
 

@@ -18,10 +18,10 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use engine::event::Event;
 use engine::options::Options;
+use engine::protocol::region::{Absorb, Taken};
 use engine::region::command::{Command, LegAnswer, decode_answer};
+use engine::region::fill::progress::Leg;
 use engine::region::index::Chunk;
-use engine::region::leg::Leg;
-use engine::region::request::{Absorb, Taken};
 use engine::types::{FillPosition, IndexId, Key, LegId, MergeMode, NodeId, Position, RegionId, ReplicaId, Sequence};
 
 use self::course::{Attempt, Batch, Course, Round};

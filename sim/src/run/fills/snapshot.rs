@@ -3,7 +3,7 @@
 //! Each line states what the journal recorded. A bound is printed only if the recorded value lies within it; otherwise the value
 //! is printed, and the snapshot differs.
 
-use engine::meta::catalog::{TableDef, columns};
+use engine::catalog::{TableDef, columns};
 use engine::sql::{Function, view_plan};
 use engine::types::{Key, RegionId, Source, decode_key};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::server::message::Kind;
+use engine::protocol::Kind;
 use engine::types::NodeId;
 
 use super::super::hub::It;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine::server::message::Request;
+use engine::protocol::Request;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::super::hub::now;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use arrow::array::ArrayRef;
-use engine::meta::catalog::TableDef;
+use engine::catalog::TableDef;
 use engine::types::{Column, ColumnDefault, Value};
 
 use super::{Dialect, Mistake, shown};

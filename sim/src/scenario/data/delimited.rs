@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use csv::{Reader, ReaderBuilder, StringRecord};
-use engine::meta::catalog::TableDef;
+use engine::catalog::TableDef;
 
 use super::columns::Names;
 use super::sheet::{Cell, Kind, Row, Sheet, too_many_values};

@@ -28,7 +28,7 @@ use std::path::Path;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::SchemaRef;
-use engine::meta::catalog::TableDef;
+use engine::catalog::TableDef;
 use engine::types::ColumnType;
 
 use super::Load;

@@ -2,8 +2,8 @@
 
 use arrow::array::{Array, ArrayRef, RecordBatch, new_null_array};
 use arrow::datatypes::SchemaRef;
+use engine::catalog::TableDef;
 use engine::frontend::parquet_reader;
-use engine::meta::catalog::TableDef;
 use engine::types::Column;
 
 use super::columns::{Names, absent};

@@ -1,7 +1,7 @@
 //! The cells of a text file, before they have types.
 
 use arrow::array::{ArrayRef, RecordBatch};
-use engine::meta::catalog::TableDef;
+use engine::catalog::TableDef;
 use engine::types::{ColumnDefault, Value};
 
 use super::cells::Converter;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use arrow::datatypes::{Field, Schema as ArrowSchema, SchemaRef};
 use datafusion::datasource::empty::EmptyTable;
 use datafusion::sql::sqlparser::ast::{self, SelectItem, SetExpr};
+use engine::catalog::{CreateTable, TableDef, columns};
 use engine::error::Invalid;
-use engine::meta::catalog::{CreateTable, TableDef, columns};
 use engine::sql::{
     self, Budget, Change, Evaluator, Insert, JobVerb, Planner, Source, Statement, Tables, WaitFor, suggest,
 };
