@@ -22,14 +22,14 @@ pub(super) fn verbs() -> Vec<Key> {
             time("for", "The clock is corrected after this time. Default: at the end."),
         ]).checked(check_clock),
         table("broker", "Injects a fault into the Kafka cluster.", vec![
-            word("effect", is::<BrokerEffect>, BrokerEffect::WORDS, "What happens. `expire` deletes the messages that \
-                every source has stored, and `expire_all` deletes all. `change_id` makes the topic look deleted and \
-                created again.").required(""),
+            word("effect", is::<BrokerEffect>, BrokerEffect::WORDS, "What happens. The page on simulated Kafka \
+                describes each effect.").required(""),
             text("topic", "For the effects on a topic: the topic. Default: all."),
-            count("number", 1, i64::MAX, "For `down`: the broker. Default: all."),
-            count("times", 1, MANY, "For `lose_answers` and `cut_answers`: the number of answers. Default: 1."),
-            time("for", "For `down`: the length of the outage; default: until the end. For `move_leaders`: the time \
-                without a leader; default: none."),
+            count("number", 1, i64::MAX, "For `down`, `silent` and `stale`: the broker. Default: all."),
+            count("times", 1, MANY, "For `lose_answers` and `cut_answers`: the number of answers. For \
+                `unclean_election`: the number of lost batches. Default: 1."),
+            time("for", "For `down`, `silent` and `stale`: how long it lasts; default: until the end. For \
+                `move_leaders`: the time without a leader; default: none. For `throttle`: the delay; default: 1s."),
         ]).checked(check_broker),
         any("option", json!({ "type": "object" }), "Sets options of the engine. Each node gets them at its next \
             start.").open(),

@@ -57,7 +57,7 @@ fn verbs() -> Vec<Key> {
                 ])).with("minItems", 1),
             flag("gzip", "Compresses the batches.").or(false),
             word("transaction", is::<Transaction>, Transaction::WORDS, "Puts the messages into a transaction that ends \
-                this way. Default: none."),
+                this way. `open` lasts until the effect `commit_open` or `abort_open`. Default: none."),
         ]),
         text("join", "Waits for the step that was given this name with `start`, and checks its answer."),
         table("wait", "Waits until one condition holds. A timeout fails the run with `liveness`.", vec![
