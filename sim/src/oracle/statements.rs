@@ -483,10 +483,6 @@ impl Record {
             _ if applied > 1 => ("a DDL statement was applied twice", format!("meta applied it {applied} times")),
             _ => return Ok(()),
         };
-        // It pauses and resumes the view, also if it fails in between.
-        if let Ok(Statement::CheckView { .. }) = parse(&self.text) {
-            return Ok(());
-        }
         Err(self.violation(signature, what))
     }
 
