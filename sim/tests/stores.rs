@@ -12,7 +12,7 @@ use bytes::Bytes;
 use engine::disk::{read_whole, write_atomically};
 use engine::event::Events;
 use engine::format::STORE_FORMAT;
-use engine::server::message::{Request, Response};
+use engine::protocol::{Request, Response};
 use engine::server::{Node, NodeConfig, Seams, print_rows};
 use engine::types::NodeId;
 use madsim::time::sleep;

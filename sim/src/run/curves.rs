@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::event::Event;
+use engine::protocol::region::{Absorb, Taken};
 use engine::region::command::{Command, LegAnswer, decode_answer};
+use engine::region::fill::progress::{Leg, LegStep};
 use engine::region::index::Chunk;
-use engine::region::leg::{Leg, LegStep};
-use engine::region::request::{Absorb, Taken};
 use engine::types::{IndexId, Key, LegId, NodeId, RegionId, Sequence};
 
 use crate::oracle::model::Model;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use engine::event::Event;
+use engine::protocol::region::Taken;
 use engine::region::command::{Command, decode_answer};
-use engine::region::request::Taken;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 macro_rules! marks {
@@ -235,8 +235,8 @@ impl Marks {
 
 #[cfg(test)]
 mod tests {
+    use engine::protocol::region::Absorb;
     use engine::region::command::encode_answer;
-    use engine::region::request::Absorb;
     use engine::types::{FillPosition, Incarnation, LogId, Sequence, Source, TableId};
 
     use super::*;

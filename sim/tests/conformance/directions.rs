@@ -100,3 +100,23 @@ fn upward_and_sideways_imports_and_an_outdated_table_are_reported() {
     ];
     assert_eq!(Vec::from_iter(violations(&sources, &[&["low", "beside"], &["high", "gone"]], &["outside"])), expected);
 }
+
+#[test]
+fn sim_uses_no_former_path() {
+    // These hidden aliases exist only for programs that were written against a release.
+    let former = [
+        ("meta", &["catalog", "request"][..]),
+        ("region", &["absorb", "leg", "request"]),
+        ("server", &["message", "router", "rpc"]),
+        ("run", &["outcome", "report", "watch"]),
+        ("sweep", &["sweep"]),
+    ];
+    for source in sources("sim/src") {
+        // Only the paths that begin at the crate are read to their end.
+        for import in uses(&source.text.replace("engine::", "crate::"), &source.module) {
+            let [module, name, ..] = &import.path[..] else { continue };
+            let is_former = former.iter().any(|(of, names)| of == module && names.contains(&name.as_str()));
+            assert!(!is_former, "{}:{}: {module}::{name} is a former path", source.file.display(), import.line);
+        }
+    }
+}

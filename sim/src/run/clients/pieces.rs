@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
+use engine::catalog::TableDef;
 use engine::frontend::Output;
 use engine::frontend::ingest::{Destination, Loader, ParquetFile};
-use engine::meta::catalog::TableDef;
 use engine::protocol::load::{LoadAnswer, LoadRequest};
 use engine::{Error, Result};
 use futures::future::BoxFuture;

@@ -1,6 +1,6 @@
 //! Whether a table stayed as it was during a read, so that the answer can be compared with the model.
 
-use engine::meta::catalog::TableDef;
+use engine::catalog::TableDef;
 use engine::types::{Key, Sequence};
 
 use crate::oracle::model::{Model, Row};

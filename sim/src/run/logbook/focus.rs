@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use engine::catalog::TableDef;
 use engine::event::Event;
-use engine::meta::catalog::TableDef;
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::{Entry, Logbook, What, view_of};

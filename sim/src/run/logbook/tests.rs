@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use engine::region::request::Taken;
+use engine::protocol::region::Taken;
 use engine::types::{FillPosition, Incarnation, Key, Position, TableId};
 
 use super::*;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, RecordBatch};
+use engine::catalog::TableDef;
 use engine::frontend::Output;
-use engine::meta::catalog::TableDef;
 use engine::types::Value;
 use engine::{Error, Result};
 

@@ -20,8 +20,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use engine::catalog::TableDef;
 use engine::frontend::Output;
-use engine::meta::catalog::TableDef;
 use engine::{Error, Result};
 
 use self::pace::Pace;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use engine::Error;
+use engine::catalog::TableDef;
 use engine::frontend::Output;
-use engine::meta::catalog::TableDef;
 use engine::types::{Column, ColumnType, Key};
 
 use super::rows::{Cells, batch_of, condition, field_cell, key_cell, key_of, key_values, literal};

@@ -1,7 +1,7 @@
 //! Rows that clients make up, and how a statement names them.
 
 use arrow::array::RecordBatch;
-use engine::meta::catalog::TableDef;
+use engine::catalog::TableDef;
 use engine::types::{ColumnType, Key, Value, encode_key};
 
 use crate::oracle::model::key_types;

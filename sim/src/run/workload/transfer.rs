@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use engine::Result;
+use engine::catalog::{PartitionRule, TableDef};
 use engine::frontend::Output;
-use engine::meta::catalog::{PartitionRule, TableDef};
 use engine::types::ColumnType;
 
 use super::{Client, Verb, unfit};
