@@ -159,7 +159,8 @@ impl Session {
             if let Some(columns) = frontend.describe_lookup(query, &mut types, deadline).await? {
                 return Ok(columns);
             }
-            Ok(frontend.plan_query(query, &frontend.snapshot(), Duration::ZERO, deadline).await?.schema())
+            let (running, _stop) = frontend.start_query();
+            Ok(frontend.plan_query(query, &frontend.snapshot(), Duration::ZERO, deadline, &running).await?.schema())
         }))
     }
 
