@@ -159,8 +159,7 @@ impl Session {
             if let Some(columns) = frontend.describe_lookup(query, &mut types, deadline).await? {
                 return Ok(columns);
             }
-            let (running, _stop) = frontend.start_query();
-            Ok(frontend.plan_query(query, &frontend.snapshot(), Duration::ZERO, deadline, &running).await?.schema())
+            frontend.query_columns(query, deadline).await
         }))
     }
 

@@ -45,6 +45,7 @@ use super::compat::chain::{ChainUnions, OnePartition};
 use super::compat::checked::CheckedArithmetic;
 use super::compat::exact::{exact, folded};
 use super::compat::literals::with_all_digits;
+use super::compat::sealed::seal_operators;
 use super::compat::{conversions, optimizer};
 use super::error::invalid;
 use super::meter::{Meter, metered, metered_if_costly};
@@ -210,7 +211,8 @@ impl Planner {
         plan: &LogicalPlan,
         budget: &Budget,
     ) -> Result<(LogicalPlan, Arc<dyn ExecutionPlan>)> {
-        let optimized = self.folding(budget, || optimizer::optimize(state, plan, budget)).map_err(invalid)?;
+        let optimized = self.folding(budget, || optimizer::optimize(state, plan, budget));
+        let optimized = optimized.and_then(seal_operators).map_err(invalid)?;
         let physical = physical_within(state, &optimized, budget).await?;
         Ok((optimized, physical))
     }
@@ -223,7 +225,9 @@ impl Planner {
         budget: &Budget,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let optimized = self.folding(budget, || optimizer::optimize(state, plan, budget));
-        physical_within(state, &optimized.and_then(metered).map_err(invalid)?, budget).await
+        // Sealing hides the parts of an expression, so it comes last.
+        let optimized = optimized.and_then(metered).and_then(seal_operators).map_err(invalid)?;
+        physical_within(state, &optimized, budget).await
     }
 
     /// What one physical plan is run with. When its memory is used up, the query fails.

@@ -81,6 +81,7 @@ async fn large_values_count_as_query_memory() {
         longest("(SELECT w FROM wide)"),
         longest("string_agg(n::text, ',') OVER (ORDER BY n)"),
         longest("string_agg(n::text, ',') OVER ()"),
+        format!("{t} SELECT n FROM t ORDER BY length({}) + n", ["s"; 20].join(" || ")),
         format!("{t} SELECT max(w), max(n) FROM wide, t"),
         format!("{t} SELECT max(w) FROM wide JOIN t ON one = n / n"),
         format!("{t} SELECT max(w) FROM wide JOIN t ON one <= n"),

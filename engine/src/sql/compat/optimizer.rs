@@ -16,7 +16,6 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 
 pub(in crate::sql) use self::case::keeping_case;
-use super::sealed::seal_operators;
 use crate::sql::budget::Budget;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -41,7 +40,7 @@ pub(in crate::sql) fn optimize(state: &SessionState, plan: &LogicalPlan, budget:
     let plan = state.analyzer().execute_and_check(plan.clone(), state.config_options(), |_, _| {})?;
     let timed = |rule: &Rule| Arc::new(Timed { rule: rule.clone(), budget: budget.clone() }) as Rule;
     let optimizer = Optimizer::with_rules(state.optimizers().iter().map(timed).collect());
-    seal_operators(optimizer.optimize(plan, state, |_, _| {})?)
+    optimizer.optimize(plan, state, |_, _| {})
 }
 
 /// A rule that checks the deadline before each rewrite.

@@ -24,7 +24,7 @@ use super::checked::checked_condition;
 use super::parts::{has_part, rewrite_parts};
 
 /// Seals the arithmetic of the sorts, joins and windows of the optimized `plan`.
-pub(super) fn seal_operators(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(in crate::sql) fn seal_operators(plan: LogicalPlan) -> Result<LogicalPlan> {
     use LogicalPlan::{Aggregate, Join, Sort, Window};
     plan.transform_up_with_subqueries(|node| {
         if !matches!(node, Aggregate(_) | Join(_) | Sort(_) | Window(_)) || !has_part(&node, &is_arithmetic)? {
