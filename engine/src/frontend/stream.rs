@@ -76,6 +76,11 @@ impl RowStream {
         }
     }
 
+    /// Counts `time` that the caller has worked on the rows towards the statement's timeout.
+    pub(crate) fn spend(&mut self, time: Duration) {
+        self.left = self.left.saturating_sub(time);
+    }
+
     /// Reads the first [`BUFFERED_BYTES`] of `rest`.
     async fn buffering(schema: SchemaRef, rest: Batches, deadline: Deadline) -> Result<RowStream> {
         let left = deadline.left().max(Duration::from_millis(1));

@@ -104,6 +104,7 @@ impl Cursor {
     /// Moves to the next row. False: there is none.
     pub async fn advance(&mut self, cancel: &Cancel, wire: &mut Wire) -> Outcome<bool> {
         while self.next == self.length {
+            self.rows.spend(wire.busy_time());
             let next = wire.watching(self.rows.next_batch());
             let Some(batch) = cancel.unless_requested(next).await.ok_or_else(cancelled)?? else {
                 return Ok(false);

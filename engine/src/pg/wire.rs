@@ -106,11 +106,20 @@ pub(super) struct Wire {
     idle: Duration,
     /// When the end of the stream was met during a statement.
     left_at: Option<Instant>,
+    /// The start of [`Wire::busy_time`], moved forward by each wait for the client.
+    busy_since: Instant,
 }
 
 impl Wire {
     pub fn new(stream: Box<dyn Stream>, idle: Duration) -> Wire {
-        Wire { stream, input: BytesMut::new(), output: BytesMut::new(), idle, left_at: None }
+        Wire {
+            stream,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            idle,
+            left_at: None,
+            busy_since: Instant::now(),
+        }
     }
 
     pub async fn receive_opening(&mut self) -> Outcome<PgWireFrontendMessage> {
@@ -125,6 +134,7 @@ impl Wire {
     pub async fn receive(&mut self, most: usize) -> Outcome<Incoming> {
         loop {
             if let Some(message) = decode(&mut self.input, most)? {
+                self.busy_since = Instant::now();
                 return Ok(message);
             }
             self.read().await?;
@@ -133,7 +143,14 @@ impl Wire {
 
     /// Runs `work`, whose queries end if the client leaves.
     pub async fn watching<T>(&mut self, work: impl Future<Output = T>) -> T {
-        watch_client(self.departure(), work).await
+        let done = watch_client(self.departure(), work).await;
+        self.busy_since = Instant::now();
+        done
+    }
+
+    /// The time since the last message or watched work, without waits for the client. It is spent encoding rows.
+    pub fn busy_time(&self) -> Duration {
+        self.busy_since.elapsed()
     }
 
     async fn departure(&mut self) -> Instant {
@@ -163,12 +180,15 @@ impl Wire {
     }
 
     pub async fn flush(&mut self) -> Outcome<()> {
+        let began = Instant::now();
         while !self.output.is_empty() {
             if patiently(self.idle, self.stream.write_buf(&mut self.output)).await? == 0 {
                 return Err(lost(&io::ErrorKind::WriteZero.into()));
             }
         }
-        patiently(self.idle, self.stream.flush()).await
+        patiently(self.idle, self.stream.flush()).await?;
+        self.busy_since += began.elapsed();
+        Ok(())
     }
 
     /// Does the TLS handshake, after the client was told to begin it.
