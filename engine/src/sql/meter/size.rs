@@ -1,8 +1,8 @@
 //! The sizes of values, and the size that a function's result can reach.
 
 use arrow::array::{Array, AsArray, Int64Array};
-use arrow::compute::cast;
 use arrow::compute::kernels::length::length;
+use arrow::compute::{cast, sum};
 use arrow::datatypes::DataType;
 use datafusion::error::Result;
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs};
@@ -56,15 +56,26 @@ pub(super) fn growth(function: &str) -> Option<Formula> {
 
 /// Sums `formula` over the rows of `call`. Floats cannot overflow, and the final conversion saturates.
 pub(super) fn total(formula: Formula, call: &ScalarFunctionArgs) -> Result<usize> {
-    let columns = call.args.iter().map(sizes).collect::<Result<Vec<_>>>()?;
+    let mut rows = rows_of(call);
+    let mut columns = call.args.iter().map(sizes).collect::<Result<Vec<_>>>()?;
+
+    // Usually only the first argument varies. Each formula is linear in it, so one average row stands for all.
+    let mut weight = 1.0;
+    if rows > 1 && columns[0].len() == rows && columns[1..].iter().all(|column| column.len() == 1) {
+        let average = sum(&columns[0]).unwrap_or(0).unsigned_abs().div_ceil(rows as u64);
+        columns[0] = vec![average as i64].into();
+        weight = rows as f64;
+        rows = 1;
+    }
+
     let mut sizes = vec![0.0; columns.len()];
     let mut total = 0.0;
-    for row in 0..rows_of(call) {
+    for row in 0..rows {
         for (size, column) in sizes.iter_mut().zip(&columns) {
             let row = if column.len() == 1 { 0 } else { row };
             *size = if column.is_null(row) { 0.0 } else { column.value(row).max(0) as f64 };
         }
-        total += formula(&sizes);
+        total += weight * formula(&sizes);
     }
     Ok(total as usize)
 }
