@@ -1,5 +1,9 @@
 //! A source, the producers of its topic, and the faults of the brokers. Views and indexes are created on it as on any table.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+
 use super::catalog::{Column, Merge, Relation, Role};
 use super::topics;
 use super::values::{Term, Type};
@@ -26,6 +30,10 @@ pub(super) struct Source {
     has_bad_message: bool,
     /// The brokers may have lost what the source needs.
     may_have_gap: bool,
+    /// A broker may report offsets from which retention has moved on.
+    was_stale: bool,
+    has_open_transaction: bool,
+    is_debezium: bool,
 }
 
 impl Walk {
@@ -36,6 +44,7 @@ impl Walk {
         }
         let (name, partitions) = (self.name("k"), self.dice.range(1, 3));
         let mut source = Source { name, brokers: self.dice.range(1, 3), partitions, ..Source::default() };
+        source.is_debezium = self.dice.percent(30);
         let topics = [(SOURCE.to_string(), partitions as u32)].into();
         self.scenario.cluster.kafka = Some(Kafka { brokers: source.brokers as u32, topics });
         self.produce(&mut source, false);
@@ -46,8 +55,15 @@ impl Walk {
 
     pub(super) fn use_source(&mut self) -> bool {
         let Some(mut source) = self.source.clone() else { return false };
-        let kinds =
-            [("produce", 14), ("bad message", 1), ("broker", 5), ("pause", 2), ("wait", 2), ("status", 1), ("drop", 1)];
+        let kinds = [
+            ("produce", 14),
+            ("bad message", 1),
+            ("broker", 10),
+            ("pause", 2),
+            ("wait", 2),
+            ("status", 1),
+            ("drop", 1),
+        ];
         let kind = self.dice.weighted(&kinds);
         match kind {
             _ if source.is_paused && self.dice.percent(50) => self.resume_source(&mut source),
@@ -103,6 +119,7 @@ impl Walk {
         let options = [
             format!("broker = 'kafka', topic = '{SOURCE}', start = '{start}'"),
             format!("on_error = '{}'", if source.skips { "skip" } else { "stop" }),
+            format!("format = '{}'", if source.is_debezium { "debezium" } else { "json" }),
             format!("regions = {regions}, replicas = {replicas}, merge_mode = {}", merge.name()),
         ];
         let sql = format!(
@@ -126,16 +143,18 @@ impl Walk {
     }
 
     fn produce(&mut self, source: &mut Source, has_bad_message: bool) {
-        let mut messages: Vec<Message> = (0..self.dice.spread(1, 2 * self.data.rows)).map(|_| self.message()).collect();
+        let mut messages: Vec<Message> =
+            (0..self.dice.spread(1, 2 * self.data.rows)).map(|_| self.message(source)).collect();
         if has_bad_message {
-            let value = self.dice.pick(&["{", "[1]", "{\"k\": 1, \"n\": 1.5}"]);
+            let value = self.dice.pick(&["{", "[1]", "\"{}\"", "{\"k\": 1, \"n\": 1.5}"]);
             let bad = Message { key: Some("1".to_string()), value: Some(value.to_string()), ..Message::default() };
             messages.insert(self.dice.range(0, messages.len() as u64) as usize, bad);
             source.has_bad_message = true;
         }
-        let ends = [Transaction::Commit, Transaction::Abort].map(|end| ((false, Some(end)), 2));
+        let ends = [Transaction::Commit, Transaction::Abort, Transaction::Open].map(|end| ((false, Some(end)), 2));
         let (gzip, transaction) = self.dice.weighted(&[&[((false, None), 8), ((true, None), 2)], &ends[..]].concat());
         let partition = self.dice.percent(25).then(|| self.dice.range(0, source.partitions - 1) as u32);
+        source.has_open_transaction |= transaction == Some(Transaction::Open);
 
         let is_read = self.catalog.get(&source.name).is_some();
         if is_read {
@@ -152,22 +171,46 @@ impl Walk {
         if let Some(relation) = self.faults.interrupts.take() {
             self.disturb(&relation);
         }
+        if source.has_open_transaction && self.dice.percent(50) {
+            source.has_open_transaction = false;
+            self.inject_broker(source, self.dice.pick(&[BrokerEffect::CommitOpen, BrokerEffect::AbortOpen]));
+        }
     }
 
-    fn message(&self) -> Message {
-        let key = self.data.first + self.dice.range(0, self.data.rows - 1) as i64;
+    fn message(&self, source: &Source) -> Message {
+        let key = self.message_key();
         let deletion = Message { key: Some(key.to_string()), ..Message::default() };
         if self.dice.percent(20) {
             return deletion;
         }
-        let number = if self.dice.percent(self.data.null_percent) {
-            "null".to_string()
-        } else {
-            self.dice.range(0, 3).to_string()
-        };
+        let number = (!self.dice.percent(self.data.null_percent)).then(|| self.dice.range(0, 3));
         let word = self.dice.pick(&["a", "b", ""]);
-        let value = format!("{{\"k\": {key}, \"n\": {number}, \"a\": [{{\"w\": \"{word}\"}}]}}");
-        Message { value: Some(value), headers: [("w".to_string(), word.to_string())].into(), ..deletion }
+        let row = json!({ "k": key, "n": number, "a": [{ "w": word }] });
+        let value = if source.is_debezium { self.change_event(row) } else { row };
+        Message { value: Some(value.to_string()), headers: [("w".to_string(), word.to_string())].into(), ..deletion }
+    }
+
+    fn message_key(&self) -> i64 {
+        self.data.first + self.dice.range(0, self.data.rows - 1) as i64
+    }
+
+    /// An event that inserts, moves or deletes `row`. With a schema, its number is a decimal of Kafka Connect.
+    fn change_event(&self, mut row: serde_json::Value) -> serde_json::Value {
+        let has_schema = self.dice.percent(50);
+        if has_schema {
+            row["n"] = row["n"].as_u64().map(|number| STANDARD.encode([number as u8 * 10])).into();
+        }
+        let event = match self.dice.pick(&["c", "r", "u", "d"]) {
+            "d" => json!({ "op": "d", "before": row, "after": null }),
+            "u" => json!({ "op": "u", "before": { "k": self.message_key() }, "after": row }),
+            op => json!({ "op": op, "before": null, "after": row }),
+        };
+        if !has_schema {
+            return event;
+        }
+        let name = "org.apache.kafka.connect.data.Decimal";
+        let number = json!({ "field": "n", "name": name, "parameters": { "scale": "1" } });
+        json!({ "schema": { "fields": [{ "field": "after", "fields": [number] }] }, "payload": event })
     }
 
     fn broker_fault(&mut self, source: &mut Source) {
@@ -179,15 +222,33 @@ impl Walk {
             (Down, 5),
             (Expire, 4),
             (AddPartition, 2),
-            (ExpireAll, 1),
+            (ExpireAll, 2),
             (ChangeId, 1),
+            (Silent, 3),
+            (Stale, 5),
+            (UncleanElection, 6),
+            (Throttle, 2),
+            (Compact, 3),
+            (Recreate, 1),
         ]);
-        let lasts = millis(self.dice.spread(20, 3_000));
-        let lasts = lasts.filter(|_| effect == Down || effect == MoveLeaders && self.dice.percent(40));
-        let number = (effect == Down && self.dice.percent(60)).then(|| self.dice.range(1, source.brokers) as u32);
-        let times = effect.keys().contains(&"times").then(|| self.dice.range(1, 3));
+        self.inject_broker(source, effect);
+        // New messages hide a truncation or a new topic, and leave a stale broker behind.
+        if matches!(effect, UncleanElection | Recreate | ChangeId | Stale) && self.dice.percent(70) {
+            self.produce(source, false);
+        }
+    }
+
+    fn inject_broker(&mut self, source: &mut Source, effect: BrokerEffect) {
+        use BrokerEffect::*;
+        let has = |key| effect.keys().contains(&key);
+        let lasts = millis(self.dice.spread(20, if matches!(effect, Down | MoveLeaders) { 3_000 } else { 15_000 }));
+        let lasts = lasts.filter(|_| has("for") && (effect != MoveLeaders || self.dice.percent(40)));
+        let number = (has("number") && self.dice.percent(60)).then(|| self.dice.range(1, source.brokers) as u32);
+        let times = has("times").then(|| self.dice.range(1, 3));
         source.partitions += u64::from(effect == AddPartition);
-        source.may_have_gap |= matches!(effect, ExpireAll | ChangeId);
+        source.was_stale |= effect == Stale;
+        source.may_have_gap |= matches!(effect, ExpireAll | ChangeId | Recreate | UncleanElection);
+        source.may_have_gap |= effect == Expire && source.was_stale;
         self.note("broker", &effect.to_string());
         self.inject(Fault::Broker(BrokerFault { effect, topic: None, number, times, lasts }));
     }
@@ -198,7 +259,12 @@ impl Walk {
             source.skips = true;
             self.control_source(source, format!("ALTER SOURCE {} SET (on_error = 'skip')", source.name));
         }
-        if must_skip || source.is_paused {
+        let restarts = self.dice.percent(if source.may_have_gap { 60 } else { 5 });
+        if restarts {
+            self.note(SOURCE, "restart");
+            self.control_source(source, format!("ALTER SOURCE {} SET (start = 'earliest')", source.name));
+        }
+        if must_skip || restarts || source.is_paused {
             self.resume_source(source);
         }
         let statement = Statement::new(format!("WAIT FOR SOURCE {} TIMEOUT '8m'", source.name));
