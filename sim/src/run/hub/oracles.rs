@@ -110,7 +110,9 @@ impl State {
         let mut idle: Vec<String> = idle.map(|oracle| oracle.name().to_string()).collect();
         let are_rows_gone =
             lasting && contents.rows && self.meta.tables().all(|table| self.model.rows(table).is_empty());
-        idle.retain(|oracle| !(self.is_exempt(oracle) || are_rows_gone && oracle == self.scans.name()));
+        // A source that rightly stores no row still shows something.
+        let needs_no_scan = are_rows_gone || !contents.rows && !self.source_regions().is_empty();
+        idle.retain(|oracle| !(self.is_exempt(oracle) || needs_no_scan && oracle == self.scans.name()));
         idle.sort_unstable();
         idle
     }
