@@ -406,11 +406,9 @@ impl Walk {
 
     fn message_fault(&mut self, topic: &'static Topic) -> Drawn {
         let (kind, times, late) = (self.message_kind(topic), self.dice.pick(&[1, 1, 2, 4]), self.lateness());
-        // The engine does not order these against their opposites: a late `close` would undo the `open` that follows it.
-        let late_weight = if ["close", "pin", "unpin"].contains(&kind) { 0 } else { 3 };
         // A request of the kind `sql` has no id, so a copy of it would run again.
-        let repeat_weight = if kind == "sql" { 0 } else { late_weight };
-        let effect = self.dice.weighted(&[("lost", 3), ("late", late_weight), ("repeated", repeat_weight)]);
+        let repeat_weight = if kind == "sql" { 0 } else { 3 };
+        let effect = self.dice.weighted(&[("lost", 3), ("late", 3), ("repeated", repeat_weight)]);
         let (side, nth) = (self.dice.pick(Side::ALL), self.dice.spread(1, 4));
         let cut = |late| Fault::Cut { kind: named(kind), side, nth, times, late, from: None, to: None };
         let fault = match effect {

@@ -305,7 +305,7 @@ impl Walk {
 
     fn send_flush(&mut self, statement: Statement) {
         // A view may be paused, or may be created and fail, before the statement ends.
-        let pauses = ["job", "check", "lag", "expire", "chain", "carry"];
+        let pauses = ["job", "lag", "expire", "chain", "carry"];
         let may_pause =
             self.catalog.jobs.iter().any(|job| job.is_paused) || pauses.iter().any(|action| self.has_action(action));
         self.send(statement.or_if(may_pause, &["view_not_ready"]).or(&["view_failed"]));

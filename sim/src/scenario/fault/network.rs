@@ -18,7 +18,7 @@ use crate::scenario::target::Target;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Cutoff {
-    /// Who.
+    /// The nodes.
     pub target: Target,
     /// What is held, as the target sees it.
     pub direction: Direction,
@@ -31,17 +31,17 @@ pub struct Cutoff {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SlowLink {
-    /// Whose.
+    /// The nodes.
     pub node: Target,
-    /// To whom; none: to everybody, clients too.
+    /// The other end. None: all nodes and clients.
     pub to: Option<Target>,
     /// Which way, as the node sees it.
     pub direction: Direction,
-    /// Everything takes so much longer.
+    /// The extra latency.
     pub latency: Option<Period>,
     /// All connections of the link share it; none: what they usually have.
     pub bytes_per_second: Option<u64>,
-    /// So many of a hundred packets are lost at first, and late therefore.
+    /// The share of packets that are lost and retransmitted.
     pub loss_percent: u64,
     /// For how long, and until it has slowed something; none: until `heal` or the calm at the end.
     #[serde(rename = "for")]
@@ -71,15 +71,13 @@ pub struct MessageFault {
 impl MessageFault {
     /// Whether it may hit messages of this kind.
     pub fn covers(&self, kind: Kind) -> bool {
-        // These carry no id, so the engine cannot tell an old one from a new one.
-        let undoes_later_ones = self.effect.needs_delay() && matches!(kind, Kind::Close | Kind::Pin | Kind::Unpin);
-        let is_meant = if self.kinds.is_empty() { !undoes_later_ones } else { self.kinds.contains(&FrameKind(kind)) };
+        let is_meant = self.kinds.is_empty() || self.kinds.contains(&FrameKind(kind));
         is_meant && self.effect.applies_to(kind)
     }
 }
 
 words! {
-    /// Which way nothing passes.
+    /// The direction that is blocked.
     Direction("a direction") {
         /// Neither way.
         Both = "both",
@@ -90,9 +88,9 @@ words! {
     }
     /// Which of the two frames of a call.
     Side("a side of a call") {
-        /// What is asked.
+        /// The request.
         Request = "request",
-        /// What is answered.
+        /// Its answer.
         Answer = "answer",
     }
     /// What a fault does to a message.
@@ -199,8 +197,8 @@ pub(super) fn verbs() -> Vec<Key> {
             word("effect", is::<MessageEffect>, MessageEffect::WORDS, "What happens to a request: it is lost, its \
                 answer is lost, it arrives after its connection broke, or it succeeds and arrives again.")
                 .required(&MessageEffect::WORDS.join(", ")),
-            list("kinds", "The kinds of request. Default: all, except that `close`, `pin` and `unpin` are late or \
-                repeated only if listed. `sql` is never repeated.", kind("", "")).with("minItems", 1),
+            list("kinds", "The kinds of request. Default: all. `sql` is never repeated.", kind("", ""))
+                .with("minItems", 1),
             percent("percent", 100, "The chance that a message is affected.").or(100),
             count("times", 1, MANY, "The most messages of each kind that are affected.").or(1),
             time("delay", "For `late` and `repeat`: the request arrives after this time, or when the faults are \
