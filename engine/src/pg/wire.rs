@@ -266,3 +266,39 @@ async fn patiently<T>(idle: Duration, work: impl Future<Output = io::Result<T>>)
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::rpc::client_left;
+
+    #[tokio::test]
+    async fn a_statement_learns_that_its_client_has_left_and_no_message_is_lost() {
+        let second = Duration::from_secs(1);
+        let (mut client, server) = tokio::io::duplex(64);
+        let mut wire = Wire::new(Box::new(server), second);
+        client.write_all(b"S\0\0\0\x04").await.unwrap();
+        assert!(wire.watching(timeout(second, client_left())).await.is_err());
+
+        drop(client);
+        assert!(wire.watching(timeout(second, client_left())).await.is_ok());
+        assert!(matches!(wire.receive(64).await, Ok(Incoming::Message(PgWireFrontendMessage::Sync(_)))));
+    }
+
+    #[tokio::test]
+    async fn a_wait_for_the_client_is_not_busy_time() {
+        let (mut client, server) = tokio::io::duplex(1);
+        let mut wire = Wire::new(Box::new(server), Duration::from_secs(60));
+        sleep(Duration::from_secs(2)).await;
+
+        wire.output.extend_from_slice(b"ab");
+        let reading = async {
+            sleep(Duration::from_secs(5)).await;
+            client.read_u16().await.unwrap()
+        };
+        assert!(tokio::join!(wire.flush(), reading).0.is_ok());
+        assert_eq!(wire.busy_time().as_secs(), 2);
+    }
+}

@@ -207,7 +207,8 @@ async fn copy_tells_null_from_the_empty_string_and_names_a_bad_line() {
 
 #[tokio::test]
 async fn a_result_larger_than_the_memory_limit_reaches_a_slow_client() {
-    let options = Options { query_memory_bytes: 1 << 16, write_batch_rows: 100, ..Cluster::options() };
+    // One page of the scan fits. The result has 3 MB.
+    let options = Options { query_memory_bytes: 1 << 20, write_batch_rows: 100, ..Cluster::options() };
     let server = Server::with("127.0.0.1:1", Auth::Auto, options).await.unwrap();
     let mut client = server.client().await;
     client.query("CREATE TABLE t (k INT PRIMARY KEY); INSERT INTO t SELECT value FROM generate_series(1, 60)").await;
