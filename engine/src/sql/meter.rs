@@ -154,7 +154,14 @@ fn metered_part(mut expr: Expr) -> Expr {
             let results = case.when_then_expr.iter_mut().map(|(_, then)| then).chain(&mut case.else_expr);
             results.for_each(|result| spread(result, &[]));
         }
-        Expr::AggregateFunction(ref mut call) => spread_first(&mut call.params.args),
+        Expr::AggregateFunction(ref mut call) => {
+            let first = call.params.args.first().cloned();
+            spread_first(&mut call.params.args);
+            // With DISTINCT, a sort key must stay equal to the argument.
+            for key in call.params.order_by.iter_mut().filter(|key| Some(&key.expr) == first.as_ref()) {
+                key.expr = call.params.args[0].clone();
+            }
+        }
         Expr::WindowFunction(ref mut call) => {
             spread_first(&mut call.params.args);
             if let WindowFunctionDefinition::AggregateUDF(aggregate) = &mut call.fun {

@@ -99,6 +99,7 @@ async fn large_values_count_as_query_memory() {
         (longest("replace(s, '9', repeat('y', 20))"), "157"),
         (longest(&format!("{}s{}", "reverse(".repeat(12), ")".repeat(12))), "100"),
         (longest("s || '-' || substr(s, 2)"), "200"),
+        (format!("{t} SELECT length(string_agg(DISTINCT s, repeat('-', 70) ORDER BY s)) FROM t WHERE n < 3"), "270"),
         ("SELECT length(repeat('x', 500000))".to_string(), "500000"),
         ("SELECT max(r) FROM (SELECT row_number() OVER () AS r FROM generate_series(1, 80000))".to_string(), "80000"),
         ("SELECT levenshtein(repeat('ä', 1100) || 'kitten', repeat('ä', 1100) || 'sitting')".to_string(), "3"),
