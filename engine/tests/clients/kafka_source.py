@@ -19,7 +19,7 @@ import unittest
 import pyarrow.parquet
 from confluent_kafka import Producer
 
-from cluster import Cluster, until
+from cluster import Cluster, free_ports, until
 from kafka_gateway import Gateway, make_certificates
 
 DATA = pathlib.Path(__file__).resolve().parents[3] / "scenarios" / "data"
@@ -152,6 +152,25 @@ class Sources(unittest.TestCase):
         producer.flush(60)
         self.assertRaisesRegex(Refused, "partition 1, offset 2: the value is not JSON", node.sql, "WAIT FOR SOURCE events TIMEOUT '2m'")
         self.assertEqual(node.sql("SELECT * FROM events"), [("a", "ios", "1970-01-02T00:00:00.500", "2")])
+
+    def test_a_restore_needs_no_broker(self):
+        mock = Mock(1)
+        send(mock.producer(), "t", [("1", {"n": 7})])
+        old = Node(self, mock.addresses)
+        old.sql("""CREATE SOURCE a (n INT PRIMARY KEY) WITH (broker = 'main', topic = 't', start = 'latest', format = 'debezium');
+            CREATE MATERIALIZED VIEW v AS SELECT n FROM a; CREATE TABLE z (n INT PRIMARY KEY); INSERT INTO z VALUES (1)""")
+        backup = old.folder / "backup"
+        old.run("backup", backup)
+
+        node = Node(self, [f"127.0.0.1:{free_ports(1)[0]}"])
+        names = lambda: [row[0] for row in node.sql("SHOW TABLES")]
+        node.run("restore", "--no-sources", backup)
+        self.assertEqual(names(), ["z"])
+        node.sql("DROP TABLE z")
+        node.run("restore", "--timeout", "5s", backup)
+        self.assertEqual(names(), ["a", "v", "z"])
+        self.assertEqual(node.sql("SELECT * FROM z"), [("1",)])
+        self.assertIn("format = 'debezium'", node.run("sql", "SHOW CREATE TABLE a").stdout)
 
     def test_tls_and_sasl(self):
         mock = Mock(1)
