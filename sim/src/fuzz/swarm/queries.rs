@@ -278,7 +278,24 @@ impl Walk {
         // The scans of a stale read may see different moments.
         self.aim(&topics::READ, name);
         self.send(statement);
+        self.check_sum(&relation);
         true
+    }
+
+    /// A sum that may overflow must fail, or be close to that of the same values as floats. The reference cannot check
+    /// this, because DataFusion's sum wraps around.
+    fn check_sum(&mut self, relation: &Relation) {
+        let may_overflow =
+            |term: &Term| (term.of.is_integer() || term.of.family == Family::Decimal) && !term.has_room();
+        let Some(term) = self.dice.any(relation.terms().into_iter().filter(may_overflow)) else { return };
+        let sql = format!(
+            "SELECT total FROM (SELECT sum(x) AS total, sum(y) AS rough, max(abs(y)) AS largest \
+             FROM (SELECT {0} AS x, CAST({0} AS DOUBLE) AS y FROM {1}) a) b \
+             WHERE abs(CAST(total AS DOUBLE) - rough) > largest / 1000",
+            term.sql, relation.name
+        );
+        let statement = self.reading(&relation.name, Statement::new(sql).without_rows().or(&["out_of_range"]));
+        self.send(statement);
     }
 }
 
