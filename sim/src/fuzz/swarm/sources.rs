@@ -90,6 +90,10 @@ impl Walk {
     /// A run ends with a source that has read its topic, or has stopped at a gap.
     pub(super) fn finish_source(&mut self) {
         if let Some(mut source) = self.source.clone() {
+            // Most walks are too short to draw a broker fault, and the effects matter most in combination.
+            for _ in 0..self.dice.pick(&[0, 1, 3, 6]) {
+                self.broker_fault(&mut source);
+            }
             self.wait_for_source(&mut source);
         }
     }
