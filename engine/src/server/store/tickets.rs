@@ -35,6 +35,7 @@ pub(super) struct Tickets {
 }
 
 impl Tickets {
+    #[expect(clippy::disallowed_methods, reason = "the number only has to differ from those of earlier stores")]
     pub(super) fn new() -> Tickets {
         Tickets { issuer: rand::random(), issued: AtomicU64::default(), redeemed: Mutex::default() }
     }
