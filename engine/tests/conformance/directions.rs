@@ -45,7 +45,7 @@ const UNITS: &[Unit] = &[
     unit("catalog", &["types", "error"]),
     unit("protocol", &["types", "error", "metrics", "access", "catalog"]),
     // Carries messages between nodes.
-    unit("rpc", &["types", "error", "event", "options", "net", "protocol"]),
+    unit("rpc", &["types", "error", "event", "options", "format", "net", "protocol"]),
     // A group drives a state machine, and knows nothing of regions.
     unit("raft", &["types", "error", "format", "event", "options", "disk", "log", "protocol", "rpc"]),
     // The meaning of a statement. Pure.
@@ -144,7 +144,7 @@ const LIBRARIES: &[(&str, &[&str], &str)] = &[
     ("openraft", &["raft"], "its API is alpha, so only one module depends on it"),
     ("openraft_rt", &["raft"], "its API is alpha, so only one module depends on it"),
     ("kafka_protocol", &["kafka"], "a source sees messages, not the protocol"),
-    ("rand", &["raft", "pg"], "only elections and the secrets of connections need randomness"),
+    ("rand", &["raft", "pg", "server"], "only elections, tickets and the secrets of connections need randomness"),
     ("datafusion", &["sql", "view", "frontend", "pg"], "regions answer scans and do not plan queries"),
     ("parquet", &["storage", "frontend"], "the file format is private to storage; the frontend reads clients' files"),
     (

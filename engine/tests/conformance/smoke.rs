@@ -324,7 +324,8 @@ fn the_store_and_the_backup_of_8754fc7_give_their_answers() {
         for (port, address) in (7751..).zip(addresses) {
             config = config.replace(&format!("127.0.0.1:{port}"), &address.to_string());
         }
-        std::fs::write(stored.config(node), config).unwrap();
+        // The unoptimized program would spend most of the test on heartbeats.
+        std::fs::write(stored.config(node), config + "heartbeat_ms = 600\nelection_min_ms = 1500\n").unwrap();
         stored.serve(node);
     }
     stored.sql(1, "SELECT 1 / count(*) FROM sys.fills WHERE object = 'half' AND rows_done >= 800");
