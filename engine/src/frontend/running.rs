@@ -3,7 +3,6 @@
 //! A query is planned and run on a thread of its own, so it cannot starve raft. The statement's task only waits. It
 //! therefore notices a cancel, the deadline or the client's departure at once, and drops the query's [`StopOnDrop`].
 //! The thread then fails at its next check: in the planner, in a function, or at a [`checkpoint`](super::checkpoint).
-#![allow(clippy::disallowed_macros, reason = "a task-local is set only during a poll, so nodes never share it")]
 
 use std::any::Any;
 use std::future::poll_fn;

@@ -2,7 +2,6 @@
 //!
 //! The request is not dropped, because that could leave a write half done. Instead, each step that only reads may wait
 //! for [`client_left`] beside its work.
-#![allow(clippy::disallowed_macros, reason = "a task-local is set only during a poll, so nodes never share it")]
 
 use std::future::pending;
 use std::time::Duration;

@@ -6,7 +6,6 @@
 //!
 //! DataFusion passes no context to an expression, so the meter is a task-local value. Expressions outside the scope of
 //! a meter have no bounds: the rows of a view must not depend on a node's options or load.
-#![allow(clippy::disallowed_macros, reason = "a task-local is set only during a poll, so nodes never share it")]
 
 mod functions;
 mod operators;

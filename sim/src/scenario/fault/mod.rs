@@ -113,7 +113,7 @@ pub enum Fault {
         #[serde(rename = "for")]
         lasts: Option<Period>,
     },
-    /// Resets connections: both ends are told, and what was under way is lost.
+    /// Resets connections: both ends see the reset, and the bytes in flight are lost.
     Reset {
         /// The nodes.
         target: Target,
