@@ -61,7 +61,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
-use datafusion::execution::memory_pool::GreedyMemoryPool;
+use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryPool};
 use seedbed_io::compute::Threads;
 
 use self::deadline::Deadline;
@@ -134,6 +134,11 @@ impl Frontend {
         let planner = Planner::with_memory(usize::try_from(options.query_memory_bytes).unwrap_or(usize::MAX));
         let threads = running::threads();
         Frontend { shared: Arc::new(Shared { routes, planner, clock, options, memory, brokers: None, users, threads }) }
+    }
+
+    /// The bytes that running queries have reserved.
+    pub(crate) fn reserved_by_queries(&self) -> u64 {
+        self.shared.memory.reserved() as u64
     }
 
     /// Makes CREATE SOURCE refuse all other brokers. The frontend must not have been cloned.

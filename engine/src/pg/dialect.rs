@@ -5,12 +5,13 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, OrderBy, OrderByKind, SelectItem, SetExpr,
-    Value, visit_expressions_mut,
+    Value,
 };
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::settings::{SERVER_VERSION, Settings};
 use super::words::Words;
+use crate::sql::visit::visit_expressions_mut;
 
 /// Drops the schemas `public` and `pg_catalog` from names.
 pub(super) fn translate(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {

@@ -192,7 +192,9 @@ impl Region {
     pub(super) fn finish(&self, id: LogId, command: Bytes, change: impl FnOnce(&mut State) -> Bytes) -> Bytes {
         let (outcome, sequence, digest, is_full) = {
             let mut state = self.state.lock().expect("no panic holds the lock");
+            let before = state.before_entry();
             let outcome = change(&mut state);
+            state.assert_after_entry(&before);
             state.side.applied = Some(id);
             state.side.mix(id, &command, &outcome);
             let sequence = state.side.sequence;

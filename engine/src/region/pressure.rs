@@ -264,6 +264,11 @@ impl Pressure {
         }
     }
 
+    /// The bytes of all memtables, admitted writes and waiting writes.
+    pub fn used(&self) -> u64 {
+        self.node.held + self.node.let_in + self.node.waiting
+    }
+
     /// Whether the write waits.
     pub fn is_waiting(&self, ticket: Ticket) -> bool {
         self.queue.contains(&ticket)

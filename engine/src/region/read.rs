@@ -1,15 +1,20 @@
 //! Serves the pages of a scan. All pages of one scan read at the same sequence.
 
+use std::sync::Arc;
+
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use bytes::Bytes;
 
 use super::Region;
+use crate::catalog::TableDef;
+use crate::disk::Disk;
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::region::{ScanAnswer, ScanRequest};
 use crate::storage::merge::{Limit, uncomputable};
 use crate::storage::rows::Rows;
 use crate::storage::scan::Scan;
+use crate::storage::sst::{BlockCache, Sst};
 use crate::storage::version::Version;
 use crate::types::{ReadOrder, Sequence, encode_batch};
 
@@ -25,7 +30,28 @@ impl Region {
         self.check_ready()?;
         // Read the sequence first, so that the version has all rows up to it.
         let visible = self.visible();
-        let version = self.version();
+        self.page_of(self.version(), visible, request).await
+    }
+
+    /// Reads one page of a suspended replica, even of a view that is not ready. It opens the files again on `disk`.
+    pub(crate) async fn inspect(&self, request: ScanRequest, disk: &dyn Disk) -> Result<ScanAnswer> {
+        let visible = self.visible();
+        let mut version = Version::clone(&self.version());
+        let blocks = BlockCache::new(0);
+        for sst in version.ssts.values_mut() {
+            let meta = sst.meta().clone();
+            let opened = Sst::open(disk, &self.spec.folder, meta.clone(), &blocks).await;
+            *sst = Arc::new(opened.unwrap_or_else(|err| Sst::unreadable(meta, err)));
+        }
+        self.page_of(Arc::new(version), visible, ScanRequest { index: None, ..request }).await
+    }
+
+    /// The table as of the last applied entry.
+    pub(crate) fn applied_table(&self) -> Arc<TableDef> {
+        self.state.lock().expect("no panic holds the lock").table.clone()
+    }
+
+    async fn page_of(&self, version: Arc<Version>, visible: Sequence, request: ScanRequest) -> Result<ScanAnswer> {
         if request.schema_version != version.schema().version {
             return Err(Error::SchemaChanged { region: self.id, version: version.schema().version });
         }

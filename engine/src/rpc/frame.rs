@@ -31,7 +31,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::Lane;
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::Kind;
+use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
 /// Length of a header.
@@ -77,6 +77,16 @@ pub fn peek(header: &[u8]) -> Option<Peek> {
     let header = Header::parse(header.get(..HEADER_BYTES)?).ok()?;
     let len = header.frame_bytes().try_into().ok()?;
     Some(Peek { kind: header.kind, id: header.id, answer: header.flags == ANSWER, len })
+}
+
+/// Decodes the whole frame of a request, for an observer of the stream.
+pub fn peek_request(frame: &[u8]) -> Option<Request> {
+    decode(frame.get(HEADER_BYTES..)?).ok()
+}
+
+/// Decodes the whole frame of an answer, for an observer of the stream.
+pub fn peek_response(frame: &[u8]) -> Option<Result<Response>> {
+    decode(frame.get(HEADER_BYTES..)?).ok()
 }
 
 /// The unit that is sent on a connection.

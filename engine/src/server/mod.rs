@@ -14,6 +14,7 @@ mod expiry;
 mod fills;
 mod follower;
 mod identity;
+mod inspect;
 mod meta_replica;
 mod node;
 mod rejoin;
@@ -26,6 +27,7 @@ mod store;
 mod tests;
 
 pub use identity::stored_cluster;
+pub use inspect::Inspector;
 pub use meta_replica::{flushed_catalog, stored_catalog};
 pub use node::{Node, NodeConfig, Seams, Stop, print_rows};
 

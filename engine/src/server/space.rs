@@ -9,15 +9,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::disk::Disk;
+use crate::disk::{Disk, reserve_of};
 use crate::error::{Error, IoKind, Result};
 use crate::frontend::added_bytes;
 use crate::protocol::Request;
 use crate::protocol::meta::MetaRequest;
 use crate::types::NodeId;
-
-/// The reserve is a sixteenth of the disk, up to this size.
-const RESERVE_BYTES: u64 = 256 << 20;
 
 /// A new session needs only this much room, because DROP TABLE needs a session.
 const SESSION_BYTES: u64 = 8 << 10;
@@ -41,7 +38,7 @@ impl DiskAdmission {
         let Some(space) = disk.space() else { return Ok(None) };
         let reserve = match request {
             Request::Meta(MetaRequest::OpenSession) => SESSION_BYTES,
-            _ => RESERVE_BYTES.min(space.total_bytes / 16),
+            _ => reserve_of(space.total_bytes),
         };
 
         let admitted = Admitted { in_flight: &self.in_flight, bytes: bytes as u64 };

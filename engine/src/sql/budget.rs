@@ -15,11 +15,12 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::{Expr, LogicalPlan, Operator};
-use datafusion::sql::sqlparser::ast::{self, Visit, Visitor};
+use datafusion::sql::sqlparser::ast::{self, Visitor};
 
 use super::compat::exact::refused;
 use super::parser::fold;
 use crate::error::{Error, Invalid};
+use crate::sql::visit::visit;
 
 /// The most operators and operands that copying may add to a statement.
 const COPIES: u64 = 250_000;
@@ -49,7 +50,7 @@ impl Budget {
     /// Fails with `QueryTooLarge` if `query` reads its common table expressions too often. DataFusion visits every copy of them
     /// while it builds the plan, so this is checked on the syntax tree.
     pub(super) fn check_query(&self, query: &ast::Query) -> Result<()> {
-        if self.is_over.is_none() || query.visit(&mut Reads::default()).is_continue() {
+        if self.is_over.is_none() || visit(query, &mut Reads::default()).is_continue() {
             return Ok(());
         }
         Err(too_large())

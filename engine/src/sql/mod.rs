@@ -32,6 +32,7 @@ pub(crate) mod text;
 mod types;
 mod values;
 mod view;
+pub(crate) mod visit;
 
 use std::time::Duration;
 

@@ -13,10 +13,10 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{BinaryExpr, Expr as Planned, ExprSchemable, LogicalPlan, Operator};
 use datafusion::sql::sqlparser::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, LimitClause, TimezoneInfo, Value, Visit, Visitor,
-    visit_expressions,
 };
 
 use super::types::column_type;
+use crate::sql::visit::{visit, visit_expressions};
 use crate::types::ColumnType;
 
 /// Functions whose arguments all have the type of their result.
@@ -39,7 +39,7 @@ impl ParameterTypes {
 
     /// Notes the parameters in `part` that are cast or compared with the current time, or that are a LIMIT or an OFFSET.
     pub fn note_written(&mut self, part: &impl Visit) {
-        let _ = part.visit(self);
+        let _ = visit(part, self);
     }
 
     /// Notes the parameters whose types follow from their neighbours, or from the function that takes them.

@@ -17,7 +17,7 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     self, AssignmentTarget, FromTable, Ident, ObjectName, SelectItem, SetExpr, TableFactor, TableObject,
-    TableWithJoins, Visit, Visitor,
+    TableWithJoins, Visitor,
 };
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::keywords::Keyword;
@@ -28,6 +28,7 @@ use super::compat::refused::{self, refuse};
 use super::names::{nearest, suggest};
 use super::{Change, Insert, JobVerb, Setting, Source, Statement, Values};
 use crate::error::{Error, Invalid, Result};
+use crate::sql::visit::visit;
 use crate::types::SourceControl;
 use depth::NESTING;
 pub(super) use kept::{expression, text_of_expression, text_of_query};
@@ -588,7 +589,7 @@ fn has_window(expr: &ast::Expr) -> bool {
             }
         }
     }
-    expr.visit(&mut Windows { queries: 0 }).is_break()
+    visit(expr, &mut Windows { queries: 0 }).is_break()
 }
 
 /// `SET name {= | TO} {'text' | number | DEFAULT}`

@@ -52,6 +52,7 @@ use super::meter::{Meter, metered, metered_if_costly};
 use super::parser::expression;
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid, Result};
+use crate::sql::visit::visit_expressions;
 use crate::types::{Column, ColumnDefault, Timestamp};
 
 /// What an UPDATE or DELETE calls its table while it reads: no table can be called so.
@@ -392,7 +393,7 @@ impl Evaluator<'_> {
             ast::Expr::Subquery(_) | ast::Expr::InSubquery { .. } | ast::Expr::Exists { .. } => ControlFlow::Break(()),
             _ => ControlFlow::Continue(()),
         };
-        if ast::visit_expressions(expr, is_subquery).is_break() {
+        if visit_expressions(expr, is_subquery).is_break() {
             let message = "a subquery is not evaluated here; write the value, or INSERT .. SELECT";
             return Err(Error::invalid(Invalid::Unsupported, message));
         }

@@ -270,11 +270,15 @@ impl Value {
     /// # Panics
     /// If a value is neither NULL nor of that type.
     pub fn to_array(values: &[Value], column_type: ColumnType) -> ArrayRef {
+        Value::array_of(values.iter(), column_type)
+    }
+
+    /// As [`Value::to_array`], for cells that are not side by side.
+    pub fn array_of<'a>(values: impl ExactSizeIterator<Item = &'a Value>, column_type: ColumnType) -> ArrayRef {
         macro_rules! primitive {
             ($variant:ident, $arrow:ty) => {
                 Arc::new(
                     values
-                        .iter()
                         .map(|value| match value {
                             Value::Null => None,
                             Value::$variant(v) => Some(*v as <$arrow as ArrowPrimitiveType>::Native),
@@ -313,7 +317,6 @@ impl Value {
             ColumnType::Timestamp(super::TimeUnit::Nanosecond) => primitive!(Timestamp, TimestampNanosecondType),
             ColumnType::Decimal { precision, scale } => {
                 let array: arrow::array::Decimal128Array = values
-                    .iter()
                     .map(|value| match value {
                         Value::Null => None,
                         Value::Decimal(v) => Some(*v),
@@ -324,7 +327,6 @@ impl Value {
             }
             ColumnType::String => Arc::new(
                 values
-                    .iter()
                     .map(|value| match value {
                         Value::Null => None,
                         Value::String(v) => Some(v.as_str()),
@@ -334,7 +336,6 @@ impl Value {
             ),
             ColumnType::Binary => Arc::new(
                 values
-                    .iter()
                     .map(|value| match value {
                         Value::Null => None,
                         Value::Binary(v) => Some(v.as_slice()),

@@ -40,6 +40,11 @@ impl FillBuffer {
         self.permits.clone().try_acquire_many_owned(more).map(|permit| reserved.0.merge(permit)).is_ok()
     }
 
+    /// The bytes that are reserved.
+    pub(crate) fn used(&self) -> usize {
+        self.bytes.saturating_sub(self.permits.available_permits() * UNIT)
+    }
+
     fn permits_for(&self, bytes: usize) -> u32 {
         bytes.min(self.bytes / 2).div_ceil(UNIT) as u32
     }

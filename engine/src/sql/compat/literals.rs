@@ -9,13 +9,14 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, CastKind, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr, FunctionArguments,
-    UnaryOperator, Value, VisitMut, visit_expressions_mut,
+    UnaryOperator, Value, VisitMut,
 };
 
 use crate::catalog::PlanVersion;
 use crate::sql::parameters::{CHOOSING, is_one_of};
 use crate::sql::text::Number;
 use crate::sql::types::column_type;
+use crate::sql::visit::visit_expressions_mut;
 use crate::types::ColumnType;
 
 /// Rewrites the numbers and casts in a query or an expression.

@@ -8,18 +8,18 @@ use datafusion::sql::sqlparser::ast::{
     GroupByExpr, Join, JoinConstraint, JoinOperator, NamedWindowDefinition, NamedWindowExpr, NullTreatment, OrderBy,
     OrderByKind, PipeOperator, SelectItem, SetExpr, SetOperator, SetQuantifier, TableFactor, TableWithJoins,
     UnaryOperator, Value, ValueWithSpan, Visit, Visitor, WildcardAdditionalOptions, WindowSpec, WindowType, With,
-    visit_expressions, visit_relations,
 };
 
 use crate::error::{Error, Invalid, Result};
 use crate::sql::parser::unsupported;
+use crate::sql::visit::{visit, visit_expressions, visit_relations};
 
 /// Maximum number of tables in one FROM. Code that walks the statement recurses over them.
 const FROM_TABLES: usize = 64;
 
 /// Checks all of `part`: a query, or an expression that contains queries.
 pub(in crate::sql) fn refuse(part: &impl Visit) -> Result<()> {
-    match part.visit(&mut Refused) {
+    match visit(part, &mut Refused) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(err) => Err(*err),
     }

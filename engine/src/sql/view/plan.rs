@@ -22,7 +22,7 @@ use datafusion::logical_expr::{
     Aggregate, Case, Cast, Distinct, Expr, ExprSchemable, LogicalPlan, Union, Volatility, lit,
 };
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
-use datafusion::sql::sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier, TableFactor, Visit, Visitor};
+use datafusion::sql::sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier, TableFactor, Visitor};
 
 use super::version::stored_plan;
 use super::{AggregatePlan, Call, Function, LegPlan, ViewPlan};
@@ -31,6 +31,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::sql::compat::optimizer::keeping_case;
 use crate::sql::compat::sealed::seal_constant;
 use crate::sql::error::invalid;
+use crate::sql::visit::visit;
 use crate::sql::{Budget, Planner, Statement, Tables, parse};
 use crate::types::{ColumnType, Schema};
 
@@ -120,7 +121,7 @@ fn named_twice(err: Error) -> Error {
 
 /// Refuses what DataFusion would leave out of the plan, or turn into something that is called differently.
 pub(super) fn refuse_by_name(query: &ast::Query) -> Result<()> {
-    match query.visit(&mut ByName) {
+    match visit(query, &mut ByName) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(err) => Err(*err),
     }
