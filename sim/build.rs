@@ -1,12 +1,20 @@
-//! Names the compiler and the target for `repro.json`: a seed repeats its fingerprint only where both are the same.
+//! Names the compiler and its settings for `repro.json`: a seed repeats its fingerprint only where they are the same.
+//!
+//! Each run of this script makes Cargo compile the library again. So the commit comes from `sim/stamp`.
 
 use std::env;
 use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    let rustc = env::var_os("RUSTC").expect("cargo names the compiler");
-    let version = Command::new(rustc).arg("--version").output().expect("the compiler runs");
+    let variable = |name: &str| env::var(name).unwrap_or_default();
+    let version = Command::new(variable("RUSTC")).arg("--version").output().expect("the compiler runs");
     println!("cargo::rustc-env=SIM_COMPILER={}", String::from_utf8_lossy(&version.stdout).trim());
-    println!("cargo::rustc-env=SIM_TARGET={}", env::var("TARGET").expect("cargo names the target"));
+    println!("cargo::rustc-env=SIM_TARGET={}", variable("TARGET"));
+    println!("cargo::rustc-env=SIM_CODEGEN={} {}", variable("OPT_LEVEL"), variable("CARGO_CFG_TARGET_FEATURE"));
+
+    // Cargo names a custom profile only in the path `PROFILE/build/PACKAGE/out`.
+    let out = variable("OUT_DIR");
+    let folder = out.rsplit('/').skip_while(|folder| *folder != "build").nth(1);
+    println!("cargo::rustc-env=SIM_PROFILE={}", folder.filter(|folder| *folder != "debug").unwrap_or("dev"));
 }

@@ -12,6 +12,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use libtest_mimic::{Arguments, Failed, Trial};
+use sim::outcome::report::SeedReport;
 use sim::report::directory::read_repro;
 use sim::report::snapshot::{self, Kind, Snapshot};
 use sim::scenario::Scenario;
@@ -249,15 +250,17 @@ fn test(project: &Project, scenario: &Scenario, seed: u64) -> Result<(), Failed>
     }
     let report = read_repro(&out.path().join(format!("{}@{seed}", scenario.name)))?.report;
     // Each one is asserted, so that one review shows all that changed.
-    let asserted: Vec<_> =
-        snapshot::of_run(&project.snapshots(), scenario, seed, &report).iter().map(assert_snapshot).collect();
+    let asserted: Vec<_> = snapshot::of_run(&project.snapshots(), scenario, seed, &report)
+        .iter()
+        .map(|one| assert_snapshot(one, &report))
+        .collect();
     asserted.into_iter().collect()
 }
 
 /// One at a time: two seeds of a scenario have one result, and would both write the file of a new one.
 static WRITING: Mutex<()> = Mutex::new(());
 
-fn assert_snapshot(snapshot: &Snapshot) -> Result<(), Failed> {
+fn assert_snapshot(snapshot: &Snapshot, report: &SeedReport) -> Result<(), Failed> {
     let name = snapshot.file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default().to_string();
     let found = &snapshot.text;
     let mut settings = insta::Settings::new();
@@ -265,6 +268,9 @@ fn assert_snapshot(snapshot: &Snapshot) -> Result<(), Failed> {
     settings.set_prepend_module_to_snapshot(false);
     settings.set_omit_expression(true);
     settings.set_description(format!("cargo sim {}", snapshot.arguments));
+    if snapshot.kind != Kind::Story && *found == snapshot.kind.text(report) {
+        settings.set_raw_info(&snapshot::FORMAT.into());
+    }
     let _one = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
     // insta says what differs, and how to review it, by a panic.
     let asserted = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {

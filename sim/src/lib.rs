@@ -25,6 +25,7 @@ compile_error!(
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 pub mod archive;
+mod bits;
 pub mod cli;
 pub mod disk;
 pub mod explore;

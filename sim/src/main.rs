@@ -7,5 +7,6 @@ fn main() -> ExitCode {
     if arguments.next().is_some_and(|first| first == sim::sweep::worker::ARGUMENT) && arguments.next().is_none() {
         return sim::sweep::worker::main();
     }
+    sim::report::program::identify(seedbed_stamp::stamp!());
     sim::cli::main()
 }

@@ -239,7 +239,7 @@ impl Plan {
         !self.faults.is_empty()
     }
 
-    fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         self.cluster.options.validate().map_err(|err| err.to_string())?;
         if self.cluster.nodes == 0 || self.cluster.nodes > 99 {
             return Err(format!("nodes = {}: expected 1 to 99", self.cluster.nodes));

@@ -1,52 +1,74 @@
 # Runs every scenario at its pinned seeds and at 20 fresh ones, and compares it with the reviewed snapshots.
-#
-# Set two repository variables (Settings > Secrets and variables > Actions > Variables):
-#   SEEDBED_GIT  the git URL of Seedbed
-#   SEEDBED_REF  a branch, a tag or a full commit hash; without it, the default branch
-name: sim
+# A pull request also gets a hunt that aims at its changes. A nightly hunt grows the corpus that hunts start from.
+name: __NAME__
 
 on:
   push:
     branches: [main, master]
   pull_request:
+  schedule:
+    - cron: "43 2 * * *"
   workflow_dispatch:
 
 permissions:
   contents: read
 
+# A seed repeats only in the same program. To upgrade, copy the commit and the Rust version from `sim --version`.
+# Write the values here: pull requests from forks get no repository variables.
+# If Seedbed's repository is private, store a token that can read it as the secret SEEDBED_TOKEN.
+env:
+  SEEDBED_GIT: __URL__
+  SEEDBED_REF: __COMMIT__
+  SEEDBED_RUST: __TOOLCHAIN__
+  # The profile `sweep` takes longer to build, and runs faster.
+  SEEDBED_PROFILE: ${{ github.event_name == 'schedule' && 'sweep' || 'dev' }}
+
+defaults:
+  run:
+    working-directory: __FOLDER__
+
 jobs:
   scenarios:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    env:
-      SEEDBED_GIT: ${{ vars.SEEDBED_GIT }}
-      SEEDBED_REF: ${{ vars.SEEDBED_REF || 'HEAD' }}
+    timeout-minutes: 180
     steps:
+      # A pull request is checked out as a merge commit. Its first parent is the base.
       - uses: actions/checkout@v7
+        with:
+          fetch-depth: 2
       - name: Choose the commit of Seedbed
         id: seedbed
+        env:
+          SEEDBED_TOKEN: ${{ secrets.SEEDBED_TOKEN }}
         run: |
-          if [ -z "$SEEDBED_GIT" ]; then
-            echo "::error::Set the repository variable SEEDBED_GIT to the git URL of Seedbed."
-            exit 1
+          if [ -n "$SEEDBED_TOKEN" ]; then
+            git config --global "credential.$SEEDBED_GIT.helper" \
+              "!f() { echo username=x-access-token; echo password=\$SEEDBED_TOKEN; }; f"
           fi
-          git init --quiet --bare "$RUNNER_TEMP/seedbed"
-          git -C "$RUNNER_TEMP/seedbed" fetch --quiet --depth 1 "$SEEDBED_GIT" "$SEEDBED_REF"
-          echo "commit=$(git -C "$RUNNER_TEMP/seedbed" rev-parse 'FETCH_HEAD^{commit}')" >> "$GITHUB_OUTPUT"
-      # The build takes many minutes, so the program is cached by that commit.
+          commit=$SEEDBED_REF
+          if [[ ! $commit =~ ^[0-9a-f]{40}$ ]]; then
+            git init --quiet --bare "$RUNNER_TEMP/seedbed"
+            git -C "$RUNNER_TEMP/seedbed" fetch --quiet --depth 1 "${SEEDBED_GIT:?write the git URL into this workflow}" "$commit"
+            commit=$(git -C "$RUNNER_TEMP/seedbed" rev-parse 'FETCH_HEAD^{commit}')
+          fi
+          echo "commit=$commit" >> "$GITHUB_OUTPUT"
+      # The build takes many minutes, so the program is cached. Forks can read this cache, and then need no token.
       - uses: actions/cache/restore@v6
         id: cache
         with:
           path: ~/.cargo/bin/sim
-          key: sim-${{ runner.os }}-${{ runner.arch }}-${{ steps.seedbed.outputs.commit }}
+          key: sim-${{ runner.os }}-${{ runner.arch }}-${{ steps.seedbed.outputs.commit }}-${{ env.SEEDBED_RUST }}-${{ env.SEEDBED_PROFILE }}
       - name: Install the simulator
         if: steps.cache.outputs.cache-hit != 'true'
         env:
-          RUSTFLAGS: --cfg madsim
+          RUSTFLAGS: __RUSTFLAGS__
+          CARGO_NET_GIT_FETCH_WITH_CLI: "true"
           COMMIT: ${{ steps.seedbed.outputs.commit }}
+          SEEDBED_TOKEN: ${{ secrets.SEEDBED_TOKEN }}
         run: |
-          rustup toolchain install stable --profile minimal
-          cargo +stable install --locked --debug --git "$SEEDBED_GIT" --rev "$COMMIT" sim
+          rustup toolchain install "$SEEDBED_RUST" --profile minimal
+          cargo "+$SEEDBED_RUST" install --locked --profile "$SEEDBED_PROFILE" \
+            --git "${SEEDBED_GIT:?write the git URL into this workflow}" --rev "$COMMIT" sim
       # Saved here and not at the end of the job, so that a failing scenario does not cost another build.
       - uses: actions/cache/save@v6
         if: steps.cache.outputs.cache-hit != 'true'
@@ -55,12 +77,31 @@ jobs:
           key: ${{ steps.cache.outputs.cache-primary-key }}
       - name: Run the scenarios
         run: sim run --seeds 20 --pinned --deny unreviewed --allow vacuous --format github --junit target/report.xml
+      - uses: actions/cache/restore@v6
+        id: corpus
+        with:
+          path: ~/corpus
+          key: corpus/__NAME__/${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: corpus/__NAME__/
+      - name: Hunt in the changes
+        if: github.event_name == 'pull_request'
+        run: sim hunt --diff HEAD^1 --for 2m --seed git --corpus ~/corpus --format github
+      - name: Hunt, and grow the corpus
+        id: nightly
+        if: github.event_name == 'schedule'
+        run: sim hunt --for 20m --corpus ~/corpus --format github
+      - uses: actions/cache/save@v6
+        if: ${{ !cancelled() && steps.nightly.outcome != 'skipped' }}
+        with:
+          path: ~/corpus
+          key: ${{ steps.corpus.outputs.cache-primary-key }}
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: failures
           path: |
-            target/sim
-            target/report.xml
-            snapshots/**/*.snap.new
+            __FOLDER_PATTERN__/target/sim
+            __FOLDER_PATTERN__/target/report.xml
+            __FOLDER_PATTERN__/snapshots/**/*.snap.new
+          include-hidden-files: true
           if-no-files-found: ignore

@@ -8,7 +8,8 @@ use super::{Ended, Failure, project_for, say};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::report::text::counted;
-use crate::scenario::Scenario;
+use crate::scenario::{PLAN_BYTES_MAX, Scenario, within_limit};
+use crate::sweep::project::file_of;
 use crate::text::printable_line;
 
 #[derive(Debug, Args)]
@@ -34,7 +35,10 @@ impl Check {
         for (scenario, seed) in scenarios.iter().flat_map(|one| cells(one).into_iter().map(move |seed| (one, seed))) {
             // A plan that cannot be printed and read again could not be replayed.
             let plan = Plan::resolve(scenario, seed);
-            let again = plan.to_toml().and_then(|text| Plan::read(&text, "plan.toml").map_err(|err| err.to_string()));
+            let text = plan.to_toml().map_err(|err| Failure::harness(format!("{}: {err}", scenario.name)))?;
+            within_limit(text.len(), &project.shown(&file_of(scenario)), "scenario's plan", PLAN_BYTES_MAX)
+                .map_err(Failure::usage)?;
+            let again = Plan::read(&text, "plan.toml");
             if again.map_err(|err| Failure::harness(format!("{}: {err}", scenario.name)))? != plan {
                 return Err(Failure::harness(format!(
                     "{}: its plan changes when it is written and read back",
@@ -42,6 +46,7 @@ impl Check {
                 )));
             }
         }
+        super::snapshots::remarks(&project, &Vec::from_iter(&scenarios)).iter().for_each(say);
         let are = if scenarios.len() == 1 { "is" } else { "are" };
         say(format!("{} {are} well-formed", counted(scenarios.len() as u64, "scenario")));
         Ok(Outcome::Pass)

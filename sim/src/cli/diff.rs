@@ -1,17 +1,21 @@
 //! `sim diff`: exit code 0 if two runs are the same, 1 if they differ.
 
+mod course;
+
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use self::course::Course;
 use super::{Failure, here, project, say, show};
 use crate::report::diff::{bounded, diff};
 use crate::report::directory::{EVENTS, Repro, only_seed, read_repro};
+use crate::report::program;
 use crate::report::snapshot::Kind;
 use crate::sweep::judge::EVIDENCE_LINES;
-use crate::text::command;
+use crate::text::{command, seconds};
 
 /// Events shown before the first that differs.
 const BEFORE: usize = 5;
@@ -22,6 +26,9 @@ pub(super) struct Diff {
     a: String,
     /// The run to compare it with.
     b: String,
+    /// Print the first event that differs, even for two seeds. Two runs of one seed always get it.
+    #[arg(long)]
+    events: bool,
 }
 
 impl Diff {
@@ -33,9 +40,38 @@ impl Diff {
         };
         let (a, b) = (seed(&self.a)?, seed(&self.b)?);
         let (was, is) = (read_repro(&a).map_err(Failure::usage)?, read_repro(&b).map_err(Failure::usage)?);
-        let differ = if was.build == is.build { same_build(&a, &b, &was, &is)? } else { two_builds(&was, &is) };
+        let is_same_run = was.report.fingerprint == is.report.fingerprint;
+        let is_same_seed = (&was.scenario, was.seed) == (&is.scenario, is.seed);
+        let differ = match program::is_same(&was.build, &is.build) {
+            true if is_same_run || is_same_seed || self.events => same_build(&a, &b, &was, &is)?,
+            true => true,
+            false => two_builds(&was, &is),
+        };
+        if !is_same_run {
+            compare_courses([(a.as_path(), &was), (b.as_path(), &is)])?;
+        }
         Ok(u8::from(differ))
     }
+}
+
+/// Compares the faults, leaders and fills.
+fn compare_courses(runs: [(&Path, &Repro); 2]) -> Result<(), Failure> {
+    let has_events = runs.iter().all(|(directory, _)| events(directory).is_some());
+    let mut courses = Vec::new();
+    for (sign, (directory, Repro { scenario, seed, report, .. })) in ['-', '+'].into_iter().zip(runs) {
+        let signature = if report.signature.is_empty() { String::new() } else { format!(" ({})", report.signature) };
+        let outcome = if report.stopped { "stopped".to_string() } else { report.outcome.to_string() };
+        say(format!("{sign} {scenario} with seed {seed}: {outcome} at {}{signature}", seconds(report.virtual_ms)));
+        let events = events(directory).filter(|_| has_events);
+        courses.push(Course::read(report, events.as_deref()).map_err(Failure::harness)?);
+    }
+
+    say("");
+    courses[0].compare(&courses[1]).into_iter().for_each(say);
+    if !has_events {
+        say(format!("leaders and positions need the events of both runs; `{}` records them", command(&["replay"])));
+    }
+    Ok(())
 }
 
 fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failure> {
@@ -63,7 +99,9 @@ fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failu
 fn two_builds(was: &Repro, is: &Repro) -> bool {
     say(format!("two builds ({} and {}): outcomes and snapshots are compared, not events", was.build, is.build));
     let decisions = |repro: &Repro| {
-        repro.report.decisions.iter().map(|one| format!("{} = {}\n", one.name, one.value)).collect::<String>()
+        let decided =
+            repro.report.decisions.iter().filter(|one| !one.name.starts_with(crate::outcome::observed::PREFIX));
+        decided.map(|one| format!("{} = {}\n", one.name, one.value)).collect::<String>()
     };
     let has_fill = !was.report.fills.is_empty() || !is.report.fills.is_empty();
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || has_fill);

@@ -1,11 +1,13 @@
 //! `sim doctor`: the same seeds under conditions that must not matter.
 //!
 //! A seed runs twice, as in any sweep and under all other conditions at once. Only of one that was another run then each condition
-//! is tried by itself: to name what is to blame.
+//! is tried by itself: to name what is to blame. Some seeds are also [forked](forks).
+
+mod forks;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use clap::Args;
 
@@ -20,10 +22,11 @@ use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
 use crate::scenario::Scenario;
 use crate::sweep::batch::{Recording, Sweep, TRACE, argument, where_they_part};
+use crate::sweep::inputs;
 use crate::sweep::pool;
 use crate::sweep::process::aslr_can_be_switched;
 use crate::sweep::seeds::{self, Wanted};
-use crate::text::command;
+use crate::text::{command, counted};
 
 #[derive(Debug, Args)]
 pub(super) struct Doctor {
@@ -63,6 +66,9 @@ const EACH: &[(Condition, &str)] = &[
 
 /// Of one seed in so many the log has everything, which takes three times as long as the run itself.
 const ALL_IS_TRACED: u64 = 8;
+
+/// The first seed and one in so many are also forked, which takes five more runs.
+const IS_FORKED: u64 = 32;
 
 impl Doctor {
     pub(super) fn run(self) -> Ended {
@@ -105,6 +111,7 @@ impl Doctor {
         }
 
         let started = Instant::now();
+        let started_at = SystemTime::now();
         // By the seed itself: it runs the same scenario whatever the range is. Each round begins with another one, else a scenario would
         // always meet the same cells of its matrix.
         let count = scenarios.len() as u64;
@@ -113,6 +120,8 @@ impl Doctor {
             let at = seed.saturating_sub(1);
             (usize::try_from((at + first(at / count)) % count).unwrap_or(0), seed)
         };
+        let first_seed = *range.start();
+        let mut equal_forks = 0;
         let cases: Vec<(usize, u64)> = range.map(of_seed).collect();
         let mut progress = Progress::new(Some(2 * cases.len() as u64), format.is_quiet());
         let elsewhere = tempfile::tempdir().map_err(Failure::harness)?;
@@ -128,7 +137,15 @@ impl Doctor {
             }
             for ((scenario, seed), both) in cases.iter().zip(usual.into_iter().zip(at_once)) {
                 let scenario = &scenarios[*scenario];
-                let report = diagnose(&sweep, scenario, *seed, both, elsewhere.path(), &stop)?;
+                let mut report = diagnose(&sweep, scenario, *seed, both, elsewhere.path(), &stop)?;
+                if report.outcome == Outcome::Pass && (*seed == first_seed || seed.is_multiple_of(IS_FORKED)) {
+                    let checked = forks::check(&sweep, scenario, *seed, &stop);
+                    equal_forks += checked.equal;
+                    let cpu_ms = report.cpu_ms + checked.cpu_ms;
+                    report = SeedReport { cpu_ms, ..checked.failure.unwrap_or(report) };
+                }
+                let plan = Plan::resolve_as(scenario, *seed, sweep.profile);
+                let report = inputs::unless_data_changed(report, &plan, &scenario.directory, started_at);
                 let done = Done {
                     cell: scenario.of_seed(*seed).1.map(str::to_string),
                     scenario: scenario.name.clone(),
@@ -143,6 +160,9 @@ impl Doctor {
             }
         }
         progress.finish();
+        if format != Format::Json {
+            say(format!("{} had the fingerprint of the same plan in a fresh process", counted(equal_forks, "fork")));
+        }
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
         self.work.end(&summary, &run, &directory, started.elapsed())?;
         if run.interrupted {
@@ -193,11 +213,13 @@ fn diagnose(
     // Both once more, recorded. They may happen to be the same this time.
     let mut recordings = Vec::new();
     for (condition, part) in [(Condition::Usual, "usual"), (condition, "otherwise")] {
-        let kept = sweep.directory.seed(&format!("{}-{part}", scenario.name), seed).map_err(Failure::harness)?;
+        let plan = Plan::resolve_as(scenario, seed, sweep.profile);
+        let create = || sweep.directory.seed(&format!("{}-{part}", scenario.name), seed);
+        let kept = inputs::keep(sweep.directory, &plan, &scenario.directory, Some(scenario), &create);
+        let kept = kept.map_err(Failure::harness)?;
         let recording = Recording { directory: Some(&kept), trace: trace(condition, seed), ..Recording::default() };
         let varied = varied(sweep, condition, elsewhere);
         let report = varied.report(scenario, seed, &recording, stop);
-        let plan = Plan::resolve_as(scenario, seed, sweep.profile);
         let (source, command) = (sweep.source(scenario), sweep.replay(scenario, seed));
         varied.write(&kept, &source, &command, &plan, &report).map_err(Failure::harness)?;
         evidence.push(format!("{part:<10} {}", sweep.project.shown(&kept)));

@@ -11,7 +11,7 @@ use super::search::{Reporter, outcome};
 use super::shrink::AfterSweep;
 use super::{Ended, Failure, Work, here, note, project_for, report_file, stop_on_signals};
 use crate::explore::trial::{Explorer, Kind, Settings};
-use crate::explore::{Exploration, run_listing, tolerance};
+use crate::explore::{Exploration, cost, run_listing, tolerance};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::scenario::period::Period;
@@ -54,6 +54,9 @@ pub(super) struct Explore {
     /// Explore one part of the points, such as 1/4. All parts need the same build.
     #[arg(long, value_name = "k/n")]
     shard: Option<Shard>,
+    /// Start each run in a fresh process, instead of forking at its point.
+    #[arg(long)]
+    no_fork: bool,
     /// Also write a JUnit report.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
@@ -120,11 +123,12 @@ impl Explore {
                     (false, true) => "the fills",
                     (false, false) => "the whole run, which has no fill,",
                 };
-                let exploration = Exploration::new(explorer, &points, self.depth.into(), seed);
+                let exploration = Exploration::new(explorer, &points, self.depth.into(), seed).forking(!self.no_fork);
                 let first = exploration.totals()[0];
                 let (found, runs) = (counted(first.points_found, "point"), counted(first.runs_planned, "run"));
                 let what = format!("{found} in {scope} of {name} with seed {seed}, {runs}");
                 reporter.begin(&what, (self.depth == 1).then_some(first.runs_planned));
+                reporter.note(&self.estimate(exploration.estimate_ms(&sweep, &report, &points)));
                 let may_start = || self.time.is_none_or(|time| started.elapsed() < time.duration());
                 let ran = exploration.run(&sweep, &stop, may_start, |trial, done| {
                     reporter.add(done, json!({ "faults": trial.lines() }))
@@ -142,6 +146,17 @@ impl Explore {
         let summary = reporter.close(ran, &stop)?;
         self.shrink.run(&sweep, &summary, self.work.format, &stop);
         Ok(outcome(&summary, &stop))
+    }
+
+    /// The line that announces the cost.
+    fn estimate(&self, cpu_ms: u64) -> String {
+        let deeper =
+            if self.depth > 1 { " for the first faults, and hundreds of times that for the second" } else { "" };
+        let limit = match self.time {
+            Some(time) => format!("no run starts after {time}"),
+            None => "--for or --shard explores a part".to_string(),
+        };
+        format!("estimated cost: {}{deeper}; {limit}", cost::in_words(cpu_ms))
     }
 
     fn settings(&self) -> Settings {
@@ -162,6 +177,7 @@ impl Explore {
         let mut words = vec!["explore".to_string(), self.scenario.clone()];
         words.extend(options.into_iter().filter_map(|(name, value)| Some([name.to_string(), value?])).flatten());
         words.extend(self.whole_run.then(|| "--whole-run".to_string()));
+        words.extend(self.no_fork.then(|| "--no-fork".to_string()));
         words
     }
 }

@@ -37,6 +37,7 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
         &[
             ("run", "every scenario, at its pinned seeds and two fresh ones"),
             ("run 'fill_*' --seeds 1..20", "the scenarios that match, at 20 seeds each"),
+            ("run --failed --fail-fast", "the failures of the last sweep, until one still fails"),
             ("run --update-snapshots", "write the new and changed snapshots"),
             ("run --deny unreviewed --allow vacuous", "for CI"),
         ],
@@ -52,6 +53,14 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
          read or written.",
     ),
     (
+        "corpus",
+        &[
+            ("corpus --list", "list the shipped corpus"),
+            ("corpus part-1 part-2 --out all", "merge those of two shards"),
+        ],
+        PLAIN_CODES,
+    ),
+    (
         "fuzz",
         &[
             ("fuzz --for 10m", "run generated scenarios for ten minutes"),
@@ -65,6 +74,8 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
         &[
             ("replay SCENARIO --seed 7 --trace engine=debug", "one seed, with the nodes' logs"),
             ("replay target/sim/3/SCENARIO@7", "the plan that a run directory holds"),
+            ("replay target/sim/3/SCENARIO@7 --until 5s --sql 'SELECT * FROM v'", "the rows at that moment"),
+            ("replay target/sim/3/SCENARIO@7 --until FillResumed --debugger gdb", "gdb, stopped at that event"),
             ("replay target/sim/3/SCENARIO@7 --bisect", "the command for `git bisect run`"),
         ],
         EXIT_CODES,
@@ -90,7 +101,7 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
     ),
     (
         "diff",
-        &[("diff target/sim/3/SCENARIO@7 target/sim/4/SCENARIO@7", "compare two runs of a seed")],
+        &[("diff target/sim/3/SCENARIO@7 target/sim/4/SCENARIO@8", "compare their faults, leaders and fills")],
         "Exit codes: 0 the runs are the same, 1 they differ, 2 the command is wrong, 16 a file could not be read.",
     ),
     ("doctor", &[("doctor --seeds 20", "check that 20 fresh seeds are deterministic")], EXIT_CODES),

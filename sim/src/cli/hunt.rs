@@ -12,14 +12,15 @@ use serde_json::json;
 
 use super::search::{Reporter, outcome};
 use super::shrink::AfterSweep;
-use super::{Ended, Failure, Work, here, note, project_for, report_file, stop_on_signals};
+use super::{Ended, Failure, Format, Work, corpus, here, note, project_for, report_file, say, stop_on_signals};
+use crate::hunt::corpus::store::Store;
+use crate::hunt::diff::Change;
+use crate::hunt::library::Library;
 use crate::hunt::schedule::Source;
-use crate::hunt::{self, News, Settings};
+use crate::hunt::{self, News, Settings, Start};
 use crate::outcome::Outcome;
 use crate::report::summary::Summary;
 use crate::scenario::period::Period;
-use crate::scenario::position::Problems;
-use crate::scenario::{Scenario, read_quickly};
 use crate::sweep::batch::Sweep;
 use crate::sweep::project::Project;
 use crate::sweep::seeds::{self, END, Shard};
@@ -28,12 +29,18 @@ use crate::text::counted;
 const EXAMPLES: &str = "\
 Examples:
   sim hunt --for 2m                                     # on your machine
-  sim hunt --for 2m --seed git --format github          # in CI
+  sim hunt --diff main --seed git --format github       # for a pull request
+  sim hunt --for 1h --corpus target/corpus              # keep what it learns for the next hunt
   sim hunt --for 1h --seed 7 --shard 1/4 --out part-1   # on one of four machines; `merge` adds up the parts
   sim hunt --sources swarm,explore --fail-fast          # two strategies, until the first failure";
 
 /// With less time than this, shrinking one of several failures achieves little.
 const SHRINK_MIN: Duration = Duration::from_secs(30);
+
+/// Shrinking the entries of a corpus that is not saved pays only in a hunt of this length.
+const LONG_HUNT: Duration = Duration::from_secs(600);
+/// Up to this many scenarios are read and checked before the first run.
+const READ_AT_START: usize = 40;
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, mut_arg("jobs", |arg| arg.help("Runs at a time [default: one per core]")))]
@@ -50,6 +57,12 @@ pub(super) struct Hunt {
     /// Run one part of the seeds, such as 1/4. `merge` adds up the parts.
     #[arg(long, value_name = "k/n", requires = "seed")]
     shard: Option<Shard>,
+    /// Aim at the changes since this git revision, or in this patch file. List the changed lines that no run reached.
+    #[arg(long, value_name = "BASE | PATCH", required_if_eq("sources", "diff"))]
+    diff: Option<String>,
+    /// Also start from the corpus in this folder, and save the grown corpus there.
+    #[arg(long, value_name = "DIR")]
+    corpus: Option<PathBuf>,
     /// The strategies to use, separated by commas [default: all].
     #[arg(long, value_enum, value_name = "SOURCE", value_delimiter = ',')]
     sources: Vec<Source>,
@@ -89,7 +102,7 @@ impl FromStr for Seed {
 
 impl ValueEnum for Source {
     fn value_variants<'a>() -> &'a [Source] {
-        &Source::ALL
+        Source::EVERY
     }
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
@@ -98,6 +111,11 @@ impl ValueEnum for Source {
             Source::Scenarios => "The project's scenarios, at fresh seeds",
             Source::Explore => "Further faults at single points of a run",
             Source::Fuzz => "Long generated scenarios",
+            Source::Corpus => "Each entry of the corpus, once",
+            Source::Vary => "Those entries with other seeds, options, faults, actions and endings",
+            Source::Shrink => "Cheaper versions of those entries",
+            Source::Overlap => "Scenarios for the empty cells of the overlap table",
+            Source::Diff => "The runs that reach the changes of --diff, and their variations",
         };
         Some(PossibleValue::new(self.name()).help(help))
     }
@@ -110,7 +128,7 @@ impl Hunt {
         }
         let project =
             project_for(&self.scenarios).or_else(|none| if self.scenarios.is_empty() { here() } else { Err(none) })?;
-        let scenarios = self.read(&project)?;
+        let (store, start) = self.start(&project)?;
         let seed = match self.seed {
             None => *seeds::fresh(1).start(),
             Some(Seed::Number(seed)) => seed,
@@ -119,23 +137,23 @@ impl Hunt {
                 seed.map_err(|err| Failure::usage(format!("--seed git: {err}")))?
             }
         };
-        let is_possible = |source: &Source| *source != Source::Scenarios || !scenarios.is_empty();
-        let sources: Vec<Source> =
-            Source::ALL.into_iter().filter(|source| self.uses(*source)).filter(is_possible).collect();
+        let sources: Vec<Source> = Source::EVERY.iter().copied().filter(|source| self.uses(*source, &start)).collect();
         if sources.is_empty() {
             return Err(Failure::usage(format!(
                 "there is no scenario in {}",
                 project.root.join("scenarios").display()
             )));
         }
+
         let junit = report_file("--junit", self.junit.as_deref())?;
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
-        let sweep = self.work.sweep(&project, &scenarios, &directory)?;
+        let sweep = self.work.sweep(&project, &[], &directory)?;
         let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit)?;
+        reporter.summary.scenarios.extend(start.library.names().into_iter().map(|name| (name, Default::default())));
         let names: Vec<String> = (sources.iter())
             .map(|source| match source {
-                Source::Scenarios => counted(scenarios.len() as u64, "scenario"),
+                Source::Scenarios => counted(start.library.names().len() as u64, "scenario"),
                 other => other.name().to_string(),
             })
             .collect();
@@ -143,45 +161,96 @@ impl Hunt {
 
         let settings =
             Settings { time: self.time.duration(), seed, shard: self.shard, sources, fail_fast: self.fail_fast };
-        let hunt = hunt::Hunt::new(&sweep, settings, &stop);
-        let ran = hunt.run(|news| match news {
-            News::Ran { source, faults, done } => {
-                reporter.add(*done, json!({ "source": source.name(), "faults": faults }))
-            }
-            News::CutOff { after, replay } => {
-                reporter
-                    .note(&format!("note: a run was cut off after {} s; to run it whole: {replay}", after.as_secs()));
-            }
-        });
+        let hunt = hunt::Hunt::starting_from(start, &sweep, settings, &stop);
+        let ran = hunt.run(|news| report(news, &hunt, &mut reporter));
+        let saved = self.conclude(&hunt, &store, &reporter);
         reporter.summary.hunted = hunt.totals();
         if reporter.summary.seeds == 0 && !stop.load(Ordering::Relaxed) {
             reporter.summary.gaps.push(format!("any result: no run ended within {}. Raise --for", self.time));
         }
+        // A hunt must not pass because an invalid scenario had no turn.
+        if outcome(&reporter.summary, &stop) == Outcome::Pass {
+            hunt.library.read_all();
+        }
+        let checked = check(&hunt.library);
+        reporter
+            .summary
+            .gaps
+            .extend(checked.is_err().then(|| "the rest of the hunt: a scenario is invalid".to_string()));
         let summary = reporter.close(ran, &stop)?;
+        checked.and(saved)?;
+
         if !self.no_shrink {
             self.shrink(&sweep, &summary, &stop);
         }
         Ok(outcome(&summary, &stop))
     }
 
-    fn uses(&self, source: Source) -> bool {
-        self.sources.is_empty() || self.sources.contains(&source)
+    fn uses(&self, source: Source, start: &Start) -> bool {
+        match source {
+            Source::Scenarios if start.library.names().is_empty() => false,
+            _ if self.sources.contains(&source) => true,
+            Source::Diff => start.change.touches_engine() || !start.changed.is_empty(),
+            _ if !self.sources.is_empty() => false,
+            Source::Shrink => self.diff.is_none() && (start.is_saved || self.time.duration() >= LONG_HUNT),
+            _ => true,
+        }
     }
 
-    /// The written scenarios. Their SQL is only parsed: a dry run of all of them would take much of a short hunt's time.
-    fn read(&self, project: &Project) -> Result<Vec<Scenario>, Failure> {
-        let has_any = !self.scenarios.is_empty() || project.root.join("scenarios").is_dir();
-        if !has_any || !(self.uses(Source::Scenarios) || self.uses(Source::Explore)) {
-            return Ok(Vec::new());
-        }
-        let (mut scenarios, mut problems) = (Vec::new(), Vec::new());
-        for file in project.select(&self.scenarios).map_err(Failure::usage)? {
-            match read_quickly(&file, &project.shown(&file)) {
-                Ok(scenario) => scenarios.push(scenario),
-                Err(Problems(found)) => problems.extend(found),
+    /// Reads the scenarios, the change and the corpus.
+    fn start(&self, project: &Project) -> Result<(Store, Start), Failure> {
+        let library = self.library(project)?;
+        let mut start = Start { library, is_saved: self.corpus.is_some(), ..Start::default() };
+        if let Some(diff) = &self.diff {
+            let checkout = hunt::checkout(project).unwrap_or_else(|| project.root.clone());
+            let change = Change::read(diff, project, &checkout);
+            start.change = change.map_err(|err| Failure::usage(format!("--diff {diff}: {err}")))?;
+            start.changed = start.library.affected_by(&start.change.files);
+            if !start.change.touches_engine() && start.changed.is_empty() {
+                note("note: the diff changes neither code of the engine nor a scenario, so the hunt is not aimed");
             }
         }
-        if problems.is_empty() { Ok(scenarios) } else { Err(Failure::usage(Problems(problems))) }
+
+        if let Some(folder) = &self.corpus {
+            corpus::prepare("--corpus", folder)?;
+        }
+        // The entries of scenarios that do not take part stay in the corpus.
+        let all = Library::of_files(project, &project.files().unwrap_or_default());
+        let opened = Store::open(self.corpus.as_slice(), &|name| all.has(name) || start.library.has(name));
+        let (store, corpus) = opened.map_err(Failure::usage)?;
+        start.change.warnings.iter().chain(&store.warnings).for_each(|warning| note(format!("warning: {warning}")));
+        Ok((store, Start { corpus, ..start }))
+    }
+
+    fn library(&self, project: &Project) -> Result<Library, Failure> {
+        let has_any = !self.scenarios.is_empty() || project.root.join("scenarios").is_dir();
+        let is_generator = |source: &Source| matches!(source, Source::Swarm | Source::Fuzz | Source::Overlap);
+        if !has_any || (!self.sources.is_empty() && self.sources.iter().all(is_generator) && self.diff.is_none()) {
+            return Ok(Library::default());
+        }
+        let files = project.select(&self.scenarios).map_err(Failure::usage)?;
+        let library = Library::of_files(project, &files);
+        if files.len() <= READ_AT_START {
+            library.read_all();
+        }
+        check(&library).map(|()| library)
+    }
+
+    /// Lists the changed lines, and saves the corpus.
+    fn conclude(&self, hunt: &hunt::Hunt<'_>, store: &Store, reporter: &Reporter<'_>) -> Result<(), Failure> {
+        if self.diff.is_some() {
+            let reach = hunt.reach();
+            reporter.suspend(|| match self.work.format {
+                Format::Json => say(reach.json()),
+                Format::Human => reach.lines().iter().for_each(say),
+                Format::Github => reach.lines().iter().chain(&reach.annotations()).for_each(say),
+            });
+        }
+        warn(hunt, reporter);
+        if let Some(folder) = &self.corpus {
+            reporter.note(&hunt.save(store, folder).map_err(Failure::harness)?);
+        }
+        Ok(())
     }
 
     /// Shrinks the first failure of each signature, the worst first, until the time for that is over.
@@ -211,7 +280,33 @@ impl Hunt {
             let names: Vec<&str> = self.sources.iter().map(|source| source.name()).collect();
             words.extend(["--sources".to_string(), names.join(",")]);
         }
+        words.extend(self.diff.iter().flat_map(|diff| ["--diff".to_string(), diff.clone()]));
         words.extend(self.fail_fast.then(|| "--fail-fast".to_string()));
         words
     }
+}
+
+fn report(news: News, hunt: &hunt::Hunt<'_>, reporter: &mut Reporter<'_>) {
+    warn(hunt, reporter);
+    match news {
+        News::Ran { source, faults, done } => {
+            if let Ok(scenario) = hunt.library.get(&done.scenario) {
+                reporter.introduce(scenario);
+            }
+            reporter.add(*done, json!({ "source": source.name(), "faults": faults }));
+        }
+        News::CutOff { after, replay } => {
+            reporter.note(&format!("note: a run was cut off after {} s; to run it whole: {replay}", after.as_secs()));
+        }
+    }
+}
+
+fn warn(hunt: &hunt::Hunt<'_>, reporter: &Reporter<'_>) {
+    hunt.take_warnings().iter().for_each(|warning| reporter.note(&format!("warning: {warning}")));
+}
+
+/// Refuses the scenarios that were read and are invalid.
+fn check(library: &Library) -> Result<(), Failure> {
+    let problems = library.problems();
+    if problems.is_empty() { Ok(()) } else { Err(Failure::usage(problems.join("\n"))) }
 }

@@ -1,13 +1,17 @@
 //! `sim init`: creates a project from `sim/template`. It never changes a file that exists.
 
+mod workflow;
+
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use self::workflow::Workflow;
 use super::{Ended, Failure, check, say};
 use crate::outcome::Outcome;
+use crate::report::program::remote::public_url;
 use crate::sweep::project::{Project, absolute};
 use crate::text::{called_from, near, quoted};
 
@@ -27,7 +31,6 @@ const EXAMPLE: [Template; 4] = [
     template!("snapshots/fill_resumes_after_power_loss.snap"),
     template!("snapshots/fill_resumes_after_power_loss.fill.snap"),
 ];
-const WORKFLOW: Template = (".github/workflows/sim.yml", include_str!("../../template/workflow.yml"));
 const GITIGNORE: Template = (".gitignore", include_str!("../../template/gitignore"));
 const SCHEMA: &str = "scenario.schema.json";
 
@@ -36,21 +39,27 @@ pub(super) struct Init {
     /// The project's folder. It may exist, and its files stay as they are.
     #[arg(value_name = "DIR", default_value = ".")]
     folder: PathBuf,
+    /// The git URL that the workflow installs Seedbed from [default: the one that this program was built from].
+    #[arg(long, value_name = "URL")]
+    git: Option<String>,
 }
 
 impl Init {
     pub(super) fn run(self) -> Ended {
         let root = absolute(&self.folder);
         let schema = check::schema_text()? + "\n";
-        let mut files = vec![(SCHEMA, schema.as_str()), WORKFLOW, GITIGNORE];
+        let url = self.git.as_deref().map(git_url).transpose().map_err(Failure::usage)?;
+        let mut workflow = Workflow::new(&root, url.as_deref()).map_err(Failure::usage)?;
+        let mut files = vec![(SCHEMA, schema.as_str()), GITIGNORE];
         let in_the_way = in_the_way_of_the_example(&root);
         if in_the_way.is_none() {
             files.splice(0..0, EXAMPLE);
         }
+        let mut files: Vec<_> = files.into_iter().map(|(name, content)| (root.join(name), content)).collect();
+        files.push((workflow.path.clone(), workflow.text.as_str()));
+
         let folders = ["scenarios", "snapshots"].map(|folder| root.join(folder));
-        for path in
-            folders.iter().cloned().chain(files.iter().filter_map(|(name, _)| Some(root.join(name).parent()?.into())))
-        {
+        for path in folders.iter().cloned().chain(files.iter().filter_map(|(path, _)| Some(path.parent()?.into()))) {
             check_folder(&path)?;
         }
         let unwritten =
@@ -58,13 +67,13 @@ impl Init {
         for folder in &folders {
             fs::create_dir_all(folder).map_err(|err| unwritten(folder, err))?;
         }
+
         let mut notes = Vec::new();
-        for (name, content) in files {
-            let path = root.join(name);
+        for (path, content) in files {
             let is_new = create(&path, content).map_err(|err| unwritten(&path, err))?;
             say(format!("{} {}", if is_new { "created" } else { "kept   " }, near(&path)));
-            if is_new && name == WORKFLOW.0 {
-                notes.extend(workflow_notes(&root));
+            if is_new && path == workflow.path {
+                notes.append(&mut workflow.notes);
             }
         }
         notes.extend(gitignore_note(&root));
@@ -113,17 +122,9 @@ fn create(path: &Path, content: &str) -> io::Result<bool> {
     }
 }
 
-fn workflow_notes(root: &Path) -> Vec<String> {
-    let mut notes = vec!["on GitHub, set the repository variable SEEDBED_GIT to the git URL of Seedbed".to_string()];
-    if let Some(top) = root.ancestors().find(|folder| folder.join(".git").exists()).filter(|top| *top != root) {
-        let (workflows, below) = (top.join(".github/workflows"), root.strip_prefix(top).unwrap_or(root));
-        notes.push(format!(
-            "GitHub reads workflows only in {}: move sim.yml there, and set its working-directory to {}",
-            near(&workflows),
-            below.display()
-        ));
-    }
-    notes
+/// The error does not repeat the text, which may hold a password.
+fn git_url(text: &str) -> Result<String, &'static str> {
+    public_url(text).ok_or("--git: expected a URL that GitHub's runners can reach, like https://HOST/OWNER/NAME")
 }
 
 /// What the user's own `.gitignore` lacks.

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{Detail, Ended, Failure, Format, Strictness, note, report_file, write_junit};
+use super::{Detail, Ended, Failure, Format, Strictness, note, report_file, show, write_junit};
 use crate::outcome::Outcome;
 use crate::report::directory::{RUN, RunFile, read_run, read_sum};
 use crate::report::index;
 use crate::report::policy::Policy;
+use crate::report::program::Program;
 use crate::report::summary::Summary;
 use crate::sweep::seeds::Shard;
 use crate::text::recalled;
@@ -20,7 +21,7 @@ pub(super) struct Merge {
     /// Run directories, or folders that contain them.
     #[arg(required = true, value_name = "RUN-DIR")]
     runs: Vec<PathBuf>,
-    /// Accept runs of different commits.
+    /// Accept runs of different commits, of the project or of Seedbed.
     #[arg(long)]
     any_build: bool,
     /// Also write a JUnit report, with a test case for each scenario.
@@ -44,6 +45,7 @@ pub(super) struct Merge {
 struct Part {
     path: PathBuf,
     run: RunFile,
+    program: Program,
     /// Its command without `--shard`, `--allow` and `--deny`, and with the present name of the program: the same for all parts of a sweep.
     whole: String,
     shard: Shard,
@@ -112,7 +114,7 @@ impl Part {
                 (format!("{before}{after}"), shard.parse().map_err(|err| format!("{}: {err}", file.display()))?)
             }
         };
-        Ok(Part { path, run, whole, shard })
+        Ok(Part { path, run, program: Program::that_wrote(&file).unwrap_or_default(), whole, shard })
     }
 
     /// The commit; none: nobody can tell from it what was run.
@@ -146,15 +148,18 @@ fn run_directories(named: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     Ok(found)
 }
 
-/// That all parts ran the same code. A program that was built on each machine has another build on each; then the commit tells.
+/// Checks that all parts ran the same sources of Seedbed on the same project. Compiler, target and profile may differ.
 fn same_code(parts: &[Part]) -> Result<(), String> {
     let Some(first) = parts.first() else { return Ok(()) };
     let same = |part: &&Part| {
-        part.run.build == first.run.build
-            || part.clean_commit().is_some_and(|commit| first.clean_commit() == Some(commit))
+        let is_same_commit = part.clean_commit().is_some_and(|commit| first.clean_commit() == Some(commit));
+        part.program.sources == first.program.sources && (part.run.build == first.run.build || is_same_commit)
     };
     let Some(other) = parts.iter().find(|part| !same(part)) else { return Ok(()) };
-    let told = |part: &Part| format!("  {}: build {}, commit {}", part.path.display(), part.run.build, part.run.commit);
+    let told = |part: &Part| {
+        let RunFile { build, commit, .. } = &part.run;
+        format!("  {}: build {build}, commit {commit}, Seedbed at {}", part.path.display(), part.program.revision())
+    };
     Err(format!(
         "these shards may have run different code (`+` marks uncommitted changes):\n{}\n{}\n\
          to merge them anyway, add --any-build",
@@ -203,8 +208,11 @@ fn found_again(mut summary: Summary, run: &Path) -> Summary {
         let name = done.directory.as_deref().and_then(Path::file_name);
         done.directory = name.map(|name| run.join(name)).filter(|path| path.is_dir());
         // The plan of an exploration is only in its directory.
-        if let Some(directory) = done.directory.as_deref().filter(|_| !done.replay.contains(" --seed ")) {
-            done.replay = crate::text::command(&["replay", &crate::text::near(directory)]);
+        if let Some(directory) = &done.directory {
+            done.replay = match done.replay.contains(" --seed ") {
+                true => show::replay(&done.replay, &done.scenario, directory),
+                false => crate::text::command(&["replay", &crate::text::near(directory)]),
+            };
         }
     }
     for totals in summary.scenarios.values_mut() {
@@ -255,5 +263,8 @@ mod tests {
         assert!(
             !same("c-1", "d-1") && !same("c-1", "c+-1") && !same("c+-1", "c+-2") && !same("unknown-1", "unknown-2")
         );
+        let program = Program { sources: "other".into(), commit: "abc".into(), ..Program::default() };
+        let refused = same_code(&[part("a", "run", "c-1"), Part { program, ..part("b", "run", "c-2") }]).unwrap_err();
+        assert!(refused.contains("Seedbed at commit abc"), "{refused}");
     }
 }

@@ -1,6 +1,7 @@
 //! The command line. Each command is a file; what they share (formats, the way to fail, Ctrl-C) is here.
 
 mod check;
+mod corpus;
 mod diff;
 mod doctor;
 mod explore;
@@ -52,7 +53,7 @@ const USAGE: u8 = 2;
 #[derive(Debug, Parser)]
 #[command(
     name = "sim",
-    version,
+    version = crate::report::program::version(),
     about = "Simulates a database cluster under faults. The same seed gives the same run."
 )]
 struct Cli {
@@ -74,6 +75,8 @@ enum Command {
     Explore(explore::Explore),
     /// Search for bugs for a given time with scenarios, generated runs and exploration, and shrink what fails.
     Hunt(hunt::Hunt),
+    /// Describe, merge or distil the corpora that hunts have grown.
+    Corpus(corpus::Corpus),
     /// Run one seed again, and record everything.
     Replay(replay::Replay),
     /// Show what failed in an earlier run, and how to replay it.
@@ -82,7 +85,7 @@ enum Command {
     Shrink(shrink::Shrink),
     /// Find the fault and the moment after which a failure was inevitable.
     Why(why::Why),
-    /// Compare two runs: their events if one build made both, else their snapshots.
+    /// Compare two runs: their faults, leaders and fill positions, and the events of one seed.
     Diff(diff::Diff),
     /// Check that runs are deterministic: run each seed twice, under different conditions.
     Doctor(doctor::Doctor),
@@ -196,6 +199,7 @@ pub fn main() -> ExitCode {
         Command::Fuzz(fuzz) => fuzz.run(),
         Command::Explore(explore) => explore.run(),
         Command::Hunt(hunt) => hunt.run(),
+        Command::Corpus(corpus) => corpus.run(),
         Command::Replay(replay) if replay.bisects() => return ExitCode::from(replay.bisect()),
         Command::Replay(replay) => replay.run(),
         Command::Show(show) => show.run(),

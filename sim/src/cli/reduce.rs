@@ -1,13 +1,17 @@
-//! The options of commands that run variations of a failed seed.
+//! The options and the first step of commands that run variations of a failed seed.
 
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 
-use super::{Failure, stop_on_signals};
+use super::{Failure, note, stop_on_signals};
+use crate::reduce::kept::Kept;
 use crate::reduce::trials::Trials;
 use crate::scenario::period::Period;
+use crate::sweep::inputs::{self, Inputs};
 use crate::sweep::process::Workers;
+use crate::sweep::project::Project;
 
 #[derive(Debug, Args)]
 pub(super) struct Limits {
@@ -34,4 +38,12 @@ impl Limits {
         let time = self.time.map(Period::duration).or(default_time);
         Ok(Trials::new(Workers::new(program, self.wall.duration()), jobs, self.memory_mb, time, stop_on_signals()?))
     }
+}
+
+/// Reads a failed seed. Warns if its files have changed, or if another program recorded it.
+pub(super) fn open(project: &Project, path: &Path) -> Result<(Kept, Inputs), Failure> {
+    let kept = Kept::open(project, path).map_err(Failure::usage)?;
+    let inputs = inputs::find(project, &kept.directory, &kept.repro, &kept.plan).map_err(Failure::usage)?;
+    kept.repro.advice(&kept.directory, &project.build()).iter().chain(&inputs.changed).for_each(note);
+    Ok((kept, inputs))
 }

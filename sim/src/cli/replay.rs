@@ -1,48 +1,65 @@
 //! `sim replay`
 
 mod bisect;
+mod debugger;
+mod prefix;
+mod sql;
+mod until;
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 
+use self::debugger::Debugger;
+use self::prefix::{Reference, Runner, check_checkpoints};
+use self::until::{Found, Until};
 use super::{Ended, Failure, Format, Work, note, project_for, say, show, stop_on_signals};
 use crate::fuzz;
 use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
 use crate::plan::{self, Plan};
 use crate::report::directory::{LOG, PLAN, Repro, RunFile, only_seed, read_repro, write};
 use crate::report::summary::{Done, Summary};
 use crate::report::text::{counted, seconds};
+use crate::run::breakpoint::Breakpoint;
 use crate::run::log;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::data_file;
-use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::sweep::batch::{Recording, argument, compared};
+use crate::sweep::inputs;
 use crate::sweep::judge::{judge_alone, judge_own};
 use crate::sweep::log::node_file;
-use crate::sweep::project::Project;
-use crate::text::{command, quoted};
+use crate::sweep::project::{Project, absolute};
+use crate::text::{command, near, quoted};
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("of_nodes").args(["trace", "sql"]).multiple(true)))]
 pub(super) struct Replay {
     /// A run directory, a plan (a TOML file), or a scenario with --seed. `fuzz` and `swarm` are the generated ones.
     what: String,
     /// The seed of a scenario.
     #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(..crate::sweep::seeds::END))]
     seed: Option<u64>,
-    /// Stop at this virtual time. The events are an exact prefix of the whole run. A run that ends earlier is checked as usual.
-    #[arg(long, value_name = "TIME")]
-    until: Option<Period>,
+    /// Stop at a virtual time or an event: 5s, "event 5120", "BecameLeader orders/0 #2", "before fault", end. The events
+    /// are an exact prefix of the whole run. A run that ends earlier is checked as usual.
+    #[arg(long, value_name = "TIME|EVENT")]
+    until: Option<Until>,
+    /// Run this query on the replicas as they are at --until. It needs no leader. Repeat the flag for more queries.
+    #[arg(long, value_name = "QUERY", requires = "until")]
+    sql: Vec<String>,
+    /// Run the seed under gdb or lldb, and stop it at --until. Arguments may follow: "gdb -ex bt".
+    #[arg(long, value_name = "COMMAND", requires = "until")]
+    debugger: Option<Debugger>,
     /// Use another schedule of tasks, the N-th. Results and stories must stay the same.
     #[arg(long, value_name = "N")]
     stir: Option<u64>,
     /// Keep a log of the run and one of each node: a level, or a filter like `engine=debug,openraft=info`.
     #[arg(long, value_name = "LEVEL")]
     trace: Option<String>,
-    /// Show the log of this node only, such as n2.
-    #[arg(long, value_name = "nN", requires = "trace")]
+    /// Read only the replicas of this node, such as n2, or show only its log.
+    #[arg(long, value_name = "nN", requires = "of_nodes")]
     node: Option<Target>,
     /// Also print the log on the standard error. It is long.
     #[arg(long, requires = "trace")]
@@ -76,85 +93,82 @@ struct Subject {
     command: String,
     /// The scenario, if the plan is exactly what it says for the seed: then the snapshots count.
     scenario: Option<Scenario>,
-    /// What it was before.
-    before: Option<Repro>,
+    /// The run directory that it must repeat, and its record.
+    before: Option<(PathBuf, Repro)>,
 }
 
 impl Replay {
     pub(super) fn run(self) -> Ended {
         let project = project_for(std::slice::from_ref(&self.what))?;
-        let node = match &self.node {
-            None => None,
-            Some(Target::Node(node)) => Some(*node),
-            Some(other) => return Err(Failure::usage(format!("--node: expected a node like n2, found \"{other}\""))),
-        };
-        if let Some(filter) = &self.trace {
-            log::parse(filter).map_err(|err| Failure::usage(format!("--trace: {err}")))?;
-        }
-        if self.seed.is_none() && self.work.profile != Profile::Default {
-            return Err(Failure::usage("--profile needs --seed: a plan has its own profile"));
-        }
+        self.check_flags()?;
         let mut subject = self.subject(&project)?;
         subject.check_data()?;
+        let node = self.node(&subject.plan)?;
+        subject.scenario.iter().flat_map(|scenario| scenario.picked_options()).for_each(note);
         if let Some(stir) = self.stir {
             subject.plan.stir = stir;
             subject.command.push_str(&format!(" --stir {stir}"));
             // It is another run than the one that was kept.
             subject.before = None;
         }
-        if let Some(until) = self.until {
+        if let Some(until) = &self.until {
             subject.command.push_str(&format!("{UNTIL}{}", quoted(&until.to_string())));
         }
+
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
         let sweep = self.work.sweep(&project, &[], &directory)?;
-        let run = RunFile {
-            v: 1,
-            command: subject.command.clone(),
-            build: sweep.build.clone(),
-            commit: sweep.commit.clone(),
-            interrupted: false,
-            summary: None,
-        };
-        let kept = directory.seed(&subject.plan.scenario, subject.plan.seed).map_err(Failure::harness)?;
+        let is_same_build = subject.before.iter().all(|(_, repro)| repro.other_build(&sweep.build).is_empty());
+        let plan = Plan { list_points: self.points || subject.plan.list_points, ..subject.plan.clone() };
+        let runner = Runner { sweep: &sweep, plan: &plan, data: &subject.data, stop: &stop };
+
+        // Find the moment in the kept events, or else in a first run.
+        let recorded = subject.before.as_ref().filter(|_| is_same_build && self.until.is_some());
+        let mut reference = recorded.and_then(|(path, repro)| Reference::kept(path, &repro.report));
+        let mut moment = None;
+        if let Some(until) = self.until_event() {
+            if reference.is_none() {
+                reference = runner.record(until)?;
+            }
+            let Some(reference) = &reference else { return interrupted() };
+            moment = Some(reference.find(until)?);
+        }
+
+        // Run it.
+        let kept = inputs::seed_directory(&directory, &subject.plan, None, &subject.data, subject.scenario.as_ref());
+        let kept = kept.map_err(Failure::harness)?;
         if let Some(text) = &subject.text {
             let file = kept.join(format!("{}.toml", subject.plan.scenario));
             write(&file, text).map_err(Failure::harness)?;
             subject.source = project.shown(&file);
         }
-        let recording =
-            Recording { directory: Some(&kept), trace: self.trace.clone(), until: self.until, disks: self.disks };
-        let plan = Plan { list_points: self.points || subject.plan.list_points, ..subject.plan.clone() };
-        let lists_points = plan.list_points;
-        let mut report = sweep.run_plan(plan, &subject.data, &recording, &stop);
+        let until = self.until.as_ref().and_then(Until::time);
+        let recording = Recording { directory: Some(&kept), trace: self.trace.clone(), until, disks: self.disks };
+        let (mut report, answers) = match moment.as_ref().zip(reference.as_ref()) {
+            Some((moment, reference)) => runner.run(&recording, self.breakpoint(moment, reference, node))?,
+            None => (sweep.run_plan(plan.clone(), &subject.data, &recording, &stop), Vec::new()),
+        };
         if report.outcome == Outcome::Interrupted {
-            note("interrupted");
-            return Ok(Outcome::Interrupted);
+            return interrupted();
         }
-        if lists_points {
+        if plan.list_points {
             let lines: Vec<String> = report.points.drain(..).map(|point| format!("{point}\n")).collect();
             write(&kept.join(POINTS), &lines.concat()).map_err(Failure::harness)?;
             note(format!("points: {}, {}", project.shown(&kept.join(POINTS)), counted(lines.len() as u64, "line")));
         }
-        let mut report = match &subject.scenario {
-            // A run that was cut short has no end to review.
-            _ if report.stopped => report,
-            Some(scenario) => judge_own(report, scenario, subject.plan.seed, subject.plan.profile),
-            None => judge_alone(report, subject.plan.expect.outcome),
-        };
-        if let Some(before) = &subject.before {
-            let differences = before.other_build(&sweep.build);
-            if !differences.is_empty() {
-                note("warning: this seed was recorded by another build, so its schedule and fingerprint may differ");
-                differences.iter().for_each(|difference| note(format!("  {difference}")));
-            } else if !report.stopped {
-                report = compared(report, &before.report);
-            }
+
+        // Check it, and keep it.
+        let mut report = subject.check(report, is_same_build);
+        if let Some(reference) = &reference {
+            report = reference.check(&kept, report)?;
         }
         sweep.write(&kept, &subject.source, &subject.command, &subject.plan, &report).map_err(Failure::harness)?;
         if self.trace.is_some() && self.work.format != Format::Json {
             self.tell_log(&project, &kept.join(LOG), node)?;
         }
+
+        // Report it. A run that differs from its recording has not reached the moment.
+        let moment = moment.filter(|_| report.outcome != Outcome::Nondeterminism);
         let done = Done {
             scenario: subject.plan.scenario.clone(),
             file: subject.source.clone(),
@@ -164,30 +178,94 @@ impl Replay {
             directory: Some(PathBuf::from(project.shown(&kept))),
             replay: subject.command.clone(),
         };
-        let format = self.work.format;
-        format.seed(&done)?;
-        if format != Format::Json {
-            let report = &done.report;
-            let outcome = match self.until {
-                Some(until) if report.stopped && report.outcome == Outcome::Pass => {
-                    format!("stopped at {until}, as asked")
-                }
-                _ => report.outcome.to_string(),
-            };
-            say(format!(
-                "{} with seed {}: {outcome}, {} events in {} of virtual time, fingerprint {}",
-                done.scenario,
-                done.seed,
-                report.events,
-                seconds(report.virtual_ms),
-                report.fingerprint,
-            ));
-            say(format!("files: {}", project.shown(&kept)));
-        }
+        self.tell(&done, &project.shown(&kept), moment.as_ref())?;
+        let answered = match moment.as_ref().filter(|_| !self.sql.is_empty()) {
+            Some(moment) => sql::print(answers, moment, &kept, self.work.format),
+            None => Ok(()),
+        };
+        let run = RunFile {
+            v: 1,
+            command: subject.command.clone(),
+            build: sweep.build.clone(),
+            commit: sweep.commit.clone(),
+            interrupted: false,
+            summary: None,
+        };
         let mut summary = Summary::default();
         summary.add(done);
         self.work.close(&summary, &run, &directory, None)?;
-        Ok(summary.worst())
+        answered?;
+
+        drop(reference);
+        match self.debugger.as_ref().zip(moment) {
+            Some((debugger, moment)) => debugger.exec(&runner, moment.number, &kept).map(|never| match never {}),
+            None => Ok(summary.worst()),
+        }
+    }
+
+    fn check_flags(&self) -> Result<(), Failure> {
+        if let Some(filter) = &self.trace {
+            log::parse(filter).map_err(|err| Failure::usage(format!("--trace: {err}")))?;
+        }
+        if self.seed.is_none() && self.work.profile != Profile::Default {
+            return Err(Failure::usage("--profile needs --seed: a plan has its own profile"));
+        }
+        self.sql.iter().try_for_each(|query| sql::check(query))
+    }
+
+    fn node(&self, plan: &Plan) -> Result<Option<u32>, Failure> {
+        let nodes = plan.cluster.nodes;
+        match &self.node {
+            None => Ok(None),
+            Some(Target::Node(node)) if *node <= nodes || self.sql.is_empty() => Ok(Some(*node)),
+            Some(other) => {
+                Err(Failure::usage(format!("--node: expected a node like n2, from n1 to n{nodes}, found \"{other}\"")))
+            }
+        }
+    }
+
+    /// `--until`, if its event must be known before the run. A run can stop at a time without that.
+    fn until_event(&self) -> Option<&Until> {
+        self.until.as_ref().filter(|until| until.time().is_none() || !self.sql.is_empty() || self.debugger.is_some())
+    }
+
+    fn breakpoint(&self, moment: &Found, reference: &Reference, node: Option<u32>) -> Breakpoint {
+        Breakpoint {
+            event: moment.number,
+            ends_run: reference.continues_after(moment),
+            queries: self.sql.clone(),
+            node: node.map(u64::from),
+            ..Breakpoint::default()
+        }
+    }
+
+    /// Prints how the run ended.
+    fn tell(&self, done: &Done, files: &str, moment: Option<&Found>) -> Result<(), Failure> {
+        self.work.format.seed(done)?;
+        if self.work.format == Format::Json {
+            return Ok(());
+        }
+
+        let report = &done.report;
+        let outcome = match self.until.as_ref().filter(|_| report.stopped && report.outcome == Outcome::Pass) {
+            Some(until) if until.time().is_some() => format!("stopped at {until}, as asked"),
+            Some(until) => format!("stopped at \"{until}\", as asked"),
+            None => report.outcome.to_string(),
+        };
+        say(format!(
+            "{} with seed {}: {outcome}, {} events in {} of virtual time, fingerprint {}",
+            done.scenario,
+            done.seed,
+            report.events,
+            seconds(report.virtual_ms),
+            report.fingerprint,
+        ));
+        report.resumes().iter().for_each(|resumed| say(format!("  {}", resumed.line())));
+        say(format!("files: {files}"));
+        if let Some(Found { number, line }) = moment {
+            say(format!("event {number}: {line}"));
+        }
+        Ok(())
     }
 
     fn subject(&self, project: &Project) -> Result<Subject, Failure> {
@@ -201,17 +279,26 @@ impl Replay {
         if path.is_file() {
             let plan = plan::read(path).map_err(Failure::usage)?;
             let beside = path.parent().unwrap_or(Path::new(".")).to_path_buf();
-            // A plan that was kept has the scenario's place beside it.
-            let kept =
-                read_repro(&beside).ok().filter(|repro| repro.scenario == plan.scenario).map(|repro| repro.source);
-            let scenario = scenario_of(project, &plan, kept.as_deref());
-            let beside =
-                kept.and_then(|source| Some(project.locate(&source).parent()?.to_path_buf())).unwrap_or(beside);
+            // A plan that was kept has its inputs beside it.
+            let (data, source, scenario) =
+                match read_repro(&beside).ok().filter(|repro| repro.scenario == plan.scenario) {
+                    Some(repro) => {
+                        let found = inputs::find(project, &beside, &repro, &plan).map_err(Failure::usage)?;
+                        found.changed.iter().for_each(note);
+                        (found.data, repro.source, found.scenario)
+                    }
+                    None => match scenario_of(project, &plan) {
+                        Some((scenario, file)) => {
+                            (scenario.directory.clone(), file, Some(scenario).filter(|one| is_of(&plan, one)))
+                        }
+                        None => (beside, self.what.clone(), None),
+                    },
+                };
             return Ok(Subject {
-                data: scenario.as_ref().map_or(beside, |(scenario, _)| scenario.directory.clone()),
-                source: scenario.as_ref().map_or(self.what.clone(), |(_, file)| file.clone()),
+                data,
+                source,
                 command: command(&["replay", &self.what]) + &self.self_test(),
-                scenario: scenario.map(|(scenario, _)| scenario).filter(|one| is_of(&plan, one)),
+                scenario,
                 plan,
                 text: None,
                 before: None,
@@ -250,28 +337,38 @@ impl Replay {
     fn of_directory(&self, project: &Project, path: &Path) -> Result<Subject, Failure> {
         let directory = only_seed(path).map_err(Failure::usage)?;
         let repro = read_repro(&directory).map_err(Failure::usage)?;
+        repro.advice(&directory, &project.build()).iter().for_each(note);
         let plan = plan::read(&directory.join(PLAN)).map_err(Failure::usage)?;
-        let scenario = scenario_of(project, &plan, Some(&repro.source)).map(|(scenario, _)| scenario);
-        let source = project.locate(&repro.source);
-        let data = source.parent().unwrap_or(&project.root).to_path_buf();
-        let same = scenario.filter(|one| is_of(&plan, one));
-        if same.is_none() && fuzz::Generator::named(&plan.scenario).is_none() {
-            note(format!("{} is gone or differs from the kept plan: the kept plan is replayed", repro.source));
+        let found = inputs::find(project, &directory, &repro, &plan).map_err(Failure::usage)?;
+        found.changed.iter().for_each(note);
+
+        let is_generated = fuzz::Generator::named(&plan.scenario).is_some();
+        let is_in_project = found.scenario.as_ref().is_some_and(|one| !one.directory.starts_with(absolute(&directory)));
+        if !is_in_project && !is_generated {
+            note(match found.original.is_none() && project.locate(&repro.source).is_file() {
+                true => format!("the data of {} differs from the kept copy: the copy is used", repro.source),
+                false => format!("{} is gone or differs from the kept plan: the kept plan is replayed", repro.source),
+            });
         }
-        let (command, was_cut_short) = match repro.command.split_once(UNTIL) {
+        let (stored, was_cut_short) = match repro.command.split_once(UNTIL) {
             Some((command, _)) => (command.to_string(), true),
             None => (repro.command.clone(), false),
         };
         // No scenario has mutes or branches. If a scenario was run, they were added to its plan afterwards.
-        let was_edited = command.contains(" --seed ") && !(plan.mutes.is_empty() && plan.branches.is_empty());
+        let was_edited = stored.contains(" --seed ") && !(plan.mutes.is_empty() && plan.branches.is_empty());
+        let command = match is_generated || is_in_project && found.original.is_some() {
+            true => show::replay(&stored, &repro.scenario, &directory),
+            false => command(&["replay", &near(&absolute(&directory))]) + &self.self_test(),
+        };
+        let is_comparable = !was_cut_short && !was_edited && found.changed.is_empty();
         Ok(Subject {
-            data,
+            data: found.data,
             source: repro.source.clone(),
             text: None,
-            command: show::replay(&command, &repro.scenario, &directory),
-            scenario: same,
+            command,
+            scenario: found.scenario,
             plan,
-            before: (!was_cut_short && !was_edited).then_some(repro),
+            before: is_comparable.then_some((directory, repro)),
         })
     }
 
@@ -296,7 +393,34 @@ impl Replay {
     }
 }
 
+fn interrupted() -> Ended {
+    note("interrupted");
+    Ok(Outcome::Interrupted)
+}
+
 impl Subject {
+    /// Checks a run against the snapshots, and against the recorded run if this build made it.
+    fn check(&self, report: SeedReport, is_same_build: bool) -> SeedReport {
+        let report = match &self.scenario {
+            // A run that was cut short has no end to review.
+            _ if report.stopped => report,
+            Some(scenario) => judge_own(report, scenario, self.plan.seed, self.plan.profile),
+            None => judge_alone(report, self.plan.expect.outcome),
+        };
+        let Some((_, before)) = &self.before else { return report };
+        if is_same_build {
+            return if report.stopped {
+                check_checkpoints(report, &before.report)
+            } else {
+                compared(report, &before.report)
+            };
+        }
+        if !report.fingerprint.is_empty() && report.fingerprint == before.report.fingerprint {
+            note("this build repeats the recorded run exactly");
+        }
+        report
+    }
+
     /// That the data is where the plan looks for it.
     fn check_data(&self) -> Result<(), Failure> {
         let store = self.plan.cluster.store.as_ref().map(|store| data_file(&self.data, &store.file));
@@ -321,12 +445,8 @@ fn is_of(plan: &Plan, scenario: &Scenario) -> bool {
 }
 
 /// The scenario that a plan was made of, if it is still there, and its file.
-fn scenario_of(project: &Project, plan: &Plan, source: Option<&str>) -> Option<(Scenario, String)> {
-    let named = match source {
-        Some(source) => project.locate(source).display().to_string(),
-        None => plan.scenario.clone(),
-    };
-    let files = project.select(&[named]).ok()?;
+fn scenario_of(project: &Project, plan: &Plan) -> Option<(Scenario, String)> {
+    let files = project.select(std::slice::from_ref(&plan.scenario)).ok()?;
     let scenario = project.read(&files).ok()?.pop()?;
     let file = project.shown(files.first()?);
     Some((scenario, file))

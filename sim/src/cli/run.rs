@@ -1,12 +1,15 @@
 //! `sim run`
 
+mod again;
+
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
 
+use self::again::Again;
 use super::snapshots::Collector;
 use super::{
     Ended, Failure, Format, Strictness, Work, here, note, project_for, report_file, say, scenarios, stop_on_signals,
@@ -16,7 +19,7 @@ use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::report::directory::RunFile;
 use crate::report::progress::Progress;
-use crate::report::summary::Summary;
+use crate::report::summary::{Done, Summary};
 use crate::report::text::counted;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
@@ -25,7 +28,7 @@ use crate::sweep::batch::{self, Snapshots, Sweep};
 use crate::sweep::project::Project;
 use crate::sweep::seeds::{self, Seeds, Shard, Wanted};
 use crate::sweep::update::Destination;
-use crate::text::command;
+use crate::text::{command, near};
 
 #[derive(Debug, Args)]
 pub(super) struct Run {
@@ -45,6 +48,13 @@ pub(super) struct Run {
     /// Run one part of the seeds, such as 1/4. `merge` adds up the parts.
     #[arg(long, value_name = "k/n")]
     shard: Option<Shard>,
+    /// Repeat the failures of a sweep, given by its directory or number [default: the last sweep].
+    #[arg(long, value_name = "RUN")]
+    #[arg(conflicts_with_all = ["scenarios", "seeds", "pinned", "shard", "update_snapshots", "profile"])]
+    failed: Option<Option<String>>,
+    /// Start no seed after the first failure.
+    #[arg(long, conflicts_with = "update_snapshots")]
+    fail_fast: bool,
     /// Also write a JUnit report, with a test case for each scenario.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
@@ -69,8 +79,8 @@ const MANY: u64 = 1_000_000;
 /// What seeds the user gets, and how to say it.
 struct Choice {
     seeds: Vec<Seeds>,
-    /// The range that repeats them.
-    range: String,
+    /// The option that repeats them, and its value.
+    option: (&'static str, String),
     /// Whether the pinned seeds are added to it.
     pinned: bool,
     /// They end by time and not by count.
@@ -79,6 +89,9 @@ struct Choice {
 
 impl Run {
     pub(super) fn run(self) -> Ended {
+        if let Some(named) = self.failed.clone() {
+            return self.repeat(named);
+        }
         let project =
             project_for(&self.scenarios).or_else(|none| if self.generator.is_some() { here() } else { Err(none) })?;
         let scenarios = match self.generator {
@@ -87,6 +100,33 @@ impl Run {
             None => scenarios(&project, &self.scenarios)?,
         };
         let choice = self.choose(&project, &scenarios)?;
+        self.sweep(project, scenarios, &choice, None)
+    }
+
+    /// Repeats the failures of the `named` sweep, or of the last one.
+    fn repeat(mut self, named: Option<String>) -> Ended {
+        let project = super::project().or_else(|_| project_for(named.as_slice())).or_else(|_| here())?;
+        let again = Again::read(&project, named.as_deref(), self.work.out.as_deref());
+        let again = again.map_err(|err| Failure::usage(format!("--failed: {err}")))?;
+        let sweep = near(&again.sweep);
+        let lost = format!("{} of {sweep} cannot be repeated: no plan was kept", counted(again.lost, "failure"));
+        match (again.failures.is_empty(), again.lost) {
+            (true, 0) => note(format!("no seed of {sweep} failed")),
+            (true, _) => return Err(Failure::usage(lost)),
+            (false, 0) => {}
+            (false, _) => note(format!("warning: {lost}")),
+        }
+
+        self.generator = None;
+        self.work.profile = again.failures.first().map_or(Profile::Default, |(failed, _)| failed.profile);
+        let scenarios = project.read(&again.files()).map_err(Failure::usage)?;
+        let seeds = again.failures.iter().map(|(failed, _)| Seeds::List(vec![failed.seed])).collect();
+        let choice = Choice { seeds, option: ("--failed", sweep), pinned: false, endless: false };
+        self.sweep(project, scenarios, &choice, Some(&again))
+    }
+
+    /// Runs the seeds of `choice`. It has an entry for each failure of `again`, or else for each scenario.
+    fn sweep(&self, project: Project, scenarios: Vec<Scenario>, choice: &Choice, again: Option<&Again>) -> Ended {
         if self.update_snapshots && self.work.profile != Profile::Default {
             return Err(Failure::usage("--update-snapshots goes with the default profile: snapshots must hold for it"));
         }
@@ -103,21 +143,21 @@ impl Run {
         let sweep = Sweep { generated: self.generator.is_some(), ..self.work.sweep(&project, &scenarios, &directory)? };
         let run = RunFile {
             v: 1,
-            command: self.command(&choice),
+            command: self.command(choice),
             build: sweep.build.clone(),
             commit: sweep.commit.clone(),
             interrupted: false,
             summary: None,
         };
-        directory.clear().map_err(Failure::harness)?;
-        directory.write_run(&run).map_err(Failure::harness)?;
+        sweep.begin(&run).map_err(Failure::harness)?;
         let format = self.work.format;
         let total = (!choice.endless).then(|| seeds::count(&choice.seeds, self.shard));
         if format != Format::Json {
             let count = total.map_or_else(|| "seeds".to_string(), |total| counted(total, "seed"));
-            let of = match self.generator.is_some() {
-                true => "generated scenarios".to_string(),
-                false => counted(scenarios.len() as u64, "scenario"),
+            let of = match again {
+                Some(again) => near(&again.sweep),
+                None if self.generator.is_some() => "generated scenarios".to_string(),
+                None => counted(scenarios.len() as u64, "scenario"),
             };
             say(format!("{count} of {of}; to repeat: {}", run.command));
         }
@@ -125,11 +165,21 @@ impl Run {
         let started = Instant::now();
         let deadline = self.time.map(|time| started + Duration::from_millis(time.ms));
         let cases = seeds::cases(&choice.seeds, self.shard, self.time.is_some());
-        let cases = cases.take_while(move |_| deadline.is_none_or(|deadline| Instant::now() < deadline));
+        let mut cases = cases.take_while(move |_| deadline.is_none_or(|deadline| Instant::now() < deadline));
+        let case = |index: usize, seed: u64| match again.map(|again| &again.failures[index]) {
+            Some((failed, origin)) => sweep.repeat(failed, origin),
+            None => sweep.case_at(index, seed, snapshots),
+        };
+        let has_run: Vec<AtomicBool> = choice.seeds.iter().map(|_| AtomicBool::new(false)).collect();
+        let goes_on = |index: usize, done: &Done| {
+            has_run[index].store(done.report.outcome != Outcome::Interrupted, Ordering::Relaxed);
+            !self.fail_fast || !self.fails(done, &scenarios)
+        };
+
         let mut summary = Summary::of(&scenarios);
         let mut progress = Progress::new(total, format.is_quiet());
         let mut said = Ok(());
-        let ran = sweep.run_with(snapshots, cases, &stop, |done| {
+        let ran = sweep.run_cases(&mut cases, &case, &goes_on, &stop, &mut |done: Done| {
             // What was cut off in the middle is no seed that ran.
             if done.report.outcome == Outcome::Interrupted {
                 return;
@@ -142,6 +192,11 @@ impl Run {
             progress.tick(summary.seeds, summary.failed());
         });
         progress.finish();
+
+        // A failure that did not run again stays on the list.
+        let repeated = again.iter().flat_map(|again| &again.failures).zip(&has_run);
+        let mut unrun = repeated.filter(|(_, has_run)| !has_run.load(Ordering::Relaxed));
+        let ran = ran.and(unrun.try_for_each(|((failed, _), _)| sweep.list(failed)));
         if let Err(err) = &ran {
             // Whoever reads the files, or merges them, is to know it too.
             summary.gaps.push(err.clone());
@@ -151,7 +206,8 @@ impl Run {
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
         let policy = self.strictness.policy();
         let may_write = !run.interrupted && ran.is_ok() && self.work.profile == Profile::Default;
-        let files = collector.finish(&mut summary, policy, may_write);
+        let mut files = collector.finish(&mut summary, policy, may_write);
+        files.lines = [collector.remarks(self.work.verbose), files.lines].concat();
         summary.apply(policy);
         if format == Format::Json {
             files.lines.iter().for_each(note);
@@ -178,6 +234,16 @@ impl Run {
         Ok(summary.worst())
     }
 
+    /// Whether this seed alone fails the sweep.
+    fn fails(&self, done: &Done, scenarios: &[Scenario]) -> bool {
+        let pins = |scenario: &Scenario| scenario.name == done.scenario && scenario.seeds.contains(&done.seed);
+        match done.report.outcome {
+            Outcome::Pass => false,
+            Outcome::Vacuous => !self.strictness.policy().allow_vacuous || scenarios.iter().any(pins),
+            _ => true,
+        }
+    }
+
     fn choose(&self, project: &Project, scenarios: &[Scenario]) -> Result<Choice, Failure> {
         if self.shard.is_some() && !matches!(self.seeds, Some(Wanted::Range(..) | Wanted::Git)) {
             return Err(Failure::usage(
@@ -201,7 +267,7 @@ impl Run {
         }
         let of_range = |from: u64, to: u64| Choice {
             seeds: if self.pinned { with_pinned(from..=to) } else { all(Seeds::Range(from..=to)) },
-            range: format!("{from}..{to}"),
+            option: ("--seeds", format!("{from}..{to}")),
             pinned: self.pinned,
             endless: false,
         };
@@ -220,7 +286,7 @@ impl Run {
                 let from = *seeds::fresh(1).start();
                 Choice {
                     seeds: all(Seeds::Range(from..=seeds::END - 1)),
-                    range: format!("{from}..{}", seeds::END - 1),
+                    option: ("--seeds", format!("{from}..{}", seeds::END - 1)),
                     pinned: false,
                     endless: true,
                 }
@@ -228,7 +294,7 @@ impl Run {
             None => {
                 let fresh = seeds::fresh(seeds::A_FEW);
                 let range = format!("{}..{}", fresh.start(), fresh.end());
-                Choice { seeds: with_pinned(fresh), range, pinned: true, endless: false }
+                Choice { seeds: with_pinned(fresh), option: ("--seeds", range), pinned: true, endless: false }
             }
         })
     }
@@ -239,16 +305,17 @@ impl Run {
             self.generator.map_or(&["run"][..], fuzz::Generator::command).iter().map(ToString::to_string),
         );
         words.extend(self.scenarios.iter().cloned());
-        words.extend(["--seeds".to_string(), choice.range.clone()]);
+        words.extend([choice.option.0.to_string(), choice.option.1.clone()]);
         words.extend(choice.pinned.then(|| "--pinned".to_string()));
         words.extend(self.time.iter().flat_map(|time| ["--for".to_string(), time.to_string()]));
         words.extend(
             self.shard.iter().flat_map(|shard| ["--shard".to_string(), format!("{}/{}", shard.part, shard.of)]),
         );
+        words.extend(self.fail_fast.then(|| "--fail-fast".to_string()));
         words.extend(self.update_snapshots.then(|| "--update-snapshots".to_string()));
         words.extend(self.strictness.policy().arguments().into_iter().map(str::to_string));
-        command(&words)
-            + &batch::argument(self.work.profile)
-            + &self.work.self_test.clone().unwrap_or_default().argument()
+        // The failures of a sweep bring their profile.
+        let profile = if self.failed.is_some() { Profile::Default } else { self.work.profile };
+        command(&words) + &batch::argument(profile) + &self.work.self_test.clone().unwrap_or_default().argument()
     }
 }

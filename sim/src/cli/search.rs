@@ -13,6 +13,7 @@ use crate::report::directory::RunFile;
 use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
 use crate::report::text::seconds;
+use crate::scenario::Scenario;
 use crate::sweep::batch::{Sweep, argument};
 use crate::sweep::seeds::Shard;
 use crate::text::command;
@@ -48,8 +49,7 @@ impl<'a> Reporter<'a> {
             interrupted: false,
             summary: None,
         };
-        sweep.directory.clear().map_err(Failure::harness)?;
-        sweep.directory.write_run(&run).map_err(Failure::harness)?;
+        sweep.begin(&run).map_err(Failure::harness)?;
         let (summary, progress) = (Summary::of(sweep.scenarios), Progress::new(None, true));
         Ok(Reporter { summary, work, sweep, run, junit, started: Instant::now(), progress, announced: BTreeSet::new() })
     }
@@ -65,6 +65,19 @@ impl<'a> Reporter<'a> {
     /// Prints a line on the standard error.
     pub(super) fn note(&self, line: &str) {
         self.progress.suspend(|| note(line));
+    }
+
+    /// Hides the progress while `print` runs.
+    pub(super) fn suspend(&self, print: impl FnOnce()) {
+        self.progress.suspend(print);
+    }
+
+    /// Adds the cells and pinned seeds of a scenario that was read after the start.
+    pub(super) fn introduce(&mut self, scenario: &Scenario) {
+        for (name, cells) in Summary::of(std::slice::from_ref(scenario)).cells {
+            self.summary.cells.entry(name).or_insert(cells);
+        }
+        self.summary.scenarios.entry(scenario.name.clone()).or_default().pinned.clone_from(&scenario.seeds);
     }
 
     /// Adds a run. Its JSON line also gets the fields of the object `more`.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 
-use super::reduce::Limits;
+use super::reduce::{Limits, open};
 use super::{Ended, Failure, Format, note, project_for, say};
 use crate::outcome::Outcome;
 use crate::reduce::kept::Kept;
@@ -51,7 +51,15 @@ pub(super) struct AfterSweep {
 impl Shrink {
     pub(super) fn run(self) -> Ended {
         let project = project_for(std::slice::from_ref(&self.directory))?;
-        let kept = Kept::open(&project, Path::new(&self.directory)).map_err(Failure::usage)?;
+        let (mut kept, inputs) = open(&project, Path::new(&self.directory))?;
+        // A file that leaves the run directory should not depend on it.
+        match inputs.original {
+            _ if self.out.is_none() => {}
+            Some(original) => kept.data = original,
+            None if kept.plan.loads().is_empty() && kept.plan.cluster.store.is_none() => {}
+            None => note("note: the project lacks this run's data, so the new file will refer to the run directory"),
+        }
+
         let file = self.out.clone().unwrap_or_else(|| free_name(&kept.directory));
         check_out(&file)?;
         let trials = self.limits.trials(None)?;
@@ -103,6 +111,7 @@ fn shrink_to(
         kept.directory.join(
             crate::fuzz::Generator::named(&kept.repro.scenario).map_or(crate::fuzz::FILE, crate::fuzz::Generator::file),
         ),
+        kept.data.join(format!("{}.toml", kept.plan.scenario)),
         project.locate(&kept.repro.source),
     ];
     let source = sources.iter().find_map(|source| crate::scenario::read_quickly(source, &kept.repro.source).ok());

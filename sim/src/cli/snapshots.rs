@@ -3,11 +3,16 @@
 use std::collections::BTreeMap;
 
 use crate::report::policy::{Policy, unreviewed};
+use crate::report::resumes::Resumes;
 use crate::report::summary::{Done, OfScenario, Summary};
 use crate::scenario::Scenario;
+use crate::sweep::orphans;
 use crate::sweep::project::{Project, file_of};
 use crate::sweep::update::{Destination, Produced};
 use crate::text::{command, counted, near};
+
+/// The most ranges of resumes that a sweep of several scenarios prints without --verbose.
+const LISTED_RESUMES: usize = 12;
 
 /// The snapshots of a sweep.
 #[derive(Debug)]
@@ -16,6 +21,7 @@ pub(super) struct Collector<'a> {
     project: &'a Project,
     destination: Destination,
     scenarios: BTreeMap<&'a str, Produced<'a>>,
+    resumes: Resumes,
 }
 
 /// What was done at the end of a sweep.
@@ -31,8 +37,9 @@ pub(super) struct Written {
 
 impl<'a> Collector<'a> {
     pub(super) fn new(project: &'a Project, scenarios: &'a [Scenario], destination: Destination) -> Collector<'a> {
-        let scenarios = scenarios.iter().map(|one| (one.name.as_str(), Produced::new(one))).collect();
-        Collector { project, destination, scenarios }
+        let scenarios =
+            scenarios.iter().map(|one| (one.name.as_str(), Produced::bound_for(one, destination))).collect();
+        Collector { project, destination, scenarios, resumes: Resumes::default() }
     }
 
     /// Refuses to update a scenario that has no folder for its snapshots.
@@ -48,12 +55,26 @@ impl<'a> Collector<'a> {
     /// Adds a seed. In an update, a seed fails if it disagrees with an earlier one.
     pub(super) fn add(&mut self, done: Done) -> Done {
         let produced = self.scenarios.get_mut(done.scenario.as_str());
+        if produced.is_some() {
+            let cell = done.cell.as_ref().map(|cell| format!(" ({cell})")).unwrap_or_default();
+            self.resumes.add(&format!("{}{cell}", done.scenario), &done.report);
+        }
         match produced.and_then(|produced| produced.add(done.seed, &done.report)) {
             Some(disagreement) if self.destination == Destination::Reviewed => {
                 Done { report: disagreement.fail(&done.scenario, done.report), ..done }
             }
             _ => done,
         }
+    }
+
+    /// The ranges of the resumes, the options that the simulator picked, and the snapshots without a scenario.
+    pub(super) fn remarks(&self, verbose: bool) -> Vec<String> {
+        let mut lines = self.resumes.lines();
+        if !verbose && self.scenarios.len() > 1 && lines.len() > LISTED_RESUMES {
+            lines = vec![format!("  fills resumed at {} places; --verbose lists their ranges", lines.len())];
+        }
+        lines.extend(remarks(self.project, &Vec::from_iter(self.scenarios.values().map(|one| one.scenario))));
+        lines
     }
 
     /// Writes the new and changed snapshots if `may_write`, and records in `summary` which files are missing.
@@ -144,6 +165,15 @@ impl<'a> Collector<'a> {
         }
         Ok(changes.len() as u64)
     }
+}
+
+/// The options that the simulator picked for these scenarios, and the project's snapshots without a scenario.
+pub(super) fn remarks(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
+    let mut lines: Vec<String> = scenarios.iter().flat_map(|scenario| scenario.picked_options()).collect();
+    if !scenarios.is_empty() {
+        lines.extend(orphans::warnings(project, scenarios));
+    }
+    lines
 }
 
 fn outside(produced: &Produced<'_>) -> String {

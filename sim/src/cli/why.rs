@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::reduce::Limits;
+use super::reduce::{Limits, open};
 use super::{Ended, Failure, Format, note, project_for, say};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
@@ -14,6 +14,7 @@ use crate::reduce::kept::Kept;
 use crate::reduce::trials::{Halt, Trials};
 use crate::reduce::why::{self, Effort, SCHEDULES};
 use crate::report::directory::{COMPILER, EVENTS, Repro, RunDirectory, TARGET, write_seed};
+use crate::sweep::inputs::seed_directory;
 use crate::sweep::project::Project;
 use crate::text::{command, near};
 
@@ -31,6 +32,9 @@ pub(super) struct Why {
     /// Let every run go to its end. By default a run is stopped a little after the time of the failure.
     #[arg(long)]
     to_end: bool,
+    /// Start each run in a fresh process, instead of forking the failed run.
+    #[arg(long)]
+    no_fork: bool,
     /// Output on the standard output.
     #[arg(long, value_enum, default_value_t = Format::Human)]
     format: Format,
@@ -41,8 +45,8 @@ pub(super) struct Why {
 impl Why {
     pub(super) fn run(self) -> Ended {
         let project = project_for(&[self.directory.display().to_string()])?;
-        let kept = Kept::open(&project, &self.directory).map_err(Failure::usage)?;
-        let trials = self.limits.trials(Some(TIME))?;
+        let (kept, _) = open(&project, &self.directory)?;
+        let trials = self.limits.trials(Some(TIME))?.forking(!self.no_fork);
         let ended = self.explain(&project, kept, &trials);
         trials.finish();
         ended
@@ -95,7 +99,7 @@ fn of_this_build(
         return Ok(kept);
     }
     let run = RunDirectory::create(&project.root, None).map_err(Failure::harness)?;
-    kept.directory = run.seed(&kept.plan.scenario, kept.plan.seed).map_err(Failure::harness)?;
+    kept.directory = seed_directory(&run, &kept.plan, None, &kept.data, None).map_err(Failure::harness)?;
     kept.repro = Repro {
         build: project.build(),
         commit: project.commit().unwrap_or_else(|_| "unknown".to_string()),

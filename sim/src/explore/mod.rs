@@ -2,16 +2,18 @@
 //!
 //! 1. [`tolerance`] removes the scenario's expectations that another fault may legally break.
 //! 2. A run of that plan lists its points. `points` prunes the equivalent ones.
-//! 3. [`trial`] makes a plan for each point and fault, with a [branch](crate::plan::Branch) there. Each runs from the start.
+//! 3. [`trial`] makes a plan for each point and fault, with a [branch](crate::plan::Branch) there.
 //! 4. [`queue`] orders the trials, so that an exploration that is cut short has tried as many classes of points as it could.
-//! 5. At depth 2, the run of each trial lists its points too. Those of its recovery get a second fault.
+//! 5. Each trial runs in a fork of the run without a fault, made at its first point. A fresh worker confirms a failure.
+//! 6. At depth 2, the run of each trial lists its points too. Those of its recovery get a second fault.
 
+pub(crate) mod cost;
 mod points;
 pub mod queue;
 pub mod tolerance;
 pub mod trial;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -23,9 +25,15 @@ use crate::outcome::injected::Point;
 use crate::outcome::report::SeedReport;
 use crate::report::search::Explored;
 use crate::report::summary::Done;
+use crate::run::fork::Fork;
 use crate::sweep::batch::{KEPT, Recording, Sweep};
 use crate::sweep::case::{Case, Keeper};
+use crate::sweep::forks::{Forks, Lost, confirmed};
 use crate::sweep::pool;
+
+/// The trials in a batch, for each job. Each batch costs each job one more run up to the last point.
+const BATCH_MIN: usize = 16;
+const BATCH_MAX: usize = 256;
 
 /// Runs a case and also returns its points. Neither the case nor the report keeps them.
 pub fn run_listing(sweep: &Sweep<'_>, case: &Case<'_>, stop: &AtomicBool) -> (SeedReport, Vec<Point>) {
@@ -41,6 +49,7 @@ pub fn run_listing(sweep: &Sweep<'_>, case: &Case<'_>, stop: &AtomicBool) -> (Se
 pub struct Exploration<'a> {
     explorer: Explorer<'a>,
     depth: usize,
+    may_fork: bool,
     agenda: Mutex<Agenda>,
 }
 
@@ -50,6 +59,8 @@ struct Agenda {
     /// By depth.
     levels: Vec<Level>,
     taken: Taken,
+    /// The next trials. They have left their queues.
+    batch: VecDeque<Trial>,
     /// The depths take turns, so that a second fault is tried long before all first ones are.
     turn: usize,
     /// Why the files of a failure could not be written.
@@ -68,8 +79,28 @@ impl<'a> Exploration<'a> {
     pub fn new(explorer: Explorer<'a>, points: &[Point], depth: usize, seed: u64) -> Exploration<'a> {
         let mut levels: Vec<Level> = (0..depth).map(|_| Level::default()).collect();
         levels[0].add(explorer.first_trials(points));
-        let agenda = Agenda { draws: Draws::new(seed), levels, taken: Taken::new(), turn: 0, trouble: None };
-        Exploration { explorer, depth, agenda: Mutex::new(agenda) }
+        let agenda = Agenda {
+            draws: Draws::new(seed),
+            levels,
+            taken: Taken::new(),
+            batch: VecDeque::new(),
+            turn: 0,
+            trouble: None,
+        };
+        Exploration { explorer, depth, may_fork: true, agenda: Mutex::new(agenda) }
+    }
+
+    /// Sets whether trials run in forks. They do by default.
+    pub(crate) fn forking(self, may_fork: bool) -> Exploration<'a> {
+        Exploration { may_fork, ..self }
+    }
+
+    /// The estimated CPU time of the planned trials with one fault. `base` is the run that listed `points`.
+    pub(crate) fn estimate_ms(&self, sweep: &Sweep<'_>, base: &SeedReport, points: &[Point]) -> u64 {
+        let is_forked = self.forks(sweep).is_some();
+        let agenda = self.agenda();
+        let starts = agenda.levels[0].queue.iter().map(|trial| if is_forked { trial.first_point() } else { 0 });
+        cost::estimate_ms(base, points, starts)
     }
 
     /// The totals so far, by depth.
@@ -86,23 +117,52 @@ impl<'a> Exploration<'a> {
         mut hear: impl FnMut(&Trial, Done),
     ) -> Result<(), String> {
         let keeper = Keeper::new(KEPT, u64::MAX);
+        let forks = self.forks(sweep);
         let goes_on = || !stop.load(Ordering::Relaxed) && may_start() && self.agenda().has_work();
         // The queues may be empty for a moment, until a running trial adds its second faults.
         while goes_on() {
-            let trials = std::iter::from_fn(|| if goes_on() { self.agenda().pop() } else { None });
-            let work = |trial: Trial| self.run_trial(sweep, &trial, &keeper, stop).map(|done| (trial, done));
+            let trials = std::iter::from_fn(|| if goes_on() { self.agenda().take(sweep.jobs) } else { None });
+            let work =
+                |trial: Trial| self.run_trial(sweep, forks.as_ref(), &trial, &keeper, stop).map(|done| (trial, done));
             pool::each(sweep.jobs, trials, work, |ran| ran.into_iter().for_each(|(trial, done)| hear(&trial, done)));
         }
         self.agenda().trouble.take().map_or(Ok(()), Err)
     }
 
-    fn run_trial(&self, sweep: &Sweep<'_>, trial: &Trial, keeper: &Keeper, stop: &AtomicBool) -> Option<Done> {
+    /// Runs a trial in a fork. A fresh worker runs it if there is no fork, or to confirm a failure.
+    fn report(
+        &self,
+        sweep: &Sweep<'_>,
+        forks: Option<&Forks>,
+        case: &Case<'_>,
+        trial: &Trial,
+        stop: &AtomicBool,
+    ) -> SeedReport {
+        let list_points = trial.depth() < self.depth;
+        let fork = Fork { list_points, ..self.explorer.fork(trial) };
+        let forked = forks.map_or(Err(Lost::default()), |forks| forks.run(&fork, stop));
+        match forked.map(|report| sweep.checked(case, report)) {
+            Ok(report) if !self.explorer.has_failed(&report) => report,
+            forked => {
+                let mut fresh = case.clone();
+                fresh.plan.list_points |= list_points;
+                confirmed(forked, sweep.run_case(&fresh, &Recording::default(), stop))
+            }
+        }
+    }
+
+    fn run_trial(
+        &self,
+        sweep: &Sweep<'_>,
+        forks: Option<&Forks>,
+        trial: &Trial,
+        keeper: &Keeper,
+        stop: &AtomicBool,
+    ) -> Option<Done> {
         let case = self.explorer.case(Some(trial));
         let goes_deeper = trial.depth() < self.depth;
-        let (mut report, points) = match goes_deeper {
-            true => run_listing(sweep, &case, stop),
-            false => (sweep.run_case(&case, &Recording::default(), stop), Vec::new()),
-        };
+        let mut report = self.report(sweep, forks, &case, trial, stop);
+        let points = std::mem::take(&mut report.points);
         if report.outcome == Outcome::Interrupted {
             return None;
         }
@@ -119,6 +179,10 @@ impl<'a> Exploration<'a> {
         Some(done)
     }
 
+    fn forks(&self, sweep: &Sweep<'_>) -> Option<Forks> {
+        Forks::of_case(sweep, &self.explorer.case(None)).filter(|_| self.may_fork)
+    }
+
     fn agenda(&self) -> MutexGuard<'_, Agenda> {
         self.agenda.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -126,7 +190,24 @@ impl<'a> Exploration<'a> {
 
 impl Agenda {
     fn has_work(&self) -> bool {
-        self.trouble.is_none() && self.levels.iter().any(|level| !level.queue.is_empty())
+        self.trouble.is_none() && (!self.batch.is_empty() || self.levels.iter().any(|level| !level.queue.is_empty()))
+    }
+
+    /// The next trial. Trials leave the queues in batches that are sorted by point, because a trunk only moves forward.
+    fn take(&mut self, jobs: usize) -> Option<Trial> {
+        if self.batch.is_empty() {
+            // A batch that is cut short favours early points, so it is small compared with the trials before it.
+            let size = (self.turn / 2).clamp(BATCH_MIN * jobs.max(1), BATCH_MAX * jobs.max(1));
+            let mut batch = Vec::new();
+            while batch.len() < size {
+                let classes = self.taken.len();
+                let Some(trial) = self.pop() else { break };
+                batch.push((self.taken.len() == classes, trial));
+            }
+            batch.sort_by_key(|(repeats_class, trial)| (*repeats_class, trial.first_point()));
+            self.batch.extend(batch.into_iter().map(|(_, trial)| trial));
+        }
+        self.batch.pop_front()
     }
 
     fn pop(&mut self) -> Option<Trial> {
@@ -189,6 +270,17 @@ mod tests {
         whole.sort();
         together.sort();
         assert_eq!(together, whole);
+    }
+
+    #[test]
+    fn trials_come_in_few_ascending_passes_after_one_of_each_class() {
+        let mut all = points(&[(1, "after fsync of sst")].repeat(100));
+        all[99].what = "after fsync of log segment".to_string();
+        let exploration = Exploration::new(explorer(None), &all, 1, 1);
+        let trials = std::iter::from_fn(|| exploration.agenda().take(1));
+        let order: Vec<u64> = trials.map(|trial| trial.first_point()).collect();
+        assert_eq!((order.len(), &order[3..6]), (300, &[100; 3][..]));
+        assert!(order.windows(2).filter(|pair| pair[0] > pair[1]).count() <= 8, "{order:?}");
     }
 
     #[test]

@@ -40,6 +40,11 @@ impl<T> Queue<T> {
         Some(item)
     }
 
+    /// The items that are left.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.classes.values().flatten()
+    }
+
     /// Whether no item is left.
     pub fn is_empty(&self) -> bool {
         self.classes.is_empty()

@@ -9,6 +9,7 @@ use crate::outcome::Outcome;
 use crate::outcome::injected::{Point, Source};
 use crate::outcome::report::SeedReport;
 use crate::plan::{At, Branch};
+use crate::run::fork::Fork;
 use crate::scenario::fault::{Death, Fault};
 use crate::scenario::period::Period;
 use crate::scenario::target::{Regions, Target};
@@ -134,6 +135,11 @@ impl Trial {
         self.injections().map(line).collect()
     }
 
+    /// The point of its first fault. Up to there it equals the run without a fault.
+    pub(crate) fn first_point(&self) -> u64 {
+        self.first.as_ref().unwrap_or(&self.last).place.number
+    }
+
     fn injections(&self) -> impl Iterator<Item = &Injection> {
         self.first.iter().chain([&self.last])
     }
@@ -154,11 +160,22 @@ impl<'a> Explorer<'a> {
     pub fn case(&self, trial: Option<&Trial>) -> Case<'a> {
         let mut case = self.base.clone();
         if let Some(trial) = trial {
-            case.plan.branches.extend(trial.injections().map(|injection| self.branch(injection)));
+            case.plan.branches.extend(self.fork(trial).branches);
             let names = trial.injections().map(|one| format!("{}-{}", one.kind.verb(), one.place.number));
             case.variant = Some(names.collect::<Vec<_>>().join("-"));
         }
         case
+    }
+
+    /// A trial as a fork of the case that has no further fault.
+    pub(crate) fn fork(&self, trial: &Trial) -> Fork {
+        let branches = trial.injections().map(|injection| self.branch(injection)).collect();
+        Fork { branches, ..Fork::at(At::Point(trial.first_point())) }
+    }
+
+    /// Whether the run counts as failed.
+    pub(crate) fn has_failed(&self, report: &SeedReport) -> bool {
+        !matches!(report.outcome, Outcome::Pass | Outcome::Vacuous) && !self.is_inconclusive(report)
     }
 
     /// The trials with one fault, from the points of the run without any.
@@ -178,7 +195,7 @@ impl<'a> Explorer<'a> {
 
     /// Makes the report of a run that is vacuous or inconclusive a pass, and names the points in that of a failure.
     pub fn assess(&self, trial: Option<&Trial>, report: &mut SeedReport) -> Verdict {
-        let is_inconclusive = self.base.generator.is_none() && tolerance::is_inconclusive(&self.base.plan, report);
+        let is_inconclusive = self.is_inconclusive(report);
         if is_inconclusive || report.outcome == Outcome::Vacuous {
             report.excuse();
         }
@@ -193,6 +210,10 @@ impl<'a> Explorer<'a> {
         let source = Source::Branch(self.base.plan.branches.len() + trial.depth());
         let has_hit = report.faults.iter().any(|fault| fault.source == source && fault.hit);
         if has_hit { Verdict::Checked } else { Verdict::WithoutEffect }
+    }
+
+    fn is_inconclusive(&self, report: &SeedReport) -> bool {
+        self.base.generator.is_none() && tolerance::is_inconclusive(&self.base.plan, report)
     }
 
     fn trials(&self, points: &[&Point], first: Option<&Injection>, shard: Option<Shard>) -> Found {

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::scenario::{Scenario, parse, write};
+pub(crate) use swarm::vary;
 
 /// The name of every generated scenario, as reports and `sim replay` use it.
 pub const NAME: &str = "fuzz";
@@ -67,8 +68,7 @@ impl Generator {
             self.command().join(" "),
             self.file()
         );
-        let scenario = Scenario { goal, title: format!("generated with seed {seed}"), seeds: vec![seed], ..drawn };
-        write::text(&scenario).expect("the generators draw only values that TOML can hold")
+        printed(drawn, goal, seed)
     }
 
     /// What the scenario of `seed` contains; see [`swarm::features`]. Long scenarios list nothing.
@@ -98,6 +98,11 @@ pub fn scenario(seed: u64, directory: &Path) -> Result<Scenario, String> {
 /// The scenario of `seed` as a file that runs by itself.
 pub fn text(seed: u64) -> String {
     Generator::Long.text(seed)
+}
+
+fn printed(drawn: Scenario, goal: String, seed: u64) -> String {
+    let scenario = Scenario { goal, title: format!("generated with seed {seed}"), seeds: vec![seed], ..drawn };
+    write::text(&scenario).expect("the generators draw only values that TOML can hold")
 }
 
 /// ` WITH (a = 1, b = 2)`, or nothing.

@@ -1,41 +1,54 @@
 //! A hunt: for a given time, it runs whatever currently finds most per CPU second.
 //!
-//! [`schedule`] chooses the source of each run, `supply` gives that source's next run, and `novelty` measures what the run added.
-//! The seeds follow from the hunt's seed. How many of them run depends on the machine, so a failure is repeated by its own
-//! replay command.
+//! | module | job |
+//! |---|---|
+//! | [`schedule`], `supply` | choose the source of each run, and give that source's next run |
+//! | `attempt` | runs it |
+//! | `code` | names the lines of the engine that it reached |
+//! | `corpus`, `recipe` | keep the runs that reach something new |
+//! | `guide`, `vary` | choose among those, and vary them |
+//! | `diff`, `library` | read the change to aim at, and the written scenarios |
+//!
+//! The choice of runs depends on their measured cost, so a failure is repeated by its own replay command.
 
-mod novelty;
+mod attempt;
+mod code;
+pub(crate) mod corpus;
+pub(crate) mod diff;
+mod guide;
+pub(crate) mod library;
+mod recipe;
 pub mod schedule;
 mod supply;
+mod vary;
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use self::novelty::{New, Novelty};
+use self::code::CodeMap;
+use self::code::source::ENGINE;
+use self::corpus::Corpus;
+use self::corpus::store::Store;
+use self::diff::Change;
+use self::guide::Guide;
+use self::library::Library;
 use self::schedule::{Scheduler, Source, Ticket};
-use self::supply::{Origin, Run, Supply, Task};
-use crate::explore::trial::{self, Explorer, Trial, Verdict};
-use crate::explore::{run_listing, tolerance};
-use crate::outcome::Outcome;
-use crate::outcome::report::SeedReport;
+use self::supply::{Supply, Task};
+use crate::report::reach::Reach;
 use crate::report::search::Hunted;
 use crate::report::summary::Done;
-use crate::sweep::batch::{Recording, Snapshots, Sweep};
-use crate::sweep::case::{Case, Keeper};
+use crate::run::blocks;
+use crate::sweep::batch::Sweep;
+use crate::sweep::case::Keeper;
 use crate::sweep::pool;
+use crate::sweep::project::Project;
 use crate::sweep::seeds::Shard;
-use crate::sweep::worker::{WALL_LIMIT, stood_still};
 
-/// One run may take this part of the hunt's time,
-const RUN_PART: u32 = 10;
-/// or a short generated run this part. Such a run is seldom slow unless it is stuck, and it fails only at its virtual time limit.
-const SHORT_RUN_PART: u32 = 3;
-/// Each run may take at least this long.
-const RUN_MIN: Duration = Duration::from_secs(10);
-/// The time that the last runs get after the hunt's time is over.
-const GRACE: Duration = Duration::from_secs(3);
+/// A hunt reads the line tables after this time, unless it needs all of its coverage. A shorter one gains too little.
+const MEASURES_AFTER: Duration = Duration::from_secs(15);
 /// The failures of one signature that get a run directory. Only the first is recorded, because that takes time.
 const WRITTEN: u64 = 10;
 
@@ -61,7 +74,7 @@ pub enum News {
     Ran {
         /// Its source.
         source: Source,
-        /// The faults that an exploration added.
+        /// The faults that an exploration or a variation added.
         faults: Vec<String>,
         /// The run.
         done: Box<Done>,
@@ -83,47 +96,83 @@ pub struct Hunt<'a> {
     stop: &'a AtomicBool,
     started: Instant,
     keeper: Keeper,
-    state: Mutex<State<'a>>,
+    /// Only its run directory can repeat a variant, so each gets one.
+    keeper_of_variants: Keeper,
+    pub(crate) library: Library,
+    measures_all: bool,
+    code: OnceLock<Option<CodeMap>>,
+    state: Mutex<State>,
+}
+
+/// What a hunt starts from.
+#[derive(Debug, Default)]
+pub(crate) struct Start {
+    pub library: Library,
+    pub corpus: Corpus,
+    pub change: Change,
+    /// The written scenarios that the change affects.
+    pub changed: Vec<String>,
+    /// Whether the corpus is saved afterwards.
+    pub is_saved: bool,
 }
 
 #[derive(Debug)]
-struct State<'a> {
+struct State {
     scheduler: Scheduler,
-    supply: Supply<'a>,
-    novelty: Novelty,
+    supply: Supply,
+    guide: Guide,
     totals: BTreeMap<String, Hunted>,
     has_failed: bool,
+    warnings: Vec<String>,
     /// Why the files of a failure could not be written.
     trouble: Option<String>,
 }
 
-/// A run that is ready to start.
-struct Prepared<'a> {
-    case: Case<'a>,
-    explorer: Option<Arc<Explorer<'a>>>,
-    /// With its class.
-    trial: Option<(Trial, String)>,
-    lists_points: bool,
-}
-
 impl<'a> Hunt<'a> {
-    /// A hunt whose time starts now.
+    /// A hunt whose time starts now. It starts from the shipped corpus.
     pub fn new(sweep: &'a Sweep<'a>, settings: Settings, stop: &'a AtomicBool) -> Hunt<'a> {
-        let state = Mutex::new(State {
-            scheduler: Scheduler::new(&settings.sources),
-            supply: Supply::new(sweep.scenarios, settings.seed, settings.shard),
-            novelty: Novelty::default(),
-            totals: settings.sources.iter().map(|source| (source.name().to_string(), Hunted::default())).collect(),
-            has_failed: false,
-            trouble: None,
-        });
-        Hunt { sweep, settings, stop, started: Instant::now(), keeper: Keeper::new(1, WRITTEN), state }
+        let library = Library::of_scenarios(sweep.scenarios);
+        let (_, corpus) = Store::open(&[], &|name| library.has(name)).expect("a test reads the shipped corpus");
+        Hunt::starting_from(Start { library, corpus, ..Start::default() }, sweep, settings, stop)
     }
 
-    /// Runs until the time is over or `stop` is set. `hear` is called on this thread.
+    pub(crate) fn starting_from(
+        start: Start,
+        sweep: &'a Sweep<'a>,
+        settings: Settings,
+        stop: &'a AtomicBool,
+    ) -> Hunt<'a> {
+        let Start { library, corpus, change, changed, is_saved } = start;
+        let measures_all = is_saved || change.touches_engine();
+        let shard = settings.shard.unwrap_or(Shard { part: 1, of: 1 });
+        let guide = Guide::new(corpus, change, settings.seed, shard, &|name| library.has(name));
+        let state = Mutex::new(State {
+            scheduler: Scheduler::new(&settings.sources),
+            supply: Supply::new(library.names(), changed, &guide, settings.seed, shard),
+            guide,
+            totals: settings.sources.iter().map(|source| (source.name().to_string(), Hunted::default())).collect(),
+            has_failed: false,
+            warnings: Vec::new(),
+            trouble: None,
+        });
+        Hunt {
+            sweep,
+            settings,
+            stop,
+            started: Instant::now(),
+            keeper: Keeper::new(1, WRITTEN),
+            keeper_of_variants: Keeper::new(1, u64::MAX),
+            library,
+            measures_all,
+            code: OnceLock::new(),
+            state,
+        }
+    }
+
+    /// Runs until the time is over, no source has a run left, or `stop` is set. `hear` is called on this thread.
     pub fn run(&self, mut hear: impl FnMut(News)) -> Result<(), String> {
         let tasks = std::iter::from_fn(|| self.next_task());
-        let work = |(ticket, task): (Ticket, Task<'a>)| self.work(ticket, task);
+        let work = |(ticket, task): (Ticket, Task)| self.work(ticket, task);
         pool::each(self.sweep.jobs, tasks, work, |news| news.into_iter().for_each(&mut hear));
         self.state().trouble.take().map_or(Ok(()), Err)
     }
@@ -133,129 +182,92 @@ impl<'a> Hunt<'a> {
         self.state().totals.clone()
     }
 
-    fn next_task(&self) -> Option<(Ticket, Task<'a>)> {
-        let (left, mut state) = (self.left(), self.state());
+    pub(crate) fn take_warnings(&self) -> Vec<String> {
+        std::mem::take(&mut self.state().warnings)
+    }
+
+    /// Writes the corpus to `folder`, and describes it.
+    pub(crate) fn save(&self, store: &Store, folder: &Path) -> Result<String, String> {
+        let state = self.state();
+        let corpus = &state.guide.corpus;
+        let ranked = corpus.ranked();
+        Ok(format!("wrote {}: {}", store.save(folder, corpus, &ranked)?.display(), corpus.describe(&ranked)))
+    }
+
+    /// The changed lines, by whether a run has reached them.
+    pub(crate) fn reach(&self) -> Reach {
+        let code = self.code();
+        let state = self.state();
+        let mut reach = Reach::default();
+        for (line, name) in &state.guide.change.lines {
+            match code.and_then(|code| code.blocks(name)) {
+                None => reach.unmeasured.push(line.clone()),
+                Some(_) if state.guide.has_reached(name) => reach.reached.push(line.clone()),
+                Some(_) => reach.unreached.push(line.clone()),
+            }
+        }
+        reach
+    }
+
+    fn next_task(&self) -> Option<(Ticket, Task)> {
+        let left = self.left();
+        let state = &mut *self.state();
         let is_over = left.is_zero() || state.trouble.is_some() || (self.settings.fail_fast && state.has_failed);
-        if is_over || self.stop.load(Ordering::Relaxed) {
+        if is_over || self.stop.load(Ordering::Relaxed) || !self.library.problems().is_empty() {
             return None;
         }
-        let ticket = state.scheduler.start(u64::try_from(left.as_millis()).unwrap_or(u64::MAX))?;
-        Some((ticket, state.supply.take(ticket.source)?))
+
+        // An idle source pays for its ticket too, so that it saves up no time.
+        let mut idle = Vec::new();
+        loop {
+            let ticket = state.scheduler.start_without(&idle, u64::try_from(left.as_millis()).unwrap_or(u64::MAX))?;
+            match state.supply.take(ticket.source, &mut state.guide) {
+                Some(task) => return Some((ticket, task)),
+                None => idle.push(ticket.source),
+            }
+        }
     }
 
-    fn work(&self, ticket: Ticket, Task { run, scenario }: Task<'a>) -> Option<News> {
-        let Prepared { case, explorer, trial, lists_points } = match self.prepare(run) {
-            Ok(prepared) => prepared,
-            Err(done) => {
-                self.state().count(
-                    ticket,
-                    scenario,
-                    0,
-                    New::default(),
-                    Hunted { runs: 1, failed: 1, ..Hunted::default() },
-                );
-                return Some(News::Ran { source: ticket.source, faults: Vec::new(), done });
-            }
-        };
-        let (trial, class) = trial.unzip();
-        let part = if ticket.source == Source::Swarm { SHORT_RUN_PART } else { RUN_PART };
-        let (own_time, wall) = ((self.settings.time / part).max(RUN_MIN), self.sweep.workers.wall);
-        let limit = own_time.min(self.left().saturating_add(GRACE)).min(wall);
-        let (sweep, began) = (self.sweep.with_wall(limit), Instant::now());
-        let (mut report, points) = match lists_points {
-            true => run_listing(&sweep, &case, self.stop),
-            false => (sweep.run_case(&case, &Recording::default(), self.stop), Vec::new()),
-        };
-        if report.outcome == Outcome::Interrupted {
-            return None;
-        }
-        // A worker that died has not reported its CPU time.
-        let cpu_ms = if report.cpu_ms > 0 { report.cpu_ms } else { began.elapsed().as_millis() as u64 };
-        let hangs = limit >= RUN_MIN && stood_still(&report);
-        if report.signature == WALL_LIMIT && limit < wall && !hangs {
-            self.state().count(ticket, scenario, cpu_ms, New::default(), Hunted { cut_off: 1, ..Hunted::default() });
-            return (limit == own_time).then(|| News::CutOff { after: limit, replay: self.sweep.command(&case, None) });
-        }
-
-        let verdict = match &explorer {
-            Some(explorer) => explorer.assess(trial.as_ref(), &mut report),
-            None if report.outcome == Outcome::Vacuous => {
-                report.excuse();
-                Verdict::WithoutEffect
-            }
-            None => Verdict::Checked,
-        };
-        let (has_failed, is_vacuous) = (report.outcome != Outcome::Pass, verdict != Verdict::Checked);
-        {
+    /// The map of the engine's code, if the hunt measures it by now. The caller must not hold the state.
+    fn code(&self) -> Option<&CodeMap> {
+        let read = || {
+            let map = match checkout(self.sweep.project) {
+                _ if blocks::count() == 0 => Err("this build has no counters".to_string()),
+                None => Err("its sources are not here".to_string()),
+                Some(checkout) => CodeMap::read(&self.sweep.workers.program, &checkout),
+            };
             let mut state = self.state();
-            let new = state.novelty.add(&report, class.as_deref());
-            let counts = Hunted { runs: 1, failed: has_failed.into(), vacuous: is_vacuous.into(), ..Hunted::default() };
-            state.count(ticket, scenario, cpu_ms, new, counts);
-            if let Some(explorer) = explorer.filter(|_| lists_points && !has_failed && !is_vacuous) {
-                let found = match &trial {
-                    Some(trial) => explorer.second_trials(trial, &points),
-                    None => explorer.first_trials(&points),
-                };
-                state.supply.plan(&explorer, found, scenario, cpu_ms);
+            if let Some(why) = map.as_ref().err().filter(|_| state.guide.change.touches_engine()) {
+                state.warnings.push(format!("the engine's lines are not measured: {why}"));
             }
-        }
-        let (done, kept) = self.sweep.conclude(&case, report, &self.keeper, self.stop);
-        if let Err(message) = kept {
-            self.state().trouble.get_or_insert(message);
-        }
-        let faults = trial.as_ref().map(Trial::lines).unwrap_or_default();
-        Some(News::Ran { source: ticket.source, faults, done: Box::new(done) })
-    }
-
-    /// The error is the failure of a generator whose scenario is invalid.
-    fn prepare(&self, run: Run<'a>) -> Result<Prepared<'a>, Box<Done>> {
-        let (origin, seed, explores) = match run {
-            Run::Plain(origin, seed) => (origin, seed, false),
-            Run::Base(origin, seed) => (origin, seed, true),
-            Run::Trial { explorer, trial, class, goes_deeper } => {
-                let (case, explorer) = (explorer.case(Some(&trial)), Some(explorer));
-                return Ok(Prepared { case, explorer, trial: Some((trial, class)), lists_points: goes_deeper });
-            }
+            map.ok()
         };
-        let case = match origin {
-            Origin::Written(scenario) => self.sweep.case(scenario, seed, Snapshots::Compare),
-            Origin::Generated(generator) => self.sweep.generate(generator, seed).map_err(|what| {
-                Box::new(Done {
-                    scenario: generator.name().to_string(),
-                    file: generator.file().to_string(),
-                    seed,
-                    cell: None,
-                    report: SeedReport::failed(Outcome::Harness, "harness: invalid generated scenario", what),
-                    directory: None,
-                    replay: crate::text::command(&["replay", generator.name(), "--seed", &seed.to_string()]),
-                })
-            })?,
-        };
-        if !explores || tolerance::damages_disks(&case.plan) {
-            return Ok(Prepared { case, explorer: None, trial: None, lists_points: false });
-        }
-        let settings = trial::Settings { whole_run: case.generator.is_some(), ..trial::Settings::default() };
-        let explorer = Explorer::new(case, settings);
-        Ok(Prepared { case: explorer.case(None), explorer: Some(Arc::new(explorer)), trial: None, lists_points: true })
+        let is_due = self.measures_all || self.started.elapsed() >= MEASURES_AFTER;
+        is_due.then(|| self.code.get_or_init(read))?.as_ref()
     }
 
     fn left(&self) -> Duration {
         self.settings.time.saturating_sub(self.started.elapsed())
     }
 
-    fn state(&self) -> MutexGuard<'_, State<'a>> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State<'_> {
-    fn count(&mut self, ticket: Ticket, scenario: Option<usize>, cpu_ms: u64, new: New, counts: Hunted) {
-        self.scheduler.finish(ticket, cpu_ms, new.worth);
+impl State {
+    fn count(&mut self, ticket: Ticket, scenario: Option<usize>, counts: Hunted) {
+        self.scheduler.finish(ticket, counts.cpu_ms, counts.new_coverage);
         if let Some(scenario) = scenario {
-            self.supply.charge(ticket.source, scenario, cpu_ms);
+            self.supply.charge(ticket.source, scenario, counts.cpu_ms);
         }
         self.has_failed |= counts.failed > 0;
-        let totals = self.totals.entry(ticket.source.name().to_string()).or_default();
-        totals.merge(Hunted { cpu_ms, new_coverage: new.items, ..counts });
+        self.totals.entry(ticket.source.name().to_string()).or_default().merge(counts);
     }
+}
+
+/// The folder with the engine's sources: the project, or else the one that this program was built in.
+pub(crate) fn checkout(project: &Project) -> Option<PathBuf> {
+    let candidates = [project.root.clone(), Path::new(env!("CARGO_MANIFEST_DIR")).join("..")];
+    candidates.into_iter().find(|root| root.join(ENGINE).join("region").is_dir())
 }

@@ -1,6 +1,6 @@
 //! Divides CPU time among the sources of runs. Pure.
 //!
-//! Each source has a floor. The time above the floors goes to the sources in proportion to their recent yield: new coverage per
+//! Each source has a weight. A small part of the time goes to the sources in proportion to their recent yield: new coverage per
 //! CPU second. The shares are kept as in weighted fair queueing: a source pays for a run with its cost divided by its share, and
 //! the source that has paid least runs next. So a source of long runs starts later and runs less often.
 
@@ -11,6 +11,9 @@ const HALF_LIFE_MS: f64 = 10_000.0;
 
 /// The weight of the last run in a source's expected cost.
 const COST_WEIGHT: f64 = 0.25;
+
+/// The weight that the sources share by their yield. It is small, because coverage saturates long before bugs do.
+const BY_YIELD: f64 = 8.0;
 
 /// Where the runs of a hunt come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +26,16 @@ pub enum Source {
     Explore,
     /// Long generated scenarios.
     Fuzz,
+    /// Each entry of the corpus, once.
+    Corpus,
+    /// Variations of those entries.
+    Vary,
+    /// Cheaper versions of them.
+    Shrink,
+    /// Scenarios that are aimed at the empty cells of the overlap table.
+    Overlap,
+    /// The runs that reach a change, and their variations.
+    Diff,
 }
 
 /// Chooses the source of each run.
@@ -49,8 +62,14 @@ struct Account {
 }
 
 impl Source {
-    /// All sources.
+    /// The sources that need no corpus.
     pub const ALL: [Source; 4] = [Source::Swarm, Source::Scenarios, Source::Explore, Source::Fuzz];
+
+    /// All sources.
+    pub const EVERY: &[Source] = {
+        use Source::*;
+        &[Diff, Corpus, Vary, Shrink, Overlap, Swarm, Scenarios, Explore, Fuzz]
+    };
 
     /// The name in reports and on the command line.
     pub fn name(self) -> &'static str {
@@ -59,25 +78,33 @@ impl Source {
             Source::Scenarios => "scenarios",
             Source::Explore => "explore",
             Source::Fuzz => "fuzz",
+            Source::Corpus => "corpus",
+            Source::Vary => "vary",
+            Source::Shrink => "shrink",
+            Source::Overlap => "overlap",
+            Source::Diff => "diff",
         }
     }
 
-    /// The least share of the time. Coverage saturates long before bugs do, so the floors take most of it.
+    /// Its least weight in the division of the time.
     fn floor(self) -> f64 {
         match self {
-            Source::Swarm => 0.80,
-            Source::Scenarios => 0.08,
-            Source::Explore => 0.03,
-            Source::Fuzz => 0.01,
+            Source::Diff => 300.0,
+            Source::Corpus => 100.0,
+            Source::Swarm => 30.0,
+            Source::Vary => 25.0,
+            Source::Shrink => 20.0,
+            Source::Scenarios | Source::Overlap => 8.0,
+            Source::Explore | Source::Fuzz => 2.0,
         }
     }
 
     /// The expected cost of its first run.
     fn first_cost_ms(self) -> f64 {
         match self {
-            Source::Swarm => 600.0,
             Source::Scenarios | Source::Explore => 700.0,
             Source::Fuzz => 4_000.0,
+            _ => 600.0,
         }
     }
 }
@@ -91,7 +118,12 @@ impl Scheduler {
 
     /// Chooses the source of the next run. One whose runs take longer than `left_ms` is chosen only if all do.
     pub fn start(&mut self, left_ms: u64) -> Option<Ticket> {
-        let tickets = self.accounts.iter().map(|(source, account)| {
+        self.start_without(&[], left_ms)
+    }
+
+    /// [`Scheduler::start`], without the sources that have no run at the moment.
+    pub(super) fn start_without(&mut self, idle: &[Source], left_ms: u64) -> Option<Ticket> {
+        let tickets = self.accounts.iter().filter(|(source, _)| !idle.contains(source)).map(|(source, account)| {
             let ticket = Ticket { source: *source, expected_ms: account.expected_ms, share: self.share(*source) };
             let excess = (ticket.expected_ms - left_ms as f64).max(0.0);
             (excess, account.paid + ticket.expected_ms / ticket.share, ticket)
@@ -116,7 +148,7 @@ impl Scheduler {
         let floors: f64 = self.accounts.keys().map(|source| source.floor()).sum();
         let rates: f64 = self.accounts.values().map(rate).sum();
         let part = if rates > 0.0 { rate(&self.accounts[&source]) / rates } else { source.floor() / floors };
-        source.floor() + (1.0 - floors) * part
+        source.floor() + BY_YIELD * part
     }
 }
 
@@ -172,7 +204,7 @@ mod tests {
 
     #[test]
     fn the_source_that_finds_new_coverage_gets_all_time_above_the_floors() {
-        assert_eq!(percents(3_600_000, |source, _| (500, u64::from(source == Source::Explore))), [80, 8, 11, 1]);
+        assert_eq!(percents(3_600_000, |source, _| (500, u64::from(source == Source::Explore))), [60, 16, 20, 4]);
     }
 
     #[test]
@@ -182,9 +214,9 @@ mod tests {
             Source::Fuzz => (4_000, 10),
             _ => (500, 0),
         };
-        // The 8 % above the floors split 4 to 1, so fuzz gets 2.6 %. By the yield of a run it would get 8.3 %.
+        // The 16 % above the floors split 4 to 1, so fuzz gets 7.2 %. By the yield of a run it would get 18.5 %.
         let shares = percents(3_600_000, run);
-        assert!(matches!(shares, [86 | 87, 8, 3, 2 | 3]), "{shares:?}");
+        assert!(matches!(shares, [72 | 73, 16, 4, 7]), "{shares:?}");
     }
 
     #[test]
@@ -192,13 +224,13 @@ mod tests {
         let run =
             |source, now| (500, u64::from(source == if now < 300_000 { Source::Fuzz } else { Source::Scenarios }));
         let [_, scenarios, _, fuzz] = percents(6_000_000, run);
-        assert!(scenarios >= 14 && fuzz <= 3, "{scenarios} {fuzz}");
+        assert!(scenarios >= 28 && fuzz <= 8, "{scenarios} {fuzz}");
     }
 
     #[test]
     fn a_long_run_is_paid_for_and_none_starts_shortly_before_the_end() {
         let [.., fuzz] = percents(600_000, |source, _| (if source == Source::Fuzz { 12_000 } else { 300 }, 0));
-        assert_eq!(fuzz, 2, "one run");
+        assert!(matches!(fuzz, 4 | 6), "two or three runs: {fuzz}");
         let mut scheduler = Scheduler::new(&[Source::Swarm, Source::Fuzz]);
         assert!((0..1_000).all(|_| scheduler.start(1_000).unwrap().source == Source::Swarm));
         assert_eq!(scheduler.start(60_000).unwrap().source, Source::Fuzz);

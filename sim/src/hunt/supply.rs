@@ -3,15 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::guide::{Guide, Order};
 use super::schedule::{Source, Turns};
 use crate::draw::Draws;
 use crate::explore::queue::{Queue, Taken};
-use crate::explore::tolerance;
 use crate::explore::trial::{Explorer, Found, Trial};
 use crate::fuzz::Generator;
-use crate::outcome::Outcome;
-use crate::plan::Plan;
-use crate::scenario::Scenario;
+use crate::scenario::overlap;
 use crate::sweep::seeds::{END, Shard};
 
 /// The CPU time that the first faults of one explored run get. Then another run is explored.
@@ -23,48 +21,59 @@ const DEEPER_EVERY: u64 = 4;
 /// The second faults that follow it.
 const SECOND_TRIALS: u64 = 2;
 
+/// The seeds of changed scenarios start this far after those of their usual turns.
+const AIMED_SEEDS: u64 = 1 << 24;
+
 /// What a job does next.
 #[derive(Debug)]
-pub struct Task<'a> {
+pub struct Task {
     /// The run.
-    pub run: Run<'a>,
+    pub run: Run,
     /// The index of the written scenario that pays for it.
     pub scenario: Option<usize>,
 }
 
 /// A run of a hunt.
 #[derive(Debug)]
-pub enum Run<'a> {
+pub enum Run {
     /// A seed as it is.
-    Plain(Origin<'a>, u64),
+    Plain(Origin, u64),
     /// A seed whose points are listed for trials.
-    Base(Origin<'a>, u64),
-    /// A trial of such a seed.
+    Base(Origin, u64),
+    /// An entry of the corpus, or a variation of it.
+    Entry(Order),
+    /// A trial of a base.
     Trial {
         /// The seed's explorer.
-        explorer: Arc<Explorer<'a>>,
+        explorer: Arc<Explorer<'static>>,
         /// The faults.
         trial: Trial,
-        /// The class of the last one.
-        class: String,
         /// Whether its points are listed for second faults.
         goes_deeper: bool,
     },
 }
 
 /// Where a scenario comes from.
-#[derive(Clone, Copy, Debug)]
-pub enum Origin<'a> {
+#[derive(Debug)]
+pub enum Origin {
     /// A file.
-    Written(&'a Scenario),
+    Written(String),
     /// A generator.
     Generated(Generator),
+    /// The short generator, aimed at a cell of the overlap table.
+    Cell(String),
 }
 
 /// The seeds and trials that have not run yet.
 #[derive(Debug)]
-pub struct Supply<'a> {
-    scenarios: &'a [Scenario],
+pub struct Supply {
+    scenarios: Vec<String>,
+    /// The scenarios that a diff has changed.
+    changed: Vec<String>,
+    /// The runs so far that were aimed at the diff.
+    aimed: u64,
+    /// The cells of the overlap table, each with the runs that were aimed at it.
+    cells: Vec<(String, u32)>,
     draws: Draws,
     shard: Shard,
     written: Turns,
@@ -72,30 +81,33 @@ pub struct Supply<'a> {
     /// The seeds so far, by the name of the generator.
     generated: BTreeMap<&'static str, u64>,
     bases: u64,
-    trials: VecDeque<Task<'a>>,
+    trials: VecDeque<Task>,
     planned: u64,
     /// The classes of points that all explorations have tried. Each prefers the others.
     taken: Taken,
 }
 
-impl<'a> Supply<'a> {
+impl Supply {
     /// The runs that follow from `seed`. Different shards get different seeds.
-    pub fn new(scenarios: &'a [Scenario], seed: u64, shard: Option<Shard>) -> Supply<'a> {
-        let (draws, shard) = (Draws::new(seed), shard.unwrap_or(Shard { part: 1, of: 1 }));
+    pub fn new(scenarios: Vec<String>, changed: Vec<String>, guide: &Guide, seed: u64, shard: Shard) -> Supply {
+        let draws = Draws::new(seed);
         let mut order: Vec<usize> = (0..scenarios.len()).collect();
         draws.shuffle("hunt/scenarios", &mut order);
         // Each shard begins with other scenarios.
         let start = order.len() as u128 * u128::from(shard.part - 1) / u128::from(shard.of);
         order.rotate_left(start as usize);
-        let is_explorable = |at: &usize| {
-            let scenario = &scenarios[*at];
-            let plan = Plan::resolve(scenario, 0);
-            scenario.expect.outcome == Outcome::Pass && tolerance::has_fill(&plan) && !tolerance::damages_disks(&plan)
-        };
         // In reverse, so that a short hunt does not explore the scenarios that it runs anyway.
-        let explorable: Vec<usize> = order.iter().rev().copied().filter(is_explorable).collect();
+        let explorable: Vec<usize> = order.iter().rev().copied().collect();
+        // The scenarios that the corpus does not know come first.
+        order.sort_by_key(|at| guide.knows(&scenarios[*at]));
+
+        let mut cells: Vec<(String, u32)> = overlap::cells().into_iter().map(|cell| (cell, 0)).collect();
+        draws.shuffle(format_args!("hunt/cells/{}", shard.part), &mut cells);
         Supply {
             scenarios,
+            changed,
+            aimed: 0,
+            cells,
             draws,
             shard,
             written: Turns::new(&order),
@@ -108,19 +120,24 @@ impl<'a> Supply<'a> {
         }
     }
 
-    /// The next run of `source`. None: the project has no scenario.
-    pub fn take(&mut self, source: Source) -> Option<Task<'a>> {
-        let generator = match source {
+    /// The next run of `source`. None: it has none at the moment.
+    pub fn take(&mut self, source: Source, guide: &mut Guide) -> Option<Task> {
+        let run = match source {
             Source::Scenarios => {
                 let (at, earlier) = self.written.take()?;
-                let run = Run::Plain(Origin::Written(&self.scenarios[at]), self.seed(earlier));
+                let run = Run::Plain(Origin::Written(self.scenarios[at].clone()), self.seed(earlier));
                 return Some(Task { run, scenario: Some(at) });
             }
             Source::Explore => return Some(self.trials.pop_front().unwrap_or_else(|| self.base())),
-            Source::Swarm => Generator::Short,
-            Source::Fuzz => Generator::Long,
+            Source::Swarm => Run::Plain(Origin::Generated(Generator::Short), self.seed_of(Generator::Short)),
+            Source::Fuzz => Run::Plain(Origin::Generated(Generator::Long), self.seed_of(Generator::Long)),
+            Source::Overlap => Run::Plain(Origin::Cell(self.emptiest_cell(guide)?), self.seed_of(Generator::Short)),
+            Source::Corpus => Run::Entry(guide.replay()?),
+            Source::Vary => Run::Entry(guide.vary()?),
+            Source::Shrink => Run::Entry(guide.shrink()?),
+            Source::Diff => self.aim(guide)?,
         };
-        Some(Task { run: Run::Plain(Origin::Generated(generator), self.seed_of(generator)), scenario: None })
+        Some(Task { run, scenario: None })
     }
 
     /// Records the cost of a run of the written `scenario`.
@@ -130,27 +147,48 @@ impl<'a> Supply<'a> {
     }
 
     /// Plans a few of the trials that were `found` in a run that took `cpu_ms`.
-    pub fn plan(&mut self, explorer: &Arc<Explorer<'a>>, found: Found, scenario: Option<usize>, cpu_ms: u64) {
+    pub fn plan(&mut self, explorer: &Arc<Explorer<'static>>, found: Found, scenario: Option<usize>, cpu_ms: u64) {
         let is_first = found.trials.first().is_some_and(|(_, trial)| trial.depth() == 1);
         let count = (TRIALS_MS / cpu_ms.max(1)).clamp(1, if is_first { TRIALS_MAX } else { SECOND_TRIALS });
         let mut queue = Queue::default();
-        queue.extend(found.trials.into_iter().map(|(class, trial)| (class.clone(), (class, trial))));
+        queue.extend(found.trials);
         for _ in 0..count {
-            let Some((class, trial)) = queue.pop(&mut self.taken, &self.draws) else { return };
+            let Some(trial) = queue.pop(&mut self.taken, &self.draws) else { return };
             self.planned += u64::from(is_first);
             let goes_deeper = is_first && self.planned.is_multiple_of(DEEPER_EVERY);
-            let run = Run::Trial { explorer: explorer.clone(), trial, class, goes_deeper };
+            let run = Run::Trial { explorer: explorer.clone(), trial, goes_deeper };
             self.trials.push_back(Task { run, scenario });
         }
     }
 
+    /// A run for the diff. The changed scenarios get every fourth one, or all if nothing reaches changed code.
+    fn aim(&mut self, guide: &mut Guide) -> Option<Run> {
+        let turn = self.aimed;
+        self.aimed += 1;
+        let entry = (self.changed.is_empty() || !turn.is_multiple_of(4)).then(|| guide.aim()).flatten();
+        entry.map(Run::Entry).or_else(|| {
+            let name = self.changed.first()?.clone();
+            self.changed.rotate_left(1);
+            Some(Run::Plain(Origin::Written(name), self.seed(AIMED_SEEDS + turn)))
+        })
+    }
+
+    /// The cell with the fewest tries and entries.
+    fn emptiest_cell(&mut self, guide: &Guide) -> Option<String> {
+        let holders = |cell: &str| guide.corpus.features.find(cell).map_or(0, |feature| guide.corpus.holders(feature));
+        let (cell, tries) = self.cells.iter_mut().min_by_key(|(cell, tries)| *tries + holders(cell))?;
+        *tries += 1;
+        Some(cell.clone())
+    }
+
     /// The next run to explore. Written and generated scenarios take turns.
-    fn base(&mut self) -> Task<'a> {
+    fn base(&mut self) -> Task {
         self.bases += 1;
         match if self.bases % 2 == 1 { self.explorable.take() } else { None } {
-            Some((at, earlier)) => {
-                Task { run: Run::Base(Origin::Written(&self.scenarios[at]), self.seed(earlier)), scenario: Some(at) }
-            }
+            Some((at, earlier)) => Task {
+                run: Run::Base(Origin::Written(self.scenarios[at].clone()), self.seed(earlier)),
+                scenario: Some(at),
+            },
             None => Task {
                 run: Run::Base(Origin::Generated(Generator::Short), self.seed_of(Generator::Short)),
                 scenario: None,
@@ -182,10 +220,14 @@ mod tests {
     fn no_seed_runs_twice_in_a_hunt_its_shards_or_the_next_hunt() {
         let mut seen = BTreeSet::new();
         for (seed, part) in [(1, 1), (1, 2), (2, 1)] {
-            let mut supply = Supply::new(&[], seed, Some(Shard { part, of: 2 }));
-            assert!(supply.take(Source::Scenarios).is_none());
+            let shard = Shard { part, of: 2 };
+            let mut guide = Guide::new(Default::default(), Default::default(), seed, shard, &|_| true);
+            let mut supply = Supply::new(Vec::new(), Vec::new(), &guide, seed, shard);
+            assert!(supply.take(Source::Scenarios, &mut guide).is_none());
             for source in [Source::Swarm, Source::Explore].repeat(50) {
-                let (Run::Plain(_, seed) | Run::Base(_, seed)) = supply.take(source).unwrap().run else { panic!() };
+                let (Run::Plain(_, seed) | Run::Base(_, seed)) = supply.take(source, &mut guide).unwrap().run else {
+                    panic!()
+                };
                 assert!(seen.insert(seed), "{seed}");
             }
         }

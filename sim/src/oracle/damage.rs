@@ -6,15 +6,19 @@
 //! | report | the fault that explains it |
 //! |---|---|
 //! | a damaged SST | a failed read or a change of that file, or a change of its replica's manifest or folder |
-//! | a damaged manifest or catalog | a failed read or a change of such a file of the same replica |
+//! | a damaged manifest or catalog | a change of such a file of the same replica |
 //! | a damaged log | a failed read or a change of the log |
-//! | a replica that does not fit its log | either of the last two |
+//! | a log that is discarded | a change of the log |
+//! | a replica that does not fit its log | a change of its manifest or of the log |
 //! | a repair from a peer | a failed read or a change of the replica's files or of the log |
 //! | a replica that stopped and is reopened | any fault of the replica's files, of the log or of the node's own files |
 //! | a node that stopped | any fault of its disk; for damage, a failed read or a change |
 //!
 //! A failed write or sync explains no damage. A disk that lied about a sync and then lost power explains everything on
 //! its node.
+//!
+//! A failed read changes nothing, so it explains no lasting damage. It counts only in a process in which a read failed,
+//! and a copy of the disk at the time of the report must be sound.
 //!
 //! Does not check: a run that starts from stored data.
 
@@ -25,8 +29,8 @@ use engine::event::Event;
 use engine::meta::Command;
 use engine::types::{NodeId, ReplicaId};
 
-use super::images::NAME;
-use super::{Notice, Oracle, Violation, fail, violation};
+use super::images::{DiskImageOracle, NAME, Suspect};
+use super::{Context, Notice, Oracle, Violation, fail, violation};
 use crate::disk::{Class, Harm, SimDisk};
 
 /// Evidence lists this many of the files that faults have hit.
@@ -36,6 +40,8 @@ const LISTED: usize = 5;
 #[derive(Clone, Copy, Debug)]
 enum Report<'a> {
     Damaged(&'a str),
+    /// The node has discarded its log because of this file.
+    Rejoined(&'a str),
     Repaired(ReplicaId),
     Reopening(ReplicaId, &'a str),
     Stopped(&'a str),
@@ -46,6 +52,17 @@ enum Report<'a> {
 pub struct Damage {
     disks: BTreeMap<NodeId, SimDisk>,
     has_faults: bool,
+    /// The reads that had failed on each disk when its process started.
+    old_read_errors: BTreeMap<NodeId, u64>,
+    /// The latest copy for each reported file.
+    suspects: BTreeMap<(NodeId, String), Suspect>,
+}
+
+impl Damage {
+    /// The copies that are still to be checked.
+    pub(crate) fn take_suspects(&mut self) -> Vec<Suspect> {
+        std::mem::take(&mut self.suspects).into_values().collect()
+    }
 }
 
 impl Oracle for Damage {
@@ -58,11 +75,11 @@ impl Oracle for Damage {
         true
     }
 
-    fn on_event(&mut self, _: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
+    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+        let node = context.node;
         let report = match event {
-            Event::FileDamaged { file, .. } | Event::ReplicaLost { file, .. } | Event::NodeRejoined { file, .. } => {
-                Report::Damaged(file)
-            }
+            Event::FileDamaged { file, .. } | Event::ReplicaLost { file, .. } => Report::Damaged(file),
+            Event::NodeRejoined { file, .. } => Report::Rejoined(file),
             Event::LogOpened { rotten: 1.., .. } => Report::Damaged("log"),
             Event::ReplicaMended { replica, .. } => Report::Repaired(*replica),
             Event::ReplicaReopening { replica, reason, .. } => Report::Reopening(*replica, reason),
@@ -76,11 +93,21 @@ impl Oracle for Damage {
         let Some(disk) = self.disks.get(&node) else { return Ok(()) };
         let effects = disk.effects();
         let harms = disk.harms();
-        if effects.lies > 0 && effects.power_losses > 0 || harms.iter().any(|(path, harm)| report.follows(path, *harm))
-        {
+        let is_explained = |by: Harm| harms.iter().any(|(path, harm)| *harm == by && report.follows(path, by));
+        if effects.lies > 0 && effects.power_losses > 0 || is_explained(Harm::Changed) || is_explained(Harm::Failed) {
             return Ok(());
         }
-        Err(report.unexplained(node, &harms))
+        let is_recent = self.old_read_errors.get(&node) < Some(&effects.reads_failed);
+        let is_damage = matches!(report, Report::Damaged(_) | Report::Repaired(_));
+        if !is_explained(Harm::Unreadable) || is_damage && !is_recent {
+            return Err(report.unexplained(node, &harms));
+        }
+
+        if let (Report::Damaged(file), Some(images)) = (report, context.earlier::<DiskImageOracle>()) {
+            let suspect = Suspect { node, file: file.to_string(), disk: disk.copy(), promises: images.promises(node) };
+            self.suspects.insert((node, file.to_string()), suspect);
+        }
+        Ok(())
     }
 
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
@@ -90,7 +117,10 @@ impl Oracle for Damage {
                 let evidence = vec![format!("meta replaces a replica on {from}, and no fault has been injected")];
                 return fail(NAME, "a replica is rebuilt, and no fault explains it", evidence);
             }
-            Notice::Started(node, disk) => drop(self.disks.insert(node, disk.clone())),
+            Notice::Started(node, disk) => {
+                self.disks.insert(node, disk.clone());
+                self.old_read_errors.insert(node, disk.effects().reads_failed);
+            }
             Notice::Fault => self.has_faults = true,
             _ => {}
         }
@@ -105,12 +135,16 @@ impl Report<'_> {
         let is_of = |replica: ReplicaId| replica_of(path) == Some(replica);
         match self {
             Report::Damaged(_) | Report::Repaired(_) if harm == Harm::Failed => false,
+            Report::Rejoined(_) => is_log && harm == Harm::Changed,
+            // Only an SST and a log entry count as damaged when they cannot be read. Other reads are retried.
+            Report::Damaged(file) if harm == Harm::Unreadable => match Class::of(file) {
+                Class::Sst => file == path,
+                Class::Log => is_log,
+                Class::Manifest | Class::Other => false,
+            },
             Report::Damaged(file) if file == path => true,
             Report::Damaged(file) if is_log => Class::of(file) == Class::Log || is_replica_folder(file),
-            Report::Damaged(file) => {
-                let says_what_exists = replica_of(file).is_some_and(is_of) && Class::of(path) != Class::Sst;
-                says_what_exists && (harm == Harm::Changed || Class::of(file) != Class::Sst)
-            }
+            Report::Damaged(file) => replica_of(file).is_some_and(is_of) && Class::of(path) != Class::Sst,
             Report::Repaired(replica) => is_log || is_of(replica),
             Report::Reopening(replica, _) => is_of(replica) || replica_of(path).is_none() && !path.is_empty(),
             Report::Stopped(reason) => harm != Harm::Failed || !reason.starts_with("[damaged]"),
@@ -119,7 +153,7 @@ impl Report<'_> {
 
     fn unexplained(self, node: NodeId, harms: &BTreeSet<(String, Harm)>) -> Violation {
         let (signature, what) = match self {
-            Report::Damaged(file) => {
+            Report::Damaged(file) | Report::Rejoined(file) => {
                 ("a file is damaged, and no fault did it", format!("{file} is damaged or missing"))
             }
             Report::Repaired(replica) => (
@@ -165,6 +199,10 @@ mod tests {
         let (manifest, segment) = ("replicas/4/manifest/3.delta", "log/00000000000000000002.seg");
         for (report, path, harm, is_explained) in [
             (Report::Damaged(sst), sst, Harm::Unreadable, true),
+            (Report::Damaged(manifest), manifest, Harm::Unreadable, false),
+            (Report::Damaged("replicas/4"), segment, Harm::Unreadable, false),
+            (Report::Rejoined(segment), segment, Harm::Unreadable, false),
+            (Report::Rejoined(segment), segment, Harm::Changed, true),
             (Report::Damaged(sst), sst, Harm::Failed, false),
             (Report::Damaged(sst), other_sst, Harm::Changed, false),
             (Report::Damaged(sst), manifest, Harm::Failed, false),

@@ -6,14 +6,16 @@
 //! * The log opens, and has every entry and vote that was reported durable. It is not purged beyond the last flush.
 //! * Each manifest has its last edit. Manifests and the catalog's file cover the last finished flush.
 //! * Every file in a manifest exists and verifies. No other file is left after orphans are removed.
+//! * Manifests and the catalog's file have the definitions and the metadata of their flushed entry (`stored`).
+//! * No entry of the log is damaged, unless a fault has corrupted the log.
 //! * A changed byte before the log's last batch is reported as damage, and not cut off as a torn tail.
 //! * A node discards replicas only after a fault has damaged its disk.
 //!
 //! Does not check: the rows in the files (`replicas_scan`), or a replica whose drop is durable.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,13 +24,16 @@ use engine::disk::{Disk, Open};
 use engine::event::{Event, Events, Listen};
 use engine::log::Log;
 use engine::options::Options;
-use engine::server::flushed_catalog;
-use engine::storage::manifest::Manifest;
+use engine::server::stored_catalog;
+use engine::storage::manifest::{Manifest, Past};
 use engine::storage::sst;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
 use super::evidence::{list, vote_text};
+use super::model::Model;
+use super::stored::History;
 use super::{Notice, Violation, or_nothing};
+use crate::disk::SimDisk;
 
 pub(super) const NAME: &str = "disk_images";
 
@@ -38,6 +43,7 @@ pub struct DiskImageOracle {
     promises: BTreeMap<NodeId, BTreeMap<ReplicaId, Promise>>,
     /// The first damaged file for which each node discarded replicas.
     given_up: BTreeMap<NodeId, String>,
+    history: Arc<Mutex<History>>,
     evaluations: u64,
 }
 
@@ -50,6 +56,17 @@ pub struct Promise {
     /// The number of the last edit of its manifest.
     edited: u64,
     is_meta: bool,
+    /// What a flush must store. A disk may have a later flush than the one that was reported.
+    history: Arc<Mutex<History>>,
+}
+
+/// A disk at the moment when its node reported damage that only a failed read explains.
+pub(crate) struct Suspect {
+    pub(super) node: NodeId,
+    pub(super) file: String,
+    /// A copy, on which every read succeeds.
+    pub(super) disk: SimDisk,
+    pub(super) promises: BTreeMap<ReplicaId, Promise>,
 }
 
 impl Promise {
@@ -138,6 +155,13 @@ impl DiskImageOracle {
         }
     }
 
+    /// Notes what a flush after this event must store.
+    pub(crate) fn record(&mut self, model: &Model, event: &Event) {
+        if matches!(event, Event::Applied { .. }) {
+            lock(&self.history).record(model, event);
+        }
+    }
+
     /// Promises outlive the process.
     pub fn on_crash(&mut self, _node: NodeId, _power: bool) {}
 
@@ -159,7 +183,9 @@ impl DiskImageOracle {
 
     /// What the node's disk must hold now.
     pub fn promises(&self, node: NodeId) -> BTreeMap<ReplicaId, Promise> {
-        self.promises.get(&node).cloned().unwrap_or_default()
+        let mut promises = self.promises.get(&node).cloned().unwrap_or_default();
+        promises.values_mut().for_each(|promise| promise.history = self.history.clone());
+        promises
     }
 
     /// Counts a checked disk.
@@ -191,7 +217,8 @@ pub async fn check(
 
     let events = Events::of(node);
     let is_set_aside = promises.is_empty() && disk.list("damaged").await.is_ok();
-    let log = match Log::open(disk.clone(), "log", options, events.clone()).await {
+    let heard = Arc::new(Rotten::default());
+    let log = match Log::open(disk.clone(), "log", options, Events::heard_by(node, heard.clone())).await {
         // The node reports the damage and discards the log, or is doing so now.
         Err(Error::Damaged { file, .. }) if rotten.contains(&file) || is_set_aside => return Ok(()),
         log => log,
@@ -238,7 +265,21 @@ pub async fn check(
     if rotten.iter().any(|path| path.starts_with("log/")) {
         return Ok(());
     }
+    if let count @ 1.. = heard.0.load(Ordering::Relaxed) {
+        let evidence = vec![format!("damaged entries in the log: {count}")];
+        return Err(violation("a file is damaged, and no fault did it", node, evidence));
+    }
     check_damage(node, &disk, options).await
+}
+
+/// Checks that the damage is gone once the disk reads again.
+pub(crate) async fn check_suspect(suspect: Suspect, options: &Options) -> Result<(), Violation> {
+    let Suspect { node, file, disk, promises } = suspect;
+    check(node, disk.mount(), &disk.rotten(), options, &promises).await.map_err(|found| {
+        let reported = format!("{node} reported {file} as damaged after a failed read; without that fault:");
+        let evidence = [vec![reported, found.signature], found.evidence].concat();
+        super::violation(NAME, "damage outlasts the read error that was to explain it", evidence)
+    })
 }
 
 /// The most bytes that opening a log writes. They are its last batch afterwards.
@@ -324,8 +365,12 @@ async fn check_catalog(
     promise: &Promise,
     purged: Option<LogId>,
 ) -> Result<(), Violation> {
-    match flushed_catalog(disk.as_ref(), &format!("replicas/{}", id.0)).await {
-        Ok(found) => check_flushed((node, id), promise, purged, found),
+    match stored_catalog(disk.as_ref(), &format!("replicas/{}", id.0)).await {
+        Ok(Some((last, catalog))) if lock(&promise.history).is_other_catalog(last, &catalog) => {
+            let evidence = vec![format!("replica {id}, flushed at entry {last}")];
+            Err(violation("the stored catalog differs from its log", node, evidence))
+        }
+        Ok(found) => check_flushed((node, id), promise, purged, found.map(|(last, _)| last)),
         // The node reports the damage and discards the replica.
         Err(Error::Damaged { file, .. }) if rotten.contains(&file) => Ok(()),
         Err(err) => Err(violation("the catalog cannot be read after a power loss", node, vec![err.to_string()])),
@@ -364,6 +409,11 @@ async fn check_files(
         return Err(wrong("an edit of a manifest is gone after a power loss", evidence));
     }
     check_flushed((node, id), promise, purged, state.past.flushed)?;
+    if let Past { flushed: Some(flushed), sequence, definition, side } = &state.past {
+        let checked = lock(&promise.history).check_region((state.region, *flushed), *sequence, definition, side);
+        let signature = "a stored definition or its metadata differs from the log";
+        checked.map_err(|difference| wrong(signature, format!("at the flushed entry {flushed}, {difference}")))?;
+    }
 
     // The folder has exactly the manifest's files.
     for meta in state.files.values().filter(|meta| !rotten.contains(&sst::path(&folder, meta.id))) {
@@ -382,6 +432,10 @@ async fn check_files(
     Ok(())
 }
 
+fn lock(history: &Mutex<History>) -> MutexGuard<'_, History> {
+    history.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 fn violation(signature: &str, node: NodeId, mut evidence: Vec<String>) -> Violation {
     evidence.insert(0, format!("the disk of {node}"));
     super::violation(NAME, signature, evidence)
@@ -389,11 +443,10 @@ fn violation(signature: &str, node: NodeId, mut evidence: Vec<String>) -> Violat
 
 #[cfg(test)]
 mod tests {
-    use engine::storage::manifest::Past;
     use engine::types::TableId;
 
     use super::*;
-    use crate::disk::{DiskOptions, SimDisk};
+    use crate::disk::DiskOptions;
     use crate::draw::Draws;
 
     #[tokio::test]

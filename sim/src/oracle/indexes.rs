@@ -12,9 +12,11 @@ use std::collections::BTreeMap;
 
 use engine::event::Event;
 use engine::protocol::region::IndexCheck;
-use engine::types::{ColumnId, NodeId, RegionId, ReplicaId, Sequence, TableId, Value};
+use engine::types::{
+    ColumnId, IndexDef, Key, NodeId, RegionId, ReplicaId, Schema, Sequence, TableId, Value, decode_key,
+};
 
-use super::evidence::{pairs, rows_diff, value_text};
+use super::evidence::{key_text, list, pairs, rows_diff, schema_of, value_text};
 use super::model::{Model, Row};
 use super::{Job, Scanned, Violation, fail};
 
@@ -27,6 +29,8 @@ pub struct IndexOracle {
     is_due: bool,
     /// By table and name: whether each comparison of the index's entries with its rows came out right.
     compared: BTreeMap<(TableId, String), bool>,
+    /// By replica and name: the wrong entries that the last failed check of an index reported, as evidence.
+    wrong: BTreeMap<(ReplicaId, String), Vec<String>>,
 }
 
 impl super::Oracle for IndexOracle {
@@ -34,9 +38,17 @@ impl super::Oracle for IndexOracle {
         NAME
     }
 
-    fn observe(&mut self, _: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
+    fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
         if let Event::IndexComplete { .. } = event {
             self.note_complete();
+        }
+        if let Event::IndexDiffers { region, replica, index, missing, stray } = event
+            && let Some(schema) = schema_of(context.model, *region)
+            && let Some(index) = schema.indexes().iter().find(|known| known.id == *index)
+        {
+            let missing = missing.iter().map(|entry| format!("- missing entry: {}", entry_text(schema, index, entry)));
+            let stray = stray.iter().map(|entry| format!("+ stray entry:   {}", entry_text(schema, index, entry)));
+            self.wrong.insert((*replica, index.name.clone()), missing.chain(stray).collect());
         }
         Ok(())
     }
@@ -91,7 +103,22 @@ impl IndexOracle {
         }
         let whose = format!("index {name} in replica {replica} of {region} on {node}");
         let what = format!("rows: {rows}, rows without an entry: {missing}, entries without a row: {extra}");
-        fail(NAME, "an index has other entries than its table has rows", [whose, what])
+        let mut entries = self.wrong.remove(&(replica, name.to_string())).unwrap_or_default();
+        let unlisted = (missing + extra).saturating_sub(entries.len() as u64);
+        if unlisted > 0 && !entries.is_empty() {
+            entries.push(format!("  .. and {unlisted} more"));
+        }
+        fail(NAME, "an index has other entries than its table has rows", [vec![whose, what], entries].concat())
+    }
+
+    /// The wrong entries that a client's CHECK INDEX has found. Its result has only their number.
+    pub(crate) fn wrong_entries(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for ((replica, name), entries) in &self.wrong {
+            lines.push(format!("the first wrong entries of index {name} in replica {replica}:"));
+            lines.extend_from_slice(entries);
+        }
+        lines
     }
 
     /// Checks a lookup of `value` in `column` through the index `name`.
@@ -140,6 +167,18 @@ impl IndexOracle {
     }
 }
 
+/// `city = 'Oslo', key (7), written at s12`
+fn entry_text(schema: &Schema, index: &IndexDef, (entry, sequence): &(Key, Sequence)) -> String {
+    let types: Vec<_> = schema.of_index(index).columns().iter().map(|column| column.column_type).collect();
+    let Ok(values) = decode_key(entry, &types) else {
+        return format!("{}, written at {sequence}", key_text(None, entry));
+    };
+    let mut cells = values.iter().zip(types).map(|(value, column_type)| value_text(value, column_type));
+    let columns = index.columns.iter().filter_map(|id| schema.columns().iter().find(|column| column.id == *id));
+    let indexed = list(columns.zip(&mut cells).map(|(column, cell)| format!("{} = {cell}", column.name)));
+    format!("{indexed}, key ({}), written at {sequence}", list(cells))
+}
+
 /// How the scanned rows differ from the model's rows with `value` in `column`, if they do.
 pub(super) fn differs(model: &Model, (column, value): (ColumnId, &Value), scanned: &Scanned) -> Option<Vec<String>> {
     let Scanned { region, replica, node, sequence, version, rows } = scanned;
@@ -162,7 +201,20 @@ pub(super) fn differs(model: &Model, (column, value): (ColumnId, &Value), scanne
 
 #[cfg(test)]
 mod tests {
+    use engine::types::{ColumnType, IndexId, encode_key};
+
     use super::*;
+    use crate::oracle::testing::table;
+
+    #[test]
+    fn an_entry_is_shown_as_its_indexed_values_and_its_key() {
+        let columns = vec![ColumnId(2)];
+        let index = IndexDef { id: IndexId(1), name: "i".into(), columns, is_paused: false, rate_limit: None };
+        let text = |key: Key| entry_text(&table().schema, &index, &(key, Sequence(12)));
+        let key = encode_key(&[Value::Null, Value::Int(7)], &[ColumnType::Int64; 2]);
+        assert_eq!(text(key), "n = NULL, key (7), written at s12");
+        assert_eq!(text(Key(vec![7].into())), "(x'07'), written at s12");
+    }
 
     fn check(missing: u64, extra: u64) -> Result<(), Violation> {
         let found = IndexCheck { region: RegionId::new(TableId(1), 0), rows: 3, missing, extra };

@@ -17,6 +17,7 @@ pub mod evidence;
 mod fills;
 pub mod images;
 mod indexes;
+pub(crate) mod leaks;
 mod liveness;
 mod meaning;
 pub mod model;
@@ -27,6 +28,7 @@ mod replicas;
 mod scans;
 mod sources;
 pub(crate) mod statements;
+mod stored;
 #[cfg(test)]
 pub(crate) mod testing;
 mod views;
@@ -63,6 +65,7 @@ pub const NAMES: &[&str] = &[
     images::NAME,
     fills::NAME,
     indexes::NAME,
+    leaks::NAME,
     LIVENESS,
     raft::NAME,
     replicas::NAME,

@@ -8,12 +8,15 @@
 //! Does not check: the log (`raft`), whether a command was rightly refused, or the rows of a view (`views`). Rows are
 //! decoded with the engine's wire codec.
 
+mod batches;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Index};
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+pub(crate) use batches::scanned_rows;
 use bytes::Bytes;
 use engine::catalog::TableDef;
 use engine::event::Event;

@@ -113,6 +113,11 @@ impl ViewOracle {
         ViewOracle { may_fail, ..ViewOracle::default() }
     }
 
+    /// From now on a view may fail for a valid reason.
+    pub(crate) fn allow_failures(&mut self) {
+        self.may_fail = true;
+    }
+
     /// Whether any view was created.
     pub fn is_due(&self) -> bool {
         self.is_due

@@ -3,6 +3,7 @@
 pub(crate) mod cause;
 pub mod curve;
 pub mod injected;
+pub(crate) mod observed;
 pub mod report;
 pub mod victim;
 

@@ -7,8 +7,8 @@ use crate::outcome::report::SeedReport;
 use crate::plan::{self, Plan};
 use crate::report::directory::{PLAN, Repro, only_seed, read_repro};
 use crate::run::Setup;
-use crate::scenario::folders::data_file;
 use crate::scenario::period::Period;
+use crate::sweep::inputs;
 use crate::sweep::project::Project;
 
 /// A seed that ended as `safety`, `liveness` or `panic`, and what is needed to run it again.
@@ -41,15 +41,7 @@ impl Kept {
             return Err(format!("{} with seed {} {reason}", repro.scenario, repro.seed));
         }
         let plan = plan::read(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
-        let source = project.locate(&repro.source);
-        let data = source.parent().unwrap_or(&project.root);
-        let data = std::path::absolute(data).map_err(|err| format!("{}: {err}", data.display()))?;
-        let stores = plan.cluster.store.iter().map(|store| store.file.as_str());
-        let mut files = stores.chain(plan.loads().into_iter().map(|(_, file)| file)).map(|file| data_file(&data, file));
-        if let Some(missing) = files.find(|file| !file.is_file()) {
-            return Err(format!("there is no file {}, which {} reads", missing.display(), repro.source));
-        }
-        drop(files);
+        let data = inputs::find(project, &directory, &repro, &plan)?.data;
         Ok(Kept { directory, repro, plan, data })
     }
 

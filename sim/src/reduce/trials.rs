@@ -12,6 +12,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::run::Setup;
+use crate::run::fork::Fork;
+use crate::sweep::forks::Forks;
 use crate::sweep::pool;
 use crate::sweep::process::{Keep, NO_WORKER, Workers};
 use crate::sweep::worker::{Job, Work};
@@ -37,6 +39,7 @@ pub struct Trials {
     workers: Workers,
     jobs: usize,
     memory_mb: u64,
+    may_fork: bool,
     stop: Arc<AtomicBool>,
     started: Instant,
     bar: Option<ProgressBar>,
@@ -60,7 +63,28 @@ impl Trials {
         let bar = std::io::stderr().is_terminal().then(|| ProgressBar::no_length().with_style(style));
         let deadline = time.and_then(|time| started.checked_add(time));
         let state = Mutex::new(State { deadline, runs: 0, cpu_ms: 0, status: String::new(), printed: started });
-        Trials { workers, jobs, memory_mb, stop, started, bar, state }
+        Trials { workers, jobs, memory_mb, may_fork: true, stop, started, bar, state }
+    }
+
+    /// Sets whether runs may be forks. They may by default.
+    pub(crate) fn forking(self, may_fork: bool) -> Trials {
+        Trials { may_fork, ..self }
+    }
+
+    /// The forks of `setup`, if runs may be forks.
+    pub(crate) fn forks(&self, setup: Setup) -> Option<Forks> {
+        Forks::new(&self.workers, setup, self.memory_mb).filter(|_| self.may_fork)
+    }
+
+    /// Makes one run in a fork. None: the fork has no report, so its plan needs a fresh worker.
+    pub(crate) fn forked(&self, forks: &Forks, fork: &Fork) -> Result<Option<SeedReport>, Halt> {
+        self.may_start()?;
+        let forked = forks.run(fork, &self.stop);
+        match &forked {
+            Ok(report) => self.count(report),
+            Err(lost) => self.state().cpu_ms += lost.cpu_ms,
+        }
+        Ok(forked.ok())
     }
 
     /// Makes one run.
@@ -132,13 +156,18 @@ impl Trials {
         self.jobs
     }
 
-    fn run(&self, setup: Setup, trace: Option<String>, keep: &Keep<'_>) -> Result<SeedReport, Halt> {
+    fn may_start(&self) -> Result<(), Halt> {
         if self.stop.load(Ordering::Relaxed) {
             return Err(Halt::Interrupted);
         }
         if self.state().deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return Err(Halt::OutOfTime);
         }
+        Ok(())
+    }
+
+    fn run(&self, setup: Setup, trace: Option<String>, keep: &Keep<'_>) -> Result<SeedReport, Halt> {
+        self.may_start()?;
         let wall_ms = u64::try_from(self.workers.wall.as_millis()).unwrap_or(u64::MAX);
         let (work, record) = (Work::Run(Box::new(setup)), keep.events.is_some());
         let job = Job { work, memory_mb: self.memory_mb, wall_ms, record, trace };
@@ -149,11 +178,15 @@ impl Trials {
         if report.signature == NO_WORKER {
             return Err(Halt::Broken(report.failure.unwrap_or_default().what));
         }
+        self.count(&report);
+        Ok(report)
+    }
+
+    fn count(&self, report: &SeedReport) {
         let mut state = self.state();
         state.runs += 1;
         state.cpu_ms += report.cpu_ms;
         self.show(&mut state);
-        Ok(report)
     }
 
     fn show(&self, state: &mut State) {

@@ -4,7 +4,8 @@
 //! that fail with the same signature estimates how far the failure was decided at that event.
 //!
 //! 1. [`reproduce`] runs the plan on this build and records its events.
-//! 2. `search` chooses the probes, and derives the window and the cause from their endings.
+//! 2. `search` chooses the probes, and derives the window and the cause from their endings. The probes run in
+//!    forks of the failed run. Fresh workers confirm the failures that the answer cites.
 //! 3. `earlier` tests the faults before the cause.
 //! 4. [`explain`] writes the [`Answer`] and the plans of some probes into the run directory.
 
@@ -26,7 +27,9 @@ use crate::outcome::report::SeedReport;
 use crate::plan::{At, Branch, Mute, Plan};
 use crate::report::directory::{EVENTS, write};
 use crate::report::timeline;
+use crate::run::fork::Fork;
 use crate::scenario::period::Period;
+use crate::sweep::forks::Forks;
 use crate::sweep::pool;
 use crate::text::{command, near};
 
@@ -94,7 +97,7 @@ pub fn explain(kept: &Kept, trials: &Trials, effort: Effort) -> Result<(Answer, 
     let failed = Failed::new(kept, trials, &times);
     let spans = failed.faults.iter().map(|fault| fault.events_before..fault.events_after).collect();
     let mut search = Search::new(times.end(), spans, effort.samples, failed.horizon.is_some() && !effort.to_end);
-    let searched = failed.search(&mut search);
+    let searched = failed.search(&mut search).and_then(|()| failed.confirm(&search));
     let before_cause = &failed.faults[..search.cause().unwrap_or(0)];
     let mut earlier: Vec<Earlier> = before_cause.iter().rev().map(Earlier::untested).collect();
     let complete = searched.is_ok();
@@ -119,6 +122,10 @@ struct Failed<'a> {
     faults: Vec<InjectedFault>,
     /// The time at which a probe that has not failed is stopped.
     horizon: Option<Period>,
+    /// The forks that run to their end.
+    whole: Option<Forks>,
+    /// The forks that stop at the horizon.
+    cut_short: Option<Forks>,
 }
 
 impl<'a> Failed<'a> {
@@ -132,7 +139,10 @@ impl<'a> Failed<'a> {
         let comes_at_the_end = times.is_calm || report.outcome == Outcome::Liveness;
         let failed_ms = times.of(times.end()) / 1_000;
         let horizon = (!comes_at_the_end).then(|| Period::ms(failed_ms + LEAST_SLACK_MS.max(failed_ms / 2)));
-        Failed { kept, plan: &kept.plan, trials, faults, horizon }
+        // A failure without a fingerprint kills its worker. Each such fork would have to run again.
+        let forks =
+            |until| trials.forks(kept.setup(kept.plan.clone(), until)).filter(|_| !report.fingerprint.is_empty());
+        Failed { kept, plan: &kept.plan, trials, faults, horizon, whole: forks(None), cut_short: forks(horizon) }
     }
 
     fn search(&self, search: &mut Search) -> Result<(), Halt> {
@@ -140,7 +150,12 @@ impl<'a> Failed<'a> {
         while let Some((probes, purpose)) = search.next(jobs as u64) {
             self.trials.status(purpose);
             let mut ended = Vec::new();
-            let run = |probe: Probe| (probe, self.run(self.plan_of(probe), probe.is_cut_short));
+            // A trunk cannot go back, so it waits at the lower bound of the bisection.
+            let floor = search.floor();
+            let run = |probe: Probe| {
+                let fork = Fork { at: At::Event(probe.event.min(floor)), ..self.fork_of(probe) };
+                (probe, self.run(&fork, probe.is_cut_short))
+            };
             pool::each(jobs, probes.into_iter(), run, |one| ended.push(one));
             // The runs that ended count even if others were halted.
             ended.sort_by_key(|(probe, ending)| (ending.is_err(), probe.salt));
@@ -151,8 +166,26 @@ impl<'a> Failed<'a> {
         Ok(())
     }
 
-    fn run(&self, plan: Plan, is_cut_short: bool) -> Result<Ending, Halt> {
-        let report = self.trials.one(self.kept.setup(plan, self.horizon.filter(|_| is_cut_short)))?;
+    /// Repeats the failing probes that the answer cites, each in a fresh process.
+    fn confirm(&self, search: &Search) -> Result<(), Halt> {
+        let at_window = search.window().and_then(|(_, to)| search.failing(to));
+        let earliest = search.earliest_failing().filter(|probe| Some(*probe) != at_window);
+        for probe in at_window.into_iter().chain(earliest).filter(|_| self.whole.is_some()) {
+            self.trials.status("confirming without forks");
+            if self.fresh(&self.fork_of(probe), probe.is_cut_short)?.signature != self.kept.signature() {
+                return Err(Halt::Broken(format!(
+                    "a run from event {} failed in a fork, but not in a fresh process: use --no-fork, and run `sim doctor`",
+                    probe.event
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn run(&self, fork: &Fork, is_cut_short: bool) -> Result<Ending, Halt> {
+        let forks = if is_cut_short { &self.cut_short } else { &self.whole };
+        let forked = forks.as_ref().map_or(Ok(None), |forks| self.trials.forked(forks, fork))?;
+        let report = forked.map_or_else(|| self.fresh(fork, is_cut_short), Ok)?;
         Ok(match report.outcome {
             _ if report.signature == self.kept.signature() => Ending::Failed,
             Outcome::Pass if report.stopped => Ending::Stopped,
@@ -162,13 +195,17 @@ impl<'a> Failed<'a> {
         })
     }
 
-    fn plan_of(&self, probe: Probe) -> Plan {
-        let mut plan = self.plan.clone();
-        plan.branches.push(Branch { reseed: probe.salt, mute_later: true, ..Branch::at(At::Event(probe.event)) });
+    fn fresh(&self, fork: &Fork, is_cut_short: bool) -> Result<SeedReport, Halt> {
+        self.trials.one(self.kept.setup(fork.plan(self.plan), self.horizon.filter(|_| is_cut_short)))
+    }
+
+    fn fork_of(&self, probe: Probe) -> Fork {
+        let at = At::Event(probe.event);
+        let branches = vec![Branch { reseed: probe.salt, mute_later: true, ..Branch::at(at) }];
         // `mute_later` leaves the faults of other branches alone.
         let later = self.faults.iter().filter(|fault| fault.events_before >= probe.event);
-        plan.mutes.extend(later.filter(|fault| matches!(fault.source, Source::Branch(_))).map(Mute::one));
-        plan
+        let mutes = later.filter(|fault| matches!(fault.source, Source::Branch(_))).map(Mute::one).collect();
+        Fork { branches, mutes, ..Fork::at(at) }
     }
 
     /// The answer without its verdict and without the tests of earlier faults.
@@ -228,7 +265,7 @@ impl<'a> Failed<'a> {
                 let _ = std::fs::remove_file(&path);
                 continue;
             };
-            write(&path, &self.plan_of(probe).to_toml()?)?;
+            write(&path, &self.fork_of(probe).plan(self.plan).to_toml()?)?;
             let mut words = vec!["replay".to_string(), near(&path)];
             if let (Ending::Stopped, Some(until)) = (ending, self.horizon) {
                 words.extend(["--until".to_string(), until.to_string()]);

@@ -1,4 +1,4 @@
-//! Annotations for GitHub Actions. Pure.
+//! Annotations for GitHub Actions.
 //!
 //! GitHub keeps ten errors of a step and cuts each at 4,096 characters. So the worst failure comes first, and the replay command
 //! is at the top of each.
@@ -30,19 +30,32 @@ pub fn of(summary: &Summary) -> Vec<String> {
 
 /// One line of GitHub's log that attaches `screen` to the scenario's `file`.
 pub fn annotation(level: Level, file: &str, screen: &FailureScreen<'_>) -> String {
-    let message = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
-    let property = |text: &str| message(&printable(text)).replace(':', "%3A").replace(',', "%2C");
     let title = format!("{} in {} with seed {}", screen.report.outcome, screen.scenario, screen.seed);
     let mut lines = screen.lines();
     // The replay command moves from the last line to the one below the heading.
     lines[1..].rotate_right(1);
     let level = if level == Level::Error { "error" } else { "warning" };
+    let file = &crate::text::in_repository(file);
     format!("::{level} file={},title={}::{}", property(file), property(&title), message(&lines.join("\n")))
 }
 
 /// The error annotation of a failed seed of `scenario`.
 pub fn github(scenario: &str, file: &str, screen: &FailureScreen<'_>) -> String {
     annotation(Level::Error, file, &FailureScreen { scenario, ..screen.clone() })
+}
+
+/// A warning at some lines of a source file.
+pub(crate) fn at_lines(file: &str, first: usize, last: usize, text: &str) -> String {
+    let file = property(&crate::text::in_repository(file));
+    format!("::warning file={file},line={first},endLine={last}::{}", message(text))
+}
+
+fn message(text: &str) -> String {
+    text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A")
+}
+
+fn property(text: &str) -> String {
+    message(&printable(text)).replace(':', "%3A").replace(',', "%2C")
 }
 
 #[cfg(test)]

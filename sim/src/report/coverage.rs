@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::outcome::report::SeedReport;
 use crate::outcome::victim::VictimState;
+use crate::scenario::overlap;
 
 /// The families whose features are paired. The others, such as options, have too many members.
 const FAMILIES: &[&str] = &["action", "alter", "during fill", "fault", "history", "mode", "procedure", "type", "view"];
@@ -43,6 +44,8 @@ pub struct Coverage {
     features: BTreeMap<String, u64>,
     /// For each feature, those later in the alphabet that it has met.
     met: BTreeMap<String, BTreeSet<String>>,
+    /// The cells of the table of overlaps that a run has filled.
+    overlaps: BTreeSet<String>,
 }
 
 /// The features of a run that are paired, sorted.
@@ -67,6 +70,7 @@ impl Coverage {
         for (kind, state) in hits(report) {
             *self.faults.entry(kind.to_string()).or_default().entry(state.to_string()).or_default() += 1;
         }
+        self.overlaps.extend(report.features.iter().filter(|one| one.starts_with(overlap::FAMILY)).cloned());
         let features = paired(report);
         for (at, feature) in features.iter().enumerate() {
             *self.features.entry(feature.to_string()).or_default() += 1;
@@ -86,6 +90,7 @@ impl Coverage {
             states.into_iter().for_each(|(state, count)| *own.entry(state).or_default() += count);
         }
         other.features.into_iter().for_each(|(feature, runs)| *self.features.entry(feature).or_default() += runs);
+        self.overlaps.extend(other.overlaps);
         other.met.into_iter().for_each(|(feature, met)| self.met.entry(feature).or_default().extend(met));
     }
 
@@ -133,7 +138,23 @@ impl Coverage {
                 lines.push(format!("  .. {} more in index.html and in --format json", never.len() - LISTED_PAIRS));
             }
         }
+        if !self.overlaps.is_empty() {
+            lines.push(format!("overlaps: {} of {} cells", self.overlaps.len(), overlap::table().len()));
+            let rows = self.empty_cells().into_iter();
+            lines.extend(rows.map(|(activity, never)| format!("  {activity} never met: {}", never.join(", "))));
+        }
         lines
+    }
+
+    /// The intrusions that never met each held activity.
+    fn empty_cells(&self) -> BTreeMap<String, Vec<&'static str>> {
+        let mut rows: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+        for (activity, intrusion) in overlap::table() {
+            if !self.overlaps.contains(&overlap::cell(activity, intrusion.name)) {
+                rows.entry(activity.to_string()).or_default().push(intrusion.name);
+            }
+        }
+        rows
     }
 
     /// The field `coverage` of the summary line and of the page.
@@ -144,6 +165,9 @@ impl Coverage {
             "features": self.features,
             "pairs": self.pairs(),
             "never_met": self.never_met(),
+            "overlaps": (!self.overlaps.is_empty()).then(|| {
+                json!({ "cells": overlap::table().len(), "filled": self.overlaps.len(), "empty": self.empty_cells() })
+            }),
         })
     }
 
@@ -187,6 +211,15 @@ mod tests {
         );
         coverage.merge(of(&[&["view:union", "fault:crash"]]));
         assert_eq!(coverage.json()["never_met"], json!([["mode:append", "view:union"]]));
+    }
+
+    #[test]
+    fn a_cell_of_any_shard_is_not_empty() {
+        let mut coverage = of(&[&["overlap:flush / insert"]]);
+        coverage.merge(of(&[&["overlap:flush / delete", "overlap:commit / update"]]));
+        let lines = coverage.lines();
+        assert!(lines[0].starts_with("overlaps: 3 of "), "{lines:?}");
+        assert!(lines.iter().any(|line| line.starts_with("  flush never met: update, truncate, ")), "{lines:?}");
     }
 
     #[test]

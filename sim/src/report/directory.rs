@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::faults;
+use super::program::{self, Program};
 use super::snapshot::Kind;
 use super::summary::Summary;
 use super::text::{columns, story_text};
@@ -29,7 +30,7 @@ pub struct RunFile {
     pub command: String,
     /// What the fingerprints belong to.
     pub build: String,
-    /// The commit.
+    /// The commit of the project. The file has Seedbed's under the key `seedbed`.
     pub commit: String,
     /// It was stopped before its end.
     #[serde(default)]
@@ -70,7 +71,7 @@ pub struct Repro {
     pub cell: Option<String>,
     /// What the fingerprint belongs to.
     pub build: String,
-    /// The commit.
+    /// The commit of the project. The file has Seedbed's under the key `seedbed`.
     pub commit: String,
     /// The compiler of the program that ran it, see [`COMPILER`]. Empty in the files of older programs.
     #[serde(default)]
@@ -84,6 +85,14 @@ pub struct Repro {
     pub report: SeedReport,
 }
 
+/// A file's fields, and the program that writes it.
+#[derive(Serialize)]
+struct Stamped<'a, T> {
+    seedbed: &'a Program,
+    #[serde(flatten)]
+    file: &'a T,
+}
+
 /// The compiler that built this program, as `rustc --version` prints it.
 pub const COMPILER: &str = env!("SIM_COMPILER");
 /// The target triple of this program.
@@ -92,10 +101,26 @@ pub const TARGET: &str = env!("SIM_TARGET");
 impl Repro {
     /// How the program that ran the seed differs from this one, whose build is `build`. Empty if they are the same.
     pub fn other_build(&self, build: &str) -> Vec<String> {
+        let build = if program::is_same(&self.build, build) { self.build.as_str() } else { build };
         let facts =
             [("build", &self.build, build), ("compiler", &self.compiler, COMPILER), ("target", &self.target, TARGET)];
         let other = facts.into_iter().filter(|(_, recorded, own)| !recorded.is_empty() && recorded != own);
         other.map(|(what, recorded, own)| format!("{what}: recorded with {recorded}, now {own}")).collect()
+    }
+
+    /// The warning for a seed in `directory` that another program recorded, with the commands that install that program.
+    /// Empty if this program recorded it.
+    pub(crate) fn advice(&self, directory: &Path, build: &str) -> Vec<String> {
+        let mut lines = self.other_build(build);
+        if lines.is_empty() {
+            return lines;
+        }
+        match Program::that_wrote(&directory.join(REPRO)) {
+            Some(recorded) => lines.extend(recorded.advice(&self.compiler)),
+            None => lines.push("that program did not record its commit of Seedbed".to_string()),
+        }
+        let heading = "warning: this seed was recorded by another build, so its schedule and fingerprint may differ";
+        [heading.to_string()].into_iter().chain(lines.iter().map(|line| format!("  {line}"))).collect()
     }
 }
 
@@ -119,6 +144,8 @@ pub const REVIEWED_STORY: &str = Kind::Story.kept_as();
 pub const FILL: &str = Kind::Fill.kept_as();
 /// What a directory has that is one of a run.
 pub const RUN: &str = "run.json";
+/// The folder of a sweep with the large data files of its kept seeds.
+pub(crate) const LARGE_INPUTS: &str = "large-inputs";
 const SUM: &str = "summary.json";
 
 impl RunDirectory {
@@ -147,7 +174,8 @@ impl RunDirectory {
 
     /// Takes out what an earlier run has left there: its seeds are none of this one's.
     pub fn clear(&self) -> Result<(), String> {
-        for path in seed_directories(&self.path)?.iter().filter(|path| **path != self.path) {
+        let large = Some(self.path.join(LARGE_INPUTS)).filter(|large| large.is_dir() && self.path.join(RUN).is_file());
+        for path in seed_directories(&self.path)?.iter().chain(&large).filter(|path| **path != self.path) {
             fs::remove_dir_all(path).map_err(|err| format!("{} cannot be removed: {err}", path.display()))?;
         }
         Ok(())
@@ -155,7 +183,7 @@ impl RunDirectory {
 
     /// Says what the run is, or was.
     pub fn write_run(&self, run: &RunFile) -> Result<(), String> {
-        write_json(&self.path.join(RUN), run)
+        write_json(&self.path.join(RUN), &Stamped { seedbed: Program::this(), file: run })
     }
 
     /// Says what the run adds up to.
@@ -211,7 +239,7 @@ pub fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result<(), St
         write(&directory.join(kind.kept_as()), &kind.text(&repro.report))?;
     }
     timeline::draw(directory, repro)?;
-    write_json(&directory.join(REPRO), repro)
+    write_json(&directory.join(REPRO), &Stamped { seedbed: Program::this(), file: repro })
 }
 
 /// Reads what is known of the seed in `directory`.

@@ -1,6 +1,7 @@
 //! What a sweep came to, for the browser: `index.html` of a run directory, or a page of many. It needs nothing else but the
 //! timelines that it links to. Of each kind of failure it has one example, so that it is small however many seeds there are.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{self, Path, PathBuf};
@@ -8,14 +9,18 @@ use std::path::{self, Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::directory::RunFile;
+use super::faults;
 use super::summary::{Done, Summary};
 use super::timeline::{TIMELINE, in_a_page};
+use crate::outcome::Outcome;
 
 /// The page of a run directory.
 pub const INDEX: &str = "index.html";
 const PAGE: &str = include_str!("index.html");
 /// What stands in the page where the sweep goes.
 const HERE: &str = "{{sweep}}";
+/// The faults of a failure take at most this many lines. Its timeline lists all.
+const FAULT_LINES: usize = 8;
 
 /// Where the timelines are, by scenario and by the rest of the directory's name: the seed, and the faults of an exploration.
 type Timelines = BTreeMap<String, BTreeMap<String, PathBuf>>;
@@ -44,6 +49,14 @@ fn timelines(page: &Path, parts: &[&Path]) -> Timelines {
     found
 }
 
+/// The failures in the order in which their outcomes decide the exit code, then the most frequent first.
+fn worst_first(summary: &Summary) -> Vec<&(Done, u64)> {
+    let rank = |outcome| Outcome::ALL.iter().filter(|(other, ..)| Outcome::worst([outcome, *other]) != outcome).count();
+    let mut failures: Vec<_> = summary.failures.values().collect();
+    failures.sort_by_key(|(done, count)| (rank(done.report.outcome), Reverse(*count)));
+    failures
+}
+
 fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -> Value {
     let failure = |(done, count): &(Done, u64)| {
         let report = &done.report;
@@ -53,6 +66,9 @@ fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -
             "outcome": report.outcome,
             "signature": report.signature,
             "what": failure.what,
+            "evidence": failure.evidence,
+            "stall": failure.stall,
+            "faults": faults::lines(report, FAULT_LINES),
             "scenario": done.scenario,
             "seed": done.seed,
             "run": name.map(|(_, run)| run),
@@ -79,7 +95,7 @@ fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -
         "virtual_ms": summary.virtual_ms,
         "rows": summary.rows,
         "peak_memory_kb": summary.peak_memory_kb,
-        "failures": summary.failures.values().map(failure).collect::<Vec<_>>(),
+        "failures": worst_first(summary).into_iter().map(failure).collect::<Vec<_>>(),
         "findings": summary.findings(),
         "unlisted": summary.unlisted,
         "scenarios": summary.scenarios.iter().map(scenario).collect::<Vec<_>>(),
@@ -97,7 +113,6 @@ fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outcome::Outcome;
     use crate::outcome::report::SeedReport;
 
     fn run() -> RunFile {
@@ -142,6 +157,21 @@ mod tests {
         assert_eq!(data["failures"][0]["what"], "clients: lost</script>");
         assert_eq!(data["timelines"], json!({ "scenario_3": { "3": "scenario_3@3/timeline.html" } }));
         assert_eq!(data["scenarios"][0], json!({ "name": "scenario_2", "outcomes": { "pass": 1 }, "cpu_ms": 0 }));
+    }
+
+    #[test]
+    fn the_worst_failure_is_first_however_rare_it_is() {
+        let mut summary = Summary::default();
+        for (outcome, signature, seeds) in [
+            (Outcome::Vacuous, "a", 9),
+            (Outcome::Snapshot, "b", 2),
+            (Outcome::Snapshot, "c", 3),
+            (Outcome::Panic, "d", 1),
+        ] {
+            (0..seeds).for_each(|seed| summary.add(done(seed, outcome, signature)));
+        }
+        let order: String = worst_first(&summary).iter().map(|(done, _)| done.report.signature.as_str()).collect();
+        assert_eq!(order, "dcba");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::summary::OfScenario;
 use crate::outcome::Outcome;
-use crate::text::counted;
+use crate::text::{counted, in_repository};
 
 /// A scenario that is vacuous at every seed fails from this many seeds on.
 pub const ALL_VACUOUS_MIN: u64 = 5;
@@ -119,7 +119,12 @@ impl Finding {
         let data = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
         let property = |text: &str| data(text).replace(':', "%3A").replace(',', "%2C");
         let title = property(&format!("{} in {}", self.outcome, self.scenario));
-        format!("::{} file={},title={title}::{}", self.level(), property(&self.file), data(&self.message))
+        format!(
+            "::{} file={},title={title}::{}",
+            self.level(),
+            property(&in_repository(&self.file)),
+            data(&self.message)
+        )
     }
 }
 

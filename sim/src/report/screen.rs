@@ -14,7 +14,7 @@ const SCREEN_WIDTH: usize = 118;
 const INDENT: usize = 14;
 /// Faults and events keep this many lines, however long the evidence is.
 const FAULT_LINES: usize = 5;
-const EVENT_LINES: usize = 10;
+const EVENT_LINES: usize = 8;
 
 /// A failed seed, as the last thing on the screen.
 #[derive(Clone, Debug)]

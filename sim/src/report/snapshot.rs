@@ -8,6 +8,9 @@
 //!
 //! The files have insta's format. A pending file has `.new` after its name, and waits for `sim review` or
 //! `cargo insta review`.
+//!
+//! The header of a fill or a result names its format. A file without that line is of format 1, and passes if it has the
+//! text that the run gives in that format.
 
 use std::fmt;
 use std::fs;
@@ -15,6 +18,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use super::diff::is_same;
 use super::text::{result_text, story_text};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
@@ -25,6 +29,9 @@ use crate::text::{near, printable_line, quoted};
 
 /// The end of a pending file's name.
 pub const PENDING: &str = ".snap.new";
+
+/// The value of `info` in the header of a fill or result snapshot.
+pub const FORMAT: &str = "format 2";
 
 /// The most characters of a cell's name in a file name.
 const CELL_NAME_MAX: usize = 60;
@@ -70,8 +77,17 @@ impl Kind {
     pub fn text(self, report: &SeedReport) -> String {
         match self {
             Kind::Fill => story_text(&report.fills),
-            Kind::Result => result_text(&report.result),
+            Kind::Result => result_text(&report.quoted_result()),
             Kind::Story => story_text(&report.story),
+        }
+    }
+
+    /// The same in format 1.
+    fn former_text(self, report: &SeedReport) -> String {
+        match self {
+            Kind::Fill => story_text(&report.former_fills()),
+            Kind::Result => result_text(&report.result),
+            Kind::Story => self.text(report),
         }
     }
 
@@ -131,8 +147,25 @@ impl fmt::Display for Kind {
 
 /// The snapshots of a run. A scenario that must fail has none.
 ///
-/// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs.
+/// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs. A snapshot
+/// that agrees with its file of format 1 has that file's text.
 pub fn of_run(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedReport) -> Vec<Snapshot> {
+    let mut all = to_record(snapshots, scenario, seed, report);
+    for snapshot in &mut all {
+        let former = snapshot.kind.former_text(report);
+        if former != snapshot.text
+            && let Ok(Some(reviewed)) = Stored::read(&snapshot.file)
+            && reviewed.is_outdated(snapshot.kind)
+            && is_same(&reviewed.text, &former)
+        {
+            snapshot.text = former;
+        }
+    }
+    all
+}
+
+/// As [`of_run`], always in the current format.
+pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedReport) -> Vec<Snapshot> {
     if scenario.expect.outcome != Outcome::Pass {
         return Vec::new();
     }
@@ -172,7 +205,12 @@ pub fn pending(file: &Path) -> PathBuf {
 
 /// Whether the pending file of this name belongs to the scenario.
 pub fn is_pending_of(file_name: &str, scenario: &str) -> bool {
-    let suffix = file_name.strip_suffix(PENDING).and_then(|stem| stem.strip_prefix(scenario));
+    file_name.strip_suffix(PENDING).is_some_and(|stem| is_of(stem, scenario))
+}
+
+/// Whether the file `STEM.snap` belongs to the scenario.
+pub(crate) fn is_of(stem: &str, scenario: &str) -> bool {
+    let suffix = stem.strip_prefix(scenario);
     suffix.is_some_and(|suffix| suffix.is_empty() || suffix == ".fill" || suffix.starts_with('@'))
 }
 
@@ -195,7 +233,11 @@ impl Snapshot {
     pub fn stored(&self, reviewed: Option<Stored>, source: &str) -> Stored {
         let header = reviewed.map(|reviewed| reviewed.header).filter(|header| !header.is_empty());
         let new = || vec![yaml("source", source), yaml("description", &format!("sim {}", self.arguments))];
-        Stored { header: header.unwrap_or_else(new), text: self.text.clone() }
+        let mut stored = Stored { header: header.unwrap_or_else(new), text: self.text.clone() };
+        if stored.is_outdated(self.kind) {
+            stored.header.push(yaml("info", FORMAT));
+        }
+        stored
     }
 }
 
@@ -215,6 +257,11 @@ impl Stored {
             Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(err) => Err(format!("{} cannot be read: {err}", near(file))),
         }
+    }
+
+    /// Whether it is a fill or a result of format 1. Stories have only one format.
+    pub(crate) fn is_outdated(&self, kind: Kind) -> bool {
+        kind != Kind::Story && !self.header.iter().any(|line| line.starts_with("info:") && line.contains(FORMAT))
     }
 
     fn parse(content: &str) -> Stored {

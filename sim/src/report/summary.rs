@@ -11,6 +11,7 @@ use super::search::{self, Explored, Hunted};
 use super::text::FailureScreen;
 use crate::fuzz;
 use crate::outcome::Outcome;
+use crate::outcome::observed::Resumed;
 use crate::outcome::report::SeedReport;
 use crate::scenario::Scenario;
 
@@ -151,6 +152,8 @@ struct SeedLine<'a> {
     ops: u64,
     oracles: &'a BTreeMap<String, u64>,
     effects: &'a BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    resumes: Vec<Resumed>,
     #[serde(flatten)]
     failure: Option<FailureFields<'a>>,
 }
@@ -225,6 +228,7 @@ impl Done {
             ops: report.ops,
             oracles: &report.oracles,
             effects: &report.effects,
+            resumes: report.resumes(),
             failure,
         })
     }

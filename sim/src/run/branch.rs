@@ -1,7 +1,7 @@
 //! Takes the plan's [branches](crate::plan::Branch) during a run, and knows which faults are muted.
 //!
 //! Everything here is synchronous. It spawns no task, sets no timer and draws nothing before a branch is taken, so the run
-//! is the same up to that moment.
+//! is the same up to that moment. For the same reason a [fork](super::fork) can add its branches during the run.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use engine::types::NodeId;
 use madsim::runtime::Handle;
 
+use super::fork::{Resume, Trunk};
 use super::hub::now;
 use crate::draw::Draws;
 use crate::outcome::injected::{Point, Scene, Source};
@@ -24,44 +25,51 @@ const MOST_SKIPPED: u64 = 4096;
 pub struct Branches(Arc<Shared>);
 
 struct Shared {
-    branches: Vec<Branch>,
-    mutes: Vec<Mute>,
-    lists_points: bool,
+    needs_points: bool,
     draws: Draws,
+    trace: Trace,
+    trunk: Option<Trunk>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
+    branches: Vec<Branch>,
+    mutes: Vec<Mute>,
+    lists_points: bool,
     /// The numbers of the branches that were taken.
     taken: Vec<usize>,
     mutes_later: bool,
     points_passed: u64,
     points: Vec<Point>,
+    /// The point of a trunk's next pause.
+    pause_point: Option<u64>,
 }
 
 impl Branches {
-    /// Arms the branches of `plan` on the run that has these draws and this trace.
-    pub fn new(plan: &Plan, draws: &Draws, trace: &Trace) -> Branches {
+    /// Arms the branches of `plan` on the run that has these draws and this trace. A trunk also pauses for its forks.
+    pub(crate) fn new(plan: &Plan, draws: &Draws, trace: &Trace, trunk: Option<Trunk>) -> Branches {
+        let first_pause = trunk.as_ref().map(|trunk| trunk.first);
+        let mut places = plan.branches.iter().map(|branch| branch.at).chain(first_pause);
         let branches = Branches(Arc::new(Shared {
-            branches: plan.branches.clone(),
-            mutes: plan.mutes.clone(),
-            lists_points: plan.list_points,
+            needs_points: plan.list_points
+                || super::blocks::are_watched()
+                || places.any(|at| matches!(at, At::Point(_))),
             draws: draws.clone(),
+            trace: trace.clone(),
+            trunk,
             state: Mutex::default(),
         }));
-        for (number, branch) in branches.numbered() {
-            if let At::Event(event) = branch.at {
-                let branches = branches.clone();
-                trace.after_event(event, move || branches.take(number));
-            }
+        branches.add(&plan.branches, &plan.mutes, plan.list_points);
+        if let Some(at) = first_pause {
+            branches.pause_at(at);
         }
         branches
     }
 
     /// Whether the run must report its points to [`Branches::pass_point`].
     pub fn needs_points(&self) -> bool {
-        self.0.lists_points || self.0.branches.iter().any(|branch| matches!(branch.at, At::Point(_)))
+        self.0.needs_points
     }
 
     /// Counts a point and takes its branches. Returns the faults to inject there, with the numbers of their branches.
@@ -71,32 +79,34 @@ impl Branches {
         what: fmt::Arguments<'_>,
         scene: impl FnOnce() -> Scene,
     ) -> Vec<(usize, Fault)> {
-        let point = {
-            let mut state = self.state();
-            state.points_passed += 1;
-            let number = state.points_passed;
-            if self.0.lists_points {
-                state.points.push(Point {
-                    number,
-                    at_us: now().as_micros() as u64,
-                    node: node.0,
-                    what: what.to_string(),
-                    scene: scene(),
-                });
-            }
-            At::Point(number)
-        };
+        let number = self.state().points_passed + 1;
+        let point = At::Point(number);
+        let pauses = self.state().pause_point == Some(number);
+        if pauses {
+            self.pause(point);
+        }
+
+        let mut state = self.state();
+        state.points_passed = number;
+        if state.lists_points || super::blocks::select_point() {
+            let at_us = now().as_micros() as u64;
+            state.points.push(Point { number, at_us, node: node.0, what: what.to_string(), scene: scene() });
+        }
+        let here = state.numbered().filter(|(_, branch)| branch.at == point);
+        let here: Vec<(usize, Option<Fault>)> = here.map(|(number, branch)| (number, branch.fault.clone())).collect();
+        drop(state);
+
         let mut faults = Vec::new();
-        for (number, branch) in self.numbered().filter(|(_, branch)| branch.at == point) {
+        for (number, fault) in here {
             self.take(number);
-            faults.extend(branch.fault.clone().map(|fault| (number, fault)));
+            faults.extend(fault.map(|fault| (number, fault)));
         }
         faults
     }
 
     /// Whether the plan names the `nth` injection of `source` as muted.
     pub fn mutes(&self, source: &Source, nth: u64) -> bool {
-        self.0.mutes.iter().any(|mute| mute.covers(source, nth))
+        self.state().mutes.iter().any(|mute| mute.covers(source, nth))
     }
 
     /// Whether a branch has muted the faults that `source` asks for from now on. It never mutes those of branches.
@@ -112,7 +122,7 @@ impl Branches {
     /// A sentence for each branch that was not taken in a run of so many `events`.
     pub fn unreached(&self, events: u64) -> Vec<String> {
         let state = self.state();
-        let unreached = self.numbered().filter(|(number, _)| !state.taken.contains(number));
+        let unreached = state.numbered().filter(|(number, _)| !state.taken.contains(number));
         let describe = |(number, branch): (usize, &Branch)| {
             let last = match branch.at {
                 At::Event(_) => At::Event(events),
@@ -123,15 +133,51 @@ impl Branches {
         unreached.map(describe).collect()
     }
 
-    fn take(&self, number: usize) {
-        let branch = &self.0.branches[number - 1];
-        {
-            let mut state = self.state();
-            state.taken.push(number);
-            state.mutes_later |= branch.mute_later;
+    /// Adds the changes of the plan or of a fork.
+    fn add(&self, branches: &[Branch], mutes: &[Mute], lists_points: bool) {
+        let mut state = self.state();
+        let first = state.branches.len() + 1;
+        state.branches.extend_from_slice(branches);
+        state.mutes.extend_from_slice(mutes);
+        state.lists_points |= lists_points;
+        drop(state);
+
+        for (number, branch) in (first..).zip(branches) {
+            if let At::Event(event) = branch.at {
+                self.after_event(event, move |branches| branches.take(number));
+            }
         }
+    }
+
+    fn pause_at(&self, at: At) {
+        match at {
+            At::Event(event) => self.after_event(event, move |branches| branches.pause(at)),
+            At::Point(number) => self.state().pause_point = Some(number),
+        }
+    }
+
+    fn pause(&self, at: At) {
+        let Some(trunk) = &self.0.trunk else { return };
+        match (trunk.pause)(at) {
+            Resume::Until(next) => self.pause_at(next),
+            Resume::As(fork) => self.add(&fork.branches, &fork.mutes, fork.list_points),
+        }
+    }
+
+    fn after_event(&self, event: u64, action: impl FnOnce(&Branches) + Send + 'static) {
+        let branches = self.clone();
+        self.0.trace.after_event(event, move || action(&branches));
+    }
+
+    fn take(&self, number: usize) {
+        let mut state = self.state();
+        let Branch { reseed, mute_later, .. } = state.branches[number - 1];
+        state.taken.push(number);
+        state.mutes_later |= mute_later;
+        drop(state);
+
         // Tasks that are dropped after the run still cause events, and there is no scheduler then.
-        if let Some(salt) = branch.reseed.filter(|_| Handle::try_current().is_ok()) {
+        if let Some(salt) = reseed.filter(|_| Handle::try_current().is_ok()) {
             self.reseed(salt);
         }
     }
@@ -145,11 +191,13 @@ impl Branches {
         rand::rng().reseed().expect("madsim supplies the seed from the scheduler's stream");
     }
 
-    fn numbered(&self) -> impl Iterator<Item = (usize, &Branch)> {
-        (1..).zip(&self.0.branches)
-    }
-
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn numbered(&self) -> impl Iterator<Item = (usize, &Branch)> {
+        (1..).zip(&self.branches)
     }
 }

@@ -34,6 +34,7 @@ use crate::net::tap::Tap;
 use crate::net::{NetConfig, SimNet};
 use crate::run::hub::{Hub, now};
 use crate::run::kafka::{self, Kafka};
+use crate::run::logbook::trace_network;
 use crate::scenario;
 use crate::scenario::folders::data_file;
 use crate::trace::Trace;
@@ -179,7 +180,8 @@ impl Cluster {
             ..usual
         };
         let net = SimNet::new(draws.clone(), NetConfig::default());
-        net.trace_into(trace.clone(), host_name);
+        let names = hub.state().logbook.names.clone();
+        trace_network(&net, trace.clone(), names, host_name);
         let ids: Vec<NodeId> = (1..=u64::from(*nodes)).map(NodeId).collect();
         let addresses: BTreeMap<NodeId, String> = ids.iter().map(|id| (*id, address(*id))).collect();
         let mut machines = BTreeMap::new();
@@ -333,10 +335,15 @@ impl Cluster {
     pub async fn ask(&self, node: NodeId, request: Request, within: Duration) -> Result<Response> {
         let asked = self.machine(node).state().node.clone();
         let Some(asked) = asked else { return Err(Error::Stopped) };
-        match madsim::time::timeout(within, asked.handle(NodeId(0), request, within)).await {
+        match madsim::time::timeout(within, self.0.hub.probe(asked.handle(NodeId(0), request, within))).await {
             Ok(answer) => answer,
             Err(_) => Err(Error::Unknown { message: format!("{node} did not answer") }),
         }
+    }
+
+    /// The node, once its process has started it.
+    pub(super) fn running(&self, node: NodeId) -> Option<Node> {
+        self.machine(node).state().node.clone()
     }
 
     /// Whether the node's process runs (it may be paused).
@@ -447,14 +454,15 @@ impl Cluster {
     /// As [`Cluster::kill`]. `loss_name` names the draws of a power loss in place of its number on that disk.
     pub(super) fn kill_named(&self, node: NodeId, power: bool, loss_name: Option<&str>) -> crate::disk::Loss {
         let machine = self.machine(node);
-        let (was_up, was_paused) = {
-            let mut state = machine.state();
-            state.node = None;
-            (std::mem::take(&mut state.up), !std::mem::take(&mut state.still).is_empty())
-        };
+        let was_paused = !std::mem::take(&mut machine.state().still).is_empty();
         if was_paused {
             self.tell(node, "pause.ends", "");
         }
+        let was_up = {
+            let mut state = machine.state();
+            state.node = None;
+            std::mem::take(&mut state.up)
+        };
         if was_up {
             self.tell(node, "down.begins", if power { " power loss" } else { " crash" });
         }
@@ -515,6 +523,7 @@ impl Cluster {
         let mut state = machine.state();
         let goes_on = state.still.is_empty();
         let is_held = state.up && state.still.insert(why);
+        drop(state);
         if is_held && goes_on {
             Handle::current().pause(machine.id);
             self.tell(node, "pause.begins", "");
@@ -528,6 +537,7 @@ impl Cluster {
         let mut state = machine.state();
         let was_held = state.still.remove(&why);
         if was_held && state.still.is_empty() {
+            drop(state);
             Handle::current().resume(machine.id);
             self.tell(node, "pause.ends", "");
         }

@@ -1,6 +1,7 @@
 //! The progress of each fill over time, for the timeline. Only a run whose events are recorded keeps it.
 //!
 //! A curve is read from the log entries of both sides, so it shows what is stored and not what a leader believes.
+//! A row counts once every region of the view has stored its share up to that row, as in a rule with `progress`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +21,8 @@ use crate::outcome::curve::{FillCurve, Resume};
 pub struct Curves {
     views: BTreeMap<(LegId, RegionId), ViewFill>,
     indexes: BTreeMap<(RegionId, IndexId), IndexFill>,
+    /// By source and destination: the batches that were sent and not stored. A sent batch does not name its leg.
+    unstored: BTreeMap<(RegionId, RegionId), u64>,
 }
 
 #[derive(Debug)]
@@ -28,10 +31,23 @@ struct ViewFill {
     epoch: u64,
     /// The sequence at which the current round ends.
     upto: Option<Sequence>,
-    /// The rows of the finished rounds.
-    finished: u64,
-    /// For each region of the view, the rows of this round that it has stored.
+    destinations: Vec<RegionId>,
+    round: Round,
+}
+
+/// The stored batches of a round that is not on its curve yet.
+///
+/// A region gets no batch for a page without rows of its own. So only its later batches show which pages it lacked.
+#[derive(Debug, Default)]
+struct Round {
+    /// The rows of the earlier rounds.
+    before: u64,
+    /// For each region of the view, the end of its last batch, in rows of this round.
     stored: BTreeMap<RegionId, u64>,
+    /// By the end of each page: when its last batch was stored.
+    pages: BTreeMap<u64, u64>,
+    /// The rows that all regions have acknowledged to a sender.
+    settled: u64,
 }
 
 #[derive(Debug)]
@@ -66,10 +82,21 @@ impl Curves {
         }
     }
 
+    /// Notes a batch that a source region has sent.
+    pub fn batch_sent(&mut self, source: RegionId, destination: RegionId) {
+        *self.unstored.entry((source, destination)).or_default() += 1;
+    }
+
     /// All curves: those of views, then those of indexes.
     pub fn all(&self) -> Vec<FillCurve> {
-        let views = self.views.values().map(|fill| &fill.curve);
-        views.chain(self.indexes.values().map(|fill| &fill.curve)).cloned().collect()
+        let views = self.views.iter().map(|((_, source), fill)| {
+            let mut waiting = fill.destinations.clone();
+            waiting.retain(|region| self.unstored.get(&(*source, *region)).is_some_and(|batches| *batches > 0));
+            let mut curve = fill.curve.clone();
+            fill.round.draw(&mut curve, &waiting);
+            curve
+        });
+        views.chain(self.indexes.values().map(|fill| fill.curve.clone())).collect()
     }
 
     fn leg_moved(&mut self, at: u64, model: &Model, id: (LegId, RegionId), leg: &Leg, resumed_by: Option<NodeId>) {
@@ -86,14 +113,16 @@ impl Curves {
                 points: vec![(at, 0)],
                 ..FillCurve::default()
             };
-            ViewFill { curve, epoch: leg.epoch, upto: leg.upto, finished: 0, stored: BTreeMap::new() }
+            let destinations = leg.view.regions.iter().map(|region| region.id).collect();
+            ViewFill { curve, epoch: leg.epoch, upto: leg.upto, destinations, round: Round::default() }
         });
         if fill.curve.done_us.is_some() {
             return;
         }
         if leg.upto != fill.upto {
-            (fill.upto, fill.finished) = (leg.upto, leg.rows);
-            fill.stored.clear();
+            fill.round.draw(&mut fill.curve, &[]);
+            fill.round = Round { before: leg.rows, ..Round::default() };
+            fill.upto = leg.upto;
             fill.curve.reach(at, leg.rows);
         }
         if let Some(node) = resumed_by.filter(|_| leg.epoch != fill.epoch) {
@@ -106,10 +135,20 @@ impl Curves {
     fn batch_stored(&mut self, at: u64, destination: RegionId, batch: &Absorb) {
         let id = (LegId { view: destination.table(), leg: batch.source.leg }, batch.source.feeder);
         let Some(fill) = self.views.get_mut(&id).filter(|fill| fill.upto == batch.to.upto()) else { return };
-        fill.stored.insert(destination, batch.read);
-        // A region of the view gets no batch for rows that are not its own, so the furthest region shows the progress.
-        let furthest = fill.stored.values().max().copied().unwrap_or_default();
-        fill.curve.reach(at, fill.finished + furthest);
+        match fill.round.stored.get(&destination).copied() {
+            // A request that is sent again gets the same answer as the one that was stored.
+            Some(stored) if stored == batch.read => return,
+            // A faulty engine has gone back, and so does the curve.
+            Some(stored) if stored > batch.read => {
+                fill.round.draw(&mut fill.curve, &fill.destinations);
+                fill.round = Round { before: fill.round.before, ..Round::default() };
+            }
+            _ => {}
+        }
+        fill.round.store(at, destination, batch.read, batch.changes);
+        fill.round.settled = fill.round.settled.max(batch.settled);
+        let unstored = self.unstored.entry((batch.source.feeder, destination)).or_default();
+        *unstored = unstored.saturating_sub(1);
     }
 
     fn chunk_stored(&mut self, at: u64, leader: NodeId, model: &Model, region: RegionId, chunk: Chunk) {
@@ -136,5 +175,59 @@ impl Curves {
         fill.curve.reach(at, fill.curve.stored() + chunk.sequences.len() as u64);
         fill.curve.done_us = chunk.to.is_none().then_some(at);
         fill.cursor = chunk.to;
+    }
+}
+
+impl Round {
+    /// `destination` has stored a batch with so many `changes`, for the page that ends after `end` rows.
+    fn store(&mut self, at: u64, destination: RegionId, end: u64, changes: u64) {
+        self.stored.insert(destination, end);
+        // No row waits for an empty batch.
+        if changes > 0 || self.pages.range(end..).next().is_none() {
+            self.pages.insert(end, at);
+        }
+    }
+
+    /// Adds the complete pages to `curve`. The `waiting` regions may lack any page after their last batch.
+    fn draw(&self, curve: &mut FillCurve, waiting: &[RegionId]) {
+        let slowest = waiting.iter().map(|region| self.stored.get(region).copied().unwrap_or(0)).min();
+        let complete = slowest.unwrap_or(u64::MAX).max(self.settled);
+        let mut latest = 0;
+        for (end, at) in self.pages.range(..=complete) {
+            latest = u64::max(latest, *at);
+            curve.reach(latest, self.before + end);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const A: RegionId = RegionId(1);
+    const B: RegionId = RegionId(2);
+
+    /// Each batch is (time, destination, end, changes).
+    fn points(batches: &[(u64, RegionId, u64, u64)], waiting: &[RegionId]) -> Vec<(u64, u64)> {
+        let mut round = Round::default();
+        for &(at, destination, end, changes) in batches {
+            round.store(at, destination, end, changes);
+        }
+        let mut curve = FillCurve::default();
+        round.draw(&mut curve, waiting);
+        curve.points
+    }
+
+    #[test]
+    fn a_page_counts_when_the_slowest_region_has_stored_it() {
+        let batches = [(1, A, 16, 1), (2, A, 32, 1), (3, A, 48, 1), (4, B, 16, 1), (9, B, 32, 1)];
+        assert_eq!(points(&batches, &[]), [(4, 16), (9, 32), (9, 48)]);
+        assert_eq!(points(&batches[..4], &[B]), [(4, 16)]);
+    }
+
+    #[test]
+    fn a_region_without_a_share_does_not_hold_the_curve_back() {
+        let batches = [(1, A, 16, 1), (2, A, 32, 1), (8, B, 16, 0), (9, B, 48, 0)];
+        assert_eq!(points(&batches, &[]), [(1, 16), (2, 32), (9, 48)]);
     }
 }

@@ -4,7 +4,8 @@ use std::fmt;
 use std::io::Write;
 use std::sync::{Mutex, PoisonError};
 
-use super::message::Message;
+use super::fork::Trunk;
+use super::message::{Extras, Message};
 use crate::outcome::report::SeedReport;
 use crate::trace::Seen;
 
@@ -15,12 +16,46 @@ pub struct Live {
     /// Where recorded events go; none: they are not recorded.
     record: Option<Mutex<Box<dyn Write + Send>>>,
     known: Mutex<Option<Known>>,
+    trunk: Option<Trunk>,
+    asked: Extras,
+    attached: Mutex<Extras>,
 }
 
 impl Live {
     /// Records events to `record`, if there is one.
     pub fn new(record: Option<Box<dyn Write + Send>>) -> Live {
-        Live { record: record.map(Mutex::new), known: Mutex::new(None) }
+        let record = record.map(Mutex::new);
+        Live { record, known: Mutex::new(None), trunk: None, asked: Extras::new(), attached: Mutex::default() }
+    }
+
+    /// Makes the run a trunk.
+    pub(crate) fn with_trunk(self, trunk: Trunk) -> Live {
+        Live { trunk: Some(trunk), ..self }
+    }
+
+    /// The trunk, if the run is one.
+    pub(crate) fn trunk(&self) -> Option<Trunk> {
+        self.trunk.clone()
+    }
+
+    /// Adds the extras of the job.
+    pub(crate) fn asking(self, asked: Extras) -> Live {
+        Live { asked, ..self }
+    }
+
+    /// The job's extra of this name.
+    pub(crate) fn asked(&self, name: &str) -> Option<&str> {
+        self.asked.get(name).map(String::as_str)
+    }
+
+    /// Sets an extra of the report.
+    pub(crate) fn attach(&self, name: &str, text: String) {
+        self.attached.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_string(), text);
+    }
+
+    /// Removes and returns the extras of the report.
+    pub(crate) fn take_attached(&self) -> Extras {
+        std::mem::take(&mut *self.attached.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Whether events are recorded: else a line need not be made.

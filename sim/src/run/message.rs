@@ -1,5 +1,6 @@
 //! The lines that a worker writes to the process that started it.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use serde::{Deserialize, Serialize};
@@ -21,9 +22,28 @@ pub enum Message {
 impl Message {
     /// Writes it as one line.
     pub fn write(&self, to: &mut dyn Write) -> io::Result<()> {
-        let mut line = serde_json::to_vec(self)?;
-        line.push(b'\n');
-        to.write_all(&line)?;
-        to.flush()
+        write_line(serde_json::to_vec(self)?, to)
     }
+}
+
+/// Named texts that travel with a job or with its report. The module that defines a name defines its text.
+pub(crate) type Extras = BTreeMap<String, String>;
+
+/// The line that carries the extras of a report.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Attached {
+    pub(crate) attached: Extras,
+}
+
+impl Attached {
+    /// Writes it as one line.
+    pub(crate) fn write(&self, to: &mut dyn Write) -> io::Result<()> {
+        write_line(serde_json::to_vec(self)?, to)
+    }
+}
+
+fn write_line(mut line: Vec<u8>, to: &mut dyn Write) -> io::Result<()> {
+    line.push(b'\n');
+    to.write_all(&line)?;
+    to.flush()
 }

@@ -4,18 +4,25 @@
 //! but the plan's data.
 
 mod answers;
+pub(crate) mod blocks;
 mod branch;
+pub(crate) mod breakpoint;
+mod calm;
+mod cells;
 mod clients;
 pub mod cluster;
 mod curves;
+mod ending;
 mod fills;
+pub(crate) mod fork;
 pub mod hub;
 mod inject;
 pub mod kafka;
 pub mod leak;
 pub mod live;
 pub mod log;
-mod logbook;
+pub(crate) mod logbook;
+mod magnitudes;
 pub mod marks;
 pub mod message;
 pub mod probes;

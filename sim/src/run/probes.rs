@@ -12,12 +12,12 @@ use engine::protocol::{Request, Response};
 use engine::storage::changes::SIGN_COLUMN;
 use engine::types::{
     Column, ColumnType, Condition, IndexId, Key, NodeId, Predicate, RegionId, ReplicaId, Schema, Sequence, Value,
-    decode_batch, encode_keys,
+    decode_batch,
 };
 
 use super::hub::{Hub, State};
 use crate::disk::{FileInfo, Keep};
-use crate::oracle::model::{Row, row_at};
+use crate::oracle::model::{Row, scanned_rows};
 use crate::oracle::{IndexOracle, ReplicaOracle, Scanned, images, or_nothing};
 use crate::run::cluster::Cluster;
 
@@ -202,8 +202,7 @@ async fn pages(
             return None;
         };
         for batch in page.batches.iter().filter_map(|batch| decode_batch(batch, &schema.to_arrow()).ok()) {
-            let keys = encode_keys(&batch, &schema.key()).into_iter().enumerate();
-            rows.extend(keys.map(|(number, key)| (key, row_at(schema, &batch, number))));
+            rows.extend(scanned_rows(None, schema, &batch));
         }
         scan.after = page.next;
         if scan.after.is_none() {
@@ -267,9 +266,7 @@ async fn compare_at(
             if let Some(column) = batch.column_by_name(SIGN_COLUMN) {
                 signs.extend(column.as_primitive::<Int8Type>().values());
             }
-            for (number, key) in encode_keys(&batch, &table.key()).into_iter().enumerate() {
-                rows.push((key, row_at(&table, &batch, number)));
-            }
+            rows.extend(scanned_rows(hub.state().model.region(region), &table, &batch));
         }
         after = page.next;
         if after.is_none() {

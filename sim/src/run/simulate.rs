@@ -1,6 +1,5 @@
 //! One run of a plan: the cluster, its clients and its faults; then calm, convergence, and the verdict.
 
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,7 +11,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Setup;
 use super::branch::Branches;
+use super::breakpoint::Armed;
+use super::calm::{self, late};
+use super::cells::quoted_rows;
 use super::clients::{Clients, as_text, quoted};
+use super::ending::Finale;
 use super::hub::{Hub, State, Strike, now};
 use super::inject::{History, Injector, Listener, rule_label};
 use super::live::Live;
@@ -21,14 +24,14 @@ use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, check};
 use super::{fills, probes, scans, workload};
 use crate::draw::Draws;
-use crate::oracle::{LIVENESS, ViewOracle, Violation};
+use crate::oracle::{LIVENESS, ViewOracle};
 use crate::outcome::Outcome;
-use crate::outcome::cause::{Cause, Part, headline};
+use crate::outcome::cause::{Cause, Part};
 use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
 use crate::plan::Plan;
 use crate::run::cluster::Cluster;
-use crate::scenario::Held;
 use crate::scenario::period::Period;
+use crate::scenario::{Held, ending};
 use crate::trace::{self, Trace};
 
 /// Runs it, and in the middle of it the misbehaviour of a `trial`. The caller's thread must be fresh.
@@ -38,21 +41,24 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
     let recorder = live.clone();
     let trace =
         Trace::heard_by(live.records().then(|| -> trace::Listener { Arc::new(move |seen| recorder.event(seen)) }));
+    let breakpoint = Armed::new(live, &trace);
     runtime.block_on(async {
         for _ in 0..plan.stir {
             let _: u64 = madsim::rand::random();
             tokio::task::yield_now().await;
         }
-        let stopped = stopped_after(setup.until, &trace);
+        let stopped = stopped_after(setup.until, breakpoint.last_event, &trace);
         let (hub, fired, swapped) = Hub::new(plan, trace);
-        let (branches, history) = (Branches::new(plan, hub.draws(), hub.trace()), History::default());
+        let branches = Branches::new(plan, hub.draws(), hub.trace(), live.trunk());
+        let history = History::default();
         let records = Records { hub: hub.clone(), branches, history, first_step: Arc::default() };
         let known = records.clone();
         live.on_panic(move || broken_off(&known));
         if let Some(trial) = trial {
             madsim::task::spawn(misbehave(trial, plan.seed, hub.clone()));
         }
-        let mut run = Run { hub: hub.clone(), records, parts: None };
+        let verdict = Arc::new(OnceLock::new());
+        let mut run = Run { hub: hub.clone(), records, breakpoint, parts: None, verdict: verdict.clone() };
         let ended = tokio::select! {
             biased;
             () = failed(&hub) => Ended::Found,
@@ -61,7 +67,7 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
                 Ok(is_whole) => Ended::Finished { is_whole },
                 Err(failed) => Ended::Failed(failed),
             },
-            () = sleep_in_a_task(plan.budget.duration()) => {
+            () = out_of_budget(plan, &verdict) => {
                 let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
                 let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
                 let cause = Cause::Budget(plan.budget.to_string());
@@ -102,16 +108,31 @@ enum Ended {
     Failed(Failed),
 }
 
+/// Ready when the budget is used up, unless the ending has begun. Its steps have their own timeouts.
+async fn out_of_budget(plan: &Plan, verdict: &OnceLock<SeedReport>) {
+    sleep_in_a_task(plan.budget.duration()).await;
+    if verdict.get().is_some() {
+        std::future::pending::<()>().await;
+    }
+}
+
 /// Sleeps in a task of its own: each event wakes the caller, and madsim keeps a timer for each poll of a `Sleep`.
 async fn sleep_in_a_task(time: Duration) {
     drop(madsim::task::spawn(madsim::time::sleep(time)).await);
 }
 
-/// Ends the trace after the millisecond `until`. The future is ready at the first event after that, and never without `until`.
-fn stopped_after(until: Option<Period>, trace: &Trace) -> impl Future<Output = Period> + use<> {
+/// Ends the trace after the millisecond `until`, or after the event `last`. The future is ready at the next event, and never
+/// without either.
+fn stopped_after(until: Option<Period>, last: Option<u64>, trace: &Trace) -> impl Future<Output = Period> + use<> {
     let (stop, stopped) = oneshot::channel();
     if let Some(until) = until {
         trace.end_at(until.duration() + Duration::from_millis(1), move || _ = stop.send(until));
+    } else if let Some(last) = last {
+        let ending = trace.clone();
+        trace.after_event(last, move || {
+            let until = Period::ms(ending.last().as_millis() as u64);
+            ending.end_at(Duration::ZERO, move || _ = stop.send(until));
+        });
     }
     async move {
         match stopped.await {
@@ -142,14 +163,18 @@ struct Records {
 struct Run {
     hub: Hub,
     records: Records,
+    breakpoint: Armed,
     parts: Option<Parts>,
+    /// The report as of the start of the ending. Claims and snapshots do not count what an ending does.
+    verdict: Arc<OnceLock<SeedReport>>,
 }
 
 struct Parts {
     cluster: Cluster,
     clients: Clients,
     injector: Injector,
-    result: Vec<ResultRows>,
+    /// The rows of each `result` query: plain, and as its snapshot quotes them.
+    result: Vec<(ResultRows, ResultRows)>,
 }
 
 impl Run {
@@ -169,6 +194,7 @@ impl Run {
         let listener = Arc::new(Listener::new(hub.clone(), self.records.history.clone()));
         let cluster = Cluster::start_heard_by(listener.clone(), directory, &plan.cluster, &draws, &trace, &hub);
         let cluster = cluster.await.map_err(broken)?;
+        self.breakpoint.watch(&cluster);
         // Nodes that start from stores run only after the rules are armed, so a rule can meet their upgrade.
         if plan.cluster.store.is_none() {
             cluster.bootstrap().await.map_err(broken)?;
@@ -200,13 +226,16 @@ impl Run {
         for planned in plan.workloads.clone() {
             let (clients, hub, clients_beside, first) = (clients.clone(), hub.clone(), beside.clone(), before);
             before += planned.clients.len() as u64;
-            working.push(beside.spawn(async move {
+            let name = planned.name.clone();
+            let task = beside.spawn(async move {
+                hub.until_workload_starts(&planned.name).await;
                 let name = format!("the workload {}", planned.name);
                 hub.state().under_way.insert(name.clone());
                 let ended = workload::run(clients, planned, first, &clients_beside).await;
                 hub.state().under_way.remove(&name);
                 ended
-            }));
+            });
+            working.push((name, task));
         }
         let mut steps = Steps::new(cluster.clone(), hub.clone(), clients.clone(), injector.clone(), beside);
         // Whether it came to its end. What is excused is no reason not to go on: others may find worse.
@@ -216,8 +245,10 @@ impl Run {
         };
         let to_the_end = async {
             let mut is_whole = excused(steps.run(&plan.steps).await)?;
-            for working in working {
-                let ended = working.await.map_err(|err| Failed::new(Outcome::Harness, err.to_string()))?;
+            // A workload whose rule has not fired by the end of all others never starts.
+            while let Some(at) = working.iter().position(|(name, _)| !hub.holds_workload(name)) {
+                let (_, task) = working.remove(at);
+                let ended = task.await.map_err(|err| Failed::new(Outcome::Harness, err.to_string()))?;
                 is_whole &= excused(ended)?;
             }
             Ok::<bool, Failed>(is_whole)
@@ -230,7 +261,19 @@ impl Run {
                 Some(failed) = failures.recv() => excused(Err(failed)).map(drop)?,
             }
         };
+
+        let has_ending = is_whole && !ending::of(&plan.steps).is_empty();
+        let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone());
+        if has_ending {
+            finale.before_calm(plan).await?;
+        }
         self.close(plan, is_whole).await?;
+        if has_ending {
+            let verdict = self.report(plan, Ended::Finished { is_whole }).await;
+            if matches!(self.verdict.get_or_init(|| verdict).outcome, Outcome::Pass | Outcome::Vacuous) {
+                finale.after_checks(plan).await?;
+            }
+        }
         Ok(is_whole)
     }
 
@@ -242,42 +285,10 @@ impl Run {
         self.hub.state().under_way.insert("the checks after the faults".to_string());
         injector.calm();
         injector.answered().await?;
-        let options = cluster.options().clone();
-        // A few elections, reconnections and retries at their slowest, and the replay of what was missed.
-        let lost: BTreeSet<NodeId> = cluster.ids().into_iter().filter(|node| cluster.is_wiped(*node)).collect();
-        let replacing = if !lost.is_empty() { 2 * options.node_dead_ms.min(probes::REPLACED_WITHIN_MS) } else { 0 };
-        let bound = Duration::from_millis(
-            10 * options.election_max_ms + 10 * options.retry_max_ms + 5 * options.rpc_timeout_ms + 60_000 + replacing,
-        );
         let stuck = |part, what| Failed { outcome: Outcome::Liveness, cause: Cause::Convergence(part), what };
         let unread = |part, name, err| stuck(part, format!("{name} cannot be read after the faults are over: {err}"));
         clients.learn().await.map_err(|err| unread(Part::Catalog, "the catalog", err))?;
-        let everything = || self.hub.state().standing();
-        let deadline = now() + bound;
-        loop {
-            self.hub.state().asks_for_convergence();
-            // In this order: what is under way makes and drops replicas and changes members.
-            let unfinished = self.hub.state().unfinished(&lost);
-            let apart = match unfinished {
-                None => probes::apart(cluster, &self.hub, &everything()).await,
-                unfinished => unfinished,
-            };
-            let apart = match apart {
-                None => probes::stray(cluster, &self.hub).await,
-                apart => apart,
-            };
-            let apart = apart.or_else(|| self.hub.state().behind());
-            let Some(why) = apart else { break };
-            if now() > deadline {
-                let what = format!("not converged {} s after the faults were lifted: {why}", bound.as_secs());
-                // Where that is excused, what there is can still be judged.
-                if self.hub.state().excuse(&late(&what)) {
-                    break;
-                }
-                return Err(stuck(Part::Replicas, what));
-            }
-            madsim::time::sleep(Duration::from_millis(200)).await;
-        }
+        calm::converge(cluster, &self.hub).await?;
         // Whose store is damaged is right to stop.
         let beyond_repair = self.hub.state().is_beyond_repair();
         let may_stop = |stop: &Stop| beyond_repair && matches!(stop.0, engine::Error::Damaged { .. });
@@ -286,26 +297,17 @@ impl Run {
         }
         let judged = self.hub.state().images.judge_given_up(|node| injector.has_damaged(node));
         clients.fail_on(judged);
-        let versions = probes::Versions::within(plan.expect.scan_percent);
-        for region in &everything() {
-            let replicas = self.hub.state().replicas_of(*region);
-            for (node, _) in replicas {
-                probes::compare_versions(cluster, &self.hub, node, *region, versions).await;
-            }
-            probes::look_at_pins(cluster, &self.hub, *region).await;
-        }
-        probes::look_at_sources(cluster, &self.hub).await;
-        probes::look_at_views(cluster, &self.hub, &everything()).await;
-        for node in cluster.ids() {
-            probes::look_at_disk(cluster, &self.hub, node).await;
-        }
+        self.hub.state().tally.set_probing(true);
+        calm::check_replicas(cluster, &self.hub, probes::Versions::within(plan.expect.scan_percent)).await;
         clients.compare_all().await.map_err(|err| unread(Part::Tables, "the tables", err))?;
+        self.hub.state().tally.set_probing(false);
         for Held { line, sql } in plan.expect.holds.iter().filter(|_| is_whole) {
             check(clients, sql).await.map_err(|failed| failed.at_line(*line))?;
         }
         for query in plan.expect.result.iter().filter(|_| is_whole) {
             result.push(rows_of(clients, query).await?);
         }
+        self.hub.state().tally.set_probing(true);
         // What the engine says of its own views must agree with the oracle: of one that the seed draws.
         let views = self.hub.state().ready_views();
         let is_exempt = self.hub.state().is_exempt(ViewOracle::NAME);
@@ -315,14 +317,15 @@ impl Run {
         Ok(())
     }
 
-    async fn report(self, plan: &Plan, ended: Ended) -> SeedReport {
+    async fn report(&self, plan: &Plan, ended: Ended) -> SeedReport {
         let mut report = SeedReport::new(Outcome::Pass);
+        let mut quoted_result: Vec<ResultRows> = Vec::new();
         if let Some(parts) = &self.parts {
             report.ops = parts.clients.answered();
             report.history = parts.clients.history();
             report.effects =
                 parts.injector.effects().iter().map(|(effect, did)| (effect.name().to_string(), *did)).collect();
-            report.result = parts.result.clone();
+            (report.result, quoted_result) = parts.result.iter().cloned().unzip();
         }
         if let Ended::Stopped(until) = ended {
             let mut report = SeedReport { stopped: true, virtual_ms: until.ms, ..summary(&self.records, report) };
@@ -336,13 +339,17 @@ impl Run {
         if let Err(violation) = refused {
             self.hub.fail(violation);
         }
-        let is_whole = matches!(ended, Ended::Finished { is_whole: true });
+        let is_whole = matches!(ended, Ended::Finished { is_whole: true }) && self.verdict.get().is_none();
         if let Ended::Failed(Failed { outcome: Outcome::Liveness, what, .. }) = &ended {
             self.hub.state().excuse(&late(what));
         }
         let mut report = summary(&self.records, report);
-        let fills = if is_whole { fills::snapshot(&mut self.hub.state(), plan) } else { fills::Snapshot::default() };
-        report.fills = fills.lines;
+        let fills = fills::snapshot(&mut self.hub.state(), plan, &report.faults, is_whole);
+        report.set_fills(fills.lines, &fills.former, &fills.resumes);
+        report.set_quoted_result(&quoted_result);
+        if let Some(verdict) = self.verdict.get() {
+            report.keep_observations(verdict);
+        }
         let state = self.hub.state();
         if let Some((failure, signature)) = state.failure() {
             report.outcome = Outcome::Safety;
@@ -362,6 +369,9 @@ impl Run {
                 return report;
             }
             Ended::Finished { .. } | Ended::Found | Ended::Stopped(_) | Ended::Failed(_) => {}
+        }
+        if let Some(SeedReport { outcome, signature, failure, story, fills, .. }) = self.verdict.get().cloned() {
+            return SeedReport { outcome, signature, failure, story, fills, ..report };
         }
         // What is refused, missing or late is what unbounded damage does; what is wrong an oracle has found.
         if state.is_beyond_repair() {
@@ -412,11 +422,6 @@ impl Run {
     }
 }
 
-/// The run itself finds that it does not end.
-fn late(what: &str) -> Violation {
-    Violation { oracle: LIVENESS, signature: headline(what).to_string(), evidence: vec![what.to_string()] }
-}
-
 /// What is known of a run that does not come to its end, as seen from outside of it.
 fn broken_off(records: &Records) -> SeedReport {
     let hub = &records.hub;
@@ -433,6 +438,7 @@ fn summary(records: &Records, mut report: SeedReport) -> SeedReport {
     let Records { hub, branches, history, first_step } = records;
     report.faults = history.faults();
     report.features = history.features();
+    report.features.extend(hub.state().ending_features().iter().cloned());
     report.first_step_us = first_step.get().map_or(0, |at| at.as_micros() as u64);
     report.points = branches.points();
     let trace = hub.trace();
@@ -474,7 +480,7 @@ async fn look(cluster: Cluster, hub: Hub, draws: Draws, moment: u64) {
     }
 }
 
-async fn rows_of(clients: &Clients, query: &str) -> Result<ResultRows, Failed> {
+async fn rows_of(clients: &Clients, query: &str) -> Result<(ResultRows, ResultRows), Failed> {
     let wrong = |what: String| Failed::new(Outcome::Safety, format!("{query}: {what}"));
     let before = Before::now(clients);
     let output = clients.execute("result", query, Duration::from_secs(60)).await;
@@ -482,5 +488,7 @@ async fn rows_of(clients: &Clients, query: &str) -> Result<ResultRows, Failed> {
     let engine::frontend::Output::Rows { schema, batches } = output else { return Err(wrong("is no query".into())) };
     let columns = schema.fields().iter().map(|field| field.name().clone()).collect();
     let rows = as_text(&batches).map_err(|err| wrong(err.to_string()))?;
-    Ok(ResultRows { query: query.to_string(), columns, rows })
+    let plain = ResultRows { query: query.to_string(), columns, rows };
+    let rows = quoted_rows(&batches).map_err(|err| wrong(err.to_string()))?;
+    Ok((plain.clone(), ResultRows { rows, ..plain }))
 }

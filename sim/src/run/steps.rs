@@ -21,6 +21,7 @@ use crate::outcome::Outcome;
 pub(super) use crate::outcome::cause::Failed;
 use crate::run::cluster::Cluster;
 use crate::scenario::clients::STEPS;
+use crate::scenario::overlap::intrusion_of;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::scenario::{Action, Load, Statement, Step, Unknown, Until, Wait};
@@ -92,10 +93,17 @@ impl Steps {
     }
 
     async fn step(&mut self, step: &Step) -> Result<(), Failed> {
+        if matches!(step.action, Action::Ending(_)) {
+            return Ok(());
+        }
         let at_line = |failed: Failed| failed.at_line(step.line);
         let what = format!("the step of line {}", step.line);
         self.hub.state().under_way.insert(what.clone());
         super::script::begun(step.line);
+        // The injector counts a fault, because only it knows whether the fault hits.
+        if let Some(name) = intrusion_of(&step.action).filter(|_| !matches!(step.action, Action::Fault(_))) {
+            self.injector.intruded(self.injector.held(), name);
+        }
         match &step.action {
             Action::Sql(statement) => self.sql(step.line, statement).await.map_err(at_line)?,
             Action::Load(load) => self.load(step.line, load).await.map_err(at_line)?,
@@ -115,6 +123,7 @@ impl Steps {
             Action::Wait(wait) => self.wait(wait).await.map_err(at_line)?,
             Action::Check(sql) => check(&self.clients, sql).await.map_err(at_line)?,
             Action::Sleep(period) => madsim::time::sleep(period.duration()).await,
+            Action::Ending(_) => {}
             Action::Repeat { times, steps } => {
                 for _ in 0..*times {
                     for step in steps {

@@ -6,8 +6,8 @@ use std::str::FromStr;
 use super::clients::Clients;
 use super::durable::{Durable, FileKind, StepKind, When};
 use super::fault::{
-    Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, MessageEffect, MessageFault, Side,
-    SlowLink, Stay, StormKind,
+    Activity, Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, Hold, MessageEffect,
+    MessageFault, Side, SlowLink, Stay, StormKind,
 };
 use super::period::{Offset, Period};
 use super::progress::FillPlace;
@@ -142,6 +142,10 @@ pub(crate) fn messages(effect: MessageEffect, kinds: &[&str], percent: u64, time
 /// A fault of every matching operation. The caller adds its limits.
 pub(crate) fn disk(node: Target, files: FileClass, op: DiskOp, effect: DiskEffect) -> DiskFault {
     DiskFault { node, files, op, nth: 1, times: None, effect, delay: None, lasts: None }
+}
+
+pub(crate) fn hold(activity: Activity, node: Option<Target>, nth: u64, ms: u64, within_ms: u64) -> Fault {
+    Fault::Hold(Hold { activity, node, nth, lasts: Period::ms(ms), within: Period::ms(within_ms) })
 }
 
 pub(crate) fn clock(node: Target, offset_ms: i64, drift_ppm: i64, freeze: Option<Period>) -> Fault {

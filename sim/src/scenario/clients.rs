@@ -78,7 +78,7 @@ pub fn settings<'a>(clients: &'a Clients, name: &str) -> Option<&'a Client> {
 }
 
 /// The names that settings can apply to, sorted.
-pub(super) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a str> {
+pub(crate) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a str> {
     let mut found: Vec<&str> = workloads.iter().map(|workload| workload.name.as_str()).collect();
     for step in all_steps(steps) {
         let client = match &step.action {

@@ -68,7 +68,9 @@ pub(super) fn scenario(
     if let Some(dry_run) = dry_run.filter(|_| decoder.source.is_right() && !decoder.has_store) {
         let (spans, tasks): (Vec<_>, Vec<_>) = decoder.tasks.into_iter().unzip();
         let mut reported = BTreeSet::new();
-        for (at, message) in dry_run.check(tasks).into_iter().filter(|(at, _)| reported.insert(spans[*at].start)) {
+        for (at, message) in
+            dry_run.check(tasks, &decoder.cluster).into_iter().filter(|(at, _)| reported.insert(spans[*at].start))
+        {
             decoder.source.wrong(spans[at].clone(), message);
         }
     }
@@ -112,7 +114,7 @@ impl Decoder<'_> {
         let expect = self.expect(raw.child("expect"));
         self.check_names();
 
-        Some(Scenario {
+        let mut scenario = Scenario {
             name: name.to_string(),
             directory: self.directory.to_path_buf(),
             goal,
@@ -126,7 +128,10 @@ impl Decoder<'_> {
             storms,
             expect: expect?,
             cells: Vec::new(),
-        })
+        };
+        let options = raw.child("cluster").map(|cluster| cluster.items("options")).unwrap_or_default();
+        super::batch_size::pick(&mut scenario, &|name| options.iter().any(|option| option.name.get_ref() == name));
+        Some(scenario)
     }
 
     fn seeds(&mut self, raw: &[Node]) -> Vec<u64> {
@@ -195,7 +200,12 @@ impl Decoder<'_> {
 
     /// Checks that the engine can parse the statement, unless the error is one of the `accepted` codes.
     fn parse_sql(&mut self, sql: &Node, accepted: &[&str]) {
-        let numbered = super::job::with_id(sql.text(), |name| {
+        self.parse_part(sql, sql.text(), accepted);
+    }
+
+    /// The same for `text`, which is one of the statements in `sql`.
+    fn parse_part(&mut self, sql: &Node, text: &str, accepted: &[&str]) {
+        let numbered = super::job::with_id(text, |name| {
             self.speaks_of_fill(sql.span(), name);
             1
         });
@@ -213,6 +223,7 @@ impl Decoder<'_> {
         }
         let message = err.to_string();
         let (at, message) = match place_in(&message) {
+            _ if text != sql.text() => (sql.span(), format!("{text}: {message}")),
             Some((line, column, rest)) => (self.source.within(sql.span(), sql.text(), line, column), rest),
             None => (sql.span(), message),
         };

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
+use toml_parser::lexer::TokenKind;
+
 use super::data::encoding;
 use super::dry_run::DryRun;
 use super::position::{Problem, Problems, Source};
@@ -13,6 +15,8 @@ use super::{Scenario, decode, matrix};
 pub const SCENARIO_BYTES_MAX: usize = 4 << 20;
 /// The size of a plan at most, and of all cells of a matrix together.
 pub const PLAN_BYTES_MAX: usize = 16 << 20;
+/// Each brace, and each dot in a key, makes the TOML parser allocate a table of over a kilobyte.
+const BRACES_AND_DOTS_MAX: usize = 500_000;
 
 /// Reads the scenario at `path`, and checks its SQL and its data files as [`dry_run`] does. Messages name the file `shown`.
 pub fn read(path: &Path, shown: &str) -> Result<Scenario, Problems> {
@@ -79,6 +83,7 @@ fn of_cells(
 ) -> Result<Scenario, Problems> {
     within_limit(text.len(), shown, "scenario", SCENARIO_BYTES_MAX)?;
     let text = &text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    check_tokens(text, shown)?;
     let cells = matrix::cells(text, shown)?;
     let mut scenarios = Vec::new();
     let mut problems: BTreeMap<(usize, usize, String), Vec<&str>> = BTreeMap::new();
@@ -99,6 +104,16 @@ fn of_cells(
         return Err(Problems(problems.into_iter().map(with_cell).collect()));
     }
     combined(scenarios).map_err(|message| Problems(vec![Problem::of_file(shown, message)]))
+}
+
+/// Refuses a text that would exhaust the parser's memory before its tables can be counted.
+fn check_tokens(text: &str, shown: &str) -> Result<(), Problems> {
+    let tokens = toml_parser::Source::new(text).lex();
+    let mut costly = tokens.filter(|token| matches!(token.kind(), TokenKind::Dot | TokenKind::LeftCurlyBracket));
+    let Some(token) = costly.nth(BRACES_AND_DOTS_MAX) else { return Ok(()) };
+    let limit = format!("the limit is {BRACES_AND_DOTS_MAX} braces and dots outside strings");
+    let at = token.span().start();
+    Err(Source::new(shown, text, &[]).only(at..at, format!("the scenario is too long: {limit}")))
 }
 
 /// The scenario of all cells.

@@ -1,14 +1,45 @@
 //! The folders of `scenarios/`. A scenario can move between them without a change to its text.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
 
 /// A project's folder of scenarios.
 pub(crate) const SCENARIOS: &str = "scenarios";
 /// The subfolder for shrunk failures.
 pub const REGRESSIONS: &str = "regressions";
+/// The file of a [`DataIndex`], beside the copy of a scenario in a run directory.
+pub(crate) const DATA_INDEX: &str = "kept-data.json";
+
+/// What a recorded run read, and where the copies are.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct DataIndex {
+    /// The digest of `plan.toml`.
+    pub plan: String,
+    /// By the name that the scenario uses.
+    pub files: BTreeMap<String, KeptFile>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct KeptFile {
+    /// Relative to the index.
+    pub path: String,
+    pub digest: String,
+}
+
+impl DataIndex {
+    pub(crate) fn read(directory: &Path) -> Option<DataIndex> {
+        serde_json::from_str(&std::fs::read_to_string(directory.join(DATA_INDEX)).ok()?).ok()
+    }
+}
 
 /// The data file that a scenario in `directory` names: relative to the scenario, or else to `scenarios/`.
+/// In a run directory, it is the kept copy.
 pub(crate) fn data_file(directory: &Path, file: &str) -> PathBuf {
+    if let Some(kept) = DataIndex::read(directory).and_then(|mut index| index.files.remove(file)) {
+        return directory.join(kept.path);
+    }
     let beside = directory.join(file);
     let shared = directory.ancestors().find(|folder| folder.ends_with(SCENARIOS)).map(|top| top.join(file));
     shared.filter(|shared| !beside.exists() && shared.is_file()).unwrap_or(beside)

@@ -2,6 +2,8 @@
 //!
 //! A sentence that stays unproved makes the run vacuous: nothing was shown.
 
+mod limit;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -9,10 +11,12 @@ use std::str::FromStr;
 use engine::event::Event;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
+use self::limit::Limit;
 use super::condition::Condition;
 use super::period::as_text;
 use super::position::nearest;
 use super::target::{Region, Regions, table_name};
+use crate::outcome::observed::Resumed;
 use crate::outcome::report::Effect;
 
 /// One sentence about what must have happened, with what proves it.
@@ -112,6 +116,21 @@ const EVENTS: &[(&str, &str)] = &[
     ("a view failed", "ViewFailed"),
 ];
 
+/// The events that the harness causes when it scans replicas, reads tables and logs checksums.
+const OF_PROBES: &[&str] = &[
+    "PageRead",
+    "IndexUsed",
+    "FollowerRead",
+    "FollowerReadRefused",
+    "RouteRefreshed",
+    "PeerConnected",
+    "Appended",
+    "Durable",
+    "Committed",
+    "Applied",
+];
+
+const WRITTEN: &str = "rows were written during a fill";
 const RESUMED: &str = "a fill was resumed";
 const LOST: &str = "rows were unacknowledged when the ";
 const CHANGED: &str = "the leader of ";
@@ -129,6 +148,16 @@ impl Happened {
         self.text.starts_with(RESUMED)
     }
 
+    /// Whether the journal of fills proves it, and not the events of its claim.
+    pub(crate) fn needs_journal(&self) -> bool {
+        self.is_about_resumed_fills() || self.text.starts_with(WRITTEN) || self.limit().is_some()
+    }
+
+    /// The bound that it puts on resumes.
+    pub(crate) fn limit(&self) -> Option<Limit<'_>> {
+        Limit::parse(&self.text).ok().flatten()
+    }
+
     /// Every form that a sentence can have, for messages and the schema.
     pub fn forms() -> Vec<String> {
         let mut forms: Vec<String> = EFFECTS.iter().map(|(text, _)| (*text).to_string()).collect();
@@ -136,6 +165,8 @@ impl Happened {
             true => format!("{text} [in REGIONS]"),
             false => (*text).to_string(),
         }));
+        forms.push(WRITTEN.to_string());
+        forms.extend(limit::FORMS.map(str::to_string));
         forms.push("rows were unacknowledged when the leader|follower of REGIONS was lost".to_string());
         forms.push("the leader of REGIONS changed".to_string());
         forms.push("EVENT [on nN] [with FIELD = VALUE [and FIELD >= NUMBER ..]]".to_string());
@@ -153,6 +184,9 @@ impl FromStr for Happened {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Happened, String> {
+        if Limit::parse(text)?.is_some() {
+            return Ok(Happened { text: text.to_string(), ..RESUMED.parse::<Happened>()? });
+        }
         let split = [" at least ", " at most ", " exactly "].iter().filter_map(|words| text.find(words)).min();
         let (sentence, count) = text.split_at(split.unwrap_or(text.len()));
         let (at_least, at_most) = bounds(count).ok_or_else(|| {
@@ -191,6 +225,9 @@ fn bounds(count: &str) -> Option<(u64, Option<u64>)> {
 fn claim(sentence: &str) -> Result<(Claim, bool), String> {
     if let Some((_, effect)) = EFFECTS.iter().find(|(text, _)| *text == sentence) {
         return Ok((Claim::Effect(*effect), false));
+    }
+    if sentence == WRITTEN {
+        return Ok((Claim::Event("WriteAnswered".parse()?), false));
     }
     for (text, event) in EVENTS {
         let Some(rest) = sentence.strip_prefix(text) else { continue };
@@ -259,6 +296,10 @@ pub struct Tally {
     seen: BTreeMap<&'static str, u64>,
     /// Who won last, by region.
     leaders: BTreeMap<String, ReplicaId>,
+    /// The harness is at work, and the scenario is not.
+    is_probing: bool,
+    /// A sentence for each resume that is beyond a claimed bound.
+    broken: Vec<String>,
 }
 
 impl Tally {
@@ -268,11 +309,37 @@ impl Tally {
             counts: happened.iter().map(|sentence| (sentence.clone(), BTreeMap::new())).collect(),
             seen: BTreeMap::new(),
             leaders: BTreeMap::new(),
+            is_probing: false,
+            broken: Vec::new(),
+        }
+    }
+
+    /// Says whether the harness causes the events from now on. Returns the previous value.
+    pub(crate) fn set_probing(&mut self, is_probing: bool) -> bool {
+        std::mem::replace(&mut self.is_probing, is_probing)
+    }
+
+    /// The run has ended with these resumes. So many source regions were `written` during a fill.
+    pub(crate) fn fills_ended(&mut self, resumes: &[Resumed], written: u64) {
+        for (sentence, counts) in &mut self.counts {
+            if sentence.text.starts_with(WRITTEN) {
+                counts.insert(String::new(), written);
+            }
+            let Some(limit) = sentence.limit() else { continue };
+            for resumed in resumes.iter().filter(|resumed| limit.applies_to(resumed)) {
+                *counts.entry(String::new()).or_default() += 1;
+                if !limit.allows(resumed) {
+                    self.broken.push(format!("\"{sentence}\" does not hold: {}", resumed.line()));
+                }
+            }
         }
     }
 
     /// An event of `node`. `table` gives the name of a table by its id.
     pub fn event(&mut self, node: NodeId, event: &Event, table: &dyn Fn(u32) -> Option<String>) {
+        if self.is_probing && OF_PROBES.contains(&event.name()) {
+            return;
+        }
         *self.seen.entry(event.name()).or_default() += 1;
         let region = event.field("region").unwrap_or_default();
         // The first one is no change, nor is one that wins again.
@@ -284,8 +351,7 @@ impl Tally {
         };
         for (sentence, counts) in &mut self.counts {
             let counted = match &sentence.claim {
-                Claim::Event(_) if sentence.is_about_resumed_fills() => false,
-                Claim::Event(condition) => condition.matches(node, event, table, None),
+                Claim::Event(condition) => condition.matches(node, event, table, None) && !sentence.needs_journal(),
                 Claim::LeaderChanged(regions) => is_another && regions.contain(&region, table, None),
                 Claim::Effect(_) | Claim::Lost(..) => false,
             };
@@ -345,11 +411,14 @@ impl Tally {
             };
             (count > sentence.at_most?).then(|| format!("\"{sentence}\" does not hold: the count is {count}{place}"))
         });
-        exceeded.collect()
+        exceeded.chain(self.broken.iter().cloned()).collect()
     }
 
     fn instead(&self, sentence: &Happened) -> String {
-        if sentence.is_about_resumed_fills() {
+        if sentence.text.starts_with(WRITTEN) {
+            return " (start the writes with a `progress` rule, or slow the fill down)".to_string();
+        }
+        if sentence.needs_journal() {
             return " (a fill counts as resumed only if rows were left to send)".to_string();
         }
         let kind = match &sentence.claim {
@@ -407,6 +476,7 @@ mod tests {
         for form in Happened::forms() {
             let text = form.split(" [").next().unwrap().replace("leader|follower", "leader");
             let text = text.replace("REGIONS", "flights/*").replace("EVENT", "NodeStarted");
+            let text = text.replace("TIME", "5s").replace("NUMBER", "7");
             assert!(text.parse::<Happened>().is_ok(), "{text}");
         }
         let sentence: Happened = "a snapshot was installed in each region of flights at least 2 times".parse().unwrap();
@@ -421,6 +491,8 @@ mod tests {
     fn a_wrong_one_lists_what_is_possible() {
         for (text, hint) in [
             ("unsynced bytes where lost", "did you mean \"unsynced bytes were lost\""),
+            ("fills resumed soon", "fills resumed within TIME"),
+            ("fills resumed between rows 9 and 2", "the lower row first"),
             ("it rained", "a snapshot was installed [in REGIONS]"),
             ("a torn tail was cut in flights/1", "a torn tail was cut"),
             ("unsynced bytes were lost at least many times", "at least N times"),

@@ -4,6 +4,7 @@
 //! wrong. Random choices are not made here but in [`crate::plan`]; nothing here knows how a verb is carried out.
 
 pub mod answer;
+mod batch_size;
 pub(crate) mod build;
 pub mod clients;
 pub mod condition;
@@ -11,6 +12,7 @@ pub mod data;
 mod decode;
 mod dry_run;
 pub mod durable;
+pub mod ending;
 pub mod fault;
 mod file;
 pub(crate) mod folders;
@@ -20,10 +22,12 @@ pub mod kafka;
 mod keys;
 mod language;
 mod matrix;
+pub(crate) mod overlap;
 pub mod period;
 pub mod position;
 pub mod progress;
 mod raw;
+pub(crate) mod rule_sql;
 pub mod schema;
 pub mod sending;
 pub mod sql_type;
@@ -63,7 +67,7 @@ pub struct Scenario {
     pub name: String,
     /// Where the file is: paths of data are relative to it.
     pub directory: PathBuf,
-    /// The first comment: goal and method.
+    /// The first comment: goal and method. If the simulator picked options, a last line names them.
     pub goal: String,
     /// One line.
     pub title: String,
@@ -193,6 +197,8 @@ pub enum Action {
     Fault(Fault),
     /// Messages for a topic.
     Produce(kafka::Produce),
+    /// A step of the ending, which runs after all other steps and the checks of the scenario.
+    Ending(ending::Ending),
 }
 
 /// One SQL statement and what must come of it.

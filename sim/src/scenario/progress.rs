@@ -48,7 +48,7 @@ pub enum Progress {
 pub enum FillDetail {
     /// Rows and keys. Each round must have the same rows under every schedule.
     Exact,
-    /// No rows and no keys, because writes race with the fill.
+    /// No rows and no keys, because writes may race with the fill.
     Bounds,
 }
 

@@ -11,6 +11,11 @@ use toml::{Spanned, Table, Value};
 
 use super::position::{Source, one_of};
 
+/// The TOML parser refuses the plan of a deeper scenario.
+const REPEAT_DEPTH_MAX: usize = 25;
+/// Reading a scenario and its plan takes about 9 KB of memory for each table.
+const TABLES_MAX: usize = 50_000;
+
 /// The declaration of a key. The parser, the writer and the JSON schema all derive from it.
 pub(super) struct Key {
     /// Empty for the items of a list or a map.
@@ -80,7 +85,29 @@ pub(super) type Fatal = (Range<usize>, String);
 
 pub(super) fn read(text: &str, key: &'static Key, source: &mut Source) -> Result<Node, Fatal> {
     let root = DeValue::Table(DeTable::parse(text).map_err(fatal)?.into_inner());
-    Node::read(Spanned::new(0..0, String::new()), &Spanned::new(0..0, root), key, source)
+    let root = Spanned::new(0..0, root);
+    check_size(&root, 0, &mut 0)?;
+    Node::read(Spanned::new(0..0, String::new()), &root, key, source)
+}
+
+/// Refuses a file whose plan could not be read again. `depth` counts the `repeat`s around the value.
+fn check_size(value: &Spanned<DeValue>, depth: usize, tables: &mut usize) -> Result<(), Fatal> {
+    if depth > REPEAT_DEPTH_MAX {
+        return Err((value.span(), format!("`repeat` is nested too deeply: the limit is {REPEAT_DEPTH_MAX} levels")));
+    }
+    match value.get_ref() {
+        DeValue::Array(items) => items.iter().try_for_each(|item| check_size(item, depth, tables)),
+        DeValue::Table(entries) => {
+            *tables += 1;
+            if *tables > TABLES_MAX {
+                let limit = format!("the limit is {TABLES_MAX} steps, rules and other TOML tables");
+                return Err((value.span(), format!("the scenario is too long: {limit}. Use `repeat` for many steps")));
+            }
+            let deeper = |name: &str| depth + usize::from(name == "steps");
+            entries.iter().try_for_each(|(name, value)| check_size(value, deeper(name.get_ref()), tables))
+        }
+        _ => Ok(()),
+    }
 }
 
 impl Node {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::case::Keeper;
+use super::case::{Case, Keeper};
 use super::pool;
 use super::process::{Keep, Workers};
 use super::project::{self, Project, file_of};
@@ -103,25 +103,44 @@ impl Sweep<'_> {
         stop: &AtomicBool,
         mut done: impl FnMut(Done),
     ) -> Result<(), String> {
+        let case = |scenario: usize, seed: u64| self.case_at(scenario, seed, snapshots);
+        self.run_cases(&mut { cases }, &case, &|_, _| true, stop, &mut done)
+    }
+
+    /// The case of a seed of the sweep's scenario with this index.
+    pub(crate) fn case_at(&self, scenario: usize, seed: u64, snapshots: Snapshots) -> Result<Case<'_>, String> {
+        let scenario = &self.scenarios[scenario];
+        match self.generated {
+            true => self.generate(Generator::named(&scenario.name).unwrap_or(Generator::Long), seed),
+            false => Ok(self.case(scenario, seed, snapshots)),
+        }
+    }
+
+    /// Runs the `case` of each index and seed. `goes_on` gets each index with its result, on the thread that ran it.
+    /// Once it returns false, no further case starts.
+    pub(crate) fn run_cases<'c>(
+        &self,
+        cases: &mut (dyn Iterator<Item = (usize, u64)> + Send),
+        case: &(dyn Fn(usize, u64) -> Result<Case<'c>, String> + Sync),
+        goes_on: &(dyn Fn(usize, &Done) -> bool + Sync),
+        stop: &AtomicBool,
+        mut done: &mut dyn FnMut(Done),
+    ) -> Result<(), String> {
         let keeper = Keeper::new(KEPT, KEPT);
         let trouble = Mutex::new(None);
-        // Where failures cannot be kept there is no use in finding more.
-        let broken = AtomicBool::new(false);
-        let cases = cases.take_while(|_| !stop.load(Ordering::Relaxed) && !broken.load(Ordering::Relaxed));
-        let work = |(scenario, seed): (usize, u64)| {
+        let ended = AtomicBool::new(false);
+        let cases = cases.take_while(|_| !stop.load(Ordering::Relaxed) && !ended.load(Ordering::Relaxed));
+        let work = |(index, seed): (usize, u64)| {
+            // Where failures cannot be kept there is no use in finding more.
             let fails = |message| {
-                broken.store(true, Ordering::Relaxed);
+                ended.store(true, Ordering::Relaxed);
                 trouble.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(message);
             };
-            let scenario = &self.scenarios[scenario];
-            let case = match self.generated {
-                true => self.generate(Generator::named(&scenario.name).unwrap_or(Generator::Long), seed),
-                false => Ok(self.case(scenario, seed, snapshots)),
-            };
-            let case = case.map_err(fails).ok()?;
+            let case = case(index, seed).map_err(fails).ok()?;
             let report = self.run_case(&case, &Recording::default(), stop);
             let (done, kept) = self.conclude(&case, report, &keeper, stop);
             kept.unwrap_or_else(fails);
+            ended.fetch_or(!goes_on(index, &done), Ordering::Relaxed);
             Some(done)
         };
         pool::each(self.jobs, cases, work, |result| result.into_iter().for_each(&mut done));
@@ -156,11 +175,15 @@ impl Sweep<'_> {
 
     /// Runs a plan, as it is.
     pub fn run_plan(&self, plan: Plan, directory: &Path, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
-        let work = match self.self_tests.of(plan.seed) {
+        self.run_job(self.work_of(plan, directory, recording), recording, stop)
+    }
+
+    /// The plan as a worker gets it, or the self-test that replaces it.
+    pub(crate) fn work_of(&self, plan: Plan, directory: &Path, recording: &Recording<'_>) -> Work {
+        match self.self_tests.of(plan.seed) {
             Some(test) => Work::SelfTest { test, seed: plan.seed },
             None => self.work(plan, directory, recording),
-        };
-        self.run_job(work, recording, stop)
+        }
     }
 
     /// Writes what is known of a seed.
@@ -215,10 +238,15 @@ impl Sweep<'_> {
         Work::Run(Box::new(Setup { plan, directory: absolute(directory), until: recording.until, disks }))
     }
 
-    fn run_job(&self, work: Work, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
+    /// The work with the sweep's limits.
+    pub(crate) fn job(&self, work: Work, recording: &Recording<'_>) -> Job {
         let record = recording.directory.is_some();
         let wall_ms = u64::try_from(self.workers.wall.as_millis()).unwrap_or(u64::MAX);
-        let job = Job { work, memory_mb: self.memory_mb, wall_ms, record, trace: recording.trace.clone() };
+        Job { work, memory_mb: self.memory_mb, wall_ms, record, trace: recording.trace.clone() }
+    }
+
+    fn run_job(&self, work: Work, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
+        let job = self.job(work, recording);
         let events = recording.directory.map(|directory| directory.join(EVENTS));
         let log = recording.directory.map(|directory| directory.join(LOG));
         self.workers.run(&job, &Keep { events: events.as_deref(), log: log.as_deref() }, stop)

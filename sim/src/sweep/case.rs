@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, PoisonError};
+use std::time::SystemTime;
 
 use super::batch::{Recording, Snapshots, Sweep, TRACE, argument, compared};
+use super::failed::Failed;
+use super::inputs;
 use super::judge::{judge_alone, judge_own};
 use super::process::NO_WORKER;
 use crate::fuzz::Generator;
@@ -38,6 +41,7 @@ pub struct Case<'a> {
 pub struct Keeper {
     recorded: u64,
     written: u64,
+    started: SystemTime,
     /// The failures so far, by signature.
     counts: Mutex<BTreeMap<String, u64>>,
 }
@@ -45,7 +49,7 @@ pub struct Keeper {
 impl Keeper {
     /// Of each signature, the first `written` failures get a run directory. The first `recorded` run again for their events and logs.
     pub fn new(recorded: u64, written: u64) -> Keeper {
-        Keeper { recorded, written, counts: Mutex::default() }
+        Keeper { recorded, written, started: SystemTime::now(), counts: Mutex::default() }
     }
 
     /// Counts a failure and returns its number within its signature. None: a summary lists no further signature.
@@ -77,7 +81,11 @@ impl Sweep<'_> {
 
     /// Runs a case, and checks it against its expected outcome and its snapshots.
     pub fn run_case(&self, case: &Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
-        let mut report = self.run_plan(case.plan.clone(), &case.scenario.directory, recording, stop);
+        self.checked(case, self.run_plan(case.plan.clone(), &case.scenario.directory, recording, stop))
+    }
+
+    /// Checks a worker's report of a case against its expected outcome and its snapshots.
+    pub(crate) fn checked(&self, case: &Case<'_>, mut report: SeedReport) -> SeedReport {
         // The run itself reports the faults that really hit.
         let drawn = case.generator.into_iter().flat_map(|generator| generator.features(case.plan.seed));
         report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
@@ -97,6 +105,10 @@ impl Sweep<'_> {
     ) -> (Done, Result<(), String>) {
         let kept = self.keep(case, &mut report, keeper, stop);
         let directory = kept.as_ref().ok().and_then(Option::as_deref);
+        let listed = match report.outcome {
+            Outcome::Pass | Outcome::Interrupted => Ok(()),
+            outcome => self.list(&Failed::of(self.project, case, outcome, directory)),
+        };
         let done = Done {
             scenario: case.scenario.name.clone(),
             file: self.file(case, directory),
@@ -106,7 +118,7 @@ impl Sweep<'_> {
             directory: directory.map(|path| PathBuf::from(self.project.shown(path))),
             replay: self.command(case, directory),
         };
-        (done, kept.map(drop))
+        (done, kept.and(listed))
     }
 
     /// The command that runs a case again. Only its run directory has the plan of a variant; without one, the command explores again.
@@ -126,7 +138,7 @@ impl Sweep<'_> {
     }
 
     /// Writes the run directory of a failure, and returns it. A run that is recorded and then differs is nondeterministic.
-    fn keep(
+    pub(crate) fn keep(
         &self,
         case: &Case<'_>,
         report: &mut SeedReport,
@@ -139,12 +151,17 @@ impl Sweep<'_> {
         let Some(number) = keeper.count(&report.signature).filter(|number| *number <= keeper.written) else {
             return Ok(None);
         };
-        let directory = self.directory.variant(&case.scenario.name, case.plan.seed, case.variant.as_deref())?;
+        let data = &case.scenario.directory;
+        let written = case.generator.is_none().then_some(&*case.scenario);
+        let directory = inputs::seed_directory(self.directory, &case.plan, case.variant.as_deref(), data, written)?;
         if let Some(generator) = case.generator {
             write(&directory.join(generator.file()), &generator.text(case.plan.seed))?;
         }
+
+        // If the data has changed, only a second run shows that the copy gives this failure.
+        let runs_again = number <= keeper.recorded || inputs::changed_since(&case.plan, data, keeper.started).is_some();
         // A run that hung or ran out of memory would do so again.
-        if number <= keeper.recorded && report.outcome != Outcome::Harness {
+        if runs_again && report.outcome != Outcome::Harness {
             let recording =
                 Recording { directory: Some(&directory), trace: Some(TRACE.to_string()), ..Recording::default() };
             let again = self.run_case(case, &recording, stop);
@@ -154,7 +171,10 @@ impl Sweep<'_> {
             }
             // A run that was killed this time cannot be compared.
             if !matches!(again.outcome, Outcome::Interrupted | Outcome::Harness) {
-                *report = compared(report.clone(), &again);
+                *report =
+                    inputs::unless_data_changed(compared(report.clone(), &again), &case.plan, data, keeper.started);
+                // Only a recorded run has them.
+                report.curves = again.curves;
             }
         }
         let (source, command) = (self.file(case, Some(&directory)), self.command(case, Some(&directory)));

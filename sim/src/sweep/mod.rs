@@ -2,8 +2,12 @@
 
 pub mod batch;
 pub mod case;
+pub(crate) mod failed;
+pub(crate) mod forks;
+pub(crate) mod inputs;
 pub mod judge;
 pub mod log;
+pub(crate) mod orphans;
 pub mod pool;
 pub mod process;
 pub mod project;

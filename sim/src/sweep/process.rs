@@ -20,7 +20,8 @@ use nix::unistd::Pid;
 use super::log::LogFiles;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::sweep::worker::{ARGUMENT, Job, Message, WALL_LIMIT};
+use crate::run::message::{Attached, Extras};
+use crate::sweep::worker::{self, ARGUMENT, Job, Message, WALL_LIMIT};
 
 /// How workers are started. The same for all of a sweep; only `doctor` varies it, to show that nothing depends on it.
 #[derive(Clone, Debug)]
@@ -55,10 +56,12 @@ pub const NO_WORKER: &str = "harness: no worker";
 /// The variable that tells a program built with `-C instrument-coverage` where to write its counters.
 const PROFILE_FILE: &str = "LLVM_PROFILE_FILE";
 /// How often a waiting runner looks whether it was told to stop.
-const GLANCE: Duration = Duration::from_millis(50);
+pub(super) const GLANCE: Duration = Duration::from_millis(50);
 
-enum Heard {
+/// A line from a worker.
+pub(super) enum Heard {
     Message(Message),
+    Attached(Extras),
     /// Not a message: the worker (or something in it) wrote to the pipe.
     Noise(String),
     Closed,
@@ -75,6 +78,7 @@ struct Attended {
     death: Death,
     status: ExitStatus,
     report: Option<SeedReport>,
+    attached: Extras,
     noise: Option<String>,
 }
 
@@ -86,14 +90,25 @@ impl Workers {
 
     /// Runs one job to its end, or until `stop` is set. Whatever happens to the worker is in the report.
     pub fn run(&self, job: &Job, keep: &Keep<'_>, stop: &AtomicBool) -> SeedReport {
-        self.try_run(job, keep, stop).unwrap_or_else(|message| SeedReport::failed(Outcome::Harness, NO_WORKER, message))
+        self.run_with(job, &Extras::new(), keep, stop).0
     }
 
-    fn try_run(&self, job: &Job, keep: &Keep<'_>, stop: &AtomicBool) -> Result<SeedReport, String> {
-        let job = serde_json::to_vec(job).map_err(|err| format!("the job cannot be written: {err}"))?;
+    /// As [`Workers::run`], with the extras of the job and of its report.
+    pub(crate) fn run_with(
+        &self,
+        job: &Job,
+        asked: &Extras,
+        keep: &Keep<'_>,
+        stop: &AtomicBool,
+    ) -> (SeedReport, Extras) {
+        let ran = worker::input(job, asked).and_then(|input| self.try_run(input, keep, stop));
+        ran.unwrap_or_else(|message| (SeedReport::failed(Outcome::Harness, NO_WORKER, message), Extras::new()))
+    }
+
+    fn try_run(&self, job: Vec<u8>, keep: &Keep<'_>, stop: &AtomicBool) -> Result<(SeedReport, Extras), String> {
         let mut events = keep.events.map(create).transpose()?;
         let mut log = keep.log.map(LogFiles::create).transpose()?;
-        let mut child = self.start()?;
+        let mut child = self.start(Stdio::piped())?;
         let died = std::thread::scope(|scope| {
             let stdin = child.stdin.take();
             // A worker may die before it has read its job: then the pipe breaks, and its death says why.
@@ -114,9 +129,9 @@ impl Workers {
             let tail = tail.join().unwrap_or_default();
             heard.map(|heard| (heard, tail))
         });
-        let (Attended { death, status, report, noise }, tail) = died?;
+        let (Attended { death, status, report, attached, noise }, tail) = died?;
         let gave_up = report.as_ref().is_some_and(|report| report.signature == WALL_LIMIT);
-        Ok(match (death, report) {
+        let report = match (death, report) {
             (Death::Stopped, _) => SeedReport::failed(Outcome::Interrupted, "interrupted", "stopped by the user"),
             // How it went away then is no matter.
             (_, Some(report)) if gave_up => report,
@@ -128,7 +143,8 @@ impl Workers {
                 SeedReport::failed(Outcome::Harness, WALL_LIMIT, what)
             }
             (Death::ByItself, report) => after_death(status, report, noise, &tail),
-        })
+        };
+        Ok((report, attached))
     }
 
     /// Hears a worker until it is gone, and sees to it that it goes.
@@ -141,6 +157,7 @@ impl Workers {
     ) -> Result<Attended, String> {
         let deadline = Instant::now() + self.wall + GRACE;
         let mut report = None;
+        let mut attached = Extras::new();
         let mut noise = None;
         let mut death = Death::ByItself;
         loop {
@@ -152,6 +169,7 @@ impl Workers {
                 }
                 Ok(Heard::Message(Message::Report(known))) => report = Some(*known),
                 Ok(Heard::Message(Message::Warning(warning))) => warn(warning),
+                Ok(Heard::Attached(extras)) => attached.extend(extras),
                 Ok(Heard::Noise(line)) => noise = Some(line),
                 Ok(Heard::Closed) | Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -173,9 +191,9 @@ impl Workers {
                 death = cause;
                 kill(child);
             }
-            std::thread::sleep(Duration::from_micros(200));
+            std::thread::sleep(Duration::from_millis(1));
         };
-        Ok(Attended { death, status, report, noise })
+        Ok(Attended { death, status, report, attached, noise })
     }
 
     fn must_die(&self, deadline: Instant, stop: &AtomicBool) -> Option<Death> {
@@ -185,13 +203,27 @@ impl Workers {
         (Instant::now() >= deadline).then_some(Death::WallLimit)
     }
 
-    fn start(&self) -> Result<Child, String> {
+    /// Starts a worker. It is killed when the calling thread ends.
+    pub(super) fn start(&self, stderr: Stdio) -> Result<Child, String> {
         if let Err(err) = set_aslr(self.aslr) {
             warn(format!(
                 "address randomisation cannot be switched off ({err}); `sim doctor` checks that no run depends on it"
             ));
         }
-        Command::new(&self.program)
+        self.command()
+            // Ctrl-C goes to the runner alone.
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(stderr)
+            .spawn()
+            .map_err(|err| format!("{} cannot be started: {err}", self.program.display()))
+    }
+
+    /// The program, argument, environment and directory of a worker.
+    pub(crate) fn command(&self) -> Command {
+        let mut command = Command::new(&self.program);
+        command
             .arg0("sim")
             .arg(ARGUMENT)
             .env_clear()
@@ -201,14 +233,8 @@ impl Workers {
             .env("MIMALLOC_ALLOW_THP", "0")
             .envs(std::env::var(PROFILE_FILE).ok().map(|pattern| (PROFILE_FILE, shared_profile(&pattern))))
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
-            .current_dir(&self.directory)
-            // Ctrl-C goes to the runner alone.
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(|err| format!("{} cannot be started: {err}", self.program.display()))
+            .current_dir(&self.directory);
+        command
     }
 }
 
@@ -271,7 +297,7 @@ fn set_aslr(_: bool) -> nix::Result<()> {
 }
 
 /// Prints a warning on the standard error, once however many workers have it.
-fn warn(warning: String) {
+pub(super) fn warn(warning: String) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.clone()) {
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
@@ -284,13 +310,19 @@ fn create(path: &Path) -> Result<File, String> {
 
 /// The worker and whatever it may have started.
 fn kill(child: &Child) {
+    signal(child, Signal::SIGKILL);
+}
+
+/// Sends a signal to the process group of a worker.
+pub(super) fn signal(child: &Child, signal: Signal) {
     if let Ok(pid) = i32::try_from(child.id()) {
         // It may be dead already.
-        let _ = killpg(Pid::from_raw(pid), Signal::SIGKILL);
+        let _ = killpg(Pid::from_raw(pid), signal);
     }
 }
 
-fn hear(pipe: impl Read, to: &SyncSender<Heard>) {
+/// Passes on the lines of a worker until its pipe or the channel closes.
+pub(super) fn hear(pipe: impl Read, to: &SyncSender<Heard>) {
     let mut pipe = BufReader::new(pipe);
     let mut line = Vec::new();
     loop {
@@ -299,7 +331,10 @@ fn hear(pipe: impl Read, to: &SyncSender<Heard>) {
             Ok(0) | Err(_) => Heard::Closed,
             Ok(_) => match serde_json::from_slice(&line) {
                 Ok(message) => Heard::Message(message),
-                Err(_) => Heard::Noise(String::from_utf8_lossy(&line).chars().take(200).collect()),
+                Err(_) => match serde_json::from_slice(&line) {
+                    Ok(Attached { attached }) => Heard::Attached(attached),
+                    Err(_) => Heard::Noise(String::from_utf8_lossy(&line).chars().take(200).collect()),
+                },
             },
         };
         let closed = matches!(heard, Heard::Closed);

@@ -6,6 +6,7 @@ use std::path::{self, Component, Path, PathBuf};
 use std::process::Command;
 
 use crate::report::directory::{REPRO, read_repro, seed_directories};
+use crate::report::program;
 pub use crate::scenario::folders::REGRESSIONS;
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::position::{Problems, beside, one_of};
@@ -223,17 +224,11 @@ impl Project {
         Ok(output.trim().to_string())
     }
 
-    /// What a fingerprint belongs to: the commit (`+` with changes) and the program itself.
+    /// The project's commit (`+` with changes), and the digest of the program. A fingerprint belongs to the latter.
     pub fn build(&self) -> String {
         let commit = self.commit().map_or_else(|_| "unknown".to_string(), |commit| commit.chars().take(12).collect());
         let changed = self.git(&["status", "--porcelain", "--untracked-files=no"]).is_ok_and(|out| !out.is_empty());
-        let program = std::env::current_exe().and_then(std::fs::metadata);
-        let program = program.map_or(0, |meta| {
-            use std::os::unix::fs::MetadataExt;
-            let facts = format!("{} {} {}", meta.len(), meta.mtime(), meta.mtime_nsec());
-            crate::hash::Hash128::of(facts.as_bytes()) as u32
-        });
-        format!("{commit}{}-{program:08x}", if changed { "+" } else { "" })
+        format!("{commit}{}-{}", if changed { "+" } else { "" }, program::digest())
     }
 
     /// What git prints.

@@ -28,6 +28,8 @@ pub struct Produced<'a> {
     covered: BTreeSet<PathBuf>,
     /// The first disagreement.
     disagreement: Option<String>,
+    /// Whether files of format 1 are recorded again even if they pass.
+    upgrades: bool,
 }
 
 /// Where a new or changed snapshot goes.
@@ -65,7 +67,13 @@ impl<'a> Produced<'a> {
             first: BTreeMap::new(),
             covered: BTreeSet::new(),
             disagreement: None,
+            upgrades: false,
         }
+    }
+
+    /// As [`Produced::new`]. An update of the reviewed files also brings them to the current format.
+    pub(crate) fn bound_for(scenario: &'a Scenario, destination: Destination) -> Produced<'a> {
+        Produced { upgrades: destination == Destination::Reviewed, ..Produced::new(scenario) }
     }
 
     /// Adds the snapshots of a seed, if its run passed every other check.
@@ -76,7 +84,8 @@ impl<'a> Produced<'a> {
         let folder = self.folder();
         self.covered.extend(Kind::ALL.into_iter().filter_map(|kind| kind.file(&folder, self.scenario, seed)));
         let mut found = None;
-        for new in snapshot::of_run(&folder, self.scenario, seed, report) {
+        let of_run = if self.upgrades { snapshot::to_record } else { snapshot::of_run };
+        for new in of_run(&folder, self.scenario, seed, report) {
             let (other, first) = self.first.entry(new.file.clone()).or_insert_with(|| (seed, new.clone()));
             if found.is_none() && !is_same(&first.text, &new.text) {
                 let what = format!("seeds {other} and {seed} disagree on the {}", new.kind);
@@ -102,7 +111,8 @@ impl<'a> Produced<'a> {
         let mut changes = Vec::new();
         for (_, snapshot) in self.first.values().filter(|_| self.project.is_some()) {
             let reviewed = Stored::read(&snapshot.file)?;
-            if !reviewed.as_ref().is_some_and(|reviewed| is_same(&reviewed.text, &snapshot.text)) {
+            let current = reviewed.as_ref().filter(|reviewed| !(self.upgrades && reviewed.is_outdated(snapshot.kind)));
+            if !current.is_some_and(|reviewed| is_same(&reviewed.text, &snapshot.text)) {
                 changes.push(Change { snapshot: snapshot.clone(), reviewed });
             }
         }

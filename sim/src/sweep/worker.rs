@@ -5,6 +5,8 @@
 //! parsed there. A panic is an outcome, even one that somebody caught; an abort, a stack overflow and the limits end
 //! the process, and the runner sees it.
 
+pub(crate) mod trunk;
+
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
@@ -22,6 +24,7 @@ use crate::outcome::report::SeedReport;
 use crate::run::live::Live;
 use crate::run::log;
 pub use crate::run::message::Message;
+use crate::run::message::{Attached, Extras};
 use crate::run::{SelfTest, Setup, run_plan, run_self_test};
 pub use crate::text::without_numbers;
 
@@ -91,17 +94,17 @@ fn work() -> Result<(), String> {
     crate::determinism::settle().map_err(|err| err.to_string())?;
     let mut messages = take_stdout()?;
     let mut warnings = Vec::new();
-    // A worker whose runner is gone serves nobody. Elsewhere than on Linux it would end with its seed.
-    #[cfg(target_os = "linux")]
-    if let Err(err) = nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL) {
+    if let Err(err) = die_with_parent() {
         warnings.push(format!("workers may outlive a killed runner: the death signal was refused ({err})"));
     }
-    let mut job = String::new();
-    io::stdin().read_to_string(&mut job).map_err(|err| format!("the job cannot be read: {err}"))?;
-    let job: Job = serde_json::from_str(&job).map_err(|err| format!("the job cannot be decoded: {err}"))?;
+    let (job, is_trunk) = read_job().map_err(|err| format!("the job cannot be read: {err}"))?;
+    let (job, asked) = decode(&job).map_err(|err| format!("the job cannot be decoded: {err}"))?;
     warnings.extend(limit(job.memory_mb));
     for warning in warnings {
         Message::Warning(warning).write(&mut messages).map_err(|err| format!("a warning cannot be sent: {err}"))?;
+    }
+    if is_trunk {
+        return trunk::serve(job.work, messages);
     }
     std::panic::set_hook(Box::new(note_panic));
     if let Some(filter) = &job.trace {
@@ -109,25 +112,60 @@ fn work() -> Result<(), String> {
     }
 
     let record = if job.record { Some(messages.try_clone().map_err(|err| err.to_string())?) } else { None };
-    let live = Arc::new(Live::new(record.map(|file| Box::new(file) as Box<dyn Write + Send>)));
+    let live = Arc::new(Live::new(record.map(|file| Box::new(file) as Box<dyn Write + Send>)).asking(asked));
+    crate::run::blocks::watch(&live);
     let heard = live.clone();
     let work = job.work;
     // Never written to: it closes when the thread ends, however it ends.
     let (running, over) = channel();
-    let thread = std::thread::Builder::new().name("simulation".to_string()).stack_size(STACK_BYTES);
-    let thread = thread.spawn(move || {
+    let thread = simulation_thread().spawn(move || {
         let _running = running;
-        match work {
-            Work::Run(setup) => run_plan(*setup, &live),
-            Work::SelfTest { test, seed } => run_self_test(test, seed, &live),
-        }
+        work.run(&live)
     });
     let thread = thread.map_err(|err| format!("the simulation's thread cannot be started: {err}"))?;
     let report = match endless(&over, &heard, Duration::from_millis(job.wall_ms)) {
         Some(report) => Some(report),
         None => thread.join().ok().or_else(|| heard.known()),
     };
+    send_report(report, &heard, &messages)
+}
 
+impl Work {
+    fn run(self, live: &Arc<Live>) -> SeedReport {
+        match self {
+            Work::Run(setup) => run_plan(*setup, live),
+            Work::SelfTest { test, seed } => run_self_test(test, seed, live),
+        }
+    }
+}
+
+/// The text of the job, and whether it is that of a trunk.
+fn read_job() -> io::Result<(String, bool)> {
+    let mut job = String::new();
+    io::stdin().read_line(&mut job)?;
+    let is_trunk = job == trunk::HEADER;
+    if is_trunk {
+        job.clear();
+        io::stdin().read_line(&mut job)?;
+    } else {
+        io::stdin().read_to_string(&mut job)?;
+    }
+    Ok((job, is_trunk))
+}
+
+/// Has the kernel kill this process when its parent ends. Without Linux, a worker ends with its seed.
+fn die_with_parent() -> nix::Result<()> {
+    #[cfg(target_os = "linux")]
+    nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
+    Ok(())
+}
+
+fn simulation_thread() -> std::thread::Builder {
+    std::thread::Builder::new().name("simulation".to_string()).stack_size(STACK_BYTES)
+}
+
+/// Adds the first panic and the cost to the report, and sends it.
+fn send_report(report: Option<SeedReport>, heard: &Live, mut messages: &File) -> Result<(), String> {
     let panicked = PANIC.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let mut report = report.unwrap_or_else(|| SeedReport::new(Outcome::Panic));
     if let Some(panicked) = panicked {
@@ -137,8 +175,30 @@ fn work() -> Result<(), String> {
     let usage = getrusage(UsageWho::RUSAGE_SELF).map_err(|err| format!("the resource usage cannot be read: {err}"))?;
     report.cpu_ms = crate::sweep::process::cpu_ms(&usage);
     report.peak_memory_kb = usage.max_rss().unsigned_abs() / RSS_UNITS_PER_KB;
+    crate::run::blocks::attach(heard);
     heard.hush();
+    let attached = heard.take_attached();
+    if !attached.is_empty() {
+        Attached { attached }.write(&mut messages).map_err(|err| format!("the report cannot be sent: {err}"))?;
+    }
     Message::Report(Box::new(report)).write(&mut messages).map_err(|err| format!("the report cannot be sent: {err}"))
+}
+
+/// The standard input of a worker: the job, then its extras if it has any.
+pub(crate) fn input(job: &Job, asked: &Extras) -> Result<Vec<u8>, String> {
+    let failed = |err: serde_json::Error| format!("the job cannot be written: {err}");
+    let mut input = serde_json::to_vec(job).map_err(failed)?;
+    if !asked.is_empty() {
+        serde_json::to_writer(&mut input, asked).map_err(failed)?;
+    }
+    Ok(input)
+}
+
+fn decode(input: &str) -> serde_json::Result<(Job, Extras)> {
+    let mut values = serde_json::Deserializer::from_str(input);
+    let job = Job::deserialize(&mut values)?;
+    let asked = values.into_iter::<Extras>().next().transpose()?;
+    Ok((job, asked.unwrap_or_default()))
 }
 
 /// Waits until the simulation is over. Of one that is not within `wall` it tells how far it got; nothing that is decided by
@@ -211,13 +271,19 @@ fn limit(memory_mb: u64) -> Vec<String> {
 }
 
 fn note_panic(info: &PanicHookInfo<'_>) {
+    let Panicked { place, message } = keep_panic(info);
+    let _ = writeln!(io::stderr(), "panic at {place}: {message}\n{}", std::backtrace::Backtrace::force_capture());
+}
+
+/// Describes a panic, and keeps it for the report if it is the first.
+fn keep_panic(info: &PanicHookInfo<'_>) -> Panicked {
     let payload = info.payload();
     let message = payload.downcast_ref::<&str>().map(|text| (*text).to_string());
     let message = message.or_else(|| payload.downcast_ref::<String>().cloned()).unwrap_or_default();
     let place = info.location().map_or_else(String::new, ToString::to_string);
-    let _ = writeln!(io::stderr(), "panic at {place}: {message}\n{}", std::backtrace::Backtrace::force_capture());
-    let mut first = PANIC.lock().unwrap_or_else(PoisonError::into_inner);
-    first.get_or_insert(Panicked { place, message });
+    let panicked = Panicked { place, message };
+    PANIC.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| panicked.clone());
+    panicked
 }
 
 impl Panicked {

@@ -81,6 +81,20 @@ pub fn near(path: &Path) -> String {
     }
 }
 
+/// The top folder of the git repository around an absolute path.
+pub(crate) fn repository_of(path: &Path) -> Option<&Path> {
+    path.ancestors().find(|folder| folder.join(".git").exists())
+}
+
+/// A file's path from the top of its repository, as GitHub's annotations need it. `shown` is relative to the working
+/// directory or to a folder above it, such as the project.
+pub(crate) fn in_repository(shown: &str) -> String {
+    let here = std::env::current_dir().unwrap_or_default();
+    let file = here.ancestors().map(|folder| folder.join(shown)).find(|file| file.is_file());
+    let below = file.as_deref().and_then(|file| file.strip_prefix(repository_of(file)?).ok());
+    below.map_or_else(|| shown.to_string(), |below| below.display().to_string())
+}
+
 /// The text with each control character as an escape such as `\u001b`. Line feeds and tabs stay.
 ///
 /// JSON has the same escapes, so a line of JSON keeps its value.

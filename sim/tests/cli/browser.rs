@@ -41,6 +41,7 @@ fn opened(page: &Path) -> String {
         "--disable-quic",
         "--disable-sync",
         "--no-first-run",
+        "--window-size=1400,900",
         "--virtual-time-budget=5000",
         "--dump-dom",
     ]);
@@ -151,6 +152,8 @@ fn a_sweep_links_the_timeline_of_its_failure() {
     sim(&format!("run {name} --seeds 2..3 --self-test safety@2,vacuous@3"), out.path(), 10);
     let dom = opened(&out.path().join("index.html"));
     assert!(dom.contains("2 seeds, 2 failed") && dom.contains("--seed 2 --self-test"), "{dom}");
+    let cards: Vec<&str> = dom.split("<article>").skip(1).collect();
+    assert!(cards[0].contains("badge safety") && cards[0].contains("<details open"), "{cards:?}");
     let link = format!("{name}%402/timeline.html");
     assert!(dom.contains(&link), "no link to {link}");
     let dom = opened(&out.path().join(format!("{name}@2/timeline.html")));
@@ -167,6 +170,12 @@ const FILL: &str = r##"(() => {
     title: track.title, rows: [curve.rows, storedAt(curve, curve.end)], done: curve.done,
     turns: curve.turns.map(turn => [turn.resume, turn.rows > 0 && turn.rows < curve.rows]),
     painted: data.some((red, at) => at % 4 === 0 && (red << 16 | data[at + 1] << 8 | data[at + 2]) === wanted),
+    // The rising part of the curve takes a good share of the width, and the election does when time is unfolded.
+    rises: [true, false].map(isFolded => {
+      setFolding(isFolded);
+      const stopped = x(curve.turns[1].at) - x(curve.turns[0].at);
+      return stopped < (x(curve.end) - x(curve.points[0][0])) / 2;
+    }),
     stuck: track.bars.filter(bar => bar.kind.name === "BatchSent" && bar.to > curve.end).length,
     clipped: [...$("names").children].filter(name => name.scrollWidth > name.clientWidth).length,
   };
@@ -179,7 +188,7 @@ fn a_fill_is_a_curve_with_its_interruption_and_its_resume_point() {
         let (_project, run) = replayed(scenario, 0);
         let wanted = json!({
             "title": title, "rows": [40, 40], "done": true, "turns": [[false, true], [true, true]],
-            "painted": true, "stuck": 0, "clipped": 0,
+            "painted": true, "rises": [true, false], "stuck": 0, "clipped": 0,
         });
         assert_eq!(evaluated(&run, FILL), wanted);
     }
@@ -203,10 +212,11 @@ fn a_stall_opens_at_its_last_progress_and_shows_the_result_of_why_as_text() {
     };
     why(&repro.report.fingerprint);
     let seen = format!(
-        "[view.from < {stalled} && {stalled} < view.to && view.to < end / 2, document.body.dataset.why, $('verdict').textContent, \
-         $('faults').textContent.includes($('verdict').textContent), document.images.length]"
+        "[view.from < {stalled} && {stalled} < view.to && view.length < end / 2, document.body.dataset.why, $('verdict').textContent, \
+         $('faults').textContent.includes($('verdict').textContent), document.images.length, \
+         $('plot').clientHeight === $('lanes').clientHeight]"
     );
-    assert_eq!(evaluated(&run, &seen), json!([true, "2", markup, true, 0]));
+    assert_eq!(evaluated(&run, &seen), json!([true, "2", markup, true, 0, true]));
     why("of another run");
     assert_eq!(evaluated(&run, "$('why').hidden"), true);
 }

@@ -305,7 +305,7 @@ fn two_runs_are_the_same_or_part_at_an_event() {
     project.sim("replay two --seed 7 --out b", 0);
     project.sim("replay two --seed 8 --out c", 0);
     assert!(project.sim("diff a b", 0).contains("every event is the same"));
-    assert!(project.sim("diff a c", 1).contains("is the first that differs"));
+    assert!(project.sim("diff a c --events", 1).contains("is the first that differs"));
     project.sim("replay one --seed 3 --self-test flaky@3 --out d", 0);
     project.sim("replay one --seed 3 --self-test flaky@3 --out e", 0);
     let output = project.sim("diff d e", 1);

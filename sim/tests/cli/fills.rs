@@ -1,5 +1,7 @@
 //! Rules at a place in a fill, and the fill snapshot of real runs.
 
+mod generated;
+
 use super::command::Project;
 
 /// A project whose scenario `x` fills a view from 40 rows with the keys 101 to 140, and crashes the leader at `progress`.
@@ -26,6 +28,13 @@ fn write(project: &Project, options: &str, progress: &str) {
     project.write("scenarios/x.toml", &scenario);
 }
 
+/// Replaces a part of the scenario.
+fn edit(project: &Project, old: &str, new: &str) {
+    let text = std::fs::read_to_string(project.path("scenarios/x.toml")).unwrap();
+    assert!(text.contains(old), "{text}");
+    project.write("scenarios/x.toml", &text.replace(old, new));
+}
+
 const SMALL_BATCHES: &str = "fill_chunk_rows = 5, fill_window = 1";
 
 #[test]
@@ -48,8 +57,82 @@ fn a_fill_with_nothing_left_to_send_does_not_count_as_resumed() {
 
 #[test]
 fn a_rule_that_cannot_interrupt_the_fill_says_why() {
-    let output = project("", "\"50%\"").sim("run x --seeds 1..1", 14);
+    let output = project("fill_chunk_rows = 100", "\"50%\"").sim("run x --seeds 1..1", 14);
     assert!(output.contains("`fill_chunk_rows`"), "{output}");
     let output = project(SMALL_BATCHES, "41").sim("run x --seeds 1..1", 14);
     assert!(output.contains("41 rows") && output.contains("t/0 had"), "{output}");
+}
+
+#[test]
+fn a_batch_size_is_picked_only_if_the_rule_needs_one() {
+    let picked = project("", "\"50%\"");
+    for command in ["check x", "run x --seeds 1..1"] {
+        assert!(picked.sim(command, 0).contains("picked fill_chunk_rows = 1,"));
+    }
+    edit(&picked, "VIEW v AS", "VIEW v WITH (fill_rate_limit = 10) AS");
+    for other in [picked, project("", "\"going live\""), project(SMALL_BATCHES, "\"50%\"")] {
+        assert!(!other.sim("check x", 0).contains("picked"));
+    }
+}
+
+#[test]
+fn a_resume_is_printed_and_can_be_bounded() {
+    let project = project(SMALL_BATCHES, "\"25%\"");
+    let bounds = "'fills resumed within 9s', 'fills resumed between rows 11 and 11 after rule 1', \
+        'fills resumed with at most 0 rows resent'";
+    edit(&project, "\"a fill was resumed\"", bounds);
+    assert!(project.sim("replay x --seed 1", 0).contains("resumed at row 11 of round 1, 0 rows resent, in "));
+    assert!(project.sim("run x --seeds 1..2", 0).contains("resumed 2 times at row 11 of round 1"));
+
+    edit(&project, "9s", "200ms");
+    edit(&project, "11 and 11", "12 and 20");
+    assert_eq!(project.sim("replay x --seed 1", 10).matches("does not hold").count(), 2);
+}
+
+#[test]
+fn a_second_death_at_one_place_hits_the_next_leader_there() {
+    let project = project(SMALL_BATCHES, "10");
+    edit(&project, "on = [", "on = [{ fill = 'v', progress = 9, do = { crash = 'it', restart_after = '1s' } }, ");
+    edit(&project, "was resumed", "was resumed exactly twice");
+    assert_eq!(project.sim("replay x --seed 1", 0).matches("resumed at row 11 ").count(), 2);
+}
+
+#[test]
+fn a_write_that_missed_the_fill_is_not_claimed_and_the_old_file_still_passes() {
+    let project = project(SMALL_BATCHES, "\"25%\"");
+    edit(&project, "expect = {", "expect = { fills = 'bounds',");
+    let old = "view v <- t/0: written during the fill, batches of 5
+  in round 1, with at least 25% of its rows stored: crash of the source's leader
+    resumed by the next leader at the stored position
+  rows skipped 0, applied twice 0, sent again at most 5 per interruption
+view v: ready, and equal to its query";
+    project.write("snapshots/x.fill.snap", &format!("---\nsource: x\n---\n{old}"));
+    project.sim("replay x --seed 1 --out o", 0);
+    assert!(!std::fs::read_to_string(project.path("o/x@1/fill.txt")).unwrap().contains("written"));
+
+    project.write("snapshots/x.fill.snap", &old.replace("25%", "26%"));
+    project.sim("replay x --seed 1", 15);
+    edit(&project, "a fill was resumed", "rows were written during a fill");
+    project.sim("replay x --seed 1", 14);
+}
+
+#[test]
+fn a_claim_counts_the_reads_of_the_scenario_and_not_those_of_the_harness() {
+    let project = Project::new();
+    let scenario = r#"# Goal: use an index.
+        title = "x"
+        cluster = { nodes = 1 }
+        step = [
+            { sql = "CREATE TABLE t (k BIGINT PRIMARY KEY, n BIGINT)" },
+            { sql = "INSERT INTO t SELECT value, value + 1 FROM generate_series(1, 40)" },
+            { sql = "CREATE INDEX i ON t (n)" },
+            { sql = "WAIT FOR INDEX i ON t" },
+            { sql = "ADMIN FLUSH TABLE t" },
+            { sleep = "1s" },
+        ]
+        expect = { happened = ["IndexUsed", "PageRead"] }"#;
+    project.write("scenarios/x.toml", scenario);
+    project.sim("replay x --seed 1", 14);
+    edit(&project, "expect = {", "expect = { result = ['SELECT k FROM t WHERE n = 7'],");
+    project.sim("replay x --seed 1", 0);
 }

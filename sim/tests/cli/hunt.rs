@@ -120,8 +120,56 @@ fn a_vacuous_run_does_not_fail_a_hunt_and_an_empty_project_is_hunted_with_genera
     std::fs::remove_dir_all(project.path("scenarios")).unwrap();
     // The self-test replaces what each generated scenario does.
     let (runs, _) = project.json("hunt --seed 1 --jobs 1 --fail-fast --no-shrink --self-test panic", 12);
-    assert_eq!((&runs[0]["source"], &runs[0]["scenario"]), (&Value::from("swarm"), &Value::from("swarm")));
+    assert_eq!((&runs[0]["source"], &runs[0]["scenario"]), (&Value::from("corpus"), &Value::from("swarm")));
+    project.sim(runs[0]["replay"].as_str().unwrap().strip_prefix("cargo sim ").unwrap(), 12);
     assert!(refusal(&project, "hunt --sources scenarios").contains("there is no scenario"));
+}
+
+#[test]
+fn an_invalid_scenario_fails_a_hunt_that_is_too_short_to_run_it() {
+    let project = Project::new();
+    for number in 0..200 {
+        project.write(&format!("scenarios/valid_{number}.toml"), IMPATIENT);
+    }
+    project.write("scenarios/wrong.toml", "not a scenario");
+    let told = refusal(&project, "hunt --sources scenarios --seed 1 --for 300ms --jobs 1");
+    assert!(told.contains("wrong.toml"), "{told}");
+}
+
+#[test]
+fn a_corpus_keeps_what_a_hunt_has_run_and_survives_damage() {
+    let project = Project::new();
+    project.sim("hunt one --sources scenarios --for 300ms --jobs 1 --corpus kept/part", 0);
+    project.write("kept/torn.corpus", "seedbed corpus 1\n0 [");
+    project.write("kept/later.corpus", "seedbed corpus 2\n");
+
+    let told = all(&project.command("corpus --out kept --list").output().unwrap());
+    for text in [" one@", "skipped 1 damaged line, starting at line 2", "another version"] {
+        assert!(told.contains(text), "{text}\n{told}");
+    }
+    assert!(project.path("kept/torn.damaged").is_file() && project.path("kept/later.corpus").is_file());
+    assert_eq!(std::fs::read_dir(project.path("kept/part")).unwrap().count(), 0, "the part is merged");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_diff_annotates_the_changed_lines_that_no_run_reached() {
+    // Every node opens its store, but the changed scenario reads no Kafka.
+    let mut patch = "+++ b/scenarios/one.toml\n@@ -0,0 +1 @@\n+# Goal\n".to_string();
+    let mut number = 0;
+    for (file, code) in [("server/node.rs", "Event::NodeStarted"), ("kafka/records.rs", "messages.retain(")] {
+        let text = std::fs::read_to_string(format!("../engine/src/{file}")).unwrap();
+        let line;
+        (number, line) = (1..).zip(text.lines()).find(|(_, line)| line.contains(code)).unwrap();
+        patch += &format!("+++ b/engine/src/{file}\n@@ -{number},0 +{number} @@\n+{line}\n");
+    }
+
+    // The scenario fails, so it is the only run.
+    let project = with("one", &IMPATIENT.replace("k < 0", "k = 2"));
+    project.write("change.patch", &patch);
+    let told = project.sim("hunt --diff change.patch --jobs 1 --fail-fast --no-shrink --format github", 10);
+    assert!(told.contains("2 changed lines: 1 reached, 1 not reached"), "{told}");
+    assert!(told.contains(&format!("::warning file=engine/src/kafka/records.rs,line={number},")), "{told}");
 }
 
 #[test]
@@ -135,6 +183,10 @@ fn wrong_arguments_are_refused_with_their_cause() {
         ("hunt --shard 1/2", "--seed"),
         ("hunt --seed soon", "\"git\""),
         ("hunt --for 0s", "above zero"),
+        ("hunt --sources diff", "--diff"),
+        ("hunt --diff nowhere", "expected a patch file or a commit"),
+        ("hunt --diff scenarios/one.toml", "expected a unified diff"),
+        ("hunt --corpus scenarios/one.toml", "no writable folder"),
     ] {
         assert!(refusal(&project, arguments).contains(cause), "{arguments}");
     }

@@ -69,3 +69,30 @@ fn the_files_of_a_folder_stay_as_they_are() {
     installed(folder.path(), &["init", "twice"], 0);
     assert!(!installed(folder.path(), &["init", "twice"], 0).contains("created"));
 }
+
+#[test]
+fn the_workflow_pins_the_program_and_works_in_a_subfolder() {
+    let folder = tempfile::tempdir().unwrap();
+    let top = folder.path();
+    fs::create_dir(top.join(".git")).unwrap();
+    installed(top, &["init", "--git", "/home/me/seedbed"], 2);
+    installed(top, &["init", "db/tests", "--git", "https://me:hunter2@example.org/a/b"], 0);
+    let workflow = fs::read_to_string(top.join(".github/workflows/sim-db-tests.yml")).unwrap();
+    for part in [
+        "SEEDBED_GIT: \"https://example.org/a/b\"",
+        "working-directory: \"./db/tests\"",
+        " ./db/tests/target/sim\n",
+        "RUSTFLAGS: --cfg madsim -Crelro-level=partial",
+    ] {
+        assert!(workflow.contains(part) && !workflow.contains("__"), "{part}\n{workflow}");
+    }
+
+    let version = installed(top, &["--version"], 0);
+    let pinned = |key: &str| workflow.split_once(&format!("{key}: \"")).unwrap().1.split('"').next().unwrap();
+    assert!(version.contains(&format!("Rust {}", pinned("SEEDBED_RUST"))), "{version}");
+    assert!(version.contains(pinned("SEEDBED_REF")) || version.contains("unknown commit"), "{version}");
+
+    let run = ["run", "--seeds", "1..1", "--self-test", "panic", "--format", "github"];
+    let told = installed(&top.join("db/tests"), &run, 12);
+    assert!(told.contains(&format!("::error file=db/tests/scenarios/{NAME}.toml,")), "{told}");
+}

@@ -124,3 +124,18 @@ fn generated_scenarios_pass_the_dry_run() {
         checked.unwrap_or_else(|problems| panic!("seed {seed}: {problems}"));
     }
 }
+
+#[test]
+fn a_scenario_that_is_too_deep_or_too_long_is_refused_at_its_line() {
+    let project = Project::new();
+    let check = |steps: String, code| {
+        project.write("scenarios/x.toml", &format!("# .\ntitle = 'x'\nstep = [{steps}]\nexpect.result = ['SELECT 1']"));
+        super::project::installed(&project.path(""), &["check", "x"], code)
+    };
+    let nested = |depth| "{ repeat = 1, steps = [".repeat(depth) + "{ sleep = '1ms' }" + &"] }".repeat(depth);
+    check(nested(25), 0);
+    let told = check(nested(26), 2);
+    assert!(told.contains("x.toml:3:") && told.contains("the limit is 25 levels"), "{told}");
+    assert!(check("{ sleep = '1ms' },\n".repeat(50_000), 2).contains("the limit is 50000 steps"));
+    assert!(check("{ a.b.c.d.e.f = 1 },".repeat(90_000), 2).contains("500000 braces and dots"));
+}

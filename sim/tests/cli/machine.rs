@@ -35,18 +35,31 @@ fn a_replay_names_the_compiler_and_the_target_where_they_differ() {
     };
     assert!(!replayed(&recorded).contains("another build"));
 
+    // Only the program's own commit counts, not the project's.
+    let commit = recorded["seedbed"]["commit"].as_str().unwrap();
+    let is_clone = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../.git").exists();
+    assert_eq!(commit.len(), if is_clone { 40 } else { 0 });
+    assert!(project.sim("--version", 0).contains(commit));
     let mut other = recorded.clone();
+    other["build"] = recorded["build"].as_str().unwrap().replace("unknown", "0123456789ab+").into();
+    assert!(!replayed(&other).contains("another build"));
+
+    other["seedbed"] = serde_json::json!({ "commit": "c0ffee", "url": "https://example.org/a/b", "profile": "sweep" });
     other["compiler"] = "rustc 1.0.0".into();
     other["target"] = "sparc-sun-solaris".into();
     other["report"]["fingerprint"] = "another".into();
     let told = replayed(&other);
-    for part in ["another build", "compiler: recorded with rustc 1.0.0, now", "target: recorded with sparc-sun-solaris"]
-    {
+    for part in [
+        "another build",
+        "compiler: recorded with rustc 1.0.0, now",
+        "target: recorded with sparc-sun-solaris",
+        "cargo +1.0.0 install --locked --force --profile sweep --git https://example.org/a/b --rev c0ffee sim",
+    ] {
         assert!(told.contains(part), "{told}");
     }
 
-    // The files of format 1 have neither field.
+    // The files of format 1 have none of these fields.
     let mut older = recorded;
-    older.as_object_mut().unwrap().retain(|key, _| key != "compiler" && key != "target");
+    older.as_object_mut().unwrap().retain(|key, _| key != "compiler" && key != "target" && key != "seedbed");
     assert!(!replayed(&older).contains("another build"));
 }

@@ -1,6 +1,7 @@
 //! The harness tried from outside: what it says of wrong scenarios, what becomes of workers that misbehave, what the
 //! command line prints and how it exits.
 
+mod artifact;
 mod branch;
 mod browser;
 mod builds;
@@ -9,6 +10,7 @@ mod command;
 mod doctor;
 mod documented;
 mod fills;
+mod forks;
 mod hunt;
 mod init;
 mod inputs;
@@ -16,6 +18,7 @@ mod language;
 mod machine;
 mod planted;
 mod project;
+mod question;
 mod review;
 mod screen;
 mod shrink;

@@ -121,7 +121,7 @@ fn printed_commands_are_quoted_and_control_characters_are_escaped() {
     project.write("scenarios/bell\u{7}.toml", "not a scenario");
     let failed = installed(&root, &["run", "my test", "--seeds", "1..1"], 15);
     assert!(failed.contains(" sim replay 'my test' --seed 1") && !failed.contains("cargo"), "{failed}");
-    assert!(failed.contains("a\\u001b[2J"), "{failed}");
+    assert!(failed.contains("'a\\u{1b}[2J'"), "{failed}");
     let pending = insta::Snapshot::from_file(&project.path("snapshots/my test@seed-1.snap.new")).unwrap();
     assert_eq!(pending.metadata().description(), Some("sim replay 'my test' --seed 1"), "insta reads the header");
     let others = [(&["review"][..], 15), (&["list"], 0), (&["check"], 2), (&["show"], 0), (&["bell\u{7}"], 2)];

@@ -39,7 +39,7 @@ fn a_changed_snapshot_fails_and_is_pending_until_it_is_reviewed() {
     assert_eq!(snapshots(&project), ["one.snap", "one@seed-1.snap"]);
     let reviewed = read();
     assert!(
-        reviewed.starts_with("---\nsource: scenarios/one.toml\ndescription: sim run one\n---\nSELECT"),
+        reviewed.starts_with("---\nsource: scenarios/one.toml\ndescription: sim run one\ninfo: format 2\n---\nSELECT"),
         "{reviewed}"
     );
 
@@ -58,6 +58,39 @@ fn a_changed_snapshot_fails_and_is_pending_until_it_is_reviewed() {
     project.sim("review o* --accept", 0);
     run(0);
     assert_eq!(snapshots(&project).len(), 2);
+}
+
+#[test]
+fn a_result_tells_values_apart_once_it_is_recorded_in_the_current_format() {
+    let project = Project::new();
+    let write = |value: &str| {
+        let text = sum_of(&format!("(1, {value})")).replace("KEY)", "KEY, s STRING)");
+        project.write("scenarios/one.toml", &text.replace("sum(k) AS k FROM t\", \"SELECT max(k) AS k", "s"));
+    };
+    project.write("snapshots/one.snap", "---\nsource: x\n---\nSELECT s FROM t\n  s\n  ----\n  NULL\n");
+    write("'NULL'");
+    project.sim("run one --seeds 2..2", 0);
+    assert_eq!(snapshots(&project), ["one.snap"]);
+
+    write("NULL");
+    project.sim("run one --seeds 2..2 --update-snapshots", 0);
+    write("'NULL'");
+    assert!(project.sim("run one --seeds 2..2", 15).contains("+   'NULL'"));
+}
+
+#[test]
+fn a_snapshot_that_no_run_is_compared_with_is_reported() {
+    let project = Project::new();
+    for name in ["gone.fill", "one@seed-1", "one@seed-2", "elsewhere/one"] {
+        project.write(&format!("snapshots/{name}.snap"), "");
+    }
+    for command in ["check", "run one --seeds 2..2"] {
+        let output = project.sim(command, 0);
+        for warning in ["gone.fill.snap has no scenario", "seed-2.snap is not used", "elsewhere/one.snap is not used"] {
+            assert!(output.contains(warning), "{output}");
+        }
+        assert_eq!(output.matches("warning: the snapshot").count(), 3, "{output}");
+    }
 }
 
 #[test]

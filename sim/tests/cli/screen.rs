@@ -115,3 +115,15 @@ fn a_fault_is_listed_however_long_before_the_failure_it_was() {
     let output = project.sim("run x --seeds 1..1", 10);
     assert!(section(&output, "faults").contains("power loss of leader of t/0, back after 300ms [n"), "{output}");
 }
+
+#[test]
+fn a_failure_of_a_sweep_has_the_position_of_each_region_of_its_view_and_the_curve_of_the_fill() {
+    let project = Project::new();
+    project.write("scenarios/x.toml", &STALLED_FILL.replace("v WITH (regions = 1)", "v WITH (regions = 2)"));
+    let output = project.sim("run x --seeds 1..1 --out out", 11);
+    let positions = output.lines().find(|line| line.contains("from t/0 (at s40): ")).unwrap_or_default();
+    assert!(["v/0", "v/1", " at key ('"].iter().all(|wanted| positions.contains(wanted)), "{output}");
+
+    let report = sim::report::directory::read_repro(&project.path("out/x@1")).unwrap().report;
+    assert!(matches!(&report.curves[..], [curve] if (4..40).contains(&curve.stored())), "{:?}", report.curves);
+}

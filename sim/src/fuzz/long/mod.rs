@@ -16,6 +16,7 @@ use std::fmt::Display;
 use super::with;
 use crate::draw::Draws;
 use crate::scenario::build::{self, millis};
+use crate::scenario::ending;
 use crate::scenario::period::Period;
 use crate::scenario::{Action, Held, Scenario, Statement, Unknown};
 
@@ -40,6 +41,7 @@ pub(super) fn draw(seed: u64) -> Scenario {
     steps.extend(indexes.iter().map(|index| sql(&index.wait())));
     steps.extend(faults::outlast(&scenario));
     scenario.steps = build::steps(steps);
+    ending::set(&mut scenario.steps, &ending::draw(dice.0.seed()));
 
     let readable = |table: &tables::Table| format!("SELECT count(*) FROM {} HAVING count(*) < 0", table.name);
     let mut holds: Vec<String> = tables.iter().map(readable).collect();

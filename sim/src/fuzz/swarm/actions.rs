@@ -1,5 +1,6 @@
 //! The list of everything that a walk can do next.
 
+use super::overlaps::OVERLAP;
 use super::sources::SOURCE;
 use super::walk::Walk;
 
@@ -27,7 +28,7 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("self check", Walk::self_check, 40, 2, true),
     ("inspect", Walk::inspect, 30, 2, true),
     ("flush", Walk::flush, 60, 4, true),
-    ("flush views", Walk::flush_views, 50, 3, true),
+    ("flush views", Walk::flush_views, 70, 4, true),
     ("compact", Walk::compact, 50, 3, true),
     ("pin", Walk::pin, 25, 3, true),
     ("transfer", Walk::transfer, 35, 2, true),
@@ -39,6 +40,8 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("create view", Walk::create_view, 55, 2, false),
     ("create index", Walk::create_index, 35, 2, false),
     ("drop fill", Walk::drop_fill, 25, 1, false),
+    ("drop view", Walk::drop_view, 5, 1, false),
+    ("drop index", Walk::drop_index, 5, 1, false),
     ("refill", Walk::refill, 25, 2, false),
     ("job", Walk::control_job, 40, 3, false),
     ("lag", Walk::lag, 35, 2, false),
@@ -46,9 +49,8 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("stagger", Walk::stagger_regions, 3, 1, false),
     ("read behind", Walk::read_behind, 10, 1, false),
     ("depose", Walk::depose_leader, 15, 1, false),
-    ("catch up", Walk::catch_up, 25, 2, false),
+    (OVERLAP, Walk::overlap, 50, 3, false),
     ("lose an answer", Walk::lose_an_answer, 20, 1, false),
-    ("overtake", Walk::overtake, 10, 1, false),
     ("wipe twice", Walk::wipe_twice, 60, 4, false),
     ("chain", Walk::chain_views, 10, 1, false),
     ("watch", Walk::watch_a_field, 5, 1, false),
@@ -65,6 +67,9 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("user", Walk::change_user, 50, 1, false),
     ("other options", Walk::restart_with_other_options, 100, 2, false),
     (SOURCE, Walk::use_source, 5, 6, false),
+    ("produce", Walk::produce_some, 50, 3, false),
+    ("control source", Walk::pause_or_resume_source, 50, 1, false),
+    ("drop source", Walk::replace_source, 30, 1, false),
     ("sleep", Walk::idle, 70, 3, true),
 ];
 

@@ -10,10 +10,10 @@ use crate::scenario::fault::Fault;
 use crate::scenario::target::Target;
 
 /// The deadline of a statement that needs one particular node.
-const NODE_WITHIN_MS: u64 = 15_000;
+pub(super) const NODE_WITHIN_MS: u64 = 15_000;
 
 /// A request to one replica is not retried when its disk or its node fails.
-const REPLICA_FAILED: &[&str] = &["io", "storage_full", "damaged", "busy", "stopped"];
+pub(super) const REPLICA_FAILED: &[&str] = &["io", "storage_full", "damaged", "busy", "stopped"];
 
 /// The walk does not know where the replicas are, so it may name a node that has none.
 const ELSEWHERE: &[&str] = &["out_of_range"];
@@ -54,7 +54,7 @@ impl Walk {
 
     /// Puts the parts of a history into different files, in runs that flush by hand.
     pub(super) fn maybe_flush(&mut self, table: &Relation) {
-        if self.has_action("flush") && self.dice.percent(35) {
+        if self.has_action("flush") && self.adds(35) {
             self.flush_of(table);
         }
     }

@@ -63,11 +63,11 @@ impl Walk {
             let client = self.dice.range(1, self.clients.count);
             statement = self.by_client(client, statement);
         }
-        if statement.within.is_none() && self.dice.percent(self.clients.impatient_percent) {
+        if statement.within.is_none() && self.adds(self.clients.impatient_percent) {
             statement = statement.within(self.deadline_ms());
             self.note("client", "short deadline");
         }
-        if self.dice.percent(self.clients.background_percent) {
+        if self.adds(self.clients.background_percent) {
             statement.start = Some(self.name("s"));
             self.note("client", "background");
         }
@@ -132,10 +132,10 @@ impl Walk {
     }
 
     fn maybe_at_node(&mut self, statement: Statement) -> Statement {
-        if self.draws_postgres(&statement) {
+        if !self.is_terse && self.draws_postgres(&statement) {
             return self.by_postgres(statement);
         }
-        if !self.dice.percent(self.clients.at_node_percent) {
+        if !self.adds(self.clients.at_node_percent) {
             return statement;
         }
         self.note("client", "frontend of a node");

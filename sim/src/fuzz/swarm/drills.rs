@@ -3,9 +3,14 @@
 //! An ordinary walk takes each episode seldom, and its other actions often spoil the state that the episode builds. A drill costs about
 //! a third of a walk. Its options, tables, values and faults are drawn as in any run.
 
+use super::activities::recipe;
 use super::dice::Dice;
 use super::focus::{self, Focus};
+use super::overlaps::{Goal, OVERLAP};
+use super::sizes::LARGE;
+use super::sources::SOURCE;
 use super::walk::Walk;
+use crate::scenario::fault::Activity;
 
 #[derive(Debug)]
 pub(super) struct Drill {
@@ -21,8 +26,8 @@ pub(super) struct Drill {
     rounds: u64,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum Cluster {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cluster {
     OneNode,
     /// Two or three nodes, and one replica of each region.
     Spread,
@@ -42,6 +47,7 @@ const fn drill(
 }
 
 const VIEW: &[(&str, u64)] = &[("create view", 100)];
+const VIEWS: &[(&str, u64)] = &[("create view", 100), ("create view", 60), ("wait", 80), ("wait", 80)];
 const INDEX: &[(&str, u64)] = &[("create index", 100)];
 const FILLS: &[(&str, u64)] = &[("create view", 40), ("create index", 25)];
 const CHANGES: &[(&str, u64)] = &[("alter", 70), ("create index", 30), ("alter", 70), ("create view", 25)];
@@ -59,35 +65,70 @@ const ALL: &[Drill] = &[
     drill("create index", "index fills", 14, Cluster::OneNode, &[], 2),
     drill("lag", "index fills", 4, Cluster::OneNode, INDEX, 2),
     drill("break commits", "storage", 16, Cluster::OneNode, &[], 2),
-    drill("truncate", "storage", 8, Cluster::OneNode, FILLS, 3),
+    drill("truncate", "storage", 4, Cluster::OneNode, FILLS, 3),
     drill("alter", "storage", 8, Cluster::OneNode, &[("create index", 25)], 3),
     drill("depose", "replication", 12, Cluster::Replicated, &[], 2),
-    drill("catch up", "replication", 9, Cluster::Replicated, &[("pin", 40)], 1),
     drill("read behind", "replication", 4, Cluster::Replicated, &[], 1),
     drill("wipe twice", "replication", 3, Cluster::Replicated, &[], 1),
     drill("carry", "catalog", 7, Cluster::Spread, &[("create view", 65)], 1),
     drill("move", "catalog", 6, Cluster::Spread, CHANGES, 2),
-    drill("overtake", "catalog", 4, Cluster::Spread, &[], 2),
     drill("race", "catalog", 5, Cluster::Spread, &[], 2),
     drill("define apart", "catalog", 5, Cluster::Spread, &[], 2),
     drill("take turns", "retries", 15, Cluster::OneNode, &[], 2),
     drill("lose an answer", "retries", 15, Cluster::OneNode, &[], 3),
+    drill("flush views", "view fills", 8, Cluster::OneNode, VIEWS, 4),
+    drill("flush views", "view fills", 6, Cluster::Spread, VIEWS, 4),
+    drill(SOURCE, "sources", 30, Cluster::OneNode, FILLS, 7),
+    drill(SOURCE, "sources", 8, Cluster::Spread, FILLS, 5),
+    drill(LARGE, "storage", 24, Cluster::OneNode, &[], 1),
+    drill(LARGE, "storage", 8, Cluster::Spread, &[], 1),
 ];
 
-/// The focus of a seed's run, and its drill unless it is an ordinary walk. Consecutive seeds get each kind in its proportion.
-pub(super) fn deal(dice: &Dice) -> (&'static Focus, Option<&'static Drill>) {
-    let walks = focus::ALL.iter().map(|focus| ((focus, None), focus.weight));
-    let drills = ALL.iter().map(|drill| ((Focus::named(drill.focus), Some(drill)), drill.weight));
-    dice.dealt(&walks.chain(drills).collect::<Vec<_>>())
+/// The drill of each activity. The activity's recipe replaces its focus, its weight and its cluster.
+const OVERLAPS: Drill =
+    drill(OVERLAP, "", 0, Cluster::OneNode, &[("create view", 35), ("create index", 25), ("pin", 15)], 3);
+
+/// A kind of run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deal {
+    pub focus: &'static Focus,
+    /// None: an ordinary walk.
+    pub drill: Option<&'static Drill>,
+    pub goal: Option<Goal>,
 }
 
-impl Drill {
+/// The kind of a seed's run. Consecutive seeds get each kind in its proportion.
+pub(super) fn deal(dice: &Dice) -> Deal {
+    dice.dealt(&deals())
+}
+
+/// All kinds of run, with their weights.
+fn deals() -> Vec<(Deal, u64)> {
+    let walks = focus::ALL.iter().map(|focus| (Deal { focus, drill: None, goal: None }, focus.weight));
+    let of_drill = |drill: &'static Drill| Deal { focus: Focus::named(drill.focus), drill: Some(drill), goal: None };
+    let drills = ALL.iter().map(|drill| (of_drill(drill), drill.weight));
+    let of_activity = |activity| (Deal::of_goal(Goal { activity, intrusion: None }), recipe(activity).weight);
+    walks.chain(drills).chain(Activity::ALL.iter().copied().map(of_activity)).collect()
+}
+
+impl Deal {
+    pub(super) fn of_goal(goal: Goal) -> Deal {
+        Deal { focus: Focus::named(recipe(goal.activity).focus), drill: Some(&OVERLAPS), goal: Some(goal) }
+    }
+
+    pub(super) fn is_drill_of(self, action: &str) -> bool {
+        self.drill.is_some_and(|drill| drill.action == action)
+    }
+
     /// The number of nodes, and whether most regions have one replica.
-    pub(super) fn cluster(&self, dice: &Dice) -> (u64, bool) {
-        match self.cluster {
+    pub(super) fn cluster(self, dice: &Dice) -> (u64, bool) {
+        let Some(drill) = self.drill else { return self.focus.cluster(dice) };
+        // Some intrusions need more nodes than the activity does.
+        let drawn = dice.weighted(&[(Cluster::OneNode, 8), (Cluster::Spread, 1), (Cluster::Replicated, 1)]);
+        match self.goal.map_or(drill.cluster, |goal| recipe(goal.activity).cluster.max(drawn)) {
             Cluster::OneNode => (1, true),
             Cluster::Spread => (dice.pick(&[2, 2, 3]), true),
-            Cluster::Replicated => (3, false),
+            Cluster::Replicated => (3 + u64::from(self.goal.is_some() && dice.percent(15)), false),
         }
     }
 }
@@ -102,11 +143,15 @@ impl Walk {
         }
         let mut is_taken = false;
         for _ in 0..drill.rounds {
-            self.act_briefly(1);
+            if is_taken && self.is_over_budget() {
+                break;
+            }
+            // An overlap brings its own actions.
+            self.act_briefly(u64::from(self.goal.is_none()));
             is_taken |= self.take_named(drill.action);
             self.after_action();
         }
-        self.act_briefly(2);
+        self.act_briefly(if self.goal.is_some() { 1 } else { 2 });
         self.note("drill", drill.action);
         is_taken
     }
@@ -125,8 +170,8 @@ mod tests {
 
     #[test]
     fn consecutive_seeds_get_each_drill_in_its_proportion() {
-        let total: u64 = focus::ALL.iter().map(|focus| focus.weight).chain(ALL.iter().map(|drill| drill.weight)).sum();
-        let dealt: Vec<&Drill> = (5_000..5_000 + total).filter_map(|seed| deal(&Dice::new(seed)).1).collect();
+        let total: u64 = deals().iter().map(|(_, weight)| weight).sum();
+        let dealt: Vec<&Drill> = (5_000..5_000 + total).filter_map(|seed| deal(&Dice::new(seed)).drill).collect();
         for drill in ALL {
             let wanted: u64 = ALL.iter().filter(|other| other.action == drill.action).map(|other| other.weight).sum();
             let count = dealt.iter().filter(|other| other.action == drill.action).count() as u64;
@@ -135,10 +180,13 @@ mod tests {
     }
 
     #[test]
-    fn any_two_hundred_consecutive_seeds_take_the_action_of_every_drill() {
+    fn any_four_hundred_consecutive_seeds_take_the_action_of_every_drill() {
         for first in [0, 77_777, 99_999_999_900] {
-            let walks: Vec<Walk> = (first..first + 200).map(Walk::of).collect();
-            for drill in ALL {
+            let walks: Vec<Walk> = (first..first + 400).map(Walk::of).collect();
+            for activity in Activity::ALL {
+                assert!(walks.iter().any(|walk| walk.features.contains(&format!("held:{activity}"))), "{activity}");
+            }
+            for drill in ALL.iter().filter(|drill| drill.action != LARGE) {
                 let features = ["drill", "action"].map(|family| format!("{family}:{}", drill.action));
                 let is_taken = walks.iter().any(|walk| features.iter().all(|one| walk.features.contains(one)));
                 assert!(is_taken, "{} from seed {first}", drill.action);

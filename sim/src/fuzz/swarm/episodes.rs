@@ -18,9 +18,13 @@ impl Walk {
         };
         self.control(Job { is_paused: true, ..job.clone() }, "PAUSE", "");
         let source = self.relation(Relation::is_writable);
-        let has_caught_up = self.dice.percent(40) && self.catch_up();
-        if let Some(source) = source.filter(|_| !has_caught_up && self.dice.percent(50)) {
-            self.disturb(&source.name);
+        match source {
+            Some(source) if self.faults.are_injected() && source.replicas > 2 && self.dice.percent(40) => {
+                let laggard = self.leave_behind(&source);
+                self.use_result(&source.name, Some(laggard));
+            }
+            Some(source) if self.dice.percent(50) => self.disturb(&source.name),
+            _ => {}
         }
         for _ in 0..self.dice.range(2, 4) {
             self.act(true);
@@ -68,59 +72,16 @@ impl Walk {
     }
 
     /// Stalls the log of the node that a client sends its stale reads to. That is the first replica, which starts as the leader.
-    /// Returns the node as a target.
-    fn stall_a_follower(&mut self, table: &Relation, ms: u64) -> Target {
+    fn stall_a_follower(&mut self, table: &Relation, ms: u64) {
         let region = Region::Of(table.name.clone(), 0);
         self.inject(build::transfer(region.clone(), None));
         self.sleep(100 + self.settings.most("heartbeat_ms"));
-        let stall = build::disk(Target::Follower(region.clone()), FileClass::Log, DiskOp::Write, DiskEffect::Stall);
+        let stall = build::disk(Target::Follower(region), FileClass::Log, DiskOp::Write, DiskEffect::Stall);
         self.inject(Fault::Disk(DiskFault { lasts: millis(ms), ..stall }));
-        Target::Follower(region)
-    }
-
-    /// One node falls behind while the others write and flush. It then catches up, often by a snapshot, and leads: only a leader
-    /// shows what a replica has lost on the way.
-    pub(super) fn catch_up(&mut self) -> bool {
-        let Some(table) = self.relation(|table| table.is_writable() && table.replicas > 2) else { return false };
-        if !self.faults.are_injected() {
-            return false;
-        }
-        let (is_isolated, ms) = (self.dice.percent(80), 2 * self.settings.most("election_max_ms"));
-        let mut node = self.target();
-        match is_isolated {
-            true if self.dice.percent(60) => self.strand_writes(&table, &node, ms),
-            true => self.inject(build::isolate(node.clone(), ms)),
-            false => node = self.stall_a_follower(&table, ms),
-        }
-        self.note("history", "replica catches up");
-        self.write_certainly(&table);
-        if self.dice.percent(25) {
-            self.send_stale(&table, Statement::new(format!("SELECT * FROM {}", table.name)).within(300));
-        }
-        for _ in 0..self.dice.range(1, 3) {
-            self.act(true);
-        }
-        self.flush_of(&table);
-        match is_isolated {
-            true => self.inject(Fault::Heal),
-            false => self.sleep(ms),
-        }
-        self.sleep(self.dice.range(1, 3) * self.settings.most("heartbeat_ms"));
-        if self.dice.percent(50) {
-            self.sleep(self.dice.spread(50, 3_000));
-            let compact = self.admin(&topics::COMPACTION, &table, format!("ADMIN COMPACT TABLE {}", table.name));
-            self.send(compact);
-        }
-        for relation in self.catalog.relations.clone() {
-            for region in 0..relation.regions {
-                self.inject(build::transfer(Region::Of(relation.name.clone(), region as u32), Some(node.clone())));
-            }
-        }
-        true
     }
 
     /// Cuts `node` off from its peers while it leads. It logs writes that its successor will truncate.
-    fn strand_writes(&mut self, table: &Relation, node: &Target, ms: u64) {
+    pub(super) fn strand_writes(&mut self, table: &Relation, node: &Target, ms: u64) {
         self.lead_from(table, node);
         for number in 0..3 {
             let write = Statement::new(self.certain_write(table)).or_if(self.settings.forget_writes(), FORGOTTEN);
@@ -133,7 +94,7 @@ impl Walk {
     }
 
     /// Makes `node` the leader of the table's first region, if it has a replica of it.
-    fn lead_from(&mut self, table: &Relation, node: &Target) {
+    pub(super) fn lead_from(&mut self, table: &Relation, node: &Target) {
         self.inject(build::transfer(Region::Of(table.name.clone(), 0), Some(node.clone())));
         self.sleep(100);
     }
@@ -193,19 +154,6 @@ impl Walk {
         true
     }
 
-    /// Holds up a TRUNCATE on its way to the regions, and changes the catalog meanwhile.
-    pub(super) fn overtake(&mut self) -> bool {
-        let is_possible = self.nodes > 1 && self.faults.are_injected() && !self.settings.forget_results();
-        let Some(table) = self.relation(Relation::is_writable).filter(|_| is_possible) else { return false };
-        self.inject(build::cut("truncate", Side::Request, self.dice.range(2, 6)));
-        let start = Some(self.name("s"));
-        let truncate = self.by_client(1, Statement::new(format!("TRUNCATE TABLE {}", table.name)));
-        self.push(Statement { start, ..truncate });
-        self.sleep(self.dice.range(5, 20));
-        self.dice.pick(&[Walk::alter, Walk::alter, Walk::create_index, Walk::create_view, Walk::drop_fill])(self);
-        true
-    }
-
     /// A write is applied and its answer is lost. Then its leader is lost too, so the retries meet other errors until the deadline.
     pub(super) fn lose_an_answer(&mut self) -> bool {
         let table = self.relation(Relation::is_writable).filter(|_| self.faults.are_injected());
@@ -225,26 +173,6 @@ impl Walk {
         self.note("history", "lost answer");
         self.join_all();
         true
-    }
-
-    /// Starts a flush or a compaction on a slow disk, so that the next statement changes `table` in the middle of it.
-    pub(super) fn maybe_keep_busy(&mut self, table: &str) {
-        let table = self.catalog.get(table).filter(|table| table.is_writable() && !self.is_racing).cloned();
-        let percent = if self.focus.is_on(&topics::FLUSH) { 70 } else { 40 };
-        let Some(table) = table.filter(|_| self.dice.percent(percent)) else { return };
-        // The change then meets an older file too.
-        if self.dice.percent(60) {
-            self.flush_of(&table);
-        }
-        self.write_certainly(&table);
-        let files = self.dice.pick(&[FileClass::Sst, FileClass::Sst, FileClass::Manifest]);
-        let slow = build::disk(Target::EveryNode, files, DiskOp::Fsync, DiskEffect::Slow);
-        self.inject(Fault::Disk(DiskFault { delay: millis(self.dice.range(20, 60)), times: Some(4), ..slow }));
-        let sql = format!("ADMIN {} TABLE {}", self.dice.pick(&["FLUSH", "FLUSH", "COMPACT"]), table.name);
-        let (work, start) = (self.admin(&topics::FLUSH, &table, sql), Some(self.name("s")));
-        self.push(Statement { start, ..work });
-        self.sleep(self.dice.range(3, 15));
-        self.note("history", "change during a flush");
     }
 
     /// Four flushes and compactions in a row, each with an I/O error at another of its durable steps.

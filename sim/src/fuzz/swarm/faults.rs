@@ -10,17 +10,21 @@ use super::catalog::Relation;
 use super::dice::Dice;
 use super::focus::Focus;
 use super::options::Settings;
+use super::overlaps::Goal;
 use super::stutter::Stutter;
 use super::topics::{self, Topic};
 use super::walk::Walk;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::fault::{
-    Cutoff, Direction, DiskFault, DiskOp, Fault, FileClass, MessageEffect, Side, SlowLink, Stay,
+    Activity, Cutoff, Direction, DiskFault, DiskOp, Fault, FileClass, MessageEffect, Side, SlowLink, Stay,
 };
 use crate::scenario::fault::{DiskEffect::*, DiskOp::*, FileClass::*};
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{Action, Until, Wait};
+use crate::scenario::{Action, Until, Wait, overlap};
+
+/// Enough draws to get the rarest fault of a run.
+const VERB_DRAWS: u64 = 500;
 
 /// Faults that are switched on and off together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +62,8 @@ pub(super) struct Faults {
     pub stutter: Option<Stutter>,
     /// The senders of batches die between two requests, again and again.
     pub staggers: bool,
+    /// Faults come only as the intrusions of overlaps.
+    pub only_intrude: bool,
     /// The percentage of actions that get a fault.
     percent: u64,
     /// How many more faults the steps may inject.
@@ -114,6 +120,11 @@ impl Faults {
         self.classes.contains(&Class::Damage)
     }
 
+    /// Whether a step may still destroy data.
+    pub(super) fn may_damage(&self) -> bool {
+        self.destroy_data() && !self.has_damaged && !self.storm_damages
+    }
+
     pub(super) fn created(&mut self, relation: &Relation) {
         self.groups += relation.regions;
         self.replicas += relation.regions * relation.replicas;
@@ -161,7 +172,7 @@ impl Walk {
 
     /// In `percent` of the calls, the class of one more fault.
     fn next_class(&mut self, percent: u64) -> Option<Class> {
-        if self.faults.left == 0 || !self.dice.percent(percent) {
+        if self.faults.left == 0 || !self.adds(percent) {
             return None;
         }
         self.dice.any(self.faults.classes.iter().copied())
@@ -196,6 +207,45 @@ impl Walk {
         }
         self.inject(fault);
         self.faults.recovery = (ms > 0).then(|| (self.dice.range(1, 5), ms));
+    }
+
+    /// Gives the run the classes that its overlaps need. Other faults would often end an activity before it is held.
+    pub(super) fn leave_faults_to(&mut self, goal: Goal) {
+        let verb = goal.intrusion.filter(|one| !overlap::ACTIONS.contains(one)).map(|one| one.name);
+        let faults = &mut self.faults;
+        faults.classes.push(Class::Death);
+        if verb.is_some() {
+            faults.classes.extend([Class::Network, Class::Messages, Class::DiskError, Class::Delay, Class::Clock]);
+            faults.classes.extend((!self.is_single).then_some(Class::Leadership));
+        }
+        if !self.is_single && (goal.activity == Activity::Repair || verb.is_some_and(|verb| verb.starts_with("wipe"))) {
+            faults.classes.push(Class::Damage);
+        }
+        faults.storm_damages = false;
+        faults.stutter = None;
+        faults.left = 0;
+        faults.only_intrude = goal.intrusion.is_some() || self.dice.percent(75);
+    }
+
+    /// Injects a fault of the run's classes: one with this verb, or any. Returns false if they have none.
+    pub(super) fn inject_verb(&mut self, verb: Option<&str>, topic: &'static Topic, relation: &str) -> bool {
+        let has_damaged = self.faults.has_damaged;
+        for _ in 0..VERB_DRAWS {
+            let drawn = self.fault(self.dice.pick(&self.faults.classes), topic, self.place(relation));
+            if verb.is_none_or(|verb| verb == drawn.fault.verb()) {
+                self.faults.cause(drawn.recovery, relation);
+                self.inject(drawn.fault);
+                return true;
+            }
+            self.faults.has_damaged = has_damaged;
+        }
+        false
+    }
+
+    /// Damages the next SST that the node reads.
+    pub(super) fn rot_a_file(&mut self, node: Target) {
+        self.faults.has_damaged = true;
+        self.inject(Fault::Disk(DiskFault { times: Some(1), ..build::disk(node, Sst, Read, Rot) }));
     }
 
     /// May inject a fault between two actions, and waits for an earlier one to end.
@@ -271,6 +321,9 @@ impl Walk {
 
     /// The end of the steps: rules and a storm for what the run does, and often a restart of all nodes.
     pub(super) fn last_faults(&mut self) {
+        if self.faults.only_intrude {
+            return;
+        }
         self.add_rules();
         self.stutter_in_fills();
         self.stagger_batches();
@@ -440,7 +493,7 @@ impl Walk {
 
     /// One node loses data, is repaired, and loses data again. The second repair meets what the first has left.
     pub(super) fn wipe_twice(&mut self) -> bool {
-        if !self.faults.destroy_data() || self.faults.has_damaged || self.faults.storm_damages {
+        if !self.faults.may_damage() {
             return false;
         }
         self.faults.has_damaged = true;

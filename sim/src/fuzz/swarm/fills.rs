@@ -1,6 +1,7 @@
 //! Views, indexes and their jobs.
 
 use super::catalog::{Column, Job, Merge, Relation, Role};
+use super::overlaps::OVERLAP;
 use super::queries::Query;
 use super::script::{JOB_FAILED, VIEW_FAILED};
 use super::tables::GROUPS_MAX;
@@ -32,10 +33,12 @@ impl Walk {
         let may_fail = failing.is_some();
         let counts = self.focus.is_on(&topics::VIEW_FILL) && feeder.is_writable() && self.dice.percent(25);
         let query = failing.unwrap_or_else(|| if counts { self.counting(&feeder) } else { self.query(&feeder, true) });
-        self.aim_at_progress(&name, &feeder);
+        if !self.is_terse && !self.faults.only_intrude {
+            self.aim_at_progress(&name, &feeder);
+        }
         self.create_view_of(name.clone(), query, may_fail);
         // CREATE returns before the fill has started.
-        if let Some(job) = self.job_of(&name).filter(|_| self.dice.percent(15)) {
+        if let Some(job) = self.job_of(&name).filter(|_| self.adds(15)) {
             self.change_job(job);
         }
         true
@@ -55,7 +58,7 @@ impl Walk {
     /// Gives a table tombstones before a fill reads it.
     fn shape_history(&mut self, table: &Relation) {
         match self.dice.range(0, 9) {
-            _ if !table.is_writable() || table.merge == Merge::Append => {}
+            _ if self.is_terse || self.goal.is_some() || !table.is_writable() || table.merge == Merge::Append => {}
             _ if self.is_drill && self.focus.is_on(&topics::INDEX_FILL) && self.dice.percent(55) => {
                 self.bury_keys(table)
             }
@@ -68,13 +71,13 @@ impl Walk {
     }
 
     pub(super) fn create_view_of(&mut self, name: String, query: Query, may_fail: bool) {
-        let rate = self.dice.percent(45).then(|| self.rate());
+        let rate = self.adds(45).then(|| self.rate());
         self.create_view_at(name, query, may_fail, rate);
     }
 
     /// `rate` limits the fill, in rows a second.
     pub(super) fn create_view_at(&mut self, name: String, query: Query, may_fail: bool, rate: Option<u64>) {
-        let regions = match query.has_one_row {
+        let regions = match query.has_one_row || self.is_large() {
             true => 1,
             false if query.shapes.contains(&STAGGERED) => self.dice.range(3, 4),
             false => self.regions(true),
@@ -92,7 +95,7 @@ impl Walk {
             Some(number) => partition = self.ranges(&number.sql, regions),
             None => options.push(format!("regions = {regions}")),
         }
-        if self.dice.percent(25) {
+        if !self.is_large() && self.dice.percent(25) {
             options.push(format!("fill_chunk_rows = {}", self.dice.spread(1, 8)));
         }
         options.extend(rate.map(|rate| format!("fill_rate_limit = {rate}")));
@@ -151,8 +154,9 @@ impl Walk {
         let Some(table) = self.relation(fits) else { return false };
         self.shape_history(&table);
         let name = self.name("x");
-        self.aim_at_progress(&name, &table);
-        self.maybe_keep_busy(&table.name);
+        if !self.is_terse && !self.faults.only_intrude {
+            self.aim_at_progress(&name, &table);
+        }
         self.create_index_on(name, &table);
         true
     }
@@ -172,13 +176,16 @@ impl Walk {
         self.define(Statement::new(sql));
         self.note("fill", "index");
         // An index has no option for its rate.
-        if self.dice.percent(35) {
+        if self.adds(35) {
             self.limit(job);
         }
     }
 
     fn job(&self) -> Option<Job> {
-        self.dice.any(self.catalog.jobs.iter()).cloned()
+        // In an overlap, the newest fill is the one that is held.
+        let newest = self.catalog.jobs.last().filter(|_| self.is_terse);
+        let of_subject = self.subject.as_ref().and_then(|name| self.job_of(name));
+        of_subject.or_else(|| newest.or_else(|| self.dice.any(self.catalog.jobs.iter())).cloned())
     }
 
     pub(super) fn job_of(&self, name: &str) -> Option<Job> {
@@ -206,8 +213,17 @@ impl Walk {
         true
     }
 
+    pub(super) fn drop_view(&mut self) -> bool {
+        let newest = self.catalog.jobs.iter().rfind(|job| job.index.is_none()).cloned();
+        newest.inspect(|job| self.drop_job(job)).is_some()
+    }
+
+    pub(super) fn drop_index(&mut self) -> bool {
+        let newest = self.catalog.jobs.iter().rfind(|job| job.index.is_some()).cloned();
+        newest.inspect(|job| self.drop_job(job)).is_some()
+    }
+
     fn drop_job(&mut self, job: &Job) {
-        self.maybe_keep_busy(job.relation());
         let sql = match &job.index {
             Some((table, _)) => format!("DROP INDEX IF EXISTS {} ON {table}", job.name),
             None => format!("DROP MATERIALIZED VIEW IF EXISTS {} CASCADE", job.name),
@@ -290,7 +306,8 @@ impl Walk {
     /// Writes rows and waits until the views, or one of them, have them.
     pub(super) fn flush_views(&mut self) -> bool {
         let Some(view) = self.relation(Relation::is_view) else { return false };
-        self.insert_some();
+        // Each kind of change reaches a view in its own way, and some leave it as it is.
+        self.dice.pick(&[Walk::insert_some, Walk::insert_range, Walk::update, Walk::delete])(self);
         self.aim(&topics::FLUSH_VIEWS, view.feeders.first().unwrap_or(&view.name));
         match self.dice.percent(40) {
             true => self.flush_view(&view.name),
@@ -305,7 +322,7 @@ impl Walk {
 
     fn send_flush(&mut self, statement: Statement) {
         // A view may be paused, or may be created and fail, before the statement ends.
-        let pauses = ["job", "lag", "expire", "chain", "carry"];
+        let pauses = ["job", "lag", "expire", "chain", "carry", OVERLAP];
         let may_pause =
             self.catalog.jobs.iter().any(|job| job.is_paused) || pauses.iter().any(|action| self.has_action(action));
         self.send(statement.or_if(may_pause, &["view_not_ready"]).or(&["view_failed"]));

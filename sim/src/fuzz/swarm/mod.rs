@@ -10,6 +10,9 @@
 //! |---|---|
 //! | `walk`, `actions` | draws the actions of a run and takes them |
 //! | `drills` | very short runs that repeat one action |
+//! | `overlaps`, `activities` | holds an activity open while actions and faults meet it |
+//! | `sizes`, `cost` | the few runs with a large table, and the bounds of all others |
+//! | `vary` | changes a stored scenario |
 //! | `catalog`, `script` | the state of the walk, and the legal answers of its statements |
 //! | `focus`, `options`, `clients`, `values` | what a run is like |
 //! | `tables`, `writes`, `fills`, `sources`, `admin`, `postgres`, `episodes`, `view_episodes` | the actions |
@@ -17,21 +20,26 @@
 //! | `faults`, `rules`, `stutter`, `topics` | which faults are injected, and when |
 
 mod actions;
+mod activities;
 mod admin;
 mod catalog;
 mod clients;
+mod cost;
 mod dice;
 mod drills;
+mod endings;
 mod episodes;
 mod expressions;
 mod faults;
 mod fills;
 mod focus;
 mod options;
+mod overlaps;
 mod postgres;
 mod queries;
 mod rules;
 mod script;
+mod sizes;
 mod sources;
 mod stutter;
 mod tables;
@@ -39,6 +47,7 @@ mod tables;
 mod tests;
 mod topics;
 mod values;
+pub(crate) mod vary;
 mod view_episodes;
 mod walk;
 mod writes;
@@ -47,8 +56,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::Generator;
-use crate::scenario::Scenario;
 use crate::scenario::build::{self, millis, named};
+use crate::scenario::{Scenario, overlap};
 use walk::Walk;
 
 /// The name of every short scenario, as reports and `sim replay` use it.
@@ -67,8 +76,22 @@ pub fn text(seed: u64) -> String {
     Generator::Short.text(seed)
 }
 
+/// A scenario that tries to fill one of [`overlap::cells`], as a file. `None`: no draw of this seed allows the cell.
+pub(crate) fn aimed(seed: u64, cell: &str) -> Option<String> {
+    let mut table = overlap::table().into_iter();
+    let (activity, intrusion) = table.find(|(activity, one)| overlap::cell(*activity, one.name) == cell)?;
+    let walk = Walk::dealt(seed, drills::Deal::of_goal(overlaps::Goal { activity, intrusion: Some(intrusion) }))?;
+    let goal = format!("Generated. Goal: the oracles hold when `{}` meets a held {activity}.", intrusion.name);
+    Some(super::printed(finish(walk), goal, seed))
+}
+
 pub(super) fn draw(seed: u64) -> Scenario {
-    let Walk { mut scenario, steps, dice, focus, settings, features, .. } = Walk::of(seed);
+    finish(Walk::of(seed))
+}
+
+fn finish(walk: Walk) -> Scenario {
+    let is_large = walk.is_large();
+    let Walk { mut scenario, steps, dice, focus, settings, features, .. } = walk;
     scenario.steps = build::steps(steps);
     scenario.cluster.options = settings.first.clone().try_into().expect("each range fits the type of its option");
 
@@ -82,6 +105,11 @@ pub(super) fn draw(seed: u64) -> Scenario {
 
     scenario.expect.scan_percent = Some(focus.scan_percent);
     scenario.expect.image_percent = Some(focus.image_percent);
+    if is_large {
+        scenario.cluster.disks = Default::default();
+        scenario.expect.scan_percent = Some(1);
+        scenario.expect.image_percent = None;
+    }
     scenario.expect.happened.push(named("Applied"));
     // A claim about failed views tells the `views` oracle that they may fail.
     if settings.fail_views() || features.contains("view:may fail") {

@@ -92,7 +92,7 @@ const RANGES: &[(&str, Group, u64, u64, u64)] = &[
     ("fill_slow_min_ms", Group::Fill, 0, 20, 100),
     ("fill_slow_max_ms", Group::Fill, 0, 100, 1_000),
     ("index_keys", Group::Requests, 0, 16, 65_536),
-    ("source_fetch_bytes", Group::Requests, 1, 1_024, 1 << 20),
+    ("source_fetch_bytes", Group::Requests, 1, 400, 1 << 20),
     ("source_batch_bytes", Group::Requests, 1 << 16, 1 << 17, 1 << 26),
     ("source_poll_ms", Group::Timing, 100, 1_000, 3_000),
     ("write_batch_rows", Group::Requests, 1, 8, 8_192),
@@ -173,12 +173,34 @@ impl Settings {
         Settings { first, second, are_server_defaults }
     }
 
+    /// The server's limits on rows and bytes, with some smaller ones that still leave large pieces.
+    pub(super) fn for_large_tables(dice: &Dice) -> Settings {
+        let mut first = usual();
+        let is_size = |name: &str| name.ends_with("_rows") || name.ends_with("_bytes");
+        first.extend(as_table(Options::default()).into_iter().filter(|(name, _)| is_size(name)));
+        let mut settings = Settings { second: first.clone(), first, are_server_defaults: false };
+        // A replica that moves then gets a snapshot.
+        settings.fix(&[("raft_keep_entries", 0), ("log_segment_bytes", 4 << 20)]);
+        for name in ["fill_chunk_rows", "scan_batch_rows", "sst_row_group_rows", "memtable_rows", "write_batch_rows"] {
+            if dice.percent(20) {
+                settings.fix(&[(name, dice.pick(&[1_000, 5_000, 40_000]))]);
+            }
+        }
+        settings
+    }
+
+    /// Sets options for the whole run.
+    pub(super) fn fix(&mut self, options: &[(&str, u64)]) {
+        for (name, value) in options {
+            self.first.insert(name.to_string(), Value::Integer(*value as i64));
+            self.second.insert(name.to_string(), Value::Integer(*value as i64));
+        }
+    }
+
     /// Makes regions forget sessions. With a window of one, they could forget them in only one order.
     pub(super) fn keep_few_sessions(&mut self, dice: &Dice) {
         if !self.are_server_defaults {
-            let window = Value::Integer(dice.range(2, 3) as i64);
-            self.first.insert("session_window".to_string(), window.clone());
-            self.second.insert("session_window".to_string(), window);
+            self.fix(&[("session_window", dice.range(2, 3))]);
         }
     }
 
@@ -221,6 +243,17 @@ impl Settings {
 /// The options of a simulated node where a scenario sets none.
 pub(super) fn usual() -> Table {
     as_table(default_options())
+}
+
+/// `options` with some of [`SIZES`] between half and twice their value, which keeps the cost of a run about the same.
+pub(super) fn with_nearby_sizes(dice: &Dice, options: &Options) -> Options {
+    let mut options = as_table(options.clone());
+    for (name, _, least, _, most) in RANGES.iter().filter(|(name, ..)| SIZES.contains(name) && dice.percent(50)) {
+        let value = number(&options, name);
+        let value = dice.range(value / 2, value.saturating_mul(2) + 1).clamp(*least, *most);
+        options.insert(name.to_string(), Value::Integer(value as i64));
+    }
+    options.try_into().expect("each range fits the type of its option")
 }
 
 /// The options of `to` that differ from `from`.

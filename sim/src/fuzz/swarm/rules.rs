@@ -10,7 +10,7 @@ use crate::scenario::build::{self, millis, named};
 use crate::scenario::durable::{FileKind, When};
 use crate::scenario::fault::{Fault, Side, StormKind};
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{Rule, Trigger};
+use crate::scenario::{Rule, Trigger, WorkloadKind};
 
 const PROGRESS: &[&str] = &[
     "0%",
@@ -39,6 +39,7 @@ impl Walk {
             let sql = match self.dice.range(0, 5) {
                 0 => format!("TRUNCATE TABLE {}", feeder.name),
                 1 => format!("ALTER TABLE {} SET (memtable_rows = {})", feeder.name, self.dice.range(1, 8)),
+                2 => format!("{}; {}", self.certain_write(feeder), self.certain_write(feeder)),
                 _ => self.certain_write(feeder),
             };
             add_rule(self, Fault::Sql(sql));
@@ -46,6 +47,14 @@ impl Walk {
             if let Some(table) = self.catalog.relations.iter_mut().find(|table| table.name == feeder.name) {
                 table.is_frozen = true;
             }
+        }
+        let writer = self.scenario.workloads.iter().find(|workload| match &workload.kind {
+            WorkloadKind::Mutate { table, .. } | WorkloadKind::Increment { table, .. } => *table == feeder.name,
+            _ => false,
+        });
+        if let Some(workload) = writer.map(|workload| workload.name.clone()).filter(|_| self.dice.percent(40)) {
+            add_rule(self, Fault::Sql(format!("START WORKLOAD {workload}")));
+            self.note("trigger", "progress with a workload");
         }
         let is_in_focus =
             self.focus.is_on(if name.starts_with('v') { &topics::VIEW_FILL } else { &topics::INDEX_FILL });

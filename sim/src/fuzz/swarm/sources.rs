@@ -28,6 +28,8 @@ pub(super) struct Source {
     skips: bool,
     /// The topic has a message that cannot be decoded.
     has_bad_message: bool,
+    /// Brokers lose unread messages in this run. That excuses a source that stops, so other runs check more.
+    allows_gaps: bool,
     /// The brokers may have lost what the source needs.
     may_have_gap: bool,
     /// A broker may report offsets from which retention has moved on.
@@ -37,61 +39,107 @@ pub(super) struct Source {
 }
 
 impl Walk {
-    /// Gives the run a topic and a source, if it has the action.
+    /// Gives the run a topic and a source.
     pub(super) fn add_source(&mut self) {
-        if !self.has_action(SOURCE) {
-            return;
-        }
-        let (name, partitions) = (self.name("k"), self.dice.range(1, 3));
+        let (name, partitions) = (self.name("k"), self.dice.pick(&[1, 1, 2, 3]));
         let mut source = Source { name, brokers: self.dice.range(1, 3), partitions, ..Source::default() };
+        source.allows_gaps = self.dice.percent(50);
         source.is_debezium = self.dice.percent(30);
         let topics = [(SOURCE.to_string(), partitions as u32)].into();
         self.scenario.cluster.kafka = Some(Kafka { brokers: source.brokers as u32, topics });
         self.produce(&mut source, false);
+        if self.dice.percent(40) {
+            self.backlog(&mut source);
+        }
         self.create_source(&mut source);
         self.produce(&mut source, false);
         self.source = Some(source);
     }
 
-    pub(super) fn use_source(&mut self) -> bool {
+    pub(super) fn is_source(&self, relation: &Relation) -> bool {
+        self.source.as_ref().is_some_and(|source| source.name == relation.name)
+    }
+
+    /// Takes an action on the source, if the run has one.
+    fn with_source(&mut self, action: fn(&mut Walk, &mut Source)) -> bool {
         let Some(mut source) = self.source.clone() else { return false };
-        let kinds = [
-            ("produce", 14),
-            ("bad message", 1),
-            ("broker", 10),
-            ("pause", 2),
-            ("wait", 2),
-            ("status", 1),
-            ("drop", 1),
-        ];
-        let kind = self.dice.weighted(&kinds);
-        match kind {
-            _ if source.is_paused && self.dice.percent(50) => self.resume_source(&mut source),
-            "produce" | "bad message" => self.produce(&mut source, kind == "bad message"),
-            "broker" => self.broker_fault(&mut source),
-            "pause" => {
-                source.is_paused = true;
-                self.control_source(&source, format!("PAUSE SOURCE {}", source.name));
-            }
-            "wait" => self.wait_for_source(&mut source),
-            "status" => self.push(Statement::new("SELECT * FROM sys.sources".to_string())),
-            _ => {
-                self.aim(&topics::DROP, &source.name);
-                self.catalog.remove(&source.name);
-                self.define(Statement::new(format!("DROP SOURCE {} CASCADE", source.name)));
-                self.create_source(&mut source);
-            }
-        }
-        self.note(SOURCE, kind);
+        action(self, &mut source);
         self.source = Some(source);
         true
+    }
+
+    pub(super) fn use_source(&mut self) -> bool {
+        self.with_source(|walk, source| {
+            let kinds = [("produce", 8), ("bad message", 2), ("broker", 8), ("backlog", 8), ("wait", 3), ("status", 1)];
+            let kind = walk.dice.weighted(&kinds);
+            match kind {
+                _ if source.is_paused && walk.dice.percent(50) => walk.resume_source(source),
+                "produce" | "bad message" => walk.produce(source, kind == "bad message"),
+                "broker" => walk.broker_fault(source),
+                "backlog" => {
+                    walk.pause_source(source);
+                    walk.backlog(source);
+                    walk.resume_source(source);
+                    walk.sleep(walk.dice.spread(50, 1_000));
+                }
+                "wait" => walk.wait_for_source(source),
+                _ => walk.push(Statement::new("SELECT * FROM sys.sources".to_string())),
+            }
+            walk.note(SOURCE, kind);
+        })
+    }
+
+    pub(super) fn produce_some(&mut self) -> bool {
+        self.with_source(|walk, source| walk.produce(source, false))
+    }
+
+    pub(super) fn disturb_brokers(&mut self) -> bool {
+        self.with_source(Walk::broker_fault)
+    }
+
+    pub(super) fn pause_or_resume_source(&mut self) -> bool {
+        self.with_source(|walk, source| {
+            let was_paused = source.is_paused;
+            if !was_paused {
+                walk.pause_source(source);
+            }
+            if was_paused || walk.dice.percent(60) {
+                walk.resume_source(source);
+            }
+        })
+    }
+
+    pub(super) fn replace_source(&mut self) -> bool {
+        self.with_source(|walk, source| {
+            walk.aim(&topics::DROP, &source.name);
+            walk.catalog.remove(&source.name);
+            walk.define(Statement::new(format!("DROP SOURCE {} CASCADE", source.name)));
+            walk.create_source(source);
+        })
+    }
+
+    /// Several batches that no source reads yet, and what brokers do to a log meanwhile. A reader at the end of a log
+    /// never sees the result.
+    fn backlog(&mut self, source: &mut Source) {
+        use BrokerEffect::*;
+        for batch in 0..self.dice.range(2, 4) {
+            self.produce(source, false);
+            if batch > 0 && self.dice.percent(70) {
+                let effects = [(Compact, 5), (MoveLeaders, 2), (Expire, 1), (AddPartition, 1), (UncleanElection, 1)];
+                self.inject_broker(source, self.dice.weighted(&effects));
+            }
+        }
     }
 
     /// A run ends with a source that has read its topic, or has stopped at a gap.
     pub(super) fn finish_source(&mut self) {
         if let Some(mut source) = self.source.clone() {
+            // A gap excuses a source that stops, so it first has to read what it can.
+            if self.dice.percent(60) {
+                self.wait_for_source(&mut source);
+            }
             // Most walks are too short to draw a broker fault, and the effects matter most in combination.
-            for _ in 0..self.dice.pick(&[0, 1, 3, 6]) {
+            for _ in 0..self.dice.pick(&[0, 0, 1, 3]) {
                 self.broker_fault(&mut source);
             }
             self.wait_for_source(&mut source);
@@ -147,8 +195,13 @@ impl Walk {
     }
 
     fn produce(&mut self, source: &mut Source, has_bad_message: bool) {
-        let mut messages: Vec<Message> =
-            (0..self.dice.spread(1, 2 * self.data.rows)).map(|_| self.message(source)).collect();
+        // A batch of one message has no middle, and one with all keys leaves nothing of the earlier ones.
+        let count = if self.dice.percent(60) {
+            self.dice.range(2, self.data.rows)
+        } else {
+            self.dice.spread(1, 2 * self.data.rows)
+        };
+        let mut messages: Vec<Message> = (0..count).map(|_| self.message(source)).collect();
         if has_bad_message {
             let value = self.dice.pick(&["{", "[1]", "\"{}\"", "{\"k\": 1, \"n\": 1.5}"]);
             let bad = Message { key: Some("1".to_string()), value: Some(value.to_string()), ..Message::default() };
@@ -157,6 +210,8 @@ impl Walk {
         }
         let ends = [Transaction::Commit, Transaction::Abort, Transaction::Open].map(|end| ((false, Some(end)), 2));
         let (gzip, transaction) = self.dice.weighted(&[&[((false, None), 8), ((true, None), 2)], &ends[..]].concat());
+        // An open transaction hides all later messages, which an overlap needs.
+        let transaction = transaction.filter(|end| *end != Transaction::Open || self.goal.is_none());
         let partition = self.dice.percent(25).then(|| self.dice.range(0, source.partitions - 1) as u32);
         source.has_open_transaction |= transaction == Some(Transaction::Open);
 
@@ -165,11 +220,14 @@ impl Walk {
             self.aim(&topics::DELIVERY, &source.name);
         }
         // The reader then sends a stored delivery again. The general faults rarely cause that.
-        if is_read && self.faults.are_injected() && self.dice.percent(20) {
+        if is_read && self.faults.are_injected() && self.adds(20) {
             self.note("message", "feed lost");
             self.inject(build::cut("feed", Side::Answer, 1));
         }
         self.steps.push(Action::Produce(Produce { topic: SOURCE.to_string(), partition, messages, gzip, transaction }));
+        if self.is_terse {
+            return;
+        }
         self.short_sleep();
         // The fault meets the delivery, and not the next statement.
         if let Some(relation) = self.faults.interrupts.take() {
@@ -244,6 +302,10 @@ impl Walk {
 
     fn inject_broker(&mut self, source: &mut Source, effect: BrokerEffect) {
         use BrokerEffect::*;
+        let loses = matches!(effect, ExpireAll | ChangeId | Recreate | UncleanElection);
+        if loses && !source.allows_gaps {
+            return self.inject_broker(source, self.dice.pick(&[MoveLeaders, Compact]));
+        }
         let has = |key| effect.keys().contains(&key);
         let lasts = millis(self.dice.spread(20, if matches!(effect, Down | MoveLeaders) { 3_000 } else { 15_000 }));
         let lasts = lasts.filter(|_| has("for") && (effect != MoveLeaders || self.dice.percent(40)));
@@ -251,7 +313,7 @@ impl Walk {
         let times = has("times").then(|| self.dice.range(1, 3));
         source.partitions += u64::from(effect == AddPartition);
         source.was_stale |= effect == Stale;
-        source.may_have_gap |= matches!(effect, ExpireAll | ChangeId | Recreate | UncleanElection);
+        source.may_have_gap |= loses;
         source.may_have_gap |= effect == Expire && source.was_stale;
         self.note("broker", &effect.to_string());
         self.inject(Fault::Broker(BrokerFault { effect, topic: None, number, times, lasts }));
@@ -273,6 +335,11 @@ impl Walk {
         }
         let statement = Statement::new(format!("WAIT FOR SOURCE {} TIMEOUT '8m'", source.name));
         self.push(statement.or_if(source.may_have_gap, &["source_stopped"]));
+    }
+
+    fn pause_source(&mut self, source: &mut Source) {
+        source.is_paused = true;
+        self.control_source(source, format!("PAUSE SOURCE {}", source.name));
     }
 
     fn resume_source(&mut self, source: &mut Source) {

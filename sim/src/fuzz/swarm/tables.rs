@@ -1,6 +1,8 @@
 //! CREATE, ALTER and DROP TABLE.
 
+use super::activities::recipe;
 use super::catalog::{Column, Merge, Relation, Role};
+use super::drills::Cluster;
 use super::script::RACED;
 use super::topics;
 use super::values::{Family, TYPES, Term, Type};
@@ -31,15 +33,17 @@ impl Walk {
             (false, _) if self.is_drill && (self.nodes == 1 || !self.is_single) => (30, 1),
             (false, _) => (12, 2),
         };
+        // A request can be held only between two nodes.
+        let least = 1 + u64::from(self.goal.is_some_and(|goal| recipe(goal.activity).cluster == Cluster::Spread));
         let room = if self.is_single { 2 * GROUPS_MAX } else { GROUPS_MAX }.saturating_sub(self.catalog.groups());
-        self.dice.weighted(&[(1_u64, alone), (2, 6), (3, many), (4, 1)]).min(room).max(1)
+        self.dice.weighted(&[(1_u64, alone), (2, 6), (3, many), (4, 1)]).min(room).max(least)
     }
 
     pub(super) fn replicas(&self) -> u64 {
         // A region must survive the loss of one replica's data.
         let least = if self.faults.destroy_data() { 3 } else { 1 };
         let usual = if self.is_single { 1 } else { self.nodes.min(3) };
-        if self.dice.percent(80) { usual } else { self.dice.range(least, self.nodes) }
+        if self.is_large() || self.dice.percent(80) { usual } else { self.dice.range(least, self.nodes) }
     }
 
     /// `PARTITION ON COLUMNS` with ranges of row numbers.
@@ -191,7 +195,6 @@ impl Walk {
             return false;
         }
         table.last_load = None;
-        self.maybe_keep_busy(&table.name);
         self.send_alter(&table, &changes.join(", "));
         // The rows of a column that has just gone are still stored.
         let table = self.catalog.get(&table.name).filter(|table| !table.dropped.is_empty()).cloned();

@@ -27,6 +27,39 @@ fn every_seed_parses_and_passes_the_sql_check() {
 }
 
 #[test]
+fn a_scenario_can_be_aimed_at_each_row_and_column_of_the_overlaps() {
+    for (seed, (activity, intrusion)) in (0..).zip(overlap::table()).step_by(5) {
+        let cell = overlap::cell(activity, intrusion.name);
+        let text = aimed(seed, &cell).expect(&cell);
+        let scenario = crate::scenario::parse(&text, FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{err}"));
+        let is_held = |step: &&Action| matches!(step, Action::Fault(Fault::Hold(hold)) if hold.activity == activity);
+        let mut later = scenario.steps.iter().map(|step| &step.action).skip_while(|step| !is_held(step));
+        assert!(later.any(|step| overlap::intrusion_of(step) == Some(intrusion.name)), "{cell}");
+    }
+}
+
+#[test]
+fn every_generated_statement_on_a_table_is_an_intrusion() {
+    let others = ["CREATE TABLE", "CREATE SOURCE", "SHOW", "DESCRIBE", "EXPLAIN", "SET", "ADMIN CHECKSUM"];
+    for step in (0..400).flat_map(|seed| Walk::of(seed).steps) {
+        let Action::Sql(crate::scenario::Statement { sql, .. }) = &step else { continue };
+        let is_other = sql.contains(" USER ") || others.iter().any(|start| sql.starts_with(start));
+        assert!(is_other || overlap::intrusion_of(&step).is_some(), "{sql}");
+    }
+}
+
+#[test]
+fn a_varied_scenario_differs_and_passes_the_sql_check() {
+    for seed in 0..30 {
+        let stored = scenario(seed, Path::new(".")).unwrap();
+        let varied = vary::varied(&stored, seed);
+        assert_ne!(varied, stored);
+        let text = crate::scenario::write::text(&varied).unwrap();
+        dry_run(&text, FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
+    }
+}
+
+#[test]
 fn a_seed_is_one_text() {
     assert_eq!(text(7), text(7));
     assert_eq!((0..50).filter(|seed| text(*seed).lines().skip(4).eq(text(7).lines().skip(4))).count(), 1);

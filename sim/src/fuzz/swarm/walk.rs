@@ -6,15 +6,19 @@
 use std::collections::BTreeSet;
 
 use super::actions::{ACTIONS, Act, action_named};
+use super::activities::recipe;
 use super::catalog::{Catalog, Relation};
 use super::clients::Clients;
+use super::cost::HEAVY_PERCENT;
 use super::dice::Dice;
-use super::drills::{self, Drill};
+use super::drills::{self, Deal};
 use super::faults::Faults;
 use super::focus::Focus;
 use super::options::Settings;
+use super::overlaps::Goal;
 use super::script::{FORGOTTEN, RACED};
-use super::sources::Source;
+use super::sizes::LARGE;
+use super::sources::{SOURCE, Source};
 use super::topics;
 use crate::scenario::fault::Fault;
 use crate::scenario::period::Period;
@@ -29,6 +33,9 @@ const EPISODES: &[(usize, u64)] = &[(0, 3), (1, 5), (2, 2)];
 
 /// A drill is drawn again until it can take its action. The most demanding one can in about a tenth of its draws.
 const DRILL_DRAWS: u64 = 1_000;
+
+/// The percentage of actions that are taken twice on one table or view. The second time meets what the first has left.
+const REPEAT_PERCENT: u64 = 15;
 
 /// Statements that run in the background at most.
 const STARTED_MAX: usize = 4;
@@ -54,6 +61,13 @@ pub(super) struct Walk {
     pub dice: Dice,
     pub focus: &'static Focus,
     pub is_drill: bool,
+    pub goal: Option<Goal>,
+    /// No bound on the cost applies.
+    pub is_heavy: bool,
+    /// Actions send only their own statements, each after the last one's answer, and inject no fault.
+    pub is_terse: bool,
+    /// The table or view that actions prefer.
+    pub subject: Option<String>,
     pub nodes: u64,
     /// Most regions have one replica.
     pub is_single: bool,
@@ -85,12 +99,22 @@ pub(super) struct Walk {
 impl Walk {
     /// The finished walk of a seed.
     pub(super) fn of(seed: u64) -> Walk {
+        let deal = drills::deal(&Dice::new(seed));
+        Walk::dealt(seed, deal).unwrap_or_else(|| unreachable!("no run allows {deal:?}"))
+    }
+
+    /// The finished walk of a seed for one kind of run. `None`: no draw allows its drill.
+    pub(super) fn dealt(seed: u64, deal: Deal) -> Option<Walk> {
         let mut dice = Dice::new(seed);
-        let (focus, drill) = drills::deal(&dice);
         for _ in 0..DRILL_DRAWS {
-            let mut walk = Walk::new(dice, focus, drill);
-            walk.begin();
-            match drill {
+            let mut walk = Walk::new(dice, deal);
+            if deal.is_drill_of(LARGE) {
+                walk.cross_a_threshold();
+                walk.add_ending();
+                return Some(walk);
+            }
+            walk.begin(deal);
+            match deal.drill {
                 None => walk.wander(),
                 // The table, the options or the faults do not allow the action. The next draws give other ones.
                 Some(drill) if !walk.run_drill(drill) => {
@@ -100,15 +124,23 @@ impl Walk {
                 Some(_) => {}
             }
             walk.end();
-            return walk;
+            walk.bound_pieces();
+            return Some(walk);
         }
-        unreachable!("no run allows {drill:?}")
+        None
     }
 
-    fn new(dice: Dice, focus: &'static Focus, drill: Option<&Drill>) -> Walk {
+    fn new(dice: Dice, deal: Deal) -> Walk {
+        let Deal { focus, drill, goal } = deal;
         let has_expiry = dice.percent(12);
-        let mut settings = Settings::draw(&dice, focus, has_expiry);
-        let (nodes, is_single) = drill.map_or_else(|| focus.cluster(&dice), |drill| drill.cluster(&dice));
+        let mut settings = match deal.is_drill_of(LARGE) {
+            true => Settings::for_large_tables(&dice),
+            false => Settings::draw(&dice, focus, has_expiry),
+        };
+        if let Some(goal) = goal {
+            settings.fix(recipe(goal.activity).options);
+        }
+        let (nodes, is_single) = deal.cluster(&dice);
         let is_wide = dice.percent(if focus.is_view_logic() && drill.is_none() { 40 } else { 8 });
         let data = Data {
             first: dice.pick(&[0, 0, -3, 250]),
@@ -126,6 +158,7 @@ impl Walk {
             extreme_percent: dice.pick(&[0, 0, 30, 80]),
         };
         let episodes = match drill {
+            Some(_) if deal.is_drill_of(LARGE) => Vec::new(),
             Some(drill) => vec![drill.action],
             None => dice.shuffled(focus.episodes.to_vec()).into_iter().take(dice.weighted(EPISODES)).collect(),
         };
@@ -150,6 +183,10 @@ impl Walk {
             clients: Clients::draw(&dice, nodes, &settings),
             faults: Faults::draw(&dice, focus, nodes, is_single, &settings),
             overlap_percent: if settings.forget_results() { 0 } else { dice.pick(&[0, 0, 30, 70]) },
+            is_heavy: dice.percent(HEAVY_PERCENT),
+            is_terse: false,
+            subject: None,
+            goal,
             dice,
             focus,
             is_drill: drill.is_some(),
@@ -171,16 +208,27 @@ impl Walk {
         }
     }
 
-    fn begin(&mut self) {
+    fn begin(&mut self, deal: Deal) {
+        if let Some(goal) = self.goal {
+            self.leave_faults_to(goal);
+        }
         self.create_users();
-        self.create_table();
-        self.first_rows();
+        if deal.is_drill_of(SOURCE) || self.goal.is_some_and(Goal::needs_source) {
+            self.add_source();
+        } else {
+            self.create_table();
+            self.first_rows();
+        }
         if !self.is_drill {
             self.add_workload();
-            self.add_source();
+            if self.has_action(SOURCE) {
+                self.add_source();
+            }
         }
-        self.lasting_faults();
-        self.scattered_disk_errors();
+        if !self.faults.only_intrude {
+            self.lasting_faults();
+            self.scattered_disk_errors();
+        }
         // Then the work that a crash interrupts is resumed under other limits.
         if !self.settings.change_timing() && self.dice.percent(65) {
             self.change_options();
@@ -202,8 +250,8 @@ impl Walk {
             fills.extend([(0, Walk::create_view as Act); 2]);
         }
         let episode_at = self.dice.range(0, 3 * length as u64 / 4 / self.episodes.len().max(1) as u64) as usize;
-        while self.steps.len() < length || !fills.is_empty() {
-            match fills.iter().position(|(at, _)| *at <= self.steps.len()) {
+        while (self.steps.len() < length && !self.is_over_budget()) || !fills.is_empty() {
+            match fills.iter().position(|(at, _)| *at <= self.steps.len() || self.is_over_budget()) {
                 Some(due) => _ = (fills.remove(due).1)(self),
                 None if self.steps.len() >= episode_at && self.take_episode() => {}
                 None => self.act(false),
@@ -232,6 +280,13 @@ impl Walk {
         self.keep_a_view();
         self.last_faults();
         self.finish_source();
+        if !self.leave_fills_to_a_majority() {
+            self.finish_fills();
+        }
+        self.add_ending();
+    }
+
+    fn finish_fills(&mut self) {
         for job in self.catalog.jobs.clone().into_iter().filter(|job| !job.is_ready || job.is_paused) {
             self.wait_for(&job);
         }
@@ -240,7 +295,7 @@ impl Walk {
             self.check_fill();
         }
         let feeder = self.relation(|table| table.is_writable() && !self.catalog.readers(&table.name).is_empty());
-        if let Some(feeder) = feeder.filter(|_| self.dice.percent(if self.focus.is_view_logic() { 85 } else { 40 })) {
+        if let Some(feeder) = feeder.filter(|_| self.dice.percent(if self.focus.is_view_logic() { 50 } else { 10 })) {
             self.drain(&feeder);
             self.join_all();
         }
@@ -251,11 +306,35 @@ impl Walk {
         for _ in 0..20 {
             let at = self.dice.weighted(&self.actions);
             let (.., is_plain) = ACTIONS[at];
-            if (is_plain || !keeps_catalog) && self.take(at) {
+            if keeps_catalog && !is_plain {
+                continue;
+            }
+            let repeats = self.subject.is_none() && self.dice.percent(REPEAT_PERCENT);
+            let is_taken = if repeats { self.take_twice(at) } else { self.take(at) };
+            if is_taken {
                 return;
             }
         }
         self.idle();
+    }
+
+    fn take_twice(&mut self, at: usize) -> bool {
+        self.subject = self.relation(|_| true).map(|relation| relation.name);
+        let is_taken = self.take(at);
+        if is_taken && self.take(at) {
+            self.note("repeated", ACTIONS[at].0);
+        }
+        self.subject = None;
+        is_taken
+    }
+
+    /// In `percent` of the calls, whether an action does more than its own statement needs.
+    pub(super) fn adds(&self, percent: u64) -> bool {
+        !self.is_terse && self.dice.percent(percent)
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.features.contains("size:large")
     }
 
     /// Takes one of the run's remaining episodes, if the catalog allows one now.
@@ -314,7 +393,7 @@ impl Walk {
                 *started = std::mem::take(started).or(RACED);
             }
         }
-        if self.is_racing || !self.dice.percent(self.overlap_percent) {
+        if self.is_racing || !self.adds(self.overlap_percent) {
             return self.push(statement);
         }
         let name = self.name("s");
@@ -335,7 +414,7 @@ impl Walk {
         // attempt without an answer, the outcome is unknown.
         let may_be_split = self.faults.fail_reads() && statement.is_write();
         let mut statement = statement.or_if(may_be_misled || may_be_split, FORGOTTEN);
-        let Some(relation) = self.faults.interrupts.take() else {
+        let Some(relation) = self.faults.interrupts.take().filter(|_| !self.is_terse) else {
             self.started.extend(statement.start.is_some().then_some(self.steps.len()));
             return self.steps.push(Action::Sql(statement));
         };
@@ -388,9 +467,10 @@ impl Walk {
         self.features.insert(format!("{family}:{name}"));
     }
 
-    /// A copy of a table or view that `fits`.
+    /// A copy of a table or view that `fits`: the subject if it does.
     pub(super) fn relation(&self, fits: impl Fn(&Relation) -> bool) -> Option<Relation> {
-        self.dice.any(self.catalog.relations.iter().filter(|relation| fits(relation))).cloned()
+        let subject = self.subject.as_ref().and_then(|name| self.catalog.get(name)).filter(|subject| fits(subject));
+        subject.or_else(|| self.dice.any(self.catalog.relations.iter().filter(|relation| fits(relation)))).cloned()
     }
 
     pub(super) fn node(&self) -> u64 {

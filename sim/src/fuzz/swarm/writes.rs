@@ -1,6 +1,7 @@
 //! Writes, and the shaped histories that they make: near duplicates, hot keys, runs of tombstones, changes that cancel.
 
 use super::catalog::{Column, Merge, Relation, Role, Row};
+use super::overlaps::OVERLAP;
 use super::queries::names;
 use super::script::{FORGOTTEN, RACED};
 use super::topics;
@@ -427,7 +428,7 @@ impl Walk {
         table.last_load = Some(load.clone());
         // A file in pieces is refused after a TRUNCATE has removed some of them, or if a region has forgotten some.
         let is_kept = !self.has_action("truncate")
-            && !self.has_action("overtake")
+            && !self.has_action(OVERLAP)
             && !table.is_frozen
             && self.settings.least("ingested_files") > 100;
         if is_kept && self.dice.percent(60) {
@@ -451,7 +452,6 @@ impl Walk {
 
     pub(super) fn truncate(&mut self) -> bool {
         let Some(table) = self.writable() else { return false };
-        self.maybe_keep_busy(&table.name);
         self.aim(&topics::TRUNCATE, &table.name);
         self.send_procedure(Statement::new(format!("TRUNCATE TABLE {}", table.name)).or_if(self.is_racing, RACED));
         if self.dice.percent(60) {

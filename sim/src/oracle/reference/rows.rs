@@ -192,11 +192,11 @@ pub fn batch(schema: &Schema, is_used: impl Fn(&Column) -> bool, rows: &[Row]) -
     // Row by row: each row is an allocation of its own, and a pass for each column misses the cache each time.
     for row in rows {
         for (column, cells) in &mut used {
-            cells.push(row.get(column).cloned().unwrap_or(Value::Null));
+            cells.push(row.get(column).unwrap_or(&Value::Null));
         }
     }
     let array = |column: &Column| match used.iter().find(|(id, _)| *id == column.id) {
-        Some((_, cells)) => Value::to_array(cells, column.column_type),
+        Some((_, cells)) => Value::array_of(cells.iter().copied(), column.column_type),
         // It may be gone, or be of another type.
         None => new_null_array(&column.column_type.to_arrow(), rows.len()),
     };

@@ -1,5 +1,6 @@
 //! Turns the best scenario into a regression test: a file that fails now, and passes once the bug is fixed.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
@@ -92,6 +93,7 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, time: Duration,
     let reports = lab.trials.some((1..=SCHEDULES).map(|seed| run(&parsed, seed)).collect());
     let in_file = Goal { line, ..goal.clone() };
     let mut tally = Tally::default();
+    let mut others: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for (report, other) in reports.into_iter().zip(1..) {
         let Ok(report) = report.map_err(|stopped| halt.get_or_insert(stopped).clone()) else { break };
         tally.runs += 1;
@@ -100,8 +102,10 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, time: Duration,
             tally.failed += 1;
         } else if !matches!(report.outcome, Outcome::Pass | Outcome::Vacuous) {
             tally.failed_differently += 1;
+            others.entry(report.signature).or_default().push(other);
         }
     }
+    notes.extend(likelier_failure(&others, tally));
     create(file, &text(&scenario, seed, tally)?)?;
 
     lab.trials.allow(None);
@@ -121,6 +125,15 @@ pub fn write(lab: &Lab<'_>, best: Found, mut halt: Option<Halt>, time: Duration,
     let plan = Plan::resolve_as(&written, seed, profile);
     let has_data = !plan.loads().is_empty() || plan.cluster.store.is_some();
     Ok(Shrunk { before, after, seed, profile, tally, halt, notes, has_data })
+}
+
+/// Points to a signature that is more frequent than the wanted one. `others` has the seeds of each.
+pub(super) fn likelier_failure(others: &BTreeMap<String, Vec<u64>>, tally: Tally) -> Option<String> {
+    let (signature, seeds) = others.iter().max_by_key(|(_, seeds)| seeds.len())?;
+    let seed = seeds.first().filter(|_| seeds.len() as u64 > tally.failed)?;
+    Some(format!(
+        "more schedules end with \"{signature}\". That may shrink further: replay the file with --seed {seed}"
+    ))
 }
 
 /// A profile matters only to storms, and `unbounded` also to what the cluster need not survive.

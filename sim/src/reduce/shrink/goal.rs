@@ -170,7 +170,7 @@ impl Goal {
             Action::Repeat { steps, .. } => !words(steps).is_disjoint(&grounds.relations) && !grounds.is_monotone,
             Action::Join(_) => !grounds.relations.is_empty() && !grounds.is_monotone,
             Action::Produce(_) => !grounds.relations.is_empty() && !grounds.is_monotone,
-            Action::Check(_) => false,
+            Action::Check(_) | Action::Ending(_) => false,
         };
         steps.iter().enumerate().filter(|(at, step)| is_pinned(*at, step)).map(|(_, step)| *step).collect()
     }

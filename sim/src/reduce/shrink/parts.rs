@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::sql::Sql;
 use crate::plan::Plan;
+use crate::scenario::clients::names as client_names;
 use crate::scenario::fault::properties::{End, Role};
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
@@ -53,7 +54,7 @@ impl Size {
         let mut size = Size::default();
         for step in steps {
             match &step.action {
-                Action::Sql(_) | Action::Check(_) | Action::Produce(_) => size.statements += 1,
+                Action::Sql(_) | Action::Check(_) | Action::Produce(_) | Action::Ending(_) => size.statements += 1,
                 Action::Load(load) => size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1))),
                 Action::Fault(fault) => size.add(fault, 1),
                 Action::Repeat { times, steps } => {
@@ -172,7 +173,7 @@ pub fn workload_words(workload: &Workload) -> BTreeSet<String> {
     }
 }
 
-/// Renames nodes (`n2`) or regions (`flights/1`) in all faults, waits and rules.
+/// Renames nodes (`n2`) or regions (`flights/1`) in all faults, waits, rules and clients.
 pub fn rename(scenario: &mut Scenario, new: &impl Fn(&str) -> Option<String>) {
     each_step(&mut scenario.steps, &mut |step| match &mut step.action {
         Action::Fault(fault) => reword(fault, new),
@@ -185,6 +186,7 @@ pub fn rename(scenario: &mut Scenario, new: &impl Fn(&str) -> Option<String>) {
         reword(&mut drawn.rule.fault, new);
     }
     scenario.storms.iter_mut().for_each(|storm| reword(&mut storm.targets, new));
+    scenario.cluster.clients.values_mut().for_each(|client| reword(&mut client.beside, new));
 }
 
 fn reword<T: Serialize + DeserializeOwned>(part: &mut T, new: &impl Fn(&str) -> Option<String>) {
@@ -229,6 +231,9 @@ pub fn remove_orphans(before: &Scenario, after: &mut Scenario) {
 
     let idle_ends = &ends(before) - &ends(after);
     after.rules.retain(|drawn| !idle_ends.contains(&drawn.rule.line));
+    for gone in before.workloads.iter().filter(|one| after.workloads.iter().all(|kept| kept.name != one.name)) {
+        after.rules.retain(|drawn| !drawn.rule.starts(&gone.name));
+    }
     let started: BTreeSet<String> = all_steps(&after.steps).into_iter().filter_map(started_by).cloned().collect();
     let rules: BTreeSet<&String> = after.rules.iter().map(|drawn| &drawn.rule.name).collect();
     retain_steps(&mut after.steps, &|step| match &step.action {
@@ -237,6 +242,9 @@ pub fn remove_orphans(before: &Scenario, after: &mut Scenario) {
         Action::Fault(_) => !idle_ends.contains(&step.line),
         _ => true,
     });
+
+    let clients = client_names(&after.steps, &after.workloads);
+    after.cluster.clients.retain(|name, _| clients.contains(&name.as_str()));
 }
 
 /// The name under which a step goes on beside the later ones.

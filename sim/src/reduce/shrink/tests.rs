@@ -204,6 +204,24 @@ fn a_small_scenario_keeps_what_makes_it_fail_under_most_schedules() {
 }
 
 #[test]
+fn a_client_goes_with_its_last_statement_and_moves_with_its_node() {
+    let start = r#"step = [{ sql = "SELECT 1", client = "a" },
+    { sql = "SELECT 2", client = "b" }]
+cluster.clients = { a = { beside = "n2" }, b = { beside = "n3" } }
+expect.happened = ["NodeStarted"]"#;
+    let text = shrunk(&scenario(start), &finding(), |text| text.contains("SELECT 2") && text.contains("beside"));
+    assert!(!text.contains("SELECT 1") && text.contains("beside = \"n1\""), "{text}");
+}
+
+#[test]
+fn a_repeated_message_keeps_only_the_kind_that_matters() {
+    let start = r#"expect.happened = ["NodeStarted"]
+step = [{ messages = { effect = "repeat", kinds = ["greet", "view", "alter"], percent = 37, delay = "1s" } }]"#;
+    let text = shrunk(&scenario(start), &finding(), |text| text.contains("\"view\""));
+    assert!(text.contains("kinds = [\"view\"]") && !text.contains("37"), "{text}");
+}
+
+#[test]
 fn an_interrupted_search_has_its_best_result() {
     let fake = Fake { fails: |text: &str, _| text.contains("77"), width: 1, runs_left: Cell::new(4) };
     let (best, ended) = search(&scenario(LARGE), &finding(), &fake);
@@ -272,4 +290,12 @@ fn a_draft_does_not_insist_on_an_unknown_outcome() {
     let mut draft = with("error = 'unknown_outcome'");
     super::draft::drop_claims(&mut draft, &finding());
     assert_eq!(draft, with("unknown = 'ignore'"));
+}
+
+#[test]
+fn a_more_frequent_signature_is_suggested_with_its_first_seed() {
+    let others = [("rare".to_string(), vec![1]), ("frequent".to_string(), vec![4, 7])].into();
+    let note = |failed| super::finish::likelier_failure(&others, super::Tally { failed, ..Default::default() });
+    assert!(note(1).is_some_and(|note| note.contains("frequent") && note.ends_with("--seed 4")));
+    assert_eq!(note(2), None);
 }

@@ -8,6 +8,7 @@ use super::search::Ending;
 use super::{Failed, Halt};
 use crate::outcome::injected::InjectedFault;
 use crate::plan::{At, Branch, Mute};
+use crate::run::fork::Fork;
 
 impl Earlier {
     pub(super) fn untested(fault: &InjectedFault) -> Earlier {
@@ -17,13 +18,12 @@ impl Earlier {
 
 /// Tests `earlier`, latest first. No further fault is tested after `budget` runs.
 pub(super) fn test(failed: &Failed<'_>, earlier: &mut [Earlier], budget: u64, is_cut_short: bool) -> Result<(), Halt> {
-    let fails = |muted: Vec<Mute>, reseed: Option<Branch>| -> Result<bool, Halt> {
-        let mut plan = failed.plan.clone();
-        plan.mutes.extend(muted);
-        plan.branches.extend(reseed);
-        Ok(failed.run(plan, is_cut_short)? == Ending::Failed)
+    let fails_from = |event: u64, mutes: Vec<Mute>, reseed: Option<Branch>| -> Result<bool, Halt> {
+        let fork = Fork { mutes, branches: Vec::from_iter(reseed), ..Fork::at(At::Event(event)) };
+        Ok(failed.run(&fork, is_cut_short)? == Ending::Failed)
     };
-    if earlier.len() > 1 && fails(earlier.iter().map(|one| Mute::one(&one.fault)).collect(), None)? {
+    let first = earlier.iter().map(|one| one.fault.events_before).min().unwrap_or(0);
+    if earlier.len() > 1 && fails_from(first, earlier.iter().map(|one| Mute::one(&one.fault)).collect(), None)? {
         for one in earlier {
             (one.need, one.without) = (Need::NotNeeded, Count { runs: 1, failed: 1 });
         }
@@ -31,6 +31,7 @@ pub(super) fn test(failed: &Failed<'_>, earlier: &mut [Earlier], budget: u64, is
     }
     let mut spent = 0;
     for Earlier { fault, need, without, with } in earlier {
+        let fails = |mutes, reseed| fails_from(fault.events_before, mutes, reseed);
         let reseed = |salt| Some(Branch { reseed: Some(salt), ..Branch::at(At::Event(fault.events_before)) });
         let mut test = || {
             // This run keeps the seed's draws, so it is the most likely to fail.

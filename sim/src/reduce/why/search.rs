@@ -144,6 +144,11 @@ impl Search {
         self.probes.push((probe, ending));
     }
 
+    /// The lower bound of the bisection. Few of the next probes branch before this event.
+    pub fn floor(&self) -> u64 {
+        self.bracket().0.unwrap_or(0)
+    }
+
     /// Whether probes are still stopped early.
     pub fn cuts_short(&self) -> bool {
         self.cuts_short

@@ -77,7 +77,7 @@ function drawFill(pen, { track, y }, top) {
     label(total, "fill", Math.min(x(curve.end), width()), [[1, up(last)], [-1, up(last) - 10]]);
     for (const turn of curve.turns) {
       const above = up(turn.rows) - 10, below = Math.min(up(turn.rows) + 11, up(0) - 6);
-      label(turn.label, turn.resume ? "live" : "bad", x(turn.at), turn.resume ? [[-1, above], [1, below], [1, above]] : [[1, above], [-1, above], [1, below]]);
+      label(turn.label, turn.resume ? "live" : "bad", x(turn.at), turn.resume ? [[1, below], [-1, above], [1, above]] : [[-1, above], [1, above], [1, below]]);
     }
   }
 }
@@ -88,7 +88,7 @@ function underFill(track, now, near) {
   if (turns.length) return turns.reduce((a, b) => Math.abs(a.from - now) <= Math.abs(b.from - now) ? a : b);
   const curve = track.curves.find(curve => curve.points[0][0] <= now && now <= curve.end);
   if (!curve) return null;
-  const text = `The source had ${count(curve.rows, "row")} when the fill began. Later rounds add what changed since.`;
+  const text = `A row counts once every region of a view has stored its share up to that row. The source had ${count(curve.rows, "row")} when the fill began. Later rounds add what changed since.`;
   return { track, from: now, to: now, kind: PROGRESS, label: `${count(storedAt(curve, now), "row")} stored`, text };
 }
 
@@ -115,6 +115,7 @@ function drawWhy() {
   pen.rect(0, 0, width(), WHY);
   pen.clip();
   for (const share of [0, .5, 1]) stroke(pen, "line", [[0, up(share)], [width(), up(share)]]);
+  drawFolds(pen, WHY);
   drawWindow(pen, WHY);
   // A single rerun only steers the search; the curve goes through the points that were measured.
   const all = run.why.points.filter(point => point.runs > 0), measured = all.filter(point => point.runs > 1);

@@ -38,7 +38,8 @@ fn curve(timeline: &Timeline, names: &Names, fill: &FillCurve) -> Curve {
     let start = fill.points.first().map_or(0, |(at, _)| *at);
     let end = fill.done_us.unwrap_or(timeline.end).max(start);
     let turn = |at: u64, is_resume: bool, label: String, detail: String| {
-        let rows = fill.stored_before(at);
+        // A rule may fire within the microsecond of the batch that it waited for.
+        let rows = fill.stored_before(at + u64::from(!is_resume));
         let label = if is_resume { label } else { format!("{label} at {}", counted(rows, "row")) };
         Turn { at, rows, is_resume, label, text: format!("{detail}, with {} stored", counted(rows, "row")) }
     };

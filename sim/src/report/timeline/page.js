@@ -13,6 +13,7 @@ const kinds = run.kinds.map(([name, count, shown]) => ({
 const pseudo = name => ({ name, on: true, bad: name === "fill interrupted" });
 const [PROGRESS, INTERRUPTED, RESUMED] = ["progress", "fill interrupted", "fill resumed"].map(pseudo);
 const end = Math.max(run.end, run.failure?.at ?? 0, 1);
+const opensAtFailure = run.failure && !["vacuous", "snapshot"].includes(run.outcome);
 
 // Every bar and every mark is an item: { track, from, to, kind, text, .. }; a mark has no length.
 const groups = run.groups.map(({ name, title, tracks }) => {
@@ -28,6 +29,8 @@ const groups = run.groups.map(({ name, title, tracks }) => {
         label: run.texts[b[i + 5]], text: run.texts[b[i + 6]] });
       if (!ground) track.layers = Math.max(track.layers, Math.min(b[i + 2] + 1, LAYERS));
     }
+    // Bars overlap in the last layer. A label ends where the next bar covers it.
+    track.bars.filter(bar => bar.layer === LAYERS - 1).forEach((bar, i, all) => { bar.covered = all[i + 1]?.from });
     for (let i = 0, at = 0; i < m.length; i += 3) {
       at += m[i];
       track.marks.push({ track, from: at, to: at, kind: kinds[m[i + 1]], text: run.texts[m[i + 2]] });
@@ -51,7 +54,8 @@ document.documentElement.style.setProperty("--left", `${LEFT}px`);
 const items = groups.flatMap(group => group.tracks.flatMap(track => [...track.bars.filter(bar => !bar.ground), ...track.marks, ...track.turns]));
 items.sort((a, b) => a.from - b.from);
 
-let view = { from: 0, to: end };
+// The times in view, and their part of the axis.
+let view = { from: 0, to: end, place: 0, length: end };
 let chosen = null, wanted = "", hits = [], rows = [], colours = {};
 
 const isOn = item => item.track.group.on && item.kind.on;
@@ -183,8 +187,8 @@ function paper(canvas, width, height) {
 }
 
 const width = () => Math.max($("lanes").clientWidth - LEFT, 50);
-const x = at => (at - view.from) / (view.to - view.from) * width();
-const when = x => view.from + x / width() * (view.to - view.from);
+const x = at => (placeOf(at) - view.place) / view.length * width();
+const when = x => timeAt(view.place + x / width() * view.length);
 
 // The first of sorted items that may be in view: bars before it may reach into it.
 function firstAt(sorted, at) {
@@ -223,7 +227,7 @@ function drawBars(pen, { track, y, height }, top) {
       pen.roundRect(from, at, length - (length > 4 ? 1 : 0), BAR - 2, Math.min(3, length / 2));
       pen.fill();
       pen.fillStyle = colour("ink");
-      text(pen, bar.label, from + 4, at + BAR / 2 - .5, length - 8);
+      text(pen, bar.label, from + 4, at + BAR / 2 - .5, Math.min(length, x(bar.covered ?? end) - from) - 8);
     }
     pen.globalAlpha = 1;
   }
@@ -275,34 +279,19 @@ function lines(pen, height) {
   if (run.failure?.stall) line(run.failure.stall.since_ms * 1e3, "bad", [1, 3]);
 }
 
-function ticks() {
-  const rough = (view.to - view.from) / (width() / 90), power = 10 ** Math.floor(Math.log10(rough));
-  const step = Math.max([1, 2, 5, 10].find(step => step * power >= rough) * power, 1);
-  const all = [];
-  for (let at = Math.ceil(view.from / step) * step; at <= view.to; at += step) all.push(at);
-  return [all, Math.max(0, Math.min(6, Math.ceil(6 - Math.log10(step))))];
-}
-
 let due = 0;
 const draw = () => { due ||= requestAnimationFrame(drawNow) };
 function drawNow() {
   due = 0;
   const lanes = $("lanes"), height = lanes.clientHeight, top = lanes.scrollTop;
-  const [all, digits] = ticks();
-  let pen = paper($("axis"), LEFT + width(), 20);
-  pen.translate(LEFT, 0);
-  pen.fillStyle = colour("quiet");
-  const { failure } = run, flags = failure ? [[failure.at, "failure"], ...failure.stall ? [[failure.stall.since_ms * 1e3, "last progress"]] : []] : [];
-  const isClear = at => x(at) < width() - 50 && flags.every(([flag]) => x(at) < x(flag) - 105 || x(at) > x(flag) + 40);
-  for (const at of all.filter(isClear)) pen.fillText(time(at, digits), x(at) + 3, 10);
-  pen.fillStyle = colour("bad");
-  pen.textAlign = "center";
-  for (const [at, name] of flags) if (at >= view.from && at <= view.to) pen.fillText(name, Math.min(x(at), width() - 20), 10);
+  const all = ticks();
+  drawAxis(all);
   if (run.why) drawWhy();
 
-  pen = paper($("plot"), width(), height);
+  const pen = paper($("plot"), width(), height);
+  drawFolds(pen, height);
   pen.fillStyle = colour("line");
-  for (const at of all) pen.fillRect(x(at), 0, 1, height);
+  for (const { at } of all) pen.fillRect(x(at), 0, 1, height);
   for (const row of rows) {
     if (row.y + row.height < top || row.y > top + height) continue;
     if (row.group) {
@@ -351,7 +340,10 @@ function list() {
   clearTimeout(listing);
   const told = items.filter(item => isOn(item) && (wanted ? matches(item) : !item.kind.quiet || item === chosen || item.to > item.from));
   const isSeen = chosen && chosen.from >= view.from && chosen.from <= view.to;
-  const middle = firstAt(told, isSeen ? chosen.from : Math.min(run.failure ? run.failure.at + 1 : end, view.to));
+  // A stall's cause is at its start, even if a fold brings its end into view.
+  const stall = run.failure?.stall && run.failure.span[1];
+  const last = stall > view.from ? stall : run.failure ? run.failure.at + 1 : end;
+  const middle = firstAt(told, isSeen ? chosen.from : Math.min(last, view.to));
   const first = Math.max(0, middle - 150), shown = told.slice(first, middle + 150);
   const entry = item => {
     const line = document.createElement("div"), { failure } = run;
@@ -376,25 +368,40 @@ const change = () => { draw(); list() };
 
 function choose(item) {
   chosen = item;
-  if (item && (item.from < view.from || item.from > view.to)) look(item.from - (view.to - view.from) / 2, view.to - view.from);
+  if (item && (item.from < view.from || item.from > view.to)) centre(placeOf(item.from));
   const row = item && rows.find(row => row.track === item.track), lanes = $("lanes");
   if (row && (row.y < lanes.scrollTop || row.y + row.height > lanes.scrollTop + lanes.clientHeight)) lanes.scrollTop = row.y - lanes.clientHeight / 2;
   change();
 }
 
-function look(from, length) {
-  length = Math.min(Math.max(length, 100), end * 1.02);
-  from = Math.max(Math.min(from, Math.max(end * 1.02 - length, end - length * .9)), 0);
-  view = { from, to: from + length };
+// Shows a part of the axis, given by places.
+function look(place, length) {
+  const all = placeOf(end);
+  length = Math.min(Math.max(length, 1), all * 1.02);
+  place = Math.max(Math.min(place, Math.max(all * 1.02 - length, all - length * .9)), 0);
+  view = { from: timeAt(place), to: timeAt(place + length), place, length };
   draw();
   clearTimeout(listing);
   listing = setTimeout(list, 150);
 }
 
-const zoom = (factor, at = (view.from + view.to) / 2) => look(at - (at - view.from) * factor, (view.to - view.from) * factor);
-const pan = part => look(view.from + part * (view.to - view.from), view.to - view.from);
-const whole = () => look(0, end * 1.02);
-const frame = (from, to) => { const margin = Math.max(to - from, 1e3) * .08; look(from - margin, to - from + 2.2 * margin) };
+// The pixel `at` keeps its time.
+function zoom(factor, at = width() / 2) {
+  if (factor > 1 || duration(view) > 100) look(view.place + at / width() * view.length * (1 - factor), view.length * factor);
+}
+const pan = part => look(view.place + part * view.length, view.length);
+const centre = place => look(place - view.length / 2, view.length);
+const whole = () => look(0, Infinity);
+const show = (from, to) => look(placeOf(from), placeOf(to) - placeOf(from));
+function frame(from, to) {
+  const length = placeOf(to) - placeOf(from), margin = Math.max(length, 1e3) * .08;
+  look(placeOf(from) - margin, length + 2.2 * margin);
+}
+function setFolding(isOn) {
+  folds = isOn ? findFolds() : [];
+  $("fold").checked = isOn;
+  show(view.from, view.to);
+}
 const toFailure = () => { if (run.failure) frame(...run.failure.span) };
 const interrupted = curves.filter(curve => curve.turns.length);
 function toFills() {
@@ -448,7 +455,7 @@ function showTip(event, lines) {
 
 let drag = null;
 $("plot").onpointerdown = event => {
-  drag = { x: event.clientX, y: event.clientY, from: view.from, top: $("lanes").scrollTop, moved: false };
+  drag = { x: event.clientX, y: event.clientY, place: view.place, top: $("lanes").scrollTop, moved: false };
   $("plot").setPointerCapture(event.pointerId);
 };
 $("plot").onpointermove = event => {
@@ -458,7 +465,7 @@ $("plot").onpointermove = event => {
   if (!drag.moved) return;
   $("tip").hidden = true;
   $("lanes").scrollTop = drag.top - y;
-  look(drag.from - x / width() * (view.to - view.from), view.to - view.from);
+  look(drag.place - x / width() * view.length, view.length);
 };
 $("plot").onpointerup = event => { if (drag && !drag.moved) choose(under(event)); drag = null };
 $("why").onpointermove = hoverWhy;
@@ -468,17 +475,19 @@ $("plot").addEventListener("wheel", event => {
   if (event.shiftKey) return;
   event.preventDefault();
   if (Math.abs(event.deltaX) > Math.abs(event.deltaY)) return pan(event.deltaX / width());
-  zoom(1.0016 ** event.deltaY, when(event.clientX - $("plot").getBoundingClientRect().left));
+  zoom(1.0016 ** event.deltaY, event.clientX - $("plot").getBoundingClientRect().left);
 }, { passive: false });
 $("overview").onpointerdown = $("overview").onpointermove = event => {
-  if (event.buttons) look((event.clientX - LEFT) / width() * end - (view.to - view.from) / 2, view.to - view.from);
+  if (event.buttons) centre(placeOf((event.clientX - LEFT) / width() * end));
 };
 $("search").oninput = event => search(event.target.value);
 $("all").onclick = whole;
 $("fills").onclick = toFills;
 $("failed").onclick = toFailure;
 $("lanes").onscroll = draw;
-addEventListener("resize", lay);
+$("fold").onchange = event => setFolding(event.target.checked);
+// The lanes also change their size when the header wraps or the list is dragged.
+new ResizeObserver(() => { lay(); drawNow() }).observe($("lanes"));
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => { colours = {}; legend(); draw() });
 addEventListener("keydown", event => {
   if (event.ctrlKey || event.metaKey || event.altKey) return;
@@ -491,6 +500,7 @@ addEventListener("keydown", event => {
   const act = {
     ArrowLeft: () => pan(-.2), ArrowRight: () => pan(.2), ArrowUp: () => { $("lanes").scrollTop -= 60 }, ArrowDown: () => { $("lanes").scrollTop += 60 },
     "+": () => zoom(.6), "=": () => zoom(.6), "-": () => zoom(1 / .6), 0: whole, f: toFailure, "/": () => $("search").focus(),
+    i: () => $("fold").click(),
     j: () => step(told(), 1), k: () => step(told(), -1), n: () => step(hits, 1), N: () => step(hits, -1), Escape: () => choose(null),
   }[event.key];
   if (act) { event.preventDefault(); act() }
@@ -499,9 +509,10 @@ addEventListener("keydown", event => {
 tell();
 legend();
 filters();
+setFolding(true);
 const [from, to] = location.hash.slice(1).split("-").map(Number);
-if (to > from) look(from * 1e6, (to - from) * 1e6);
-else if (run.failure && !["vacuous", "snapshot"].includes(run.outcome)) toFailure();
+if (to > from) show(from * 1e6, to * 1e6);
+else if (opensAtFailure) toFailure();
 else if (interrupted.length) toFills();
 else whole();
 lay();

@@ -16,7 +16,7 @@ use crate::report::faults;
 
 const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
-const SCRIPT: &str = concat!(include_str!("curves.js"), include_str!("page.js"));
+const SCRIPT: &str = concat!(include_str!("folds.js"), include_str!("curves.js"), include_str!("page.js"));
 /// A failure opens on the time span of this many of its events, within these bounds in microseconds.
 const OPENING_EVENTS: usize = 8;
 const OPENING_SPAN: (u64, u64) = (100_000, 5_000_000);

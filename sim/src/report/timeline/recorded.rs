@@ -9,6 +9,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
+use crate::run::logbook::with_region_ids;
+
 /// One event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recorded<'a> {
@@ -37,6 +39,14 @@ impl<'a> Recorded<'a> {
     /// The value of `name=..`: up to the next space.
     pub fn field(&self, name: &str) -> Option<&'a str> {
         self.text.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    /// The region and the log index of an `Applied` event.
+    pub fn applied(&self) -> Option<(&'a str, u64)> {
+        if self.kind != "Applied" {
+            return None;
+        }
+        Some((self.field("region")?, self.field("log_id")?.split_once('.')?.1.parse().ok()?))
     }
 
     /// The name of the view in an event of a fill. It may contain spaces.
@@ -79,7 +89,8 @@ impl Census {
     }
 }
 
-/// Calls `hear` with every event of the file. A last line that is cut off, because its worker was killed, is left out.
+/// Calls `hear` with every event of the file, with its regions by id.
+/// A last line that is cut off, because its worker was killed, is left out.
 pub fn each(path: &Path, mut hear: impl FnMut(&Recorded<'_>)) -> Result<(), String> {
     let failed = |err: std::io::Error| format!("{} cannot be read: {err}", path.display());
     let mut file = BufReader::new(File::open(path).map_err(failed)?);
@@ -89,7 +100,9 @@ pub fn each(path: &Path, mut hear: impl FnMut(&Recorded<'_>)) -> Result<(), Stri
         if file.read_line(&mut line).map_err(failed)? == 0 {
             return Ok(());
         }
-        if let Some(mut event) = Recorded::parse(line.trim_end_matches('\n')) {
+        let line = line.trim_end_matches('\n');
+        let by_id = with_region_ids(line);
+        if let Some(mut event) = Recorded::parse(by_id.as_deref().unwrap_or(line)) {
             // The lines are in order; a disk that loses power knows no time but that of its last operation.
             event.at = event.at.max(last);
             last = event.at;

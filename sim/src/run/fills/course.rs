@@ -3,6 +3,7 @@
 //! The rows of all rounds, one after another, form a stream. A position is the number of rows of that stream before it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use engine::types::{FillPosition, Key, NodeId, Position, RegionId, Sequence};
 
@@ -49,6 +50,8 @@ pub(super) struct Batch {
     pub attempt: Attempt,
     pub from: u64,
     pub to: u64,
+    /// The virtual time at which it was stored.
+    pub time: Duration,
 }
 
 /// The first batches after an interruption.
@@ -113,8 +116,16 @@ impl Course {
             has_crossed_now |= batch.attempt == self.attempt;
         }
         let is_settled = |region: &RegionId| crossed.contains_key(region) || !in_flight(*region);
-        let is_stored = self.ended >= round || (has_crossed_now && self.destinations.iter().all(is_settled));
+        let have_all_crossed = crossed.len() == self.destinations.len();
+        let is_stored =
+            self.ended >= round || have_all_crossed || (has_crossed_now && self.destinations.iter().all(is_settled));
         is_stored.then(|| crossed.into_values().fold(start + rows, u64::min))
+    }
+
+    /// The position that every destination has stored.
+    pub fn stored(&self) -> u64 {
+        let last = |region: &RegionId| self.batches.iter().rfind(|batch| batch.destination == *region);
+        self.destinations.iter().map(|region| last(region).map_or(0, |batch| batch.to)).min().unwrap_or(0)
     }
 
     fn rows_of(&self, round: u64) -> Option<u64> {
@@ -167,8 +178,13 @@ mod tests {
     /// One round of 100 rows; each batch is (destination, epoch, from, to).
     fn course(batches: &[(RegionId, u64, u64, u64)]) -> Course {
         let rows = (0..100u8).map(|row| (Key(vec![row].into()), Sequence(1))).collect();
-        let batch =
-            |&(destination, epoch, from, to)| Batch { destination, attempt: Attempt { epoch, node: None }, from, to };
+        let batch = |&(destination, epoch, from, to)| Batch {
+            destination,
+            attempt: Attempt { epoch, node: None },
+            from,
+            to,
+            time: Duration::ZERO,
+        };
         let batches: Vec<Batch> = batches.iter().map(batch).collect();
         let attempt = batches.last().map(|batch| batch.attempt).unwrap_or_default();
         let rounds = vec![Round { upto: Sequence(100), rows }];

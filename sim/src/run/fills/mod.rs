@@ -5,15 +5,22 @@
 //! come from the model, not from the engine's counters. The journal checks nothing: a wrong fill shows as a wrong snapshot.
 //!
 //! * `course`: positions, and what follows from the stored batches.
-//! * `detail`: what the scenario fixes, and what the schedule decides.
-//! * `snapshot`: the text.
+//! * `outline`, `impact`: what the scenario fixes, and what the schedule decides.
+//! * `record`, `measure`: the facts of one fill, and the exact figures of its resumes.
+//! * `snapshot`, `lines`, `former`: the text.
 
 mod course;
-mod detail;
+mod former;
+mod impact;
+mod lines;
+mod measure;
+mod outline;
+mod record;
 mod snapshot;
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::event::Event;
@@ -25,12 +32,14 @@ use engine::region::index::Chunk;
 use engine::types::{FillPosition, IndexId, Key, LegId, MergeMode, NodeId, Position, RegionId, ReplicaId, Sequence};
 
 use self::course::{Attempt, Batch, Course, Round};
-pub(super) use self::snapshot::{Snapshot, snapshot};
+use self::impact::Impact;
+pub(super) use self::snapshot::snapshot;
+use super::hub;
 use crate::oracle::model::{Frontier, Model};
 use crate::oracle::{EPOCH_ATTEMPTS, is_shown};
 use crate::plan::Plan;
-use crate::scenario::progress::FillPlace;
 use crate::scenario::target::Region;
+use crate::scenario::{Rule, Trigger};
 
 /// One fill from one source region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,12 +60,25 @@ pub(super) struct Journal {
     fills: BTreeMap<FillId, Fill>,
     /// The node that led a region in a term.
     leaders: BTreeMap<(RegionId, u64), NodeId>,
+    /// The leader of each region's latest term.
+    elected: BTreeMap<RegionId, Leader>,
+    down: BTreeSet<NodeId>,
+    /// The names of the rules that change rows.
+    writers: BTreeSet<String>,
     /// The last entry that any replica of a region applied.
     applied: BTreeMap<RegionId, u64>,
     /// By source and destination. A sent batch does not name its leg, so the legs of a view share a link.
     links: BTreeMap<(RegionId, RegionId), Link>,
     /// A chunk of an index that a replica has just applied. Only the next event says whether it was stored.
     chunks: BTreeMap<ReplicaId, Chunk>,
+}
+
+struct Leader {
+    term: u64,
+    node: NodeId,
+    replica: ReplicaId,
+    /// It has died, and has appended nothing since.
+    has_died: bool,
 }
 
 #[derive(Default)]
@@ -67,24 +89,45 @@ struct Fill {
     /// Whether some batch held several pages of `batch_rows`.
     is_combined: bool,
     course: Course,
+    /// The virtual time of its first entry.
+    begun: Duration,
     interruptions: Vec<Interruption>,
+    /// The rules whose fault has found no target.
+    missed: BTreeSet<String>,
+    /// The index of each new attempt's first batch, with the epoch that worked before it.
+    takeovers: Vec<(usize, u64)>,
+    /// The node of the current attempt has died.
+    has_died: bool,
+    /// The last attempt whose leader a rule has deposed.
+    deposed: Option<Attempt>,
+    /// Whether the source was written between the start of the first round and the end of the last.
+    was_written: bool,
+    /// Of a view: the attempt that ended the last round.
+    finisher: Option<Attempt>,
+    /// Of a view: the epoch that each destination was fenced with.
+    fenced: BTreeMap<RegionId, u64>,
     /// Of a view: the epoch and the end of the last batch that each destination stored.
     last_stored: BTreeMap<RegionId, (u64, FillPosition)>,
     /// The attempt that began the first round or stored rows last.
     worked: u64,
-    /// Of an index: the term of its last chunk, unless that leader has died since.
+    /// Of an index: the term of its last chunk.
     term: Option<u64>,
     /// Of an index: rows that a chunk passed over although no write had touched them.
     omitted: u64,
-    /// Of an index: chunks that were refused since the last stored one, and the most that this was.
-    refused: (u64, u64),
+    /// Of an index: chunks that were refused since the last stored one or the last new leader, and the most that this was.
+    refused_in_a_row: (u64, u64),
+    /// Of an index: refused chunks, by the epoch of the last stored one.
+    refused: BTreeMap<u64, u64>,
 }
 
 /// A rule fired.
 struct Interruption {
     rule: String,
-    /// All rows before it were stored.
+    /// The end of the first batch that reached the rule's progress.
     position: u64,
+    /// All rows before it were stored. It is after `position` if the rule had to wait.
+    stored: u64,
+    time: Duration,
     attempt: Attempt,
     /// The batches that were stored by then.
     batches: usize,
@@ -97,8 +140,8 @@ struct Link {
     attempt: Attempt,
     /// Sent by that attempt, and not stored.
     in_flight: u64,
-    /// The most batches that one attempt sent in vain.
-    lost: u64,
+    /// The batches that each earlier attempt sent in vain, by epoch.
+    lost: BTreeMap<u64, u64>,
 }
 
 /// An event moved a fill.
@@ -111,11 +154,19 @@ pub(super) struct Moved {
 impl Journal {
     /// A journal, if the plan has a use for one.
     pub fn of(plan: &Plan) -> Option<Journal> {
-        let is_claimed = plan.expect.happened.iter().any(|claim| claim.is_about_resumed_fills());
-        (is_claimed || detail::of(plan).is_some()).then(|| Journal {
+        let is_claimed = plan.expect.happened.iter().any(|claim| claim.needs_journal());
+        (is_claimed || has_snapshot(plan)).then(|| Journal {
             options: plan.cluster.options.clone(),
             fills: BTreeMap::new(),
             leaders: BTreeMap::new(),
+            elected: BTreeMap::new(),
+            down: BTreeSet::new(),
+            writers: plan
+                .rules
+                .iter()
+                .filter(|rule| outline::writes(plan, rule))
+                .map(|rule| rule.name.clone())
+                .collect(),
             applied: BTreeMap::new(),
             links: BTreeMap::new(),
             chunks: BTreeMap::new(),
@@ -125,8 +176,24 @@ impl Journal {
     /// Records an event that `model` has received.
     pub fn record(&mut self, model: &Model, node: NodeId, event: &Event) -> Vec<Moved> {
         match event {
-            Event::BecameLeader { region, term, .. } => drop(self.leaders.insert((*region, *term), node)),
-            Event::BatchSent { region, destination, .. } => {
+            Event::NodeStarted { .. } => _ = self.down.remove(&node),
+            Event::BecameLeader { region, replica, term } => {
+                self.leaders.insert((*region, *term), node);
+                if self.elected.get(region).is_none_or(|known| known.term <= *term) {
+                    let has_died = self.down.contains(&node);
+                    self.elected.insert(*region, Leader { term: *term, node, replica: *replica, has_died });
+                    return self.led_again(*region);
+                }
+            }
+            // A leader that restarts in time goes on in its term, without an election.
+            Event::Appended { replica, .. } if !self.down.contains(&node) => {
+                let back = self.elected.iter_mut().find(|(_, leader)| leader.has_died && leader.replica == *replica);
+                if let Some((&region, leader)) = back {
+                    leader.has_died = false;
+                    return self.led_again(region);
+                }
+            }
+            Event::BatchSent { region, destination, .. } if !self.down.contains(&node) => {
                 let link = self.links.entry((*region, *destination)).or_default();
                 link.in_flight += u64::from(link.attempt.node == Some(node));
             }
@@ -138,7 +205,9 @@ impl Journal {
                 let refused = self.chunks.remove(replica).map(|chunk| Subject::Index(chunk.index));
                 if let Some(fill) = refused.and_then(|subject| self.fills.get_mut(&FillId { subject, source: *region }))
                 {
-                    fill.refused = (fill.refused.0 + 1, fill.refused.1.max(fill.refused.0 + 1));
+                    let (count, most) = fill.refused_in_a_row;
+                    fill.refused_in_a_row = (count + 1, most.max(count + 1));
+                    *fill.refused.entry(fill.course.attempt.epoch).or_default() += 1;
                 }
                 if self.applied.get(region).is_some_and(|last| *last >= log_id.index) {
                     return Vec::new();
@@ -153,9 +222,14 @@ impl Journal {
         Vec::new()
     }
 
-    /// A leader that restarts may lead again in the same term. Its next chunk of an index begins a new attempt all the same.
+    /// The node has died, or is halted and about to die. Its attempts have ended, even if it leads the same term again.
     pub fn crashed(&mut self, node: NodeId) {
-        self.fills.values_mut().filter(|fill| fill.course.attempt.node == Some(node)).for_each(|fill| fill.term = None);
+        self.down.insert(node);
+        self.elected.values_mut().filter(|leader| leader.node == node).for_each(|leader| leader.has_died = true);
+        self.fills
+            .values_mut()
+            .filter(|fill| fill.course.attempt.node == Some(node))
+            .for_each(|fill| fill.has_died = true);
     }
 
     /// The name of the view or index.
@@ -163,25 +237,54 @@ impl Journal {
         &self.fills[&id].name
     }
 
-    /// The position at which the fill has reached `place`, if it has. With `each`, every source region counts.
-    pub fn reached(&self, model: &Model, id: FillId, place: &FillPlace, each: bool) -> Option<u64> {
+    /// The position at which the fill reached the rule's place, if the rule is to fire now.
+    ///
+    /// Batches in flight may reach the place after their leader has died. A fault for that leader then waits until the
+    /// next one has taken over, and hits it before it sends a batch. Nor is one leader deposed twice. A write waits
+    /// until every source has begun its first round, so that the round has the same rows in every run.
+    pub fn due(&self, model: &Model, id: FillId, rule: &Rule) -> Option<u64> {
+        let Trigger::Fill(place) = &rule.on else { return None };
         let fill = self.fills.get(&id).filter(|fill| fill.name == place.fill)?;
         let in_flight = |region| self.links.get(&(id.source, region)).is_some_and(|link| link.in_flight > 0);
         let position = fill.course.reached(place.progress, in_flight)?;
-        is_watched(model, id, place.region.as_ref(), each).then_some(position)
+        let is_due = is_watched(model, id, place.region.as_ref(), rule.each.is_some())
+            && (!self.hits_leader(model, id, rule) || self.is_led(id))
+            && !(self.deposes(model, id, rule) && fill.deposed == Some(fill.course.attempt))
+            && (!self.writers.contains(&rule.name) || self.have_all_begun(model, id));
+        is_due.then_some(position)
     }
 
-    /// The rule has fired at `position`.
-    pub fn interrupt(&mut self, id: FillId, rule: &str, position: u64) {
-        let Some(Fill { course, interruptions, .. }) = self.fills.get_mut(&id) else { return };
-        let (attempt, batches) = (course.attempt, course.batches.len());
-        interruptions.push(Interruption { rule: rule.to_string(), position, attempt, batches });
+    /// Whether the rule's fault ends the attempt of the source's leader.
+    pub fn hits_leader(&self, model: &Model, id: FillId, rule: &Rule) -> bool {
+        self.impact(model, id, rule) != Impact::Uncertain
+    }
+
+    /// The rule has fired at `position`. Returns whether it kills an attempt that has just taken over with rows left.
+    pub fn interrupt(&mut self, model: &Model, id: FillId, rule: &Rule, position: u64) -> bool {
+        let kills = rule.at_once && self.hits_leader(model, id, rule);
+        let deposes = self.deposes(model, id, rule);
+        let Some(fill) = self.fills.get_mut(&id) else { return false };
+        let course = &fill.course;
+        if deposes {
+            fill.deposed = Some(course.attempt);
+        }
+
+        let stored = course.stored().max(position);
+        fill.interruptions.push(Interruption {
+            rule: rule.name.clone(),
+            position,
+            stored,
+            attempt: course.attempt,
+            batches: course.batches.len(),
+            time: hub::now(),
+        });
+        kills && stored < course.len() && (fill.has_died || course.attempt.epoch > fill.worked)
     }
 
     /// The rule's fault found its target dead already. The rule fires again when the fill next moves.
     pub fn missed(&mut self, source: RegionId, rule: &str) {
         for (_, fill) in self.fills.iter_mut().filter(|(id, _)| id.source == source) {
-            fill.interruptions.retain(|interruption| interruption.rule != rule);
+            fill.missed.extend(fill.interruptions.extract_if(.., |one| one.rule == rule).map(|one| one.rule));
         }
     }
 
@@ -192,6 +295,61 @@ impl Journal {
             .map(|(id, fill)| format!("{} had {}", snapshot::region(model, id.source), snapshot::rounds(&fill.course)))
             .collect();
         if sources.is_empty() { format!("no fill of {name} began") } else { sources.join("; ") }
+    }
+
+    fn impact(&self, model: &Model, id: FillId, rule: &Rule) -> Impact {
+        impact::impact(&rule.fault, &id.region(model), &self.options)
+    }
+
+    /// Whether the rule makes the source's leader give way, while it goes on running for a moment.
+    fn deposes(&self, model: &Model, id: FillId, rule: &Rule) -> bool {
+        rule.after.is_none() && rule.fault.properties().kills.is_none() && self.impact(model, id, rule) == Impact::Moves
+    }
+
+    /// Whether the source's latest leader runs, and has taken over the fill.
+    fn is_led(&self, id: FillId) -> bool {
+        let Fill { course, fenced, has_died, .. } = &self.fills[&id];
+        let Some(leader) = self.elected.get(&id.source) else { return true };
+        let is_fenced = |region: &RegionId| fenced.get(region) == Some(&course.attempt.epoch);
+        match id.subject {
+            Subject::View(_) => {
+                let is_current = !has_died && course.attempt.epoch >> EPOCH_ATTEMPTS == leader.term;
+                is_current && course.destinations.iter().all(is_fenced)
+            }
+            Subject::Index(_) => !leader.has_died,
+        }
+    }
+
+    /// Whether every source of the view or index has begun its first round.
+    fn have_all_begun(&self, model: &Model, id: FillId) -> bool {
+        let regions = |table| model.table(table).map_or(0, |table| table.regions.len());
+        let sources: usize = match id.subject {
+            Subject::View(leg) => {
+                let def = model.table(leg.view).and_then(|view| view.view.as_ref());
+                def.into_iter().flat_map(|def| &def.legs).map(|leg| regions(leg.feeder)).sum()
+            }
+            Subject::Index(_) => regions(id.source.table()),
+        };
+        let own = self.fills.iter().filter(|(other, _)| other.object() == id.object());
+        own.filter(|(_, fill)| !fill.course.rounds.is_empty()).count() >= sources
+    }
+
+    /// The fill, and the other sources of its view or index. Their writing rules may have waited for it to begin.
+    fn with_siblings(&self, id: FillId) -> Vec<Moved> {
+        let is_woken = |other: &&FillId| **other == id || !self.writers.is_empty() && other.object() == id.object();
+        self.fills.keys().filter(is_woken).map(|id| Moved { id: *id, is_resumed: false }).collect()
+    }
+
+    /// The region has a running leader again. Returns its indexes, which need no fence.
+    fn led_again(&mut self, region: RegionId) -> Vec<Moved> {
+        let mut moved = Vec::new();
+        for (id, fill) in &mut self.fills {
+            if id.source == region && matches!(id.subject, Subject::Index(_)) {
+                fill.refused_in_a_row.0 = 0;
+                moved.push(Moved { id: *id, is_resumed: false });
+            }
+        }
+        moved
     }
 
     fn applied(
@@ -205,14 +363,23 @@ impl Journal {
         match command {
             Command::Leg { leg, .. } => {
                 if let Ok(LegAnswer::Leg(now)) = decode_answer(outcome) {
-                    return vec![self.leg_changed(model, region, leg, &now)];
+                    let id = self.leg_changed(model, region, leg, &now);
+                    return self.with_siblings(id);
                 }
             }
             Command::Greet { source, epoch } => {
                 let attempt = self.attempt(source.feeder, epoch);
                 let link = self.links.entry((source.feeder, region)).or_default();
                 if epoch > link.attempt.epoch {
-                    *link = Link { attempt, in_flight: 0, lost: link.lost.max(link.in_flight) };
+                    link.lost.insert(link.attempt.epoch, std::mem::take(&mut link.in_flight));
+                    link.attempt = attempt;
+                }
+                let subject = Subject::View(LegId { view: region.table(), leg: source.leg });
+                let id = FillId { subject, source: source.feeder };
+                if let Some(fill) = self.fills.get_mut(&id) {
+                    let fenced = fill.fenced.entry(region).or_default();
+                    *fenced = epoch.max(*fenced);
+                    return vec![Moved { id, is_resumed: false }];
                 }
             }
             Command::Absorb(batch) => {
@@ -231,7 +398,7 @@ impl Journal {
         Attempt { epoch, node: self.leaders.get(&(source, epoch >> EPOCH_ATTEMPTS)).copied() }
     }
 
-    fn leg_changed(&mut self, model: &Model, source: RegionId, leg: LegId, now: &Leg) -> Moved {
+    fn leg_changed(&mut self, model: &Model, source: RegionId, leg: LegId, now: &Leg) -> FillId {
         let (id, attempt) = (FillId { subject: Subject::View(leg), source }, self.attempt(source, now.epoch));
         let fill = self.fills.entry(id).or_insert_with(|| {
             let def = now.view.view.as_ref();
@@ -247,8 +414,14 @@ impl Journal {
             course.rounds.push(round(model, source, now.done, upto));
         }
         course.ended = if now.is_live { now.round } else { now.round.saturating_sub(1) };
-        (course.is_live, course.attempt) = (now.is_live, attempt);
-        Moved { id, is_resumed: false }
+        if now.is_live && !course.is_live {
+            fill.finisher = Some(attempt);
+        }
+        fill.was_written |= !course.is_live && is_written(model, source, course);
+        fill.has_died &= attempt.epoch == course.attempt.epoch;
+        course.is_live = now.is_live;
+        course.attempt = attempt;
+        id
     }
 
     fn batch_stored(&mut self, destination: RegionId, batch: &Absorb) -> Option<Moved> {
@@ -264,7 +437,7 @@ impl Journal {
         let link = self.links.entry((source, destination)).or_default();
         link.in_flight = link.in_flight.saturating_sub(1);
         let (from, to) = (fill.course.position(&batch.from), fill.course.position(&batch.to));
-        Some(fill.store(id, Batch { destination, attempt, from, to }))
+        Some(fill.store(id, Batch { destination, attempt, from, to, time: hub::now() }))
     }
 
     /// An index must be filled with the rows that its region has when the index enters the schema.
@@ -281,7 +454,7 @@ impl Journal {
                 fill.course.rounds.push(round(model, source, None, region.sequence()));
                 fill.course.attempt.node = leader.map(|(_, node)| *node);
                 fill.term = leader.map(|((_, term), _)| *term);
-                begun.push(Moved { id, is_resumed: false });
+                begun.extend(self.with_siblings(id));
             }
         }
         begun
@@ -290,9 +463,13 @@ impl Journal {
     fn chunk_stored(&mut self, model: &Model, source: RegionId, chunk: &Chunk) -> Option<Moved> {
         let id = FillId { subject: Subject::Index(chunk.index), source };
         let fill = self.fills.get_mut(&id)?;
-        fill.refused.0 = 0;
+        fill.refused_in_a_row.0 = 0;
         let course = &mut fill.course;
-        if fill.term.replace(chunk.term) != Some(chunk.term) {
+        fill.was_written |= is_written(model, source, course);
+        // A dead leader's last chunk may be committed by the next leader. It belongs to the old attempt.
+        let is_back = self.elected.get(&source).is_some_and(|leader| leader.term == chunk.term && !leader.has_died);
+        if fill.term.replace(chunk.term) != Some(chunk.term) || fill.has_died && is_back {
+            fill.has_died = !is_back;
             let node = self.leaders.get(&(source, chunk.term)).copied();
             course.attempt = Attempt { epoch: course.attempt.epoch + 1, node };
         }
@@ -307,25 +484,58 @@ impl Journal {
         fill.omitted += passed.iter().filter(is_omitted).count() as u64;
         (course.is_live, course.ended) = (chunk.to.is_none(), u64::from(chunk.to.is_none()));
         let attempt = course.attempt;
-        Some(fill.store(id, Batch { destination: source, attempt, from, to }))
+        Some(fill.store(id, Batch { destination: source, attempt, from, to, time: hub::now() }))
+    }
+}
+
+impl FillId {
+    /// The same for all fills of one view or index.
+    fn object(self) -> (u32, Option<u32>) {
+        match self.subject {
+            Subject::View(leg) => (leg.view.0, None),
+            Subject::Index(index) => (self.source.table().0, Some(index.0)),
+        }
+    }
+
+    /// The source region as a scenario names it.
+    fn region(self, model: &Model) -> Region {
+        let table = model.table(self.source.table()).map(|table| table.name.clone());
+        Region::Of(table.unwrap_or_default(), self.source.number())
     }
 }
 
 impl Fill {
     fn new(name: &str, batch_rows: u64, destinations: Vec<RegionId>) -> Fill {
         let course = Course { destinations, ..Course::default() };
-        Fill { name: name.to_string(), batch_rows, course, ..Fill::default() }
+        Fill { name: name.to_string(), batch_rows, course, begun: hub::now(), ..Fill::default() }
+    }
+
+    fn interruption(&self, rule: &str) -> Option<&Interruption> {
+        self.interruptions.iter().find(|one| one.rule == rule)
     }
 
     fn store(&mut self, id: FillId, batch: Batch) -> Moved {
         let has_rows = batch.from < batch.to;
         let is_resumed = has_rows && batch.attempt.epoch > self.worked;
+        if is_resumed {
+            self.takeovers.push((self.course.batches.len(), self.worked));
+        }
         if has_rows {
             self.worked = self.worked.max(batch.attempt.epoch);
             self.course.batches.push(batch);
         }
         Moved { id, is_resumed }
     }
+}
+
+fn has_snapshot(plan: &Plan) -> bool {
+    plan.expect.fills.is_some() || plan.rules.iter().any(|rule| matches!(rule.on, Trigger::Fill(_)))
+}
+
+/// Whether the source has a write after the start of the first round.
+fn is_written(model: &Model, source: RegionId, course: &Course) -> bool {
+    let (Some(region), Some(first)) = (model.region(source), course.rounds.first()) else { return false };
+    region.written(first.upto, region.sequence()).next().is_some()
 }
 
 /// The rows that differ between `since` and `upto`. An updated row counts once.

@@ -1,24 +1,22 @@
-//! The text of a fill snapshot.
-//!
-//! Each line states what the journal recorded. A bound is printed only if the recorded value lies within it; otherwise the value
-//! is printed, and the snapshot differs.
+//! Puts the fill snapshot together at the end of a run, and finds the rules that missed their fill.
 
-use engine::catalog::{TableDef, columns};
+use engine::catalog::TableDef;
 use engine::sql::{Function, view_plan};
-use engine::types::{Key, RegionId, Source, decode_key};
+use engine::types::{RegionId, Source};
 
-use super::course::{Course, Resume};
-use super::detail::{self, Impact};
-use super::{Fill, FillId, Interruption, Journal, Subject};
-use crate::oracle::evidence::value_text;
+use super::course::Course;
+use super::lines::Writer;
+use super::outline::Outline;
+use super::record::Record;
+use super::{Fill, FillId, Journal, Subject, former, has_snapshot};
 use crate::oracle::model::Model;
 use crate::oracle::rows_routed_to;
+use crate::outcome::injected::{self, InjectedFault};
+use crate::outcome::observed::Resumed;
 use crate::plan::Plan;
 use crate::run::hub::{Ending, State};
-use crate::scenario::fault::Fault;
-use crate::scenario::progress::{FillDetail, Progress};
-use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{Rule, Trigger};
+use crate::scenario::progress::Progress;
+use crate::scenario::{Rule, Trigger, WorkloadKind};
 use crate::text::{counted, printable_line};
 
 /// What the journal says at the end of a run.
@@ -26,51 +24,76 @@ use crate::text::{counted, printable_line};
 pub(in crate::run) struct Snapshot {
     /// The lines to review.
     pub lines: Vec<String>,
-    /// Faults that were to interrupt a fill, and came too late. They make the run vacuous.
+    /// The same in format 1.
+    pub former: Vec<String>,
+    pub resumes: Vec<Resumed>,
+    /// Faults that were to interrupt a fill, and did not. They make the run vacuous.
     pub too_late: Vec<String>,
 }
 
-/// The fill snapshot of a run that has come to its end. It is empty if the plan has none.
-pub(in crate::run) fn snapshot(state: &mut State, plan: &Plan) -> Snapshot {
+/// Closes the journal, and gives its resumes to the claims. Only a run that `is_whole` can have lines.
+pub(in crate::run) fn snapshot(state: &mut State, plan: &Plan, faults: &[InjectedFault], is_whole: bool) -> Snapshot {
     let mut snapshot = Snapshot::default();
-    let (Some(detail), Some(mut journal)) = (detail::of(plan), state.journal.take()) else { return snapshot };
-    let mut ids: Vec<FillId> = journal.fills.keys().copied().collect();
-    ids.sort_by_key(|id| (journal.name(*id).to_string(), object(*id), *id));
-    for of_object in ids.chunk_by(|a, b| object(*a) == object(*b)) {
-        let (kind, ending) = match of_object[0].subject {
-            Subject::View(leg) => ("view", state.ending_of_view(leg.view)),
-            Subject::Index(index) => ("index", state.ending_of_index(of_object[0].source.table(), index)),
-        };
-        let name = printable_line(journal.name(of_object[0]));
-        if !snapshot.lines.is_empty() {
-            snapshot.lines.push(String::new());
-        }
-        for id in of_object {
-            if !journal.find_combined_pages(&state.model, *id) && ending == Ending::Wrong {
-                journal.find_hidden_gaps(&state.model, *id);
-            }
-            let writer = Writer { model: &state.model, plan, detail, journal: &journal, id: *id };
-            snapshot.lines.push(format!("{kind} {name} <- {}", writer.source()));
-            for interruption in writer.interruptions() {
-                writer.interruption(interruption, &mut snapshot);
-            }
-            snapshot.lines.push(format!("  {}", writer.totals()));
-        }
-        snapshot.lines.push(format!("{kind} {name}: {}", ending.text(kind == "view")));
+    let Some(mut journal) = state.journal.take() else { return snapshot };
+    if is_whole && has_snapshot(plan) {
+        snapshot.too_late.extend(plan.rules.iter().filter_map(|rule| journal.met_only_the_end(rule)));
+        snapshot.too_late.extend(plan.rules.iter().filter_map(|rule| journal.forget_uninjected(rule, faults)));
+        snapshot.write(state, plan, &mut journal);
     }
-    if snapshot.lines.is_empty() {
-        snapshot.lines.push("no view or index was filled".to_string());
+
+    for (id, fill) in &journal.fills {
+        snapshot.resumes.extend(Record { model: &state.model, plan, journal: &journal, id: *id, fill }.resumes());
     }
-    snapshot.too_late.extend(plan.rules.iter().filter_map(|rule| journal.met_only_the_end(rule)));
+    let written = journal.fills.values().filter(|fill| fill.was_written).count();
+    state.tally.fills_ended(&snapshot.resumes, written as u64);
     state.journal = Some(journal);
     snapshot
 }
 
-/// The same for all fills of one view or index.
-fn object(id: FillId) -> (u32, Option<u32>) {
-    match id.subject {
-        Subject::View(leg) => (leg.view.0, None),
-        Subject::Index(index) => (id.source.table().0, Some(index.0)),
+impl Snapshot {
+    fn write(&mut self, state: &mut State, plan: &Plan, journal: &mut Journal) {
+        let outline = Outline::of(plan);
+        let was_exact = former::is_exact(plan, &outline);
+        let mut ids: Vec<FillId> = journal.fills.keys().copied().collect();
+        ids.sort_by_key(|id| (journal.name(*id).to_string(), id.object(), *id));
+
+        for of_object in ids.chunk_by(|a, b| a.object() == b.object()) {
+            let (kind, ending) = match of_object[0].subject {
+                Subject::View(leg) => ("view", state.ending_of_view(leg.view)),
+                Subject::Index(index) => ("index", state.ending_of_index(of_object[0].source.table(), index)),
+            };
+            let name = journal.name(of_object[0]);
+            let title = format!("{kind} {}", printable_line(name));
+            // The schedule decides which fills of a `ddl` workload begin. A run from stores has no model of their rows.
+            let has_churn = plan.workloads.iter().any(|workload| matches!(workload.kind, WorkloadKind::Ddl { .. }));
+            let is_listed = !has_churn || outline.creates(name) || ending == Ending::Wrong;
+            let has_rows = state.knows_history();
+
+            for id in of_object {
+                if !journal.find_combined_pages(&state.model, *id) && ending == Ending::Wrong {
+                    journal.find_hidden_gaps(&state.model, *id);
+                }
+                let record =
+                    Record { model: &state.model, plan, journal: &*journal, id: *id, fill: &journal.fills[id] };
+                former::write(&record, &title, was_exact, &mut self.former);
+                if is_listed && has_rows {
+                    Writer::new(&record, &outline, ending).write(&title, self);
+                }
+            }
+
+            let end = ending.text(kind == "view");
+            self.former.extend([format!("{title}: {end}"), String::new()]);
+            if is_listed {
+                let end = if has_rows { end } else { "not followed, because the run starts from stores" };
+                self.lines.extend([format!("{title}: {end}"), String::new()]);
+            }
+        }
+
+        for lines in [&mut self.lines, &mut self.former] {
+            if lines.pop().is_none() {
+                lines.push(format!("no view or index {}was filled", if ids.is_empty() { "" } else { "of a step " }));
+            }
+        }
     }
 }
 
@@ -112,6 +135,26 @@ impl Journal {
             place.progress,
             counted(*rows, "row"),
             fill.batch_rows
+        ))
+    }
+
+    /// Removes the interruptions whose fault was not injected, and says why a rule that fired is missing from a fill.
+    fn forget_uninjected(&mut self, rule: &Rule, faults: &[InjectedFault]) -> Option<String> {
+        let source = injected::Source::Rule(rule.name.clone());
+        let hits: Vec<_> = faults.iter().filter(|fault| fault.source == source && (fault.hit || fault.muted)).collect();
+        let fired = self.fills.values().filter(|fill| fill.interruption(&rule.name).is_some()).count();
+        let regions: Vec<RegionId> = self.fills.keys().map(|id| id.source).collect();
+        if hits.len() < fired && !rule.fault.is_an_end() {
+            for region in regions.into_iter().filter(|id| hits.iter().all(|hit| hit.region != Some(id.to_string()))) {
+                self.missed(region, &rule.name);
+            }
+        }
+
+        let is_missing = |fill: &&Fill| fill.missed.contains(&rule.name) && fill.interruption(&rule.name).is_none();
+        let fill = self.fills.values().find(is_missing)?;
+        Some(format!(
+            "rule \"{}\" reached its place in the fill of {}, but its fault hit nothing",
+            rule.name, fill.name
         ))
     }
 
@@ -164,214 +207,6 @@ fn may_combine(view: &TableDef, rows: u64, entries: u64) -> bool {
     rows.saturating_mul(1 + lists) >= entries
 }
 
-/// Writes the lines of one fill.
-struct Writer<'a> {
-    model: &'a Model,
-    plan: &'a Plan,
-    detail: FillDetail,
-    journal: &'a Journal,
-    id: FillId,
-}
-
-impl Writer<'_> {
-    fn fill(&self) -> &Fill {
-        &self.journal.fills[&self.id]
-    }
-
-    fn table(&self) -> Option<&TableDef> {
-        self.model.table(self.id.source.table())
-    }
-
-    /// The source region as a scenario names it.
-    fn region(&self) -> Region {
-        Region::Of(self.table().map(|table| table.name.clone()).unwrap_or_default(), self.id.source.number())
-    }
-
-    /// The scans of the source region by this view.
-    fn scans(&self) -> u64 {
-        let is_twin = |other: &&FillId| object(**other) == object(self.id) && other.source == self.id.source;
-        self.journal.fills.keys().filter(is_twin).count() as u64
-    }
-
-    /// Batches that may be in flight to one destination.
-    fn window(&self) -> u64 {
-        match self.id.subject {
-            Subject::View(_) => self.journal.options.fill_window,
-            Subject::Index(_) => 1,
-        }
-    }
-
-    /// `orders/0: 412 rows, batches of 16`
-    fn source(&self) -> String {
-        let scan = match self.id.subject {
-            Subject::View(leg) if self.scans() > 1 => format!(" (scan {})", leg.leg + 1),
-            _ => String::new(),
-        };
-        let rows = match self.detail {
-            FillDetail::Exact => rounds(&self.fill().course),
-            FillDetail::Bounds => "written during the fill".to_string(),
-        };
-        let pages = if self.fill().is_combined { "several pages of " } else { "" };
-        format!("{}{scan}: {rows}, batches of {pages}{}", region(self.model, self.id.source), self.fill().batch_rows)
-    }
-
-    /// Each with its rule, in the order of the fill, and then of the scenario.
-    fn interruptions(&self) -> Vec<(&Interruption, &Rule, Progress)> {
-        let of_rule = |rule: &'_ Rule| self.fill().interruptions.iter().find(|one| one.rule == rule.name);
-        let mut all: Vec<_> = (self.plan.rules.iter())
-            .filter_map(|rule| match &rule.on {
-                Trigger::Fill(place) => Some((of_rule(rule)?, rule, place.progress)),
-                _ => None,
-            })
-            .collect();
-        if self.detail == FillDetail::Exact {
-            all.sort_by_key(|(interruption, ..)| interruption.position);
-        }
-        all
-    }
-
-    fn interruption(&self, (at, rule, progress): (&Interruption, &Rule, Progress), snapshot: &mut Snapshot) {
-        let course = &self.fill().course;
-        let impact = detail::impact(&rule.fault, &self.region(), &self.journal.options);
-        let delay = rule.after.map(|after| format!(", {after} later")).unwrap_or_default();
-        snapshot.lines.push(format!("  {}{delay}: {}", self.place(at.position, progress), self.fault(&rule.fault)));
-        let first = match impact {
-            Impact::Uncertain => at.batches,
-            _ => {
-                let next = course.batches.iter().position(|batch| batch.attempt.epoch > at.attempt.epoch);
-                next.unwrap_or(course.batches.len())
-            }
-        };
-        let is_phase = matches!(progress, Progress::EndOfRound(_) | Progress::GoingLive);
-        let went_on = match course.resume(at.position, first) {
-            // Whether another round follows is the schedule's choice.
-            Some(Resume { is_seamless: true, .. }) | None if is_phase && self.detail == FillDetail::Bounds => {
-                "went on from the stored position".to_string()
-            }
-            Some(resume) => self.resume(at, rule, impact, resume),
-            None if at.position >= course.len() => "no rows were left to send".to_string(),
-            None if impact == Impact::Uncertain => "the remaining rows had nothing to store".to_string(),
-            None => {
-                let (rule, name, source) = (&rule.name, &self.fill().name, region(self.model, self.id.source));
-                snapshot.too_late.push(format!(
-                    "rule \"{rule}\" did not interrupt the fill of {name} from {source}: the next leader had no rows left \
-                     to send. Use more rows, an earlier `progress`, a smaller `fill_window` or a `fill_rate_limit` for the view"
-                ));
-                "not resumed".to_string()
-            }
-        };
-        snapshot.lines.push(format!("    {went_on}"));
-    }
-
-    /// `in round 1, with 208 rows stored, up to key (1187)`
-    fn place(&self, position: u64, progress: Progress) -> String {
-        let course = &self.fill().course;
-        let round = progress.round().map_or(course.rounds.len(), |round| round as usize);
-        let (start, end) = (course.start_of(round.saturating_sub(1)), course.start_of(round));
-        let (stored, rows) = (position - start, end - start);
-        let when = match (progress, self.id.subject) {
-            (Progress::EndOfRound(_) | Progress::GoingLive, Subject::Index(_)) => "at the end".to_string(),
-            (Progress::EndOfRound(_), _) => format!("at the end of round {round}"),
-            (Progress::GoingLive, _) => "while going live".to_string(),
-            _ => format!("in round {round}"),
-        };
-        let amount = match (progress, self.detail) {
-            _ if stored == 0 && rows > 0 => "no row".to_string(),
-            (Progress::EndOfRound(_) | Progress::GoingLive, FillDetail::Bounds) if stored == rows => "all rows".into(),
-            (Progress::Percent { percent, .. }, FillDetail::Bounds) if stored * 100 >= rows * percent => {
-                format!("at least {percent}% of its rows")
-            }
-            (Progress::Rows { rows, .. }, FillDetail::Bounds) if stored >= rows => {
-                format!("at least {}", counted(rows, "row"))
-            }
-            _ if stored == rows => format!("all {}", counted(rows, "row")),
-            _ => {
-                let key = course.row_after(position - 1).and_then(|(.., key)| key_text(self.table()?, key));
-                let key = key.map(|key| format!(", up to key {key}")).unwrap_or_default();
-                return format!("{when}, with {} stored{key}", counted(stored, "row"));
-            }
-        };
-        format!("{when}, with {amount} stored")
-    }
-
-    /// `power loss of the source's leader`
-    fn fault(&self, fault: &Fault) -> String {
-        let source = self.region();
-        let whom = |target: &Target| match target {
-            target if detail::is_leader_of(target, &source) => "the source's leader".to_string(),
-            Target::Follower(region) | Target::RandomFollower(region) if detail::is_source(region, &source) => {
-                "a follower of the source".to_string()
-            }
-            Target::Leader(Region::Meta) => "meta's leader".to_string(),
-            Target::Leader(region) => format!("the leader of {region}"),
-            Target::EveryNode => "all nodes".to_string(),
-            other => other.to_string(),
-        };
-        let properties = fault.properties();
-        if let (Some(noun), [target]) = (properties.noun, properties.targets.as_slice()) {
-            return format!("{noun} {}", whom(target));
-        }
-        match fault {
-            Fault::TransferLeader { region: Regions::One(region), .. } if detail::is_source(region, &source) => {
-                "leader transfer of the source".to_string()
-            }
-            Fault::TransferLeader { region, .. } => format!("leader transfer of {region}"),
-            Fault::Sql(sql) => printable_line(&sql.split_whitespace().collect::<Vec<_>>().join(" ")),
-            other => other.to_string(),
-        }
-    }
-
-    /// `resumed by another node at row 209 of round 1`
-    fn resume(&self, at: &Interruption, rule: &Rule, impact: Impact, resume: Resume) -> String {
-        let course = &self.fill().course;
-        // Another fault may kill the successor, and give the region back.
-        let fires_once = rule.each.is_none() || self.table().is_some_and(|table| table.regions.len() == 1);
-        let who = match impact {
-            Impact::Uncertain => "went on",
-            Impact::Moves if fires_once && detail::has_one_fault(self.plan) => match resume.attempt.node {
-                node if node == at.attempt.node => "resumed by the same node",
-                _ => "resumed by another node",
-            },
-            Impact::Moves | Impact::Ends => "resumed by the next leader",
-        };
-        let row = |position: u64| match course.row_after(position) {
-            Some((round, row, _)) => format!("row {row} of round {round}"),
-            None => "the end".to_string(),
-        };
-        if !resume.is_seamless {
-            return format!("{who} at {}, NOT at the stored position", row(resume.at));
-        }
-        if self.detail == FillDetail::Bounds {
-            return format!("{who} at the stored position");
-        }
-        // A leader that dies at once sends nothing more. Only its batches in flight can still be stored.
-        let dies_at_once = impact != Impact::Uncertain && rule.fault.is_a_death() && rule.after.is_none();
-        let is_between_rounds = (0..=course.rounds.len()).any(|round| course.start_of(round) == at.position);
-        let in_flight = if is_between_rounds { 0 } else { (self.window() - 1) * self.fill().batch_rows };
-        let latest = at.position + in_flight;
-        match dies_at_once && (in_flight == 0 || course.destinations.len() == 1 && !self.fill().is_combined) {
-            false => format!("{who} at the stored position: {} or later", row(at.position)),
-            true if in_flight == 0 || resume.at > latest => format!("{who} at {}", row(resume.at)),
-            true => format!("{who} at the stored position: {}, or at most {in_flight} rows later", row(at.position)),
-        }
-    }
-
-    /// `rows skipped 0, applied twice 0, sent again at most 32 per interruption`
-    fn totals(&self) -> String {
-        let Fill { course, batch_rows, omitted, .. } = self.fill();
-        let (skipped, twice) = course.skipped_and_repeated();
-        let links = course.destinations.iter().filter_map(|region| self.journal.links.get(&(self.id.source, *region)));
-        let lost = links.map(|link| link.lost).max().unwrap_or(0).max(self.fill().refused.1);
-        let window = self.window() * self.scans();
-        let again = match lost <= window {
-            _ if self.fill().is_combined => format!("at most {} of these batches", window.max(lost)),
-            true => format!("at most {}", window * batch_rows),
-            false => (lost * batch_rows).to_string(),
-        };
-        format!("rows skipped {}, applied twice {twice}, sent again {again} per interruption", skipped + omitted)
-    }
-}
-
 /// `orders/0`
 pub(super) fn region(model: &Model, id: RegionId) -> String {
     model.table(id.table()).map_or(id.to_string(), |table| format!("{}/{}", printable_line(&table.name), id.number()))
@@ -385,14 +220,4 @@ pub(super) fn rounds(course: &Course) -> String {
     };
     let rounds: Vec<String> = course.rounds.iter().enumerate().map(round).collect();
     if rounds.is_empty() { "no round".to_string() } else { rounds.join(", then ") }
-}
-
-/// `('EWR', 1545)`: the visible columns of a row key. None if it has none.
-fn key_text(table: &TableDef, key: &Key) -> Option<String> {
-    let key_columns: Vec<_> = table.schema.key().into_iter().map(|at| &table.schema.columns()[at]).collect();
-    let types: Vec<_> = key_columns.iter().map(|column| column.column_type).collect();
-    let values = decode_key(key, &types).ok()?;
-    let shown = values.into_iter().zip(key_columns).filter(|(_, column)| !columns::is_hidden(&column.name));
-    let cells: Vec<String> = shown.map(|(value, column)| value_text(&value, column.column_type)).collect();
-    (!cells.is_empty()).then(|| format!("({})", cells.join(", ")))
 }

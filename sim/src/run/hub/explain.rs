@@ -1,13 +1,16 @@
 //! Keeps what reports need, and completes a failure with the events that concern it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use engine::catalog::TableDef;
 use engine::event::Event;
-use engine::types::{Key, NodeId, RegionId, Sequence};
+use engine::types::{FillPosition, Key, NodeId, RegionId, Sequence, Source};
 
 use super::State;
-use crate::oracle::evidence::{fields_text, key_text, schema_of};
-use crate::oracle::{ClientOracle, LIVENESS};
+use crate::oracle::evidence::{fields_text, key_text, list, position_text, schema_of, source_text};
+use crate::oracle::{ClientOracle, IndexOracle, LIVENESS};
+use crate::outcome::Outcome;
 use crate::outcome::curve::FillCurve;
 use crate::outcome::report::{Failure, SeedReport, StoryLine};
 use crate::run::curves::Curves;
@@ -39,11 +42,18 @@ impl State {
 
     /// The text of an event in the `events` file. Empty unless the run is recorded.
     pub(super) fn recorded_text(&self, event: &Event) -> String {
-        if self.progress.curves.is_some() { wording::fields(event, &self.model) } else { String::new() }
+        if self.progress.curves.is_none() {
+            return String::new();
+        }
+        self.logbook.names.learn(event, &self.places.tables, &self.places.replicas);
+        self.logbook.names.named(&wording::fields(event, &self.model))
     }
 
     /// Keeps an event for the screen and the timeline.
     pub(super) fn keep(&mut self, at: Duration, node: NodeId, event: &Event) {
+        if let (Some(curves), Event::BatchSent { region, destination, .. }) = (&mut self.progress.curves, event) {
+            curves.batch_sent(*region, *destination);
+        }
         if self.logbook.hear(at, node, event) && self.progress.curves.is_some() {
             let leader = event.region().and_then(|region| self.leader(region)).unwrap_or(node);
             self.progress.curves.iter_mut().for_each(|curves| curves.applied(at, leader, &self.model, event));
@@ -56,6 +66,9 @@ impl State {
         // The failure's time is cut to milliseconds.
         let end = Duration::from_millis(failure.at_ms.unwrap_or_default() + 1);
         let is_panic = failure.what.is_empty();
+        if failure.oracle != IndexOracle::NAME {
+            failure.evidence.extend(self.indexes.wrong_entries());
+        }
         let mut text = format!("{}\n{}", failure.what, failure.evidence.join("\n"));
         if is_panic {
             text = self.last_place(end).unwrap_or_default();
@@ -87,11 +100,53 @@ impl State {
         failure.around =
             select(&self.logbook, &self.model, Selection { focus: &focus, moment, with_log_events, notes });
         failure.about = about;
+        if report.outcome != Outcome::Vacuous {
+            let views = self.verdict.positions.clone().unwrap_or_else(|| self.all_positions());
+            let concerned = views.into_iter().filter(|(view, _)| self.is_concerned(view, &focus));
+            add_positions(&mut failure.evidence, concerned.flat_map(|(_, lines)| lines).collect());
+        }
 
         let Failure { what, evidence, around, about, stall, .. } = failure;
         let of_stall = stall.iter_mut().flat_map(|stall| stall.waits_for.iter_mut().chain([&mut stall.last_progress]));
         let texts = evidence.iter_mut().chain([what, about]).chain(around.iter_mut().map(|line| &mut line.text));
         texts.chain(of_stall).for_each(|text| *text = with_region_names(&self.places.tables, text));
+    }
+
+    /// Whether the failure is about the view, or about a region that is filling it.
+    fn is_concerned(&self, view: &TableDef, focus: &Focus) -> bool {
+        let is_filling = view.regions.iter().any(|region| self.fills.is_filled(region.id));
+        let is_fed = self.fills.feeders(&self.model, view).iter().any(|feeder| focus.regions.contains(feeder));
+        focus.views.iter().any(|(id, _)| *id == view.id) || (is_filling && is_fed)
+    }
+
+    /// Each view, with the current positions of its regions as evidence.
+    pub(super) fn all_positions(&self) -> Vec<(TableDef, Vec<String>)> {
+        self.meta.views().map(|(view, _)| (view.clone(), self.positions(view))).collect()
+    }
+
+    /// The position of each region of the view, with a line for each source region.
+    fn positions(&self, view: &TableDef) -> Vec<String> {
+        let mut lines = vec![format!("positions of view {}:", view.name)];
+        for (leg, scan) in (0..).zip(view.view.iter().flat_map(|definition| &definition.legs)) {
+            for feeder in self.model.table(scan.feeder).into_iter().flat_map(|table| &table.regions) {
+                let source = Source { leg, feeder: feeder.id };
+                let mut groups: BTreeMap<FillPosition, Vec<RegionId>> = BTreeMap::new();
+                for region in &view.regions {
+                    let frontier = self.fills.frontier(region.id, source);
+                    let position = FillPosition { done: frontier.since, within: frontier.within };
+                    groups.entry(position).or_default().push(region.id);
+                }
+
+                let schema = schema_of(&self.model, feeder.id);
+                let groups: Vec<String> = groups
+                    .iter()
+                    .map(|(position, regions)| format!("{} at {}", list(regions), position_text(schema, position)))
+                    .collect();
+                let newest = self.fills.sequence(feeder.id);
+                lines.push(format!("  from {} (at {newest}): {}", source_text(source), groups.join("; ")));
+            }
+        }
+        lines
     }
 
     /// The node and region of the last event, if it came just before `end`: a panic is most likely there.
@@ -147,4 +202,11 @@ impl State {
         });
         entries.collect()
     }
+}
+
+/// A screen cuts long evidence. So the positions of all regions replace those of one, and precede the view's query.
+fn add_positions(evidence: &mut Vec<String>, positions: Vec<String>) {
+    evidence.retain(|line| positions.is_empty() || !line.starts_with("it has received "));
+    let at = evidence.iter().position(|line| line.starts_with("query: ")).unwrap_or(evidence.len());
+    evidence.splice(at..at, positions);
 }

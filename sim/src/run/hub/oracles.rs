@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::event::Event;
+use engine::meta::MetaState;
 use engine::meta::view::{View, ViewState};
 use engine::protocol::region::LegStatus;
 use engine::types::{NodeId, RegionId, Sequence};
 
 use super::{State, now};
 use crate::oracle::damage::Damage;
+use crate::oracle::images::Suspect;
+use crate::oracle::leaks::Leaks;
 use crate::oracle::model::Model;
 use crate::oracle::promises::Promises;
 use crate::oracle::statements::Statements;
@@ -32,6 +35,9 @@ pub(super) struct Checkers {
     damage: Damage,
     promises: Promises,
     liveness: LivenessOracle,
+    leaks: Leaks,
+    /// What the ending did and skipped.
+    ending_features: BTreeSet<String>,
     /// The time of the first check that views are up to date, and the sequences that their feeders had then.
     due: Option<(Duration, BTreeMap<RegionId, Sequence>)>,
 }
@@ -64,12 +70,15 @@ macro_rules! register {
 // Fields of `State`, in the order in which they receive an event. An oracle may read those before it.
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
-    checkers.damage, checkers.promises, checkers.statements
+    checkers.damage, checkers.promises, checkers.statements, checkers.leaks
 }
 
 impl State {
     /// Gives an event to every oracle. The model has received it.
     pub(super) fn check_event(&mut self, at: Duration, node: NodeId, event: &Event) {
+        if self.knows_history {
+            self.images.record(&self.model, event);
+        }
         let (model, oracles) = self.oracles_mut();
         let mut earlier: Vec<&dyn Oracle> = Vec::with_capacity(oracles.size_hint().1.unwrap_or_default());
         let mut violations = Vec::new();
@@ -120,6 +129,29 @@ impl State {
     /// The run checks whether the replicas have converged.
     pub fn asks_for_convergence(&mut self) {
         self.checkers.liveness.convergence_checked();
+    }
+
+    pub(in crate::run) fn count_leak_check(&mut self) {
+        self.checkers.leaks.evaluations += 1;
+    }
+
+    pub(in crate::run) fn ending_features(&mut self) -> &mut BTreeSet<String> {
+        &mut self.checkers.ending_features
+    }
+
+    /// The disks whose damage only a failed read has explained so far.
+    pub(in crate::run) fn take_suspects(&mut self) -> Vec<Suspect> {
+        self.checkers.damage.take_suspects()
+    }
+
+    /// The catalog as of the last entry of meta.
+    pub(in crate::run) fn catalog(&self) -> &MetaState {
+        &self.meta
+    }
+
+    /// Makes [`State::behind`] wait for the rows that were written since its last call.
+    pub(in crate::run) fn forget_goals(&mut self) {
+        self.checkers.due = None;
     }
 
     /// Whether all faults are over.

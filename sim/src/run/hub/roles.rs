@@ -1,7 +1,7 @@
 //! The roles of nodes and regions in what the cluster does now. Reports use them; no oracle does.
 
-use engine::meta::Procedure;
 use engine::meta::view::ViewState;
+use engine::meta::{Procedure, ProcedureState};
 use engine::types::{NodeId, RegionId};
 
 use super::State;
@@ -55,6 +55,15 @@ impl State {
         };
         let regions = self.places.leaders.keys().copied();
         regions.filter(|region| is_meant(*region) && self.replicas_of(*region).len() > 1).filter_map(name).collect()
+    }
+
+    /// Whether the region may be backfilling an index. It begins before meta knows that all regions have the index.
+    pub(in crate::run) fn gets_an_index(&self, region: RegionId) -> bool {
+        let mut procedures = self.meta.procedures().filter(|procedure| procedure.subject.id() == region.table());
+        procedures.any(|procedure| match &procedure.state {
+            ProcedureState::Altering { schema, .. } => !schema.indexes().is_empty(),
+            _ => procedure.kind() == BACKFILL,
+        })
     }
 
     fn is_source(&self, region: RegionId) -> bool {

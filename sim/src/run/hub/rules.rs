@@ -1,13 +1,13 @@
 //! Rules and waits: they count events, and a rule fires when its count is reached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::event::Event;
 use engine::types::{NodeId, RegionId};
 
-use super::State;
+use super::{Hub, State};
 use crate::net::Frame;
 use crate::plan::Plan;
 use crate::run::fills::Moved;
@@ -55,13 +55,17 @@ type TableNames<'a> = &'a dyn Fn(u32) -> Option<String>;
 pub(super) struct Rules {
     pub(super) armed: Vec<Armed>,
     pub(super) waits: Vec<(Condition, u64)>,
+    /// The workloads that wait for a rule to start them.
+    held: BTreeSet<String>,
 }
 
 impl Rules {
     pub(super) fn new(plan: &Plan) -> Rules {
         let armed = plan.rules.iter().map(|rule| Armed { rule: rule.clone(), met: BTreeMap::new(), struck: 0 });
         let waits = plan.awaited().into_iter().map(|condition| (condition.clone(), 0));
-        Rules { armed: armed.collect(), waits: waits.collect() }
+        let names = plan.workloads.iter().map(|workload| workload.name.clone());
+        let held = names.filter(|name| plan.rules.iter().any(|rule| rule.starts(name)));
+        Rules { armed: armed.collect(), waits: waits.collect(), held: held.collect() }
     }
 }
 
@@ -72,28 +76,70 @@ pub(super) struct Armed {
     struck: u64,
 }
 
+impl Hub {
+    /// Lets the workload run. It runs once, however often rules start it.
+    pub(in crate::run) fn start_workload(&self, name: &str) {
+        self.state().rules.held.remove(name);
+        self.note("step", &format!("workload {name} started"));
+    }
+
+    /// Whether the workload still waits for a rule.
+    pub(in crate::run) fn holds_workload(&self, name: &str) -> bool {
+        self.state().rules.held.contains(name)
+    }
+
+    pub(in crate::run) async fn until_workload_starts(&self, name: &str) {
+        let mut pulse = self.pulse();
+        while self.holds_workload(name) && pulse.changed().await.is_ok() {}
+    }
+
+    /// Runs a request that the harness hands to a node directly. Its reads count for no claim.
+    pub(in crate::run) async fn probe<T>(&self, request: impl Future<Output = T>) -> T {
+        let mut request = Box::pin(request);
+        std::future::poll_fn(|cx| {
+            let before = self.state().tally.set_probing(true);
+            let polled = request.as_mut().poll(cx);
+            self.state().tally.set_probing(before);
+            polled
+        })
+        .await
+    }
+}
+
 impl State {
+    /// A hook has stopped the node. It dies in a moment.
+    pub(in crate::run) fn halted(&mut self, node: NodeId) {
+        self.journal.iter_mut().for_each(|journal| journal.crashed(node));
+    }
+
     /// Gives an event to the journal of fills, and fires the rules whose `progress` it completes.
     pub(super) fn follow_fills(&mut self, node: NodeId, event: &Event, table: TableNames) -> Vec<Strike> {
         let Some(mut journal) = self.journal.take() else { return Vec::new() };
         let mut strikes = Vec::new();
+        // The leaders that these strikes kill. A further fault waits for their successors.
+        let mut doomed = Vec::new();
         for Moved { id, is_resumed } in journal.record(&self.model, node, event) {
             if is_resumed {
                 self.tally.fill_resumed(node, id.source, table);
             }
             let leader = self.leader(id.source).unwrap_or(node);
             for armed in &mut self.rules.armed {
-                let Trigger::Fill(place) = &armed.rule.on else { continue };
-                let each = armed.rule.each.is_some();
-                let by = It { node: None, region: each.then_some(id.source) };
+                let by = It { node: None, region: armed.rule.each.as_ref().map(|_| id.source) };
                 if armed.met.get(&by).is_some_and(|met| *met > 0) {
                     continue;
                 }
-                let Some(position) = journal.reached(&self.model, id, place, each) else { continue };
-                if let Some(strike) = armed.count(leader, Some(id.source), table) {
-                    journal.interrupt(id, &strike.rule, position);
-                    strikes.push(strike);
+                let Some(position) = journal.due(&self.model, id, &armed.rule) else { continue };
+                let hits_leader = journal.hits_leader(&self.model, id, &armed.rule);
+                if hits_leader && doomed.contains(&leader) {
+                    continue;
                 }
+
+                let Some(strike) = armed.count(leader, Some(id.source), table) else { continue };
+                if journal.interrupt(&self.model, id, &armed.rule, position) {
+                    self.tally.fill_resumed(leader, id.source, table);
+                }
+                doomed.extend((hits_leader && strike.at_once).then_some(leader));
+                strikes.push(strike);
             }
         }
         self.journal = Some(journal);

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use engine::catalog::TableDef;
+
 use super::State;
 use crate::oracle::{Violation, meaning};
 use crate::outcome::report::{Exempted, Failure};
@@ -15,13 +17,15 @@ pub(super) struct Verdict {
     /// The exempt oracles, with what they found.
     exempted: BTreeMap<String, Exempted>,
     beyond_repair: bool,
+    /// The positions of the views at the failure. The run goes on for a moment after it.
+    pub(super) positions: Option<Vec<(TableDef, Vec<String>)>>,
 }
 
 impl Verdict {
     pub(super) fn new(plan: &Plan) -> Verdict {
         let excused = |reason: &str| Exempted { reason: reason.to_string(), ..Exempted::default() };
         let exempted = plan.expect.exempt.iter().map(|one| (one.oracle.clone(), excused(&one.reason))).collect();
-        Verdict { failure: None, exempted, beyond_repair: plan.profile == Profile::Unbounded }
+        Verdict { failure: None, exempted, beyond_repair: plan.profile == Profile::Unbounded, positions: None }
     }
 }
 
@@ -39,6 +43,7 @@ impl State {
             ..Failure::default()
         };
         self.logbook.close();
+        self.verdict.positions = Some(self.all_positions());
         self.verdict.failure = Some((failure, format!("{oracle}: {signature}")));
     }
 

@@ -1,6 +1,4 @@
-//! What each node is doing, for the report: the states of a fault's victims and of the node at a point.
-//!
-//! Nothing here changes the run.
+//! What each node is doing, for holds and for the report: the states of a fault's victims and of the node at a point.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,6 +10,7 @@ use super::Injector;
 use crate::outcome::injected::Scene;
 use crate::outcome::victim::VictimState;
 use crate::run::hub::now;
+use crate::scenario::fault;
 
 const JUST_VOTED: Duration = Duration::from_millis(100);
 const JUST_RESTARTED: Duration = Duration::from_secs(1);
@@ -31,6 +30,7 @@ pub(super) struct Activity {
 struct Work {
     flushing: BTreeSet<ReplicaId>,
     compacting: BTreeSet<ReplicaId>,
+    opened: BTreeSet<ReplicaId>,
     voted: Option<Duration>,
     restarted: Option<Duration>,
 }
@@ -44,6 +44,7 @@ impl Activity {
                 *work = Work { restarted: has_run.then_some(at), ..Work::default() };
                 self.snapshots.retain(|_, (_, sender)| *sender != node);
             }
+            Event::ReplicaOpened { replica, .. } => drop(work.opened.insert(*replica)),
             Event::VoteSaved { .. } => work.voted = Some(at),
             Event::FlushStarted { replica, .. } => drop(work.flushing.insert(*replica)),
             Event::FlushFinished { replica, .. } | Event::FlushFailed { replica, .. } => {
@@ -66,6 +67,21 @@ impl Activity {
             Event::ProcedureStep { kind, .. } => drop(self.procedures.insert(kind.clone())),
             _ => {}
         }
+    }
+
+    /// Whether the events of the replica show that it is at this work.
+    pub(super) fn includes(&self, activity: fault::Activity, node: NodeId, replica: ReplicaId) -> bool {
+        self.nodes.get(&node).is_some_and(|work| match activity {
+            fault::Activity::Flush => work.flushing.contains(&replica),
+            // The compaction of an index has no events. It is what remains if the replica has no other reason to write.
+            fault::Activity::Compaction => {
+                let has_other_reason = work.flushing.contains(&replica) || self.snapshots.contains_key(&replica);
+                work.compacting.contains(&replica) || (work.opened.contains(&replica) && !has_other_reason)
+            }
+            fault::Activity::Install => self.snapshots.contains_key(&replica),
+            fault::Activity::Recovery => work.restarted.is_some() && !work.opened.contains(&replica),
+            _ => false,
+        })
     }
 
     /// The states of `node` at the time `at`. `node_of` gives the node of a replica.

@@ -14,6 +14,7 @@ use crate::run::cluster::Still;
 use crate::run::steps::{Failed, PATIENCE, failed};
 use crate::scenario::fault::{Death, Fault, Side, Stay};
 use crate::scenario::period::Period;
+use crate::scenario::rule_sql;
 use crate::scenario::target::Target;
 use engine::types::NodeId;
 
@@ -113,6 +114,7 @@ impl Injector {
                 true
             }
             Fault::Disk(fault) => self.fail_disk(reach, name, label, fault, it),
+            Fault::Hold(hold) => self.hold(injection, hold).await,
             Fault::Clock { node, offset, drift_ppm, freeze, lasts } => {
                 self.set_clocks(injection, node, offset.ms, *drift_ppm, *freeze, *lasts)
             }
@@ -125,11 +127,19 @@ impl Injector {
                 set
             }
             Fault::Sql(sql) => {
-                let statement = madsim::task::spawn(self.clone().send_statement(
-                    injection.source.clone(),
-                    label.to_string(),
-                    sql.clone(),
-                ));
+                if let Some(workload) = rule_sql::started_workload(sql) {
+                    self.hub.start_workload(workload);
+                    self.credit(label, 1);
+                    return true;
+                }
+                let send = |sql| self.clone().send_statement(injection.source.clone(), label.to_string(), sql);
+                let sends: Vec<_> = rule_sql::statements(sql).into_iter().map(send).collect();
+                let statement = madsim::task::spawn(async move {
+                    for send in sends {
+                        send.await?;
+                    }
+                    Ok::<(), Failed>(())
+                });
                 self.shared().statements.push(statement);
                 true
             }

@@ -128,8 +128,7 @@ impl Injector {
 
     /// Whether the file is one of a region that all other replicas of it have whole.
     fn can_spare(&self, node: NodeId, path: &str) -> bool {
-        let replica = path.strip_prefix("replicas/").and_then(|rest| rest.split('/').next()?.parse().ok());
-        let region = replica.and_then(|replica| self.hub.state().region_of(ReplicaId(replica)));
+        let region = replica_of(path).and_then(|replica| self.hub.state().region_of(replica));
         region.is_some_and(|region| match Class::of(path) {
             Class::Sst => self.is_whole_elsewhere(region, node),
             Class::Manifest => self.can_replace(region, node),
@@ -151,7 +150,7 @@ impl Injector {
     }
 
     /// Whether the replica is on the disk of its node, as it was written. (A new disk has none of those that were on the old one.)
-    fn is_whole(&self, (node, replica): &(NodeId, ReplicaId)) -> bool {
+    pub(super) fn is_whole(&self, (node, replica): &(NodeId, ReplicaId)) -> bool {
         let is_wiped = self.shared().wiped.get(node).is_some_and(|wiped| wiped.contains(replica));
         let is_lost = is_wiped || self.hub.state().is_lost(*node, *replica);
         !is_lost && self.cluster.disk(*node).is_sound(&format!("replicas/{}", replica.0))
@@ -168,4 +167,9 @@ impl Injector {
         let mut tables = regions.into_iter().filter(|region| *region != RegionId::META);
         2 * left > meta.len() && !changes && tables.all(|region| self.can_replace(region, node))
     }
+}
+
+/// The replica in whose folder the path lies.
+pub(super) fn replica_of(path: &str) -> Option<ReplicaId> {
+    path.strip_prefix("replicas/")?.split('/').next()?.parse().ok().map(ReplicaId)
 }

@@ -10,6 +10,7 @@ use super::Injection;
 use super::activity::Activity;
 use crate::outcome::injected::{Anchor, InjectedFault};
 use crate::run::hub::now;
+use crate::run::magnitudes::Magnitudes;
 
 /// The injections of one run, in order. Clones share them.
 #[derive(Clone, Default)]
@@ -22,6 +23,9 @@ struct State {
     counts: BTreeMap<&'static str, BTreeMap<NodeId, u64>>,
     last: Option<LastEvent>,
     activity: Activity,
+    magnitudes: Magnitudes,
+    /// The cells of the table of overlaps that the run has filled.
+    overlaps: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -38,14 +42,20 @@ impl History {
         self.state().faults.clone()
     }
 
-    /// The kinds of events, procedures and faults so far, as `family:name`.
+    /// The kinds of events, procedures, faults, overlaps and magnitudes so far, as `family:name`.
     pub fn features(&self) -> BTreeSet<String> {
         let state = self.state();
         let faults = state.faults.iter().filter(|fault| fault.hit && fault.disrupts);
         (faults.map(|fault| format!("fault:{}", fault.verb)))
             .chain(state.counts.keys().map(|name| format!("event:{name}")))
             .chain(state.activity.procedures.iter().map(|kind| format!("procedure:{kind}")))
+            .chain(state.overlaps.iter().cloned())
+            .chain(state.magnitudes.features())
             .collect()
+    }
+
+    pub(super) fn add_overlap(&self, cell: String) {
+        self.state().overlaps.insert(cell);
     }
 
     /// Reads what the nodes are doing.
@@ -57,6 +67,7 @@ impl History {
         let (name, mut state) = (event.name(), self.state());
         *state.counts.entry(name).or_default().entry(node).or_default() += 1;
         state.activity.on_event(now(), node, event);
+        state.magnitudes.on_event(event);
         state.last = Some(LastEvent { name, node, region: event.region(), at_us: now().as_micros() as u64 });
     }
 
@@ -90,6 +101,13 @@ impl History {
             anchor,
         });
         (state.faults.len() - 1, nth)
+    }
+
+    /// The last injection of `source` found its victims dead already.
+    pub(super) fn take_back_hit(&self, source: &crate::outcome::injected::Source) {
+        if let Some(fault) = self.state().faults.iter_mut().rfind(|fault| fault.source == *source) {
+            fault.hit = false;
+        }
     }
 
     /// Reads or changes the injection at `index`.

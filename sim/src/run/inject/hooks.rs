@@ -141,7 +141,10 @@ impl Injector {
         match by {
             Killer::Aims(_) if self.shared().calm => {}
             Killer::Aims(aims) => aims.into_iter().for_each(|aim| self.aim(node, Aim { met: aim.nth - 1, ..aim })),
-            Killer::Rule(fired) => self.hub.state().missed(&fired),
+            Killer::Rule(fired) => {
+                self.record(|record| record.hit &= record.victims.len() > 1);
+                self.hub.state().missed(&fired);
+            }
             Killer::Branch(_) => {}
         }
     }
@@ -268,6 +271,7 @@ impl Injector {
 
     fn doom(&self, node: NodeId, power: bool, restart_after: Option<Duration>, by: Killer) {
         let (incarnation, injection) = (self.cluster.disk(node).incarnation(), self.current);
+        self.hub.state().halted(node);
         self.defer(Deferred::Kill(Doomed { node, incarnation, power, restart_after, by, injection }));
     }
 

@@ -133,7 +133,7 @@ impl Injector {
         };
         hit.iter().for_each(|(label, _)| self.credit(label, 1));
         match hit.first() {
-            None => FrameFate::Deliver,
+            None => self.held_fate(frame, asker, asked).unwrap_or(FrameFate::Deliver),
             Some((_, Some(late))) => FrameFate::Strand(*late),
             Some((_, None)) => {
                 self.count(if frame.answer { Did::AnswersLost } else { Did::RequestsLost }, 1);

@@ -5,14 +5,16 @@
 //! | `schedule`, `hooks` | when a fault is injected: by a step, a rule or a storm, or at an exact point |
 //! | `images` | power losses of copies of a disk, which the cluster does not notice |
 //! | `targets` | which nodes it hits |
-//! | `apply` | what each kind does, with `processes`, `links`, `disks` and `wipes` |
+//! | `apply` | what each kind does, with `processes`, `links`, `disks`, `holds` and `wipes` |
 //! | `accounts`, `history` | what it did, for the report |
 
 mod accounts;
 mod activity;
 mod apply;
 mod disks;
+mod endings;
 mod history;
+mod holds;
 mod hooks;
 mod images;
 mod links;
@@ -42,6 +44,7 @@ use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::{End, Role};
 use accounts::Account;
 use disks::Reach;
+pub(super) use endings::Outage;
 pub use history::History;
 pub use hooks::Listener;
 use hooks::{Aim, Deferred};
@@ -68,6 +71,7 @@ struct Shared {
     obstacles: BTreeMap<u64, Placed>,
     last_obstacle: u64,
     cuts: Vec<Cut>,
+    holds: Vec<holds::Holding>,
     aims: BTreeMap<NodeId, Vec<Aim>>,
     /// Set if the scenario has `image_percent`.
     sampler: Option<images::Sampler>,
@@ -170,7 +174,11 @@ impl Injector {
             Ok(injector) => injector,
             Err(skipped) => return skipped,
         };
+        let held = self.held();
         let hit = injector.apply(injection).await;
+        if hit {
+            self.intruded(held, injection.fault.verb());
+        }
         injector.end(injection, hit);
         if hit { Injected::Hit } else { Injected::NoTarget }
     }
@@ -243,6 +251,11 @@ impl Injector {
 
     /// Lifts all faults and starts every node. No fault is injected after this.
     pub fn calm(&self) {
+        self.calm_except(&[]);
+    }
+
+    /// As [`Injector::calm`], but the nodes in `down` are not started.
+    fn calm_except(&self, down: &[NodeId]) {
         let placed: Vec<u64> = {
             let mut shared = self.shared();
             shared.calm = true;
@@ -260,7 +273,7 @@ impl Injector {
             self.cluster.clock(node).correct();
             self.cluster.resume(node, Still::Paused);
             self.cluster.resume(node, Still::Slow);
-            if !self.cluster.replace_disk(node) {
+            if !down.contains(&node) && !self.cluster.replace_disk(node) {
                 self.cluster.boot(node);
             }
         }

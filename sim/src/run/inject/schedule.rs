@@ -37,6 +37,7 @@ impl Injector {
             return;
         }
         if fired.fault.is_a_death() && !self.has_killed(&injection.label) {
+            self.history.take_back_hit(&injection.source);
             self.hub.state().missed(&fired);
         } else {
             self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen);

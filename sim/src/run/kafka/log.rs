@@ -16,6 +16,10 @@ const FIRST_PRODUCER: i64 = 7;
 /// 2013-01-01.
 const USUAL_TIMESTAMP: i64 = 1_356_998_400_000;
 
+// Positions in the header of a batch. The checksum covers all that follows it.
+const CHECKSUM_AT: usize = 17;
+const RECORD_COUNT_AT: usize = 57;
+
 #[derive(Clone, Default)]
 pub(super) struct Log {
     /// The oldest offset that can be fetched. It may be in the middle of a batch.
@@ -31,8 +35,10 @@ pub(super) struct Log {
 
 #[derive(Clone, Default)]
 struct Batch {
-    /// Never empty.
+    /// As they were produced. Never empty.
     messages: Vec<engine::kafka::Message>,
+    /// The offsets that compaction has removed. The header keeps the first and the last offset all the same.
+    removed: BTreeSet<u64>,
     epoch: i32,
     /// None: it is in no transaction.
     producer: Option<i64>,
@@ -135,11 +141,15 @@ impl Log {
         let counts =
             |batch: &&Batch| !batch.is_marker && batch.end() <= self.cleaned && !aborted.contains(&batch.first());
         let mut latest = BTreeMap::new();
-        let messages = self.batches.iter().filter(counts).flat_map(|batch| &batch.messages);
+        let messages = self.batches.iter().filter(counts).flat_map(Batch::kept);
         let removed: BTreeSet<u64> = messages.filter_map(|one| latest.insert(one.key.clone()?, one.offset)).collect();
 
-        self.batches.iter_mut().for_each(|batch| batch.messages.retain(|one| !removed.contains(&one.offset)));
-        self.batches.retain(|batch| !batch.messages.is_empty());
+        for batch in &mut self.batches {
+            let offsets = batch.first()..batch.end();
+            batch.removed.extend(removed.range(offsets));
+        }
+        // An empty batch may stay, because it holds the last sequence number of its producer.
+        self.batches.retain(|batch| batch.kept().next().is_some() || batch.producer.is_some());
         self.batches.iter_mut().for_each(Batch::encode);
         removed
     }
@@ -198,22 +208,46 @@ impl Batch {
         self.messages[self.messages.len() - 1].offset + 1
     }
 
+    fn kept(&self) -> impl Iterator<Item = &engine::kafka::Message> {
+        self.messages.iter().filter(|message| !self.removed.contains(&message.offset))
+    }
+
+    /// The library derives the header from the records. So it gets all of them, and the removed ones are cut out.
     fn encode(&mut self) {
-        let gzip = self.gzip;
+        let count = self.kept().count() as i32;
+        let gzip = self.gzip && count > 0;
         let records: Vec<Record> = self.messages.iter().map(|message| record(message, self)).collect();
         let compress = |plain: &mut BytesMut, out: &mut BytesMut, _| {
+            let records = self.messages.iter().map(|message| (message.offset, take_record(plain)));
+            let kept = records.filter(|(offset, _)| !self.removed.contains(offset));
+            let kept: Vec<u8> = kept.flat_map(|(_, record)| record).collect();
+            if !gzip {
+                out.put_slice(&kept);
+                return Ok(());
+            }
             let mut encoder = GzEncoder::new(out.writer(), flate2::Compression::fast());
-            encoder.write_all(plain)?;
+            encoder.write_all(&kept)?;
             encoder.finish()?;
             Ok(())
         };
         let options =
             RecordEncodeOptions { version: 2, compression: if gzip { Compression::Gzip } else { Compression::None } };
         let mut bytes = BytesMut::new();
-        RecordBatchEncoder::encode_with_custom_compression(&mut bytes, &records, &options, gzip.then_some(compress))
+        RecordBatchEncoder::encode_with_custom_compression(&mut bytes, &records, &options, Some(compress))
             .expect("a scenario's messages fit into a batch");
+
+        (&mut bytes[RECORD_COUNT_AT..]).put_i32(count);
+        let checksum = crc32c::crc32c(&bytes[CHECKSUM_AT + 4..]);
+        (&mut bytes[CHECKSUM_AT..]).put_u32(checksum);
         self.bytes = bytes.freeze();
     }
+}
+
+/// Splits off the first encoded record. It starts with its length, as a zigzag varint.
+fn take_record(records: &mut BytesMut) -> BytesMut {
+    let digits = 1 + records.iter().take_while(|byte| **byte >= 0x80).count();
+    let zigzag = records[..digits].iter().rev().fold(0_usize, |number, byte| (number << 7) | usize::from(byte & 0x7f));
+    records.split_to(digits + zigzag / 2)
 }
 
 fn record(message: &engine::kafka::Message, batch: &Batch) -> Record {
@@ -234,5 +268,25 @@ fn record(message: &engine::kafka::Message, batch: &Batch) -> Record {
         key: message.key.clone(),
         value: message.value.clone(),
         headers: message.headers.iter().map(header).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compacted_batch_keeps_the_offsets_of_its_header() {
+        let [a, b, c] = ["a", "b", "c"].map(|key| Message { key: Some(key.repeat(99)), ..Message::default() });
+        let mut log = Log::new();
+        log.append(&[&a, &b, &c], false, None);
+        log.append(&[&a, &c], false, None);
+        assert_eq!(log.compact(), BTreeSet::from([0, 2]));
+
+        let mut batch = log.read(2, 3, 1, true);
+        assert_eq!(batch[..8], 0_i64.to_be_bytes(), "the first offset");
+        assert_eq!(batch[23..27], 2_i32.to_be_bytes(), "the delta of the last offset");
+        let records = kafka_protocol::records::RecordBatchDecoder::decode(&mut batch).unwrap().records;
+        assert_eq!(Vec::from_iter(records.iter().map(|record| record.offset)), [1]);
     }
 }

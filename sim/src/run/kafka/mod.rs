@@ -66,6 +66,7 @@ struct State {
     throttle: Option<(Duration, Credit)>,
     /// What happens to the next answers.
     spoilers: VecDeque<Spoiler>,
+    fetch_delay: Option<serve::FetchDelay>,
 }
 
 #[derive(Clone)]

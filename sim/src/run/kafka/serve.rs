@@ -33,7 +33,14 @@ const EARLIEST: i64 = -2;
 
 const READ_COMMITTED: i8 = 1;
 
+/// Decides how long an answer with messages or errors is delayed.
+pub(in crate::run) type FetchDelay = Arc<dyn Fn() -> Option<Duration> + Send + Sync>;
+
 impl Kafka {
+    pub(in crate::run) fn delay_fetches(&self, delay: FetchDelay) {
+        self.state().fetch_delay = Some(delay);
+    }
+
     /// Accepts connections until the broker goes down.
     pub(super) async fn listen(self, broker: u32, net: Arc<dyn Net>) {
         let Ok(mut listener) = net.listen(&address(broker)).await else { return };
@@ -93,9 +100,14 @@ impl Kafka {
             let is_news = |data: &PartitionData| {
                 data.error_code != 0 || data.records.as_ref().is_some_and(|bytes| !bytes.is_empty())
             };
-            if now() >= deadline || answer.responses.iter().flat_map(|topic| &topic.partitions).any(is_news) {
+            let has_news = answer.responses.iter().flat_map(|topic| &topic.partitions).any(is_news);
+            if now() >= deadline || has_news {
                 for topic in request.topics.iter().filter(|_| !has_topic_ids(broker)) {
                     self.0.hub.state().sources.served_without_id(topic.topic.as_str());
+                }
+                let delay = self.state().fetch_delay.clone();
+                if let Some(delay) = delay.filter(|_| has_news).and_then(|delay| delay()) {
+                    madsim::time::sleep(delay).await;
                 }
                 return answer;
             }

@@ -5,6 +5,8 @@
 //! The logbook is no part of the fingerprint.
 
 mod focus;
+mod messages;
+mod names;
 mod select;
 pub mod wording;
 
@@ -15,6 +17,8 @@ use engine::event::Event;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
 
 pub use focus::{Focus, mentions};
+pub(crate) use messages::{region_of, trace_network};
+pub(crate) use names::{Names, with_region_ids};
 pub use select::{Selection, select};
 
 /// A longer logbook folds its older repeats.
@@ -27,6 +31,8 @@ const STATEMENT_CHARS: usize = 200;
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Logbook {
+    /// Empty unless the run is recorded.
+    pub(crate) names: Names,
     entries: Vec<Entry>,
     /// The length after the last folding.
     folded: usize,
@@ -137,6 +143,8 @@ impl Logbook {
                 self.log_events.push_back(entry());
             }
             Event::VersionSwapped { .. } | Event::PageRead { .. } | Event::ViewWritten { .. } => {}
+            // The evidence has these entries, as values.
+            Event::IndexDiffers { .. } => {}
             _ if self.is_echo(event) => {}
             _ => self.push(entry()),
         }

@@ -23,6 +23,8 @@ pub(super) struct Names {
     filled: Vec<String>,
     /// Those that rules name, with their places.
     fills: Vec<(Range<usize>, String)>,
+    /// The workloads that rules start, with their places.
+    pub(super) workloads: Vec<(Range<usize>, String)>,
 }
 
 impl Decoder<'_> {
@@ -79,6 +81,12 @@ impl Decoder<'_> {
     }
 
     pub(super) fn speaks_of_claim(&mut self, span: Range<usize>, happened: &Happened) {
+        if let Some(rule) =
+            happened.limit().and_then(|limit| limit.rule).filter(|rule| !self.rule_names.contains(*rule))
+        {
+            let rules: Vec<&str> = self.rule_names.iter().map(String::as_str).collect();
+            self.source.wrong(span.clone(), one_of("the name of a rule", rule, &rules));
+        }
         match &happened.claim {
             Claim::Event(condition) => self.speaks_of_events(span, condition),
             Claim::Lost(_, regions) | Claim::LeaderChanged(regions) => self.speaks_of_regions(span, regions),
@@ -88,7 +96,12 @@ impl Decoder<'_> {
 
     /// When all is read: puts down what no step makes. Where none makes anything, or one cannot be read, nobody knows.
     pub(super) fn check_names(&mut self) {
-        let Names { made, spoken, filled, fills } = std::mem::take(&mut self.names);
+        let Names { made, spoken, filled, fills, workloads } = std::mem::take(&mut self.names);
+        let declared: Vec<&str> = self.taken.iter().filter_map(|name| name.strip_prefix("workload ")).collect();
+        for (span, name) in workloads.into_iter().filter(|(_, name)| !declared.contains(&name.as_str())) {
+            self.source.wrong(span, one_of("the name of a workload", &name, &declared));
+        }
+
         if made.is_empty() || self.has_wrong_sql || self.has_store {
             return;
         }

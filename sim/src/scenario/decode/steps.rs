@@ -6,7 +6,7 @@ use crate::scenario::dry_run::Task;
 use crate::scenario::language::step::verbs_with;
 use crate::scenario::position::{among, one_of};
 use crate::scenario::synonyms::meant;
-use crate::scenario::{Action, Statement, Step, Unknown, Until, Wait};
+use crate::scenario::{Action, Statement, Step, Unknown, Until, Wait, rule_sql};
 
 /// Up to so many tasks, a dry run replays the steps of a `repeat` twice. Nested ones would double without end.
 const REPLAYED_TWICE_MAX: usize = 10_000;
@@ -41,6 +41,7 @@ impl Decoder<'_> {
                 self.decoded(verb).map(Action::Check)
             }
             "sleep" => self.decoded(verb).map(Action::Sleep),
+            "ending" => self.decoded(verb).map(Action::Ending),
             "repeat" => self.repeat(step),
             _ => self.fault(step, verb).map(Action::Fault),
         }
@@ -81,6 +82,13 @@ impl Decoder<'_> {
         if sql.text().trim().is_empty() {
             self.source.wrong(sql.span(), "expected a statement");
         }
+        if self.in_rule {
+            self.rule_sql(sql);
+            return Some(Statement { sql: sql.text().to_string(), ..Statement::default() });
+        }
+        if rule_sql::started_workload(sql.text()).is_some() {
+            return self.refuse(sql.span(), "START WORKLOAD can be used only in a rule");
+        }
         let answers = self.answers(step);
         self.parse_sql(sql, &answers.iter().filter_map(|answer| answer.error.as_deref()).collect::<Vec<_>>());
         if step.has("node") && step.get("unknown") == Some(Unknown::Retry) {
@@ -93,9 +101,24 @@ impl Decoder<'_> {
             Ok([Answer { error, rows, returns, .. }]) => Statement { error, rows, returns, ..sent },
             Err(one_of) => Statement { one_of, ..sent },
         };
-        let task = if self.in_rule { Task::Anytime(statement.sql.clone()) } else { Task::Sql(statement.clone()) };
-        self.tasks.push((sql.span(), task));
+        self.tasks.push((sql.span(), Task::Sql(statement.clone())));
         Some(statement)
+    }
+
+    fn rule_sql(&mut self, sql: &Node) {
+        let statements = rule_sql::statements(sql.text());
+        for statement in &statements {
+            match rule_sql::started_workload(statement) {
+                Some(_) if statements.len() > 1 => {
+                    self.source.wrong(sql.span(), "START WORKLOAD needs a rule of its own")
+                }
+                Some(name) => self.names.workloads.push((sql.span(), name.to_string())),
+                None => {
+                    self.parse_part(sql, statement, &[]);
+                    self.tasks.push((sql.span(), Task::Anytime(statement.clone())));
+                }
+            }
+        }
     }
 
     fn join(&mut self, name: &Node) -> String {
@@ -115,6 +138,10 @@ impl Decoder<'_> {
         }
         let first_task = self.tasks.len();
         let steps = self.steps(step.items("steps"), " in the same `repeat`");
+        if steps.iter().any(|step| matches!(step.action, Action::Ending(_))) {
+            return self
+                .refuse(step.at("repeat"), "an `ending` cannot be inside `repeat`: it runs after all other steps");
+        }
         if times > 1 && self.tasks.len() <= REPLAYED_TWICE_MAX {
             self.tasks.extend_from_within(first_task..);
         }

@@ -31,7 +31,15 @@ pub(super) enum Effect {
     Unknown,
 }
 
+/// The largest table that the scenario's cluster accepts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Limits {
+    pub regions: u64,
+    pub replicas: u32,
+}
+
 pub(super) struct Catalog<'a> {
+    limits: Limits,
     planner: &'a Planner,
     tables: BTreeMap<String, Arc<TableDef>>,
     created: u32,
@@ -45,8 +53,9 @@ pub(super) struct Catalog<'a> {
 }
 
 impl<'a> Catalog<'a> {
-    pub(super) fn new(planner: &'a Planner) -> Catalog<'a> {
+    pub(super) fn new(planner: &'a Planner, limits: Limits) -> Catalog<'a> {
         Catalog {
+            limits,
             planner,
             tables: BTreeMap::new(),
             created: 0,
@@ -223,13 +232,14 @@ impl<'a> Catalog<'a> {
     }
 
     fn create(&self, table: CreateTable) -> Result<Option<Effect>> {
-        let CreateTable { name, schema, partition, view, if_not_exists, .. } = table;
+        let CreateTable { name, schema, partition, view, if_not_exists, replicas } = table;
         match self.tables.get(&name) {
             _ if self.is_unknown(&name) => Ok(None),
             Some(old) if old.view.is_some() && self.views_may_be_gone => Ok(None),
             Some(_) if if_not_exists => Ok(Some(Effect::Nothing)),
             Some(_) => refuse(Invalid::DuplicateTable, format!("there is a table or view {name:?} already")),
             None => {
+                self.limits.check(partition.regions(), replicas)?;
                 let id = TableId(self.created + 1);
                 let table =
                     TableDef { id, name, schema, partition, regions: Vec::new(), view, indexes: BTreeMap::new() };
@@ -351,6 +361,19 @@ impl<'a> Catalog<'a> {
             }
         }
         Ok(self.query(&query)?.map(|_| Effect::Nothing))
+    }
+}
+
+impl Limits {
+    fn check(self, regions: u64, replicas: Option<u32>) -> Result<()> {
+        if !(1..=self.regions).contains(&regions) {
+            return refuse(
+                Invalid::PartitionRule,
+                format!("{regions} regions: a table has 1 to {} regions", self.regions),
+            );
+        }
+        let Some(replicas) = replicas.filter(|replicas| !(1..=self.replicas).contains(replicas)) else { return Ok(()) };
+        refuse(Invalid::Option, format!("replicas = {replicas}: must be 1 to {}, the number of nodes", self.replicas))
     }
 }
 

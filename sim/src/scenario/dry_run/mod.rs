@@ -16,8 +16,8 @@ use engine::Error;
 use engine::sql::{self, Planner};
 
 use super::answer::{Answer, check_types};
-use super::{Load, Statement, Unknown, data, job};
-use catalog::{Catalog, Effect};
+use super::{Cluster, Load, Statement, Unknown, data, job};
+use catalog::{Catalog, Effect, Limits};
 
 /// The planner recurses over a statement, and the engine's limit on its depth assumes this much stack.
 const STACK_BYTES: usize = 32 << 20;
@@ -44,7 +44,7 @@ pub(super) type Findings = BTreeMap<usize, String>;
 /// Checks the cells of one scenario. Many cells have the same tasks, so the results are kept.
 pub(super) struct DryRun {
     directory: PathBuf,
-    checked: Vec<(Vec<Task>, Findings)>,
+    checked: Vec<(Vec<Task>, Limits, Findings)>,
 }
 
 impl DryRun {
@@ -52,25 +52,26 @@ impl DryRun {
         DryRun { directory: directory.to_path_buf(), checked: Vec::new() }
     }
 
-    pub(super) fn check(&mut self, tasks: Vec<Task>) -> Findings {
-        if let Some((_, findings)) = self.checked.iter().find(|(checked, _)| *checked == tasks) {
+    pub(super) fn check(&mut self, tasks: Vec<Task>, cluster: &Cluster) -> Findings {
+        let limits = Limits { regions: cluster.options.table_regions, replicas: cluster.nodes };
+        if let Some((.., findings)) = self.checked.iter().find(|(checked, of, _)| *checked == tasks && *of == limits) {
             return findings.clone();
         }
         let directory = &self.directory;
         let findings = std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().name("dry run".to_string()).stack_size(STACK_BYTES);
             // A panic of the planner is the engine's bug, not the scenario's. The run reports it.
-            thread.spawn_scoped(scope, || replay(&tasks, directory)).ok()?.join().ok()
+            thread.spawn_scoped(scope, || replay(&tasks, limits, directory)).ok()?.join().ok()
         });
         let findings = findings.unwrap_or_default();
-        self.checked.push((tasks, findings.clone()));
+        self.checked.push((tasks, limits, findings.clone()));
         findings
     }
 }
 
-fn replay(tasks: &[Task], directory: &Path) -> Findings {
+fn replay(tasks: &[Task], limits: Limits, directory: &Path) -> Findings {
     static PLANNER: LazyLock<Planner> = LazyLock::new(Planner::new);
-    let mut catalog = Catalog::new(&PLANNER);
+    let mut catalog = Catalog::new(&PLANNER, limits);
     for task in tasks {
         match task {
             Task::Anytime(text) => {

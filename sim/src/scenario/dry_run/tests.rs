@@ -34,6 +34,8 @@ fn what_the_engine_will_refuse_is_found_at_its_line() {
         ("{ sql = 'SELECT w FROM t', start = 'a' }, { join = 'a' }", "[unknown_column]"),
         ("{ repeat = 2, steps = [{ sql = 'CREATE TABLE r (k INT PRIMARY KEY)' }] }", "[duplicate_table]"),
         ("{ sql = 'ALTER TABLE t DROP COLUMN s' }, { sql = 'SELECT s FROM t' }", "[unknown_column]"),
+        ("{ sql = 'CREATE TABLE wide (k INT PRIMARY KEY) WITH (regions = 1025)' }", "1 to 1024 regions"),
+        ("{ sql = 'CREATE TABLE safe (k INT PRIMARY KEY) WITH (replicas = 4)' }", "must be 1 to 3"),
         ("{ sql = 'DROP TABLE t' }", "[has_dependants]"),
     ];
     let found = problems(&cases.map(|(step, _)| step).join(",\n"), "");
@@ -67,6 +69,10 @@ fn what_may_be_right_is_not_reported() {
         ),
         ("{ sql = 'WITH c AS (SELECT * FROM generate_series(1, 3)) SELECT * FROM c, sys.regions' }", ""),
         ("{ sql = 'SELECT w FROM t' }", "[[on]]\nevent = 'ViewReady'\ndo = { sql = 'ALTER TABLE t ADD COLUMN w INT' }"),
+        (
+            "{ sql = 'CREATE TABLE u (k INT PRIMARY KEY) WITH (regions = 1025, replicas = 4)' }",
+            "[cluster]\nnodes = 4\noptions = { table_regions = 1025 }",
+        ),
         ("{ sql = 'SELECT * FROM churn_1' }", "[[workload]]\nkind = 'ddl'\ntable = 'churn'\nops = 9"),
     ] {
         assert_eq!(problems(steps, rest), "", "{steps}");

@@ -2,6 +2,7 @@
 
 mod disk;
 mod environment;
+mod hold;
 mod network;
 mod process;
 pub(crate) mod properties;
@@ -19,13 +20,14 @@ use super::target::{Region, Regions, Target};
 use properties::{End, Loss, Outage, Role};
 
 pub use disk::{DiskEffect, DiskFault, DiskOp, FileClass};
+pub use hold::{Activity, Hold};
 pub(super) use network::check_ends;
 pub use network::{Cutoff, Direction, FrameKind, MessageEffect, MessageFault, Side, SlowLink};
 pub use process::{Death, Stay};
 
 /// The verbs of all faults. Serde's names of a variant and its fields are the verb and its keys.
 pub(super) fn verbs() -> impl Iterator<Item = Key> {
-    [process::verbs(), network::verbs(), vec![disk::verb()], environment::verbs()].into_iter().flatten()
+    [process::verbs(), network::verbs(), vec![disk::verb(), hold::verb()], environment::verbs()].into_iter().flatten()
 }
 
 pub(crate) fn verb_names() -> Vec<&'static str> {
@@ -170,6 +172,8 @@ pub enum Fault {
     Sql(String),
     /// A fault of the Kafka cluster.
     Broker(BrokerFault),
+    /// Holds an activity of the engine open.
+    Hold(Hold),
 }
 
 /// A word out of a closed set, read and printed by name.
@@ -383,6 +387,9 @@ impl fmt::Display for Fault {
                 (format!("clock of {node} off by {offset}, drift {drift_ppm} ppm{frozen}"), *lasts)
             }
             Fault::Broker(fault) => (fault.to_string(), None),
+            Fault::Hold(Hold { activity, node, nth, lasts, .. }) => {
+                (format!("{activity}{} held at #{nth}", clause(" on ", node, "")), Some(*lasts))
+            }
             Fault::Sql(sql) => (sql.clone(), None),
             Fault::Option(options) => {
                 (options.iter().fold("options".to_string(), |all, (name, to)| format!("{all} {name} = {to}")), None)

@@ -115,6 +115,7 @@ impl Fault {
             Fault::Messages(_) => hits("messages", []),
 
             Fault::Disk(disk) => disk.properties(),
+            Fault::Hold(hold) => hits("hold", &hold.node),
             Fault::Clock { node, .. } => hits("clock", [node]),
             // An effect on single brokers is an outage. The other effects happen once.
             Fault::Broker(fault) if fault.effect.keys().contains(&"number") => {

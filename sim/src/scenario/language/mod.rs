@@ -134,7 +134,7 @@ fn rule() -> Key {
             `replica`."),
         key("do", Shape::Like(|| &step::STEP), json!({ "oneOf": [{ "$ref": "#/$defs/step" }, axis] }),
             "The fault that the rule injects, or the `sql` that it sends until it succeeds. It is written like a \
-            step."),
+            step. Its `sql` may be several statements with semicolons between them, or `START WORKLOAD name`."),
         target("node", "Only the triggers on this node count."),
     ]).open().with("required", ["do"]).with("oneOf", triggers.map(|keys| json!({ "required": keys })))
 }
@@ -143,7 +143,8 @@ fn rule() -> Key {
 fn workload() -> Key {
     let weights = ["insert", "update", "delete", "read"].map(|of| count(of, 0, MANY, &format!("The weight of {of}s.")));
     table("", "A group of clients. It ends after `ops` statements.", vec![
-        text("name", "The workload's name, for reports."),
+        text("name", "The workload's name, for reports. If a rule has `START WORKLOAD` with this name, the workload \
+            waits for that rule."),
         word("kind", |kind| among("a workload", kind, WORKLOADS), WORKLOADS, "What the clients do.")
             .required(&WORKLOADS.join(" or ")),
         parsed("table", |name| table_name(name).map(drop), "The table. For `produce`, a source. For `ddl`, the prefix \
@@ -201,8 +202,8 @@ fn expect() -> Key {
         percent("image_percent", 100, "Has `disk_images` check a copy of the disk before some fsyncs. The n-th fsync \
             of a kind gets this chance divided by n. Default: none."),
         word("fills", is::<FillDetail>, FillDetail::WORDS, "Asks for a fill snapshot, with rows and keys (exact) or \
-            without (bounds). A rule with `progress` asks for one too; it is exact unless a write may race with a \
-            fill."),
+            without (bounds). A rule with `progress` asks for one too; it has the rows of each round that no \
+            write can race with."),
         word("outcome", |name| among("an outcome", name, OUTCOMES), OUTCOMES,
             "How the run must end. Any value but `pass` tests that a failure is detected.").or("pass"),
     ])

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::scenario::condition::Condition;
 use crate::scenario::data::{Charset, DateFormat, DecimalMark, Delimiter, Format};
+use crate::scenario::ending::Ending;
 use crate::scenario::fault::{self, Direction};
 use crate::scenario::kafka::Transaction;
 use crate::scenario::keys::*;
@@ -73,6 +74,8 @@ fn verbs() -> Vec<Key> {
         ]),
         text("check", "Runs a query that must return no row."),
         time("sleep", "Lets virtual time pass."),
+        word("ending", is::<Ending>, Ending::WORDS, "Runs after all other steps, the workloads and the checks of \
+            `[expect]`, to bring hidden damage out. A run with an ending is also checked for leaks."),
         count("repeat", 1, MANY, "Runs `steps` this many times, at most 1000000.").beside(&["steps"]),
     ]
 }

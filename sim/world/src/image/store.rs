@@ -260,22 +260,21 @@ impl Store {
 
     /// Drops the files and folders that are neither reachable now nor after any power loss.
     fn collect(&mut self) {
-        let mut reached: BTreeSet<Entry> = BTreeSet::new();
+        // Files and folders share one range of ids.
+        let mut reached = vec![false; self.next_id as usize];
         let mut next = vec![Entry::Folder(ROOT)];
         while let Some(entry) = next.pop() {
-            let Entry::Folder(id) = entry else {
-                reached.insert(entry);
-                continue;
-            };
-            if reached.insert(entry) {
+            let (Entry::File(id) | Entry::Folder(id)) = entry;
+            let was_reached = std::mem::replace(&mut reached[id as usize], true);
+            if !was_reached && matches!(entry, Entry::Folder(_)) {
                 let folder = &self.folders[&id];
                 next.extend(folder.names.values().chain(folder.durable.values()).copied());
                 let steps = self.changes.iter().flat_map(|change| &change.steps);
                 next.extend(steps.filter(|step| step.folder == id).filter_map(|step| step.entry));
             }
         }
-        self.folders.retain(|id, _| reached.contains(&Entry::Folder(*id)));
-        self.files.retain(|id, file| file.opens > 0 || reached.contains(&Entry::File(*id)));
+        self.folders.retain(|id, _| reached[*id as usize]);
+        self.files.retain(|id, file| file.opens > 0 || reached[*id as usize]);
         let folders = &self.folders;
         self.changes.retain(|change| change.steps.iter().any(|step| folders.contains_key(&step.folder)));
     }

@@ -49,7 +49,9 @@ pub enum TraceWhat {
 pub type TraceHook = Arc<dyn Fn(&NetTrace<'_>) + Send + Sync>;
 
 impl NetTrace<'_> {
-    pub(super) fn add_to(&self, trace: &Trace, host_name: fn(NodeId) -> String) {
+    /// Adds this event to `trace`. `host_name` names the target of an obstacle, and `message` describes the payload. Neither
+    /// is part of the fingerprint.
+    pub fn add_to(&self, trace: &Trace, host_name: fn(NodeId) -> String, message: Option<&str>) {
         let (kind, segment) = match self.what {
             TraceWhat::Sent(segment) => ("net.sent", segment),
             TraceWhat::Delivered(segment) => ("net.delivered", segment),
@@ -64,7 +66,9 @@ impl NetTrace<'_> {
                 return trace.event(self.at, self.from.0, kind, &number.to_le_bytes(), text);
             }
         };
-        let text = format_args!("{} to {} {segment} {} bytes", self.connection, self.to, self.bytes.len());
+        let (colon, message) = message.map_or(("", ""), |message| (": ", message));
+        let text =
+            format_args!("{} to {} {segment} {} bytes{colon}{message}", self.connection, self.to, self.bytes.len());
         trace.event(self.at, self.from.0, kind, self.bytes, text);
     }
 }

@@ -238,7 +238,7 @@ impl<F: Framing> SimNet<F> {
     /// Adds all network events to `trace` from now on, replacing the hook of [`SimNet::on_trace`]. `host_name` names the target of an
     /// obstacle in the event's text, which is not part of the fingerprint.
     pub fn trace_into(&self, trace: Trace, host_name: fn(NodeId) -> String) {
-        self.on_trace(Some(Arc::new(move |event| event.add_to(&trace, host_name))));
+        self.on_trace(Some(Arc::new(move |event| event.add_to(&trace, host_name, None))));
     }
 
     /// The counters of traffic and faults.

@@ -204,3 +204,9 @@ fn change_workload(name: &str, change: impl Fn(&mut Workload) + 'static) -> Edit
     let name = name.to_string();
     edit(move |scenario, _| scenario.workloads.iter_mut().filter(|workload| workload.name == name).for_each(&change))
 }
+
+/// Lets all clients use the shared frontend, so that their users can be removed too.
+pub(super) fn remove_settings(_: &Found, goal: &Goal, _: usize) -> Vec<Edit> {
+    // The answer that a step expects may depend on its client's user, deadline or side of a partition.
+    Vec::from_iter(goal.line.is_none().then(|| edit(|scenario, _| scenario.cluster.clients.clear())))
+}

@@ -3,6 +3,8 @@
 //! A storm's fault first becomes a timed rule: one that waits for the start of the first node and then for a time.
 //! It then becomes a step or a rule at an event, if the failure survives that.
 
+use std::collections::BTreeSet;
+
 use super::steps::{Side, change_step, insert, remove_lines, round_periods};
 use super::{Edit, edit, in_chunks, ladder};
 use crate::outcome::injected::{InjectedFault, Source};
@@ -12,14 +14,17 @@ use crate::reduce::shrink::parts::{ends, free_line};
 use crate::reduce::shrink::search::{Found, Seen};
 use crate::scenario::build::{self, named};
 use crate::scenario::condition::Condition;
-use crate::scenario::fault::{Death, Fault};
+use crate::scenario::fault::{Death, Fault, FrameKind, MessageEffect, MessageFault};
 use crate::scenario::period::Period;
-use crate::scenario::steps::{all_steps, fault_of, retain_steps};
+use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
 use crate::scenario::target::Target;
 use crate::scenario::{Action, DrawnRule, Rule, Scenario, Storm, Trigger, Until, Wait};
 
 /// Rules act from the first step on, so a rule's `after` counts from there if its event came earlier, as this one does.
 const START: &str = "NodeStarted";
+
+/// Up to so many faults are edited one by one.
+const FEW: usize = 4;
 
 /// A fault of a step, a rule or a storm.
 #[derive(Clone)]
@@ -111,19 +116,17 @@ pub(super) fn remove_idle(scenario: &mut Scenario, seen: &Seen) {
 
 /// Removes faults. The end of a fault goes with it.
 pub(super) fn remove(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
-    let (scenario, ends) = (&best.scenario, ends(&best.scenario));
-    let steps = all_steps(&scenario.steps).into_iter().filter(|step| fault_of(step).is_some()).map(|step| step.line);
-    let lines = steps.chain(scenario.rules.iter().map(|drawn| drawn.rule.line)).filter(|line| !ends.contains(line));
-    let storms = scenario.storms.iter().map(|storm| Origin::Storm(storm.name.clone()));
-    let origins: Vec<Origin> = lines.map(Origin::Line).chain(storms).collect();
-    let mut edits = in_chunks(&origins, round + 1, |scenario, gone| {
-        for origin in gone {
-            match origin {
-                Origin::Line(line) => remove_lines(scenario, &[*line]),
-                Origin::Storm(name) => scenario.storms.retain(|storm| storm.name != *name),
-            }
-        }
-    });
+    let scenario = &best.scenario;
+    let (verbs, origins): (Vec<&str>, Vec<Origin>) = origins(scenario).into_iter().unzip();
+    let mut edits = Vec::new();
+    // Most failures need faults of one verb only.
+    for kept in BTreeSet::from_iter(&verbs).into_iter().filter(|_| origins.len() > FEW) {
+        let others = verbs.iter().zip(&origins).filter(|(verb, _)| *verb != kept);
+        let gone: Vec<Origin> = others.map(|(_, origin)| origin.clone()).collect();
+        edits.push(edit(move |scenario, _| remove_origins(scenario, &gone)));
+    }
+    edits.extend(in_chunks(&origins, round + 1, remove_origins));
+
     // A storm that could not be expanded: its other kinds keep their faults.
     let kinds = scenario.storms.iter().filter(|storm| !is_single(storm)).flat_map(|storm| storm.kinds.clone());
     edits.extend(in_chunks(&kinds.collect::<Vec<_>>(), round, |scenario, gone| {
@@ -133,6 +136,65 @@ pub(super) fn remove(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
     edits
 }
 
+/// The faults of steps and rules, with their lines.
+fn by_line(scenario: &Scenario) -> Vec<(u32, &Fault)> {
+    let steps = all_steps(&scenario.steps).into_iter().filter_map(|step| Some((step.line, fault_of(step)?)));
+    steps.chain(scenario.rules.iter().map(|drawn| (drawn.rule.line, &drawn.rule.fault))).collect()
+}
+
+/// The faults that are not the end of another one, with their verbs.
+fn origins(scenario: &Scenario) -> Vec<(&'static str, Origin)> {
+    let ends = ends(scenario);
+    let faults = by_line(scenario).into_iter().filter(|(line, _)| !ends.contains(line));
+    let storms = scenario.storms.iter().map(|storm| ("storm", Origin::Storm(storm.name.clone())));
+    faults.map(|(line, fault)| (fault.verb(), Origin::Line(line))).chain(storms).collect()
+}
+
+fn remove_origins(scenario: &mut Scenario, gone: &[Origin]) {
+    for origin in gone {
+        match origin {
+            Origin::Line(line) => remove_lines(scenario, &[*line]),
+            Origin::Storm(name) => scenario.storms.retain(|storm| storm.name != *name),
+        }
+    }
+}
+
+/// Makes each `messages` fault hit fewer kinds of request, and depend less on chance.
+pub(super) fn narrow(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
+    let mut edits = Vec::new();
+    let are_few = origins(&best.scenario).len() <= FEW;
+    for (line, fault) in by_line(&best.scenario).into_iter().filter(|_| are_few) {
+        let Fault::Messages(fault) = fault else { continue };
+        let kinds: Vec<(u32, FrameKind)> = fault.kinds.iter().map(|kind| (line, *kind)).collect();
+        edits.extend(in_chunks(&kinds, round + 1, |scenario, gone| {
+            let stays = |kind: &FrameKind| gone.iter().all(|(_, other)| other != kind);
+            change_messages(scenario, gone[0].0, &|fault| {
+                // An empty list means all kinds.
+                if fault.kinds.iter().any(stays) {
+                    fault.kinds.retain(stays);
+                }
+            });
+        }));
+        // More lost or late requests could stall a correct engine. More copies cannot.
+        if fault.effect == MessageEffect::Repeat {
+            edits.push(edit(move |scenario, _| change_messages(scenario, line, &|fault| fault.percent = 100)));
+        }
+    }
+    edits
+}
+
+fn change_messages(scenario: &mut Scenario, line: u32, change: &dyn Fn(&mut MessageFault)) {
+    each_step(&mut scenario.steps, &mut |step| match &mut step.action {
+        Action::Fault(Fault::Messages(fault)) if step.line == line => change(fault),
+        _ => {}
+    });
+    for drawn in scenario.rules.iter_mut().filter(|drawn| drawn.rule.line == line) {
+        if let Fault::Messages(fault) = &mut drawn.rule.fault {
+            change(fault);
+        }
+    }
+}
+
 /// Ties each timed fault to a step or to the last event before it.
 pub(super) fn anchor(best: &Found, _: &Goal, _: usize) -> Vec<Edit> {
     let timed = best.scenario.rules.iter().filter(|drawn| is_timed(&drawn.rule)).map(|drawn| drawn.rule.line);
@@ -140,7 +202,7 @@ pub(super) fn anchor(best: &Found, _: &Goal, _: usize) -> Vec<Edit> {
     let as_steps = |lines: Vec<u32>, side| edit(move |scenario, best| into_steps(scenario, &best.seen, &lines, side));
     let mut edits = vec![as_steps(timed.clone(), Side::After)];
     // Each of many faults costs runs, and most of them will still be removed.
-    for line in timed.iter().copied().filter(|_| timed.len() <= 4) {
+    for line in timed.iter().copied().filter(|_| timed.len() <= FEW) {
         edits.extend([as_steps(vec![line], Side::After), as_steps(vec![line], Side::Before)]);
         edits.push(edit(move |scenario, best| {
             let rules = scenario.rules.iter_mut().filter(|drawn| drawn.rule.line == line && is_timed(&drawn.rule));

@@ -48,6 +48,8 @@ pub const ALL: &[Pass] = &[
     pass("removing workloads", 0, true, clients::remove_workloads),
     pass("removing tables and views", 0, true, steps::remove_relations),
     pass("removing faults", 0, true, faults::remove),
+    pass("narrowing message faults", 0, false, faults::narrow),
+    pass("removing the settings of clients", 0, false, clients::remove_settings),
     pass("anchoring faults", 0, false, faults::anchor),
     pass("cutting rows and operations", 0, true, clients::scale),
     pass("removing regions and nodes", 0, false, schema::thin),

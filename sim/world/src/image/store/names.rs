@@ -88,9 +88,6 @@ impl Store {
                 }
             }
         }
-        if replaced.is_some() {
-            self.collect();
-        }
         Ok(())
     }
 
@@ -119,7 +116,6 @@ impl Store {
     fn remove(&mut self, path: &str) -> io::Result<()> {
         let (folder, name) = self.place(path)?;
         self.change(format!("remove {path}"), vec![Step { folder, name: name.into(), entry: None }]);
-        self.collect();
         Ok(())
     }
 
@@ -139,11 +135,15 @@ impl Store {
                 keys.extend(change.steps.iter().map(|step| (step.folder, step.name.clone())));
             }
         }
-        let (durable, waiting) =
+        let (durable, waiting): (Vec<NameChange>, _) =
             std::mem::take(&mut self.changes).into_iter().partition(|change| chosen.contains(&change.number));
         self.changes = waiting;
+        // A power loss can bring a removed entry back until now. A rename over an entry also removes a name.
+        let removes = durable.iter().flat_map(|change| &change.steps).any(|step| step.entry.is_none());
         self.make_durable(durable);
-        self.collect();
+        if removes {
+            self.collect();
+        }
     }
 
     pub(super) fn make_durable(&mut self, changes: Vec<NameChange>) {

@@ -1,0 +1,153 @@
+//! Builds one `sim` with a switch for each mutant, in a copy of a commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::files;
+use crate::mutant::{Mutant, switched};
+
+pub const SWITCH: &str = include_str!("../inject/switch.rs");
+const RECORDER: &str = include_str!("../inject/recorder.rs");
+
+/// Copies `commit` of the repository at `root` to `tree`.
+pub fn check_out(root: &Path, commit: &str, tree: &Path) -> Result<()> {
+    let archive = tree.with_extension("tar");
+    files::clear(tree)?;
+    files::output(Command::new("git").args(["archive", commit, "--output"]).arg(&archive).current_dir(root))?;
+    // With the times of the commit, Cargo would take another tree's build for that of this one.
+    files::output(Command::new("tar").arg("-xmf").arg(&archive).current_dir(tree))?;
+    fs::remove_file(archive)?;
+    keep_times(&root.join("sim/vendor"), &tree.join("sim/vendor"))
+}
+
+/// Gives unchanged files the times of their originals. A newer vendored crate would rebuild DataFusion.
+fn keep_times(original: &Path, copy: &Path) -> Result<()> {
+    if copy.is_dir() {
+        for entry in fs::read_dir(copy)? {
+            let name = entry?.file_name();
+            keep_times(&original.join(&name), &copy.join(&name))?;
+        }
+    } else if original.is_file() && fs::read(original).ok() == fs::read(copy).ok() {
+        fs::File::open(copy)?.set_modified(fs::metadata(original)?.modified()?)?;
+    }
+    Ok(())
+}
+
+/// Starts a new `target` folder with the dependencies that the repository at `root` has built.
+pub fn copy_dependencies(root: &Path, target: &Path) -> Result<()> {
+    let built = root.join("target/debug");
+    if !target.exists() && built.exists() {
+        let draft = target.with_extension("draft");
+        files::clear(&draft.join("debug"))?;
+        let parts = [".fingerprint", "build", "deps"].map(|part| built.join(part));
+        files::output(Command::new("cp").arg("-a").args(parts).arg(draft.join("debug")))?;
+        fs::rename(draft, target)?;
+    }
+    Ok(())
+}
+
+/// Builds `program` with the first `count` of the `candidates` that compile, and returns those.
+///
+/// `cargo check` would check all dependencies again. A build reuses them, and it stops as early if a mutant is wrong.
+pub fn build(tree: &Path, target: &Path, program: &Path, candidates: Vec<Mutant>, count: usize) -> Result<Vec<Mutant>> {
+    inject(tree)?;
+    let mut sources = BTreeMap::new();
+    for file in BTreeSet::from_iter(candidates.iter().map(|mutant| &mutant.file)) {
+        sources.insert(file.clone(), files::read(&tree.join(file))?);
+    }
+
+    let mut candidates = candidates.into_iter();
+    let mut mutants = Vec::new();
+    loop {
+        // Spare mutants save a round for each one that is rejected. Their switches stay off.
+        if mutants.len() < count {
+            mutants.extend(candidates.by_ref().take((count - mutants.len()) * 4 / 3 + 5));
+        }
+        for (file, source) in &sources {
+            files::write(&tree.join(file), &switched(file, source, &mutants))?;
+        }
+        eprintln!("building with {} switches", mutants.len());
+        let errors = compile(tree, target)?;
+        let Some(first) = errors.first() else { break };
+        let rejected: BTreeSet<String> = errors.iter().flat_map(|error| blame(error, &mutants)).collect();
+        ensure!(!rejected.is_empty(), "no mutant explains this:\n{}", first["rendered"].as_str().unwrap_or_default());
+        eprintln!("mutants that do not compile: {}", rejected.len());
+        mutants.retain(|mutant| !rejected.contains(&mutant.id));
+    }
+
+    fs::copy(target.join("debug/sim"), program).context("the program cannot be copied")?;
+    mutants.truncate(count);
+    Ok(mutants)
+}
+
+/// Adds the switches' module to the engine, and the recorder to the program.
+fn inject(tree: &Path) -> Result<()> {
+    let library = tree.join("engine/src/lib.rs");
+    let allowed = "#![allow(warnings, unused_must_use, unconditional_panic, arithmetic_overflow)]";
+    files::write(&library, &format!("{allowed} {}mod switch;\n", files::read(&library)?))?;
+    files::write(&library.with_file_name("switch.rs"), SWITCH)?;
+
+    let main = tree.join("sim/src/main.rs");
+    let renamed = files::read(&main)?.replacen("fn main(", "fn original_main(", 1);
+    let entry = "mod recorder;\nfn main() -> std::process::ExitCode { recorder::enter(); original_main() }\n";
+    files::write(&main, &(renamed + entry))?;
+    files::write(&main.with_file_name("recorder.rs"), RECORDER)
+}
+
+/// Runs Cargo, and returns the compiler's errors.
+fn compile(tree: &Path, target: &Path) -> Result<Vec<Value>> {
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
+    cargo.args(["build", "--package", "sim", "--message-format", "json", "--target-dir"]).arg(target);
+    // `cargo run` has set these for this program. Some build scripts run again when they change.
+    for (name, _) in env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            cargo.env_remove(name);
+        }
+    }
+    let output = cargo.current_dir(tree).stderr(std::io::stderr()).output().context("cargo cannot be started")?;
+
+    let lines =
+        output.stdout.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Value>(line).ok());
+    let errors: Vec<_> = lines.map(|mut line| line["message"].take()).filter(|one| one["level"] == "error").collect();
+    ensure!(output.status.success() || !errors.is_empty(), "the build in {} failed", tree.display());
+    Ok(errors)
+}
+
+/// The ids of the mutants on the lines that an error names, or else of those in the functions that it names.
+fn blame(error: &Value, mutants: &[Mutant]) -> Vec<String> {
+    let notes = error["children"].as_array().into_iter().flatten();
+    let spans: Vec<_> = notes.chain([error]).filter_map(|message| message["spans"].as_array()).flatten().collect();
+    let suspicion = |mutant: &Mutant| {
+        let in_file = spans.iter().filter(|span| span["file_name"] == mutant.file);
+        let levels = in_file.filter_map(|span| {
+            let line = span["line_start"].as_u64()? as usize;
+            let level = (mutant.lines.contains(&line), *mutant.lines.start() == line, span["is_primary"] == true);
+            mutant.function_lines.contains(&line).then_some(level)
+        });
+        levels.max()
+    };
+    let highest = mutants.iter().filter_map(suspicion).max();
+    mutants.iter().filter(|one| highest.is_some() && suspicion(one) == highest).map(|one| one.id.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::operators::of_file;
+
+    #[test]
+    fn an_error_rejects_the_mutants_of_its_line_or_else_those_of_its_function() {
+        let (mutants, _) = of_file("a.rs", "fn f() -> ! {\n a();\n b();\n}\nfn g() -> ! { c(); }").unwrap();
+        let blamed = |file, line| blame(&json!({ "spans": [{ "file_name": file, "line_start": line }] }), &mutants);
+        assert_eq!(blamed("a.rs", 3), [mutants[1].id.as_str()]);
+        assert_eq!(blamed("a.rs", 1), [mutants[0].id.as_str(), &mutants[1].id]);
+        assert!(blamed("b.rs", 3).is_empty());
+    }
+}

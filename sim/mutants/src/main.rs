@@ -1,0 +1,191 @@
+//! `cargo sim-mutants` measures how many mutants of the engine `sim hunt` finds, and how soon.
+//!
+//! 1. [`operators`] lists the mutants of a commit, and [`mutant::shuffle`] orders them by seed.
+//! 2. [`build`] compiles the first ones as switches into one `sim`.
+//! 3. [`hunt`] runs that program. For the shared hunt, [`search`] chooses the runs that [`worker`] repeats.
+//! 4. [`report`] counts.
+//!
+//! This crate links neither the engine nor the simulator, so it can measure an earlier revision.
+
+#![expect(clippy::print_stderr, reason = "progress goes to the terminal")]
+
+mod build;
+mod files;
+mod hunt;
+mod mutant;
+mod operators;
+mod report;
+mod search;
+mod worker;
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::path::{self, Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+use anyhow::{Context, Result, ensure};
+use clap::{Parser, ValueEnum, value_parser};
+
+use self::hunt::Hunts;
+use self::mutant::Mutant;
+use self::search::Verdict;
+
+const EQUIVALENT: &str = "sim/mutants/equivalent.txt";
+
+/// Measures how many mutants of the engine a hunt finds. Run it again to resume.
+#[derive(Parser)]
+#[command(bin_name = "cargo sim-mutants")]
+struct Arguments {
+    /// The seed of the sample and of the hunts.
+    #[arg(long)]
+    seed: u32,
+    /// The size of the sample.
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u16).range(1..=10_000))]
+    count: u16,
+    /// The commit to measure. The first commit that is measured in --out draws the sample for all.
+    #[arg(long, default_value = "HEAD")]
+    rev: String,
+    /// The kinds of hunts, separated by commas.
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "shared,diff")]
+    hunts: Vec<Kind>,
+    /// The CPU time of a hunt.
+    #[arg(long, default_value_t = 120, value_parser = value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// The real time of a hunt. Raise it on a busy machine [default: --seconds].
+    #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u32).range(1..))]
+    real_seconds: Option<u32>,
+    /// Hunt only for these mutants of the sample, separated by commas.
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    only: Vec<String>,
+    /// Print all mutants of the commit in the seed's order, and build nothing.
+    #[arg(long)]
+    list: bool,
+    /// The folder for copies and results, outside the repository [default: in the folder for temporary files].
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Cargo's target folder [default: in --out, with a copy of the built dependencies].
+    #[arg(long, value_name = "DIR")]
+    target_dir: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Kind {
+    /// One hunt without mutants, whose runs are repeated with the mutants that they reach.
+    Shared,
+    /// A hunt for each mutant.
+    Own,
+    /// A hunt with --diff for each mutant.
+    Diff,
+}
+
+fn main() -> ExitCode {
+    let Err(err) = Arguments::parse().run() else { return ExitCode::SUCCESS };
+    eprintln!("error: {err:#}");
+    ExitCode::from(2)
+}
+
+impl Arguments {
+    fn run(&self) -> Result<()> {
+        let git = |arguments: &[&str]| files::output(Command::new("git").args(arguments));
+        let root = PathBuf::from(git(&["rev-parse", "--show-toplevel"])?);
+        let commit = git(&["rev-parse", "--verify", "--short=12", &format!("{}^{{commit}}", self.rev)])?;
+        if self.rev == "HEAD" && !git(&["status", "--porcelain", "--untracked-files=no"])?.is_empty() {
+            eprintln!("note: the copy does not have your uncommitted changes");
+        }
+        let list = files::read(&root.join(EQUIVALENT))?;
+        let equivalent = report::equivalent(&list).context(EQUIVALENT)?;
+
+        let out = self.out(&root)?;
+        let folder = out.join(format!("{commit}-seed-{}-of-{}", self.seed, self.count));
+        if self.list {
+            let mutants = self.candidates(&root, &commit, &folder.join("listed"))?;
+            return Ok(mutants.iter().try_for_each(|mutant| writeln!(io::stdout(), "{}", report::describe(mutant)))?);
+        }
+
+        let real_seconds = self.real_seconds.unwrap_or(self.seconds);
+        let hunts = Hunts {
+            program: folder.join("sim"),
+            tree: folder.join("tree"),
+            folder: folder.join(format!("{}s-within-{real_seconds}s", self.seconds)),
+            seed: self.seed.into(),
+            budget_ms: u64::from(self.seconds) * 1000,
+            real_ms: u64::from(real_seconds) * 1000,
+        };
+        let sample = files::cached(&folder.join("mutants.json"), || self.build(&root, &commit, &out, &hunts))?;
+        writeln!(io::stdout(), "{commit} has {} of the {} mutants of seed {}", sample.len(), self.count, self.seed)?;
+        self.measure(&hunts, &sample, &equivalent)?;
+        eprintln!("used {} CPU s; files: {}", worker::cpu_ms_of_children()? / 1000, hunts.folder.display());
+        Ok(())
+    }
+
+    fn out(&self, root: &Path) -> Result<PathBuf> {
+        let name = format!("mutants-{:08x}", mutant::hash(&root.to_string_lossy()) >> 32);
+        let out = self.out.clone().unwrap_or_else(|| std::env::temp_dir().join(name));
+        std::fs::create_dir_all(&out).with_context(|| format!("{} cannot be created", out.display()))?;
+        let out = out.canonicalize()?;
+        ensure!(!out.starts_with(root), "--out must be outside the repository, or Cargo reads its configuration twice");
+        Ok(out)
+    }
+
+    /// Copies the commit to `tree`, and returns its mutants in the seed's order.
+    fn candidates(&self, root: &Path, commit: &str, tree: &Path) -> Result<Vec<Mutant>> {
+        build::check_out(root, commit, tree)?;
+        let mut mutants = operators::of_engine(tree)?;
+        mutant::shuffle(&mut mutants, self.seed.into());
+        Ok(mutants)
+    }
+
+    /// Builds the program of `hunts`, and returns the mutants of the sample that the commit has.
+    fn build(&self, root: &Path, commit: &str, out: &Path, hunts: &Hunts) -> Result<Vec<Mutant>> {
+        let mut candidates = self.candidates(root, commit, &hunts.tree)?;
+        let sample = out.join(format!("sample-{}-of-{}.txt", self.seed, self.count));
+        if sample.exists() {
+            eprintln!("using the sample in {}", sample.display());
+            let drawn = files::read(&sample)?;
+            candidates.retain(|mutant| drawn.lines().any(|line| line.starts_with(&mutant.id)));
+        }
+
+        let target = path::absolute(self.target_dir.clone().unwrap_or_else(|| out.join("target")))?;
+        build::copy_dependencies(root, &target)?;
+        let mutants = build::build(&hunts.tree, &target, &hunts.program, candidates, self.count.into())?;
+        if !sample.exists() {
+            files::write(&sample, &mutants.iter().map(|mutant| report::describe(mutant) + "\n").collect::<String>())?;
+        }
+        Ok(mutants)
+    }
+
+    /// Runs each kind of hunt, and prints each mutant's outcomes and the totals.
+    fn measure(&self, hunts: &Hunts, sample: &[Mutant], equivalent: &BTreeSet<&str>) -> Result<()> {
+        for id in &self.only {
+            ensure!(sample.iter().any(|mutant| mutant.id == *id), "--only: the sample has no mutant {id}");
+        }
+        let mutants: Vec<_> = sample.iter().filter(|one| self.only.is_empty() || self.only.contains(&one.id)).collect();
+        let is_equivalent = |mutant: &&Mutant| equivalent.contains(mutant.id.as_str());
+        // Only the shared hunt tries the equivalent mutants, because there they cost little.
+        let each = |with_diff| -> Result<Vec<Verdict>> {
+            let hunt =
+                |mutant| if is_equivalent(mutant) { Ok(Verdict::default()) } else { hunts.own(mutant, with_diff) };
+            mutants.iter().map(hunt).collect()
+        };
+
+        let mut entries: Vec<String> = mutants.iter().map(|mutant| report::describe(mutant)).collect();
+        let mut totals = Vec::new();
+        for kind in &self.hunts {
+            let (name, verdicts) = match kind {
+                Kind::Shared => ("shared", hunts.shared(&mutants)?),
+                Kind::Own => ("own", each(false)?),
+                Kind::Diff if hunts.can_aim()? => ("diff", each(true)?),
+                Kind::Diff => {
+                    totals.push("diff: the hunt of this commit has no --diff".to_string());
+                    continue;
+                }
+            };
+            let verdicts: Vec<_> = verdicts.into_iter().zip(mutants.iter().map(is_equivalent)).collect();
+            for (entry, (verdict, is_equivalent)) in entries.iter_mut().zip(&verdicts) {
+                *entry += &format!("\n    {name}: {}", report::outcome(verdict, *is_equivalent));
+            }
+            totals.push(format!("{name}: {}", report::totals(&verdicts, hunts.budget_ms)));
+        }
+        Ok(writeln!(io::stdout(), "{}\n\n{}", entries.join("\n"), totals.join("\n"))?)
+    }
+}

@@ -1,0 +1,61 @@
+//! A set of small numbers, as a bitmap with a text form.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Bits(Vec<u64>);
+
+impl Bits {
+    pub fn insert(&mut self, number: usize) {
+        if self.0.len() <= number / 64 {
+            self.0.resize(number / 64 + 1, 0);
+        }
+        self.0[number / 64] |= 1 << (number % 64);
+    }
+
+    pub fn contains(&self, number: usize) -> bool {
+        self.0.get(number / 64).is_some_and(|word| word & (1 << (number % 64)) != 0)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(|word| *word == 0)
+    }
+
+    /// Visits the members in ascending order.
+    pub fn each(&self, visit: impl FnMut(usize)) {
+        self.each_except(&Bits::default(), visit);
+    }
+
+    /// Visits the members that `other` lacks.
+    pub fn each_except(&self, other: &Bits, mut visit: impl FnMut(usize)) {
+        for (at, word) in self.0.iter().enumerate() {
+            let mut word = word & !other.0.get(at).unwrap_or(&0);
+            while word != 0 {
+                visit(at * 64 + word.trailing_zeros() as usize);
+                word &= word - 1;
+            }
+        }
+    }
+
+    /// The set of `numbers[member]` for each member. Members beyond `numbers` are left out. All numbers are below `end`.
+    pub fn renumbered(&self, numbers: &[usize], end: usize) -> Bits {
+        let mut renumbered = vec![0; end.div_ceil(64)];
+        let words = renumbered.as_mut_slice();
+        self.each(|member| {
+            if member < numbers.len() {
+                words[numbers[member] / 64] |= 1 << (numbers[member] % 64);
+            }
+        });
+        Bits(renumbered)
+    }
+
+    pub fn encode(&self) -> String {
+        BASE64_STANDARD.encode(Vec::from_iter(self.0.iter().map(|word| word.to_le_bytes())).as_flattened())
+    }
+
+    pub fn decode(text: &str) -> Option<Bits> {
+        let bytes = BASE64_STANDARD.decode(text).ok()?;
+        let (words, rest) = bytes.as_chunks::<8>();
+        rest.is_empty().then(|| Bits(words.iter().copied().map(u64::from_le_bytes).collect()))
+    }
+}

@@ -1,0 +1,33 @@
+//! The ending of a short scenario.
+
+use super::walk::Walk;
+use crate::scenario::Action;
+use crate::scenario::ending::{self, Ending};
+
+impl Walk {
+    /// Sometimes leaves the fills running, for a majority to finish. Returns whether it did.
+    pub(super) fn leave_fills_to_a_majority(&mut self) -> bool {
+        if self.nodes < 3 || self.is_single || self.is_large() || !self.dice.percent(15) {
+            return false;
+        }
+        for job in self.catalog.jobs.clone().into_iter().filter(|job| !job.is_ready || job.is_paused) {
+            self.wait_for(&job);
+            // At a low rate, the rows of a workload take longer than an ending waits.
+            if !job.is_limited || self.scenario.workloads.is_empty() {
+                self.steps.pop_if(|last| matches!(last, Action::Sql(wait) if wait.sql.starts_with("WAIT FOR")));
+            }
+        }
+        self.join_all();
+        self.steps.push(Action::Ending(Ending::FaultsStay));
+        true
+    }
+
+    pub(super) fn add_ending(&mut self) {
+        let mut parts = ending::draw(self.dice.range(0, u64::from(u32::MAX)));
+        // Each step costs as much as loading the rows did.
+        if self.is_large() {
+            parts = vec![self.dice.pick(&parts)];
+        }
+        self.steps.extend(parts.into_iter().map(Action::Ending));
+    }
+}

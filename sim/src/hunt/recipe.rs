@@ -1,0 +1,108 @@
+//! A run as a corpus stores it. It outlives a change of the generators.
+
+use std::borrow::Cow;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::library::Library;
+use crate::explore::tolerance;
+use crate::fuzz::Generator;
+use crate::hash::Hash128;
+use crate::outcome::Outcome;
+use crate::outcome::cause::Cause;
+use crate::outcome::report::SeedReport;
+use crate::plan::{Branch, Plan};
+use crate::scenario::fault::Fault;
+use crate::scenario::{Scenario, ending, overlap, parse};
+use crate::sweep::batch::{Snapshots, Sweep};
+use crate::sweep::case::Case;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Recipe {
+    /// A written scenario, or the generator that `text` stems from.
+    pub name: String,
+    pub seed: u64,
+    /// A written scenario has none. It is read from the project, where its data and its snapshots are.
+    pub text: Option<String>,
+    /// A written scenario is [relaxed](tolerance::relax), so that it holds under further faults.
+    pub relaxed: bool,
+    /// The seed of an ending that replaces the scenario's.
+    pub ending: Option<u64>,
+    pub branches: Vec<Branch>,
+}
+
+impl Recipe {
+    pub fn written(name: &str, seed: u64) -> Recipe {
+        Recipe { name: name.to_string(), seed, ..Recipe::default() }
+    }
+
+    pub fn generated(name: &str, text: &str, seed: u64) -> Recipe {
+        // The first line names a command that prints the scenario, which does not hold for a variation.
+        let rest = text.split_once('\n').map_or("", |(_, rest)| rest);
+        let text =
+            format!("# From the corpus of a hunt. The plan has the run's seed, ending and added faults.\n{rest}");
+        Recipe { text: Some(text), ..Recipe::written(name, seed) }
+    }
+
+    /// Names it in messages and run directories.
+    pub fn id(&self) -> String {
+        let json = serde_json::to_vec(self).expect("a recipe has only strings as keys");
+        format!("{:010x}", Hash128::of(&json) as u64 >> 24)
+    }
+
+    /// Whether it is a written scenario with all its expectations.
+    pub fn is_as_written(&self) -> bool {
+        self.text.is_none() && !self.relaxed && self.ending.is_none() && self.branches.is_empty()
+    }
+
+    pub fn scenario(&self, library: &Library) -> Result<Scenario, String> {
+        let Some(text) = &self.text else { return library.get(&self.name).cloned() };
+        let generator = Generator::named(&self.name).ok_or_else(|| format!("there is no generator {}", self.name))?;
+        parse(text, generator.file(), generator.name(), Path::new(".")).map_err(|err| err.to_string())
+    }
+
+    /// The run. An error means that the recipe is outdated, or that a written scenario is invalid.
+    pub fn case(&self, sweep: &Sweep<'_>, library: &Library) -> Result<Case<'static>, String> {
+        let scenario = self.scenario(library)?;
+        let mut plan = Plan::resolve_as(&scenario, self.seed, sweep.profile);
+        // The file may have changed since the recipe was stored, and another profile or seed may add damage.
+        if takes_faults(&plan) {
+            if self.relaxed {
+                tolerance::relax(&mut plan);
+            }
+            if let Some(seed) = self.ending {
+                ending::set(&mut plan.steps, &ending::draw(seed));
+            }
+            plan.branches = self.branches.clone();
+        }
+        if !plan.branches.is_empty() {
+            plan.check()?;
+        }
+
+        let variant = (!self.is_as_written()).then(|| self.id());
+        let snapshots = if variant.is_none() { Snapshots::Compare } else { Snapshots::Ignore };
+        Ok(Case { scenario: Cow::Owned(scenario), generator: None, plan, variant, snapshots })
+    }
+
+    /// Whether the run ended at something that the recipe's additions may legally break.
+    pub fn is_inconclusive(&self, plan: &Plan, report: &SeedReport) -> bool {
+        // An added statement may meet a dropped table, and it may change what a step reads.
+        let is_explained = |branch: &Branch| match (&branch.fault, Cause::of(&report.signature)) {
+            (Some(Fault::Sql(_)), Cause::Step(_) | Cause::Rule(_)) => report.outcome != Outcome::Liveness,
+            (Some(Fault::Sql(sql)), Cause::Other(_)) => {
+                report.outcome != Outcome::Panic && report.failure.as_ref().is_some_and(|it| it.what.contains(sql))
+            }
+            _ => false,
+        };
+        (self.relaxed && tolerance::is_inconclusive(plan, report)) || plan.branches.iter().any(is_explained)
+    }
+}
+
+/// Whether a correct engine survives the plan with one more fault or another ending.
+pub fn takes_faults(plan: &Plan) -> bool {
+    // The steps that open closed replicas allow no fault before them.
+    let closes = plan.steps.iter().any(|step| overlap::intrusion_of(&step.action) == Some("close"));
+    !closes && plan.expect.outcome == Outcome::Pass && plan.expect.exempt.is_empty() && !tolerance::damages_disks(plan)
+}

@@ -1,0 +1,204 @@
+//! Variations of a corpus entry. A correct engine passes each of them. Pure.
+
+use std::sync::Arc;
+
+use super::recipe::{Recipe, takes_faults};
+use crate::draw::Draws;
+use crate::outcome::injected::Point;
+use crate::plan::{At, Branch, Plan};
+use crate::scenario::fault::properties::Role;
+use crate::scenario::fault::{Cutoff, Death, Direction, Fault, Stay};
+use crate::scenario::period::Period;
+use crate::scenario::target::Target;
+use crate::scenario::{Action, Scenario, Step, write};
+
+/// A run gets at most this many branches.
+const BRANCHES_MAX: usize = 3;
+/// With room for this many sessions and results, the cluster forgets none because of an added statement.
+const AMPLE_SESSIONS: u64 = 1_000;
+
+/// A run that takes further faults, and its points right after the code of interest.
+#[derive(Debug)]
+pub struct Trail {
+    pub recipe: Arc<Recipe>,
+    pub points: Vec<Point>,
+}
+
+/// The same scenario under another seed, and perhaps with other options, actions or another ending.
+pub fn reseeded(recipe: &Recipe, scenario: &Scenario, draws: &Draws) -> Recipe {
+    // The seed also selects the cell of a matrix.
+    let cells = if draws.chance("same cell", 0.6) { scenario.cells.len().max(1) as u64 } else { 1 };
+    let seed = draws.range("seed", 1_000..1_000_000_000) * cells + recipe.seed % cells;
+    let mut varied = Recipe { seed, branches: Vec::new(), ..recipe.clone() };
+    let is_open = takes_faults(&Plan::resolve(scenario, seed));
+    let ending = Some(seed).filter(|_| is_open && draws.chance("ending", 0.5));
+
+    if recipe.text.is_none() {
+        varied.relaxed = is_open && draws.chance("relaxed", 0.7);
+        varied.ending = ending.filter(|_| varied.relaxed);
+    } else {
+        varied.ending = ending.or(recipe.ending);
+        if draws.chance("edited", 0.6) {
+            varied.text = write::text(&crate::fuzz::vary::varied(scenario, seed)).ok().or(varied.text);
+        }
+    }
+    varied
+}
+
+/// The run of `trail` up to a place near one of its points. There it gets a fault, a statement or another schedule.
+pub fn branched(trail: &Trail, scenario: &Scenario, draws: &Draws) -> Option<Recipe> {
+    // Early points are listed more densely.
+    let index = |name: &str| draws.range(name, 0..trail.points.len() as u64) as usize;
+    let point = &trail.points[index("point").max(index("other point"))];
+    let distance = draws.range("distance", 0..1 << draws.range("scale", 0..8));
+    let is_before = draws.chance("before", 0.4);
+    let number = if is_before { point.number.saturating_sub(1 + distance).max(1) } else { point.number + distance };
+
+    let mut recipe = Recipe::clone(&trail.recipe);
+    let fault = intrusion(&recipe, scenario.of_seed(recipe.seed).0, point, draws);
+    let reseed = fault.is_none().then(|| draws.range("salt", 0..1 << 32));
+    recipe.branches.retain(|branch| matches!(branch.at, At::Point(earlier) if earlier < number));
+    recipe.branches.push(Branch { fault, reseed, ..Branch::at(At::Point(number)) });
+    if draws.chance("ending", 0.5) {
+        recipe.ending = Some(draws.range("ending's seed", 0..1 << 32));
+    }
+    (recipe.branches.len() <= BRANCHES_MAX).then_some(recipe)
+}
+
+fn intrusion(recipe: &Recipe, scenario: &Scenario, point: &Point, draws: &Draws) -> Option<Fault> {
+    let target = if draws.chance("own node", 0.8) { Target::Node(point.node as u32) } else { Target::RandomNode };
+    let outages = [20, 300, 2 * scenario.cluster.options.election_max_ms];
+    let lasts = draws.pick("outage", &outages).copied().map(Period::ms);
+    let transfer = || {
+        let region = draws.pick("region", &point.scene.regions)?.parse().ok()?;
+        Some(Fault::TransferLeader { region, to: None, back_after: None })
+    };
+    match draws.range("intrusion", 0..16) {
+        0..3 => Some(Fault::PowerLoss(Death { target, restart_after: lasts })),
+        3 => Some(Fault::PowerLoss(Death { target: Target::EveryNode, restart_after: lasts })),
+        4..6 => Some(Fault::Crash(Death { target, restart_after: lasts })),
+        6 => Some(Fault::Pause(Stay { target, lasts })),
+        7 => Some(Fault::Isolate(Cutoff { target, direction: Direction::Both, lasts })),
+        8 => Some(Fault::Reset { target, to: None }),
+        9..11 => transfer(),
+        11..15 if recipe.text.is_some() => statement(scenario, draws).map(Fault::Sql),
+        _ => None,
+    }
+}
+
+/// One of the scenario's writes, or maintenance of the table that it writes to.
+fn statement(scenario: &Scenario, draws: &Draws) -> Option<String> {
+    let options = &scenario.cluster.options;
+    if options.session_window.min(options.session_requests).min(options.meta_results) < AMPLE_SESSIONS {
+        return None;
+    }
+    let writes: Vec<(&str, &str)> = scenario.steps.iter().filter_map(write_of).collect();
+    let (sql, table) = draws.pick("write", &writes)?;
+    Some(match draws.range("statement", 0..6) {
+        0 => format!("ADMIN FLUSH TABLE {table}"),
+        1 => format!("ADMIN COMPACT TABLE {table}"),
+        2 => format!("TRUNCATE TABLE {table}"),
+        _ => sql.to_string(),
+    })
+}
+
+/// The text and the table of a step that writes rows.
+fn write_of(step: &Step) -> Option<(&str, &str)> {
+    let Action::Sql(statement) = &step.action else { return None };
+    let rest = ["INSERT INTO ", "UPDATE ", "DELETE FROM "].iter().find_map(|verb| statement.sql.strip_prefix(verb))?;
+    Some((&statement.sql, rest.split(' ').next()?))
+}
+
+/// A generated scenario without some of its parts. The corpus keeps it if it reaches the rare features more cheaply.
+///
+/// Only what no other step relies on is cut, so the rest holds under any seed. The ending stays.
+pub fn shrunk(recipe: &Recipe, mut scenario: Scenario, draws: &Draws) -> Option<Recipe> {
+    let share = *draws.pick("share", &[0.2, 0.4, 0.6])?;
+    let mut drawn = 0_u64;
+    let mut stays = || {
+        drawn += 1;
+        !draws.chance(drawn, share)
+    };
+    scenario.rules.retain(|drawn| !ends_by_itself(&drawn.rule.fault) || stays());
+    scenario.storms.retain(|_| stays());
+    for workload in scenario.workloads.iter_mut().filter(|_| !stays()) {
+        workload.ops = (workload.ops / 3).max(workload.clients.into());
+    }
+
+    // Most features need the first rows.
+    let first_rows = scenario.steps.iter().find(|step| write_of(step).is_some()).map(|step| step.line);
+    // A query in `holds` may depend on any row.
+    if scenario.expect.holds.is_empty() {
+        scenario.steps.retain(|step| Some(step.line) == first_rows || !is_optional(step) || stays());
+    }
+
+    let text = Some(write::text(&scenario).ok()?);
+    (text != recipe.text).then(|| Recipe { text, branches: Vec::new(), ..recipe.clone() })
+}
+
+fn is_optional(step: &Step) -> bool {
+    match &step.action {
+        Action::Sql(one) => {
+            let verbs = ["SELECT ", "INSERT ", "UPDATE ", "DELETE ", "ADMIN FLUSH ", "ADMIN COMPACT ", "ADMIN CHECK "];
+            one.start.is_none() && verbs.iter().any(|verb| one.sql.starts_with(verb))
+        }
+        Action::Load(load) => load.start.is_none(),
+        Action::Fault(fault) => ends_by_itself(fault),
+        _ => false,
+    }
+}
+
+fn ends_by_itself(fault: &Fault) -> bool {
+    let properties = fault.properties();
+    properties.role == Role::Disruption && properties.awaits.is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hunt::library::Library;
+    use crate::outcome::injected::Scene;
+
+    const TEXT: &str = r#"# Goal.
+title = "x"
+step = [
+    { sql = "CREATE TABLE t (k INT)" },
+    { sql = "INSERT INTO t VALUES (1)" },
+    { sql = "INSERT INTO t VALUES (2)", start = "a" },
+    { crash = "n1" },
+    { sql = "DELETE FROM t" },
+    { restart = "n1" },
+    { crash = "n2", restart_after = "1s" },
+    { join = "a" },
+]
+expect = { happened = ["Applied"] }
+"#;
+
+    #[test]
+    fn shrinking_cuts_only_what_no_step_relies_on() {
+        let library = Library::default();
+        let mut recipe = Recipe::generated("swarm", TEXT, 1);
+        let actions =
+            |recipe: &Recipe| Vec::from_iter(recipe.scenario(&library).unwrap().steps.into_iter().map(|it| it.action));
+        let before = actions(&recipe);
+        for seed in 0..20 {
+            recipe = shrunk(&recipe, recipe.scenario(&library).unwrap(), &Draws::new(seed)).unwrap_or(recipe);
+        }
+        assert_eq!(actions(&recipe), [0, 1, 2, 3, 5, 7].map(|at| before[at].clone()));
+    }
+
+    #[test]
+    fn a_branch_keeps_the_seed_and_falls_on_either_side_of_its_point() {
+        let point = Point { number: 1_000, at_us: 0, node: 2, what: String::new(), scene: Scene::default() };
+        let trail = Trail { recipe: Arc::new(Recipe::generated("swarm", TEXT, 7)), points: vec![point] };
+        let scenario = trail.recipe.scenario(&Library::default()).unwrap();
+        let place = |seed| {
+            let recipe = branched(&trail, &scenario, &Draws::new(seed)).unwrap();
+            assert_eq!((recipe.seed, &recipe.text), (7, &trail.recipe.text));
+            recipe.branches[0].at
+        };
+        let places: Vec<At> = (0..100).map(place).collect();
+        assert!(places.iter().all(|at| matches!(at, At::Point(870..1_130))));
+        assert!(places.contains(&At::Point(999)) && places.contains(&At::Point(1_000)));
+    }
+}

@@ -1,0 +1,142 @@
+//! Checks that an idle node holds nothing that it no longer needs. A run with an ending brings the readings, and
+//! repeats a check that fails until every lease and timeout of the engine has passed.
+//!
+//! # Invariants
+//!
+//! * A replica has no file that a restart would remove, unless the disk refused to remove it.
+//! * After a flush, a manifest names only files that its replica reads.
+//! * The log has no dropped replica, and no old segments that no replica needs.
+//! * The write buffer counts exactly the memtables. Fills and queries have reserved nothing.
+//! * Each place in the engine that spawns tasks has no more of them than the node's replicas need.
+//!
+//! Does not check: memory that no budget counts, empty folders, or the tasks of connections. A view that pins old
+//! versions fails earlier, because the cluster does not converge.
+
+use std::collections::BTreeMap;
+
+use engine::metrics::Sample;
+use engine::protocol::region::ReplicaStatus;
+use engine::types::{NodeId, RegionId};
+
+use super::evidence::list;
+use super::{Contents, Oracle, Violation, fail};
+use crate::disk::{Class, Harm, SimDisk};
+
+pub(super) const NAME: &str = "leaks";
+
+/// The tasks that openraft runs for each replica, and those that a leader adds for each follower.
+const RAFT_TASKS: usize = 6;
+const RAFT_TASKS_OF_A_FOLLOWER: usize = 2;
+
+/// Counts the checked nodes.
+#[derive(Default)]
+pub(crate) struct Leaks {
+    pub(crate) evaluations: u64,
+}
+
+impl Oracle for Leaks {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn evaluations(&self) -> u64 {
+        self.evaluations
+    }
+
+    fn is_required(&self, _: Contents) -> bool {
+        false
+    }
+}
+
+/// Checks that faults explain all `unneeded` files on the node's disk.
+pub(crate) fn check_files(node: NodeId, disk: &SimDisk, mut unneeded: Vec<String>) -> Result<(), Violation> {
+    let harms = disk.harms();
+    let effects = disk.effects();
+    let may_refuse_removals = effects.names_failed + effects.full > 0;
+    let folder = |path: &str| path.rsplit_once('/').map_or("", |(folder, _)| folder).to_string();
+    unneeded.retain(|path| match Class::of(path) {
+        // What a failed checkpoint leaves is removed by the next one.
+        Class::Manifest => !harms.iter().any(|(hit, _)| hit.starts_with(&folder(path))),
+        _ => !(may_refuse_removals && harms.contains(&(path.clone(), Harm::Failed))),
+    });
+    if unneeded.is_empty() {
+        return Ok(());
+    }
+    fail(NAME, "a node keeps files that no replica needs", [format!("{node} has: {}", list(&unneeded))])
+}
+
+/// Checks that the log keeps nothing `unneeded`.
+pub(crate) fn check_log(node: NodeId, unneeded: Option<String>) -> Result<(), Violation> {
+    let Some(what) = unneeded else { return Ok(()) };
+    fail(NAME, "a log keeps what no replica needs", [format!("the log of {node} {what}")])
+}
+
+/// Checks the node's budgets by its metrics.
+pub(crate) fn check_memory(node: NodeId, samples: &[Sample]) -> Result<(), Violation> {
+    let sum = |name: &str| -> u64 {
+        let named = samples.iter().filter(|sample| sample.name == name && sample.region != Some(RegionId::META));
+        named.map(|sample| sample.value as u64).sum()
+    };
+    for (budget, expected) in [
+        ("seedbed_write_buffer_bytes", sum("seedbed_memtable_bytes")),
+        ("seedbed_fill_buffer_bytes", 0),
+        ("seedbed_query_memory_bytes", 0),
+    ] {
+        if sum(budget) != expected {
+            let what = format!("{budget} of {node}: expected {expected}, found {}", sum(budget));
+            return fail(NAME, "an idle node counts other memory than it uses", [what]);
+        }
+    }
+    Ok(())
+}
+
+/// Checks the node's `tasks`, which are counted by the place in the source that spawned them.
+pub(crate) fn check_tasks(
+    node: NodeId,
+    replicas: &[ReplicaStatus],
+    tasks: &BTreeMap<String, usize>,
+) -> Result<(), Violation> {
+    let of_tables = replicas.iter().filter(|replica| replica.region != RegionId::META).count();
+    let leaders = replicas.iter().filter(|replica| replica.is_leader);
+    let followers: usize = leaders.map(|replica| replica.members.len().saturating_sub(1)).sum();
+    for (place, count) in tasks {
+        let Some((_, place)) = place.rsplit_once("engine/src/") else { continue };
+        let is_in = |modules: &[&str]| modules.iter().any(|module| place.starts_with(*module));
+        let most = if is_in(&["rpc", "pg"]) {
+            continue;
+        } else if is_in(&["raft/runtime"]) {
+            RAFT_TASKS * replicas.len() + RAFT_TASKS_OF_A_FOLLOWER * followers
+        } else if is_in(&["server/fills"]) {
+            // One reads the rows, and one a topic.
+            2 * of_tables
+        } else if is_in(&["region"]) {
+            of_tables
+        } else if is_in(&["log", "server/node", "server/meta_replica"]) {
+            1
+        } else {
+            replicas.len()
+        };
+        if *count > most {
+            let found = format!("{node} runs {count} of the tasks that engine/src/{place} spawns");
+            return fail(NAME, "a task outlives its work", [found, format!("its replicas need at most {most}")]);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::metrics::Kind;
+
+    use super::*;
+
+    #[test]
+    fn the_write_buffer_counts_exactly_the_memtables() {
+        let gauge = |name: &str, value| Sample { name: name.into(), kind: Kind::Gauge, region: None, le: None, value };
+        let passes = |counted| {
+            let samples = [gauge("seedbed_memtable_bytes", 7.0), gauge("seedbed_write_buffer_bytes", counted)];
+            check_memory(NodeId(1), &samples).is_ok()
+        };
+        assert_eq!([6.0, 7.0, 8.0].map(passes), [false, true, false]);
+    }
+}

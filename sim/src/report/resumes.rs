@@ -1,0 +1,57 @@
+//! The ranges of the resumes in a sweep. Pure.
+
+use std::collections::BTreeMap;
+
+use crate::outcome::report::SeedReport;
+use crate::text::{counted, seconds};
+
+/// By fill and fault, and by round.
+#[derive(Debug, Default)]
+pub(crate) struct Resumes(BTreeMap<(String, u64), Ranges>);
+
+#[derive(Debug, Default)]
+struct Ranges {
+    count: u64,
+    row: Range,
+    rows_resent: Range,
+    took_ms: Range,
+}
+
+#[derive(Debug, Default)]
+struct Range(Option<(u64, u64)>);
+
+impl Resumes {
+    /// Adds a run of the scenario or cell `name`.
+    pub(crate) fn add(&mut self, name: &str, report: &SeedReport) {
+        for resumed in report.resumes() {
+            let ranges = self.0.entry((format!("{name}: {}", resumed.subject()), resumed.round)).or_default();
+            ranges.count += 1;
+            ranges.row.add(resumed.row);
+            ranges.rows_resent.add(resumed.rows_resent);
+            ranges.took_ms.add(resumed.took_ms);
+        }
+    }
+
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let line = |((subject, round), ranges): (&(String, u64), &Ranges)| {
+            let row = ranges.row.text(|row| row.to_string());
+            let resent = ranges.rows_resent.text(|rows| rows.to_string());
+            let time = ranges.took_ms.text(seconds);
+            let count = counted(ranges.count, "time");
+            format!("  {subject}: resumed {count} at row {row} of round {round}, {resent} rows resent, in {time}")
+        };
+        self.0.iter().map(line).collect()
+    }
+}
+
+impl Range {
+    fn add(&mut self, value: u64) {
+        let (least, most) = self.0.unwrap_or((value, value));
+        self.0 = Some((least.min(value), most.max(value)));
+    }
+
+    fn text(&self, show: fn(u64) -> String) -> String {
+        let (least, most) = self.0.unwrap_or_default();
+        if least == most { show(least) } else { format!("{} to {}", show(least), show(most)) }
+    }
+}

@@ -1,0 +1,120 @@
+// The time axis, on which idle time is folded. A fill takes milliseconds, and the election that interrupts it takes seconds.
+//
+// A place is a position on the axis. Outside of folds, a microsecond has the length 1. A fold only has a smaller scale, so it
+// hides nothing, and zooming into it shows its events.
+
+// In microseconds: the shortest idle time that is folded, and the least length of a fold on the axis.
+const IDLE = 60e3, FOLD = 8e3;
+
+const gapsOf = times => [...new Set(times)].sort((a, b) => a - b).flatMap((to, i, all) => i ? [{ from: all[i - 1], to }] : []);
+const duration = ({ from, to }) => to - from;
+
+// The folds between `moments`, as { from, to, place, length }. Their length suits the gaps that `matters` selects.
+function foldsBetween(moments, matters) {
+  const gaps = gapsOf(moments), main = gaps.filter(matters).map(duration).sort((a, b) => a - b);
+  // A steady pace, such as that of a fill with a rate limit, is not idle time.
+  const idle = Math.max(IDLE, main.length > 8 ? 3 * main[main.length >> 1] : 0);
+  const busy = main.filter(gap => gap <= idle);
+  const length = Math.max(FOLD, busy.reduce((sum, gap) => sum + gap, 0) / 2 / Math.max(main.length - busy.length, 4));
+  let saved = 0;
+  return gaps.filter(gap => duration(gap) > Math.max(idle, 2 * length)).map(gap => {
+    const from = gap.from + length / 8, to = gap.to - length / 8, place = from - saved;
+    saved += to - from - length;
+    return { from, to, place, length };
+  });
+}
+
+// The folds of the run. During a fill, time is idle if no fill moves and no fault begins. Elsewhere every listed event counts.
+function findFolds() {
+  const isInFill = at => curves.some(curve => curve.points[0][0] <= at && at < curve.end);
+  const { failure } = run, decisive = run.why?.window;
+  const leadsToFailure = at => opensAtFailure && !failure.stall && at >= failure.span[0];
+  const listed = items.filter(item => !item.kind.quiet || item.to > item.from).flatMap(item => [item.from, item.to]);
+  const moments = [
+    0, end,
+    ...curves.flatMap(curve => [...curve.points.map(([at]) => at), ...curve.turns.map(turn => turn.at), curve.end]),
+    ...items.filter(item => item.track.group.name === "run" && item.track.name === "faults").map(item => item.from),
+    ...listed.filter(at => !isInFill(at) || leadsToFailure(at)),
+    ...failure?.stall ? [failure.stall.since_ms * 1e3] : [],
+    ...decisive ? [decisive.from_us, decisive.to_us] : [],
+  ];
+  return foldsBetween(moments, gap => !curves.length || isInFill(gap.from));
+}
+
+// Empty while folding is switched off.
+let folds = [];
+
+function placeOf(at) {
+  const fold = folds[firstAt(folds, at) - 1];
+  if (!fold) return at;
+  return fold.place + (at < fold.to ? (at - fold.from) / duration(fold) * fold.length : fold.length + at - fold.to);
+}
+
+function timeAt(place) {
+  const fold = folds.findLast(fold => fold.place < place);
+  if (!fold) return place;
+  const into = place - fold.place;
+  return into < fold.length ? fold.from + into / fold.length * duration(fold) : fold.to + into - fold.length;
+}
+
+// The parts of the view that have one scale each, as { from, to, fold }.
+function stretches() {
+  const all = [];
+  let from = view.from;
+  for (const fold of folds.filter(fold => fold.to > view.from && fold.from < view.to)) {
+    all.push({ from, to: fold.from }, { from: Math.max(fold.from, view.from), to: Math.min(fold.to, view.to), fold });
+    from = fold.to;
+  }
+  return [...all, { from, to: view.to }].filter(stretch => duration(stretch) > 0);
+}
+
+// The round times in view, as { at, label }. A fold has them only when it is wide.
+function ticks() {
+  const all = [];
+  for (const { from, to, fold } of stretches()) {
+    const pixels = x(to) - x(from);
+    if (pixels < (fold ? 300 : 30)) continue;
+    const rough = (to - from) / Math.max(pixels / 90, 4), power = 10 ** Math.floor(Math.log10(rough));
+    const step = Math.max([1, 2, 5, 10].find(step => step * power >= rough) * power, 1);
+    const digits = Math.max(0, Math.min(6, Math.ceil(6 - Math.log10(step))));
+    for (let at = Math.ceil(from / step) * step; at <= to; at += step) {
+      if (!all.length || x(at) - x(all.at(-1).at) > 70) all.push({ at, label: time(at, digits) });
+    }
+  }
+  return all;
+}
+
+function drawFolds(pen, height) {
+  for (const { from, to } of stretches().filter(stretch => stretch.fold)) {
+    area(pen, "faint", [[x(from), 0], [x(to), 0], [x(to), height], [x(from), height]], .2);
+    if (x(to) - x(from) < 12) continue;
+    for (const edge of [from, to]) stroke(pen, "faint", [[x(edge), 0], [x(edge), height]], { dash: [2, 3] });
+  }
+}
+
+// Labels that would overlap give way in this order: times, the durations of folds, the failure.
+function drawAxis(ticks) {
+  const pen = paper($("axis"), LEFT + width(), 20), taken = [];
+  const size = words => pen.measureText(words).width;
+  const label = (words, name, from) => {
+    const to = from + size(words);
+    if (to > width() || taken.some(other => from < other.to + 6 && to > other.from - 6)) return;
+    taken.push({ from, to });
+    pen.fillStyle = colour(name);
+    pen.fillText(words, from, 10);
+  };
+  const flag = (words, at) => {
+    if (at >= view.from && at <= view.to) label(words, "bad", Math.min(x(at) - size(words) / 2, width() - size(words) - 1));
+  };
+  pen.translate(LEFT, 0);
+  drawFolds(pen, 20);
+  if (run.failure) flag("failure", run.failure.at);
+  if (run.failure?.stall) flag("last progress", run.failure.stall.since_ms * 1e3);
+  for (const stretch of stretches().filter(stretch => stretch.fold)) {
+    const from = x(stretch.from), to = x(stretch.to), long = span(Math.round(duration(stretch).toPrecision(2)));
+    const words = [`${long} folded`, `+${long}`].find(words => size(words) < to - from + 8);
+    if (words) label(words, "text", (from + to - size(words)) / 2);
+  }
+  for (const tick of ticks) label(tick.label, "quiet", x(tick.at) + 3);
+}
+

@@ -1,0 +1,87 @@
+//! After the faults: waits for the cluster to converge, and checks what its replicas hold.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use engine::types::NodeId;
+
+use super::cluster::Cluster;
+use super::hub::{Hub, now};
+use super::probes::{self, Versions};
+use super::steps::Failed;
+use crate::oracle::{LIVENESS, Violation, images};
+use crate::outcome::Outcome;
+use crate::outcome::cause::{Cause, Part, headline};
+
+/// A few elections, reconnections and retries at their slowest, and the replay of what was missed.
+pub(super) fn recovery_time(cluster: &Cluster) -> Duration {
+    let has_lost = !lost(cluster).is_empty();
+    let options = cluster.options();
+    let replacing = if has_lost { 2 * options.node_dead_ms.min(probes::REPLACED_WITHIN_MS) } else { 0 };
+    Duration::from_millis(
+        10 * options.election_max_ms + 10 * options.retry_max_ms + 5 * options.rpc_timeout_ms + 60_000 + replacing,
+    )
+}
+
+/// Waits until no procedure runs, the replicas agree, and the views have caught up.
+pub(super) async fn converge(cluster: &Cluster, hub: &Hub) -> Result<(), Failed> {
+    let lost = lost(cluster);
+    let bound = recovery_time(cluster);
+    let deadline = now() + bound;
+    loop {
+        hub.state().asks_for_convergence();
+        // Procedures come first, because they create and drop replicas and change members.
+        let mut open = hub.state().unfinished(&lost);
+        if open.is_none() {
+            let regions = hub.state().standing();
+            open = probes::apart(cluster, hub, &regions).await;
+        }
+        if open.is_none() {
+            open = probes::stray(cluster, hub).await;
+        }
+        let Some(why) = open.or_else(|| hub.state().behind()) else { return Ok(()) };
+
+        if now() > deadline {
+            let what = format!("not converged {} s after the faults were lifted: {why}", bound.as_secs());
+            // With an exemption, the other oracles still check the state.
+            if hub.state().excuse(&late(&what)) {
+                return Ok(());
+            }
+            return Err(Failed { outcome: Outcome::Liveness, cause: Cause::Convergence(Part::Replicas), what });
+        }
+        madsim::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Checks the rows, pins, offsets and legs of all regions, and all disks.
+pub(super) async fn check_replicas(cluster: &Cluster, hub: &Hub, versions: Versions) {
+    let regions = || hub.state().standing();
+    for region in regions() {
+        let replicas = hub.state().replicas_of(region);
+        for (node, _) in replicas {
+            probes::compare_versions(cluster, hub, node, region, versions).await;
+        }
+        probes::look_at_pins(cluster, hub, region).await;
+    }
+    probes::look_at_sources(cluster, hub).await;
+    probes::look_at_views(cluster, hub, &regions()).await;
+    for node in cluster.ids() {
+        probes::look_at_disk(cluster, hub, node).await;
+    }
+
+    let suspects = hub.state().take_suspects();
+    let options = cluster.options().clone();
+    for suspect in suspects {
+        let checked = images::check_suspect(suspect, &options).await;
+        hub.check(|_| checked);
+    }
+}
+
+/// The finding that something does not end.
+pub(super) fn late(what: &str) -> Violation {
+    Violation { oracle: LIVENESS, signature: headline(what).to_string(), evidence: vec![what.to_string()] }
+}
+
+fn lost(cluster: &Cluster) -> BTreeSet<NodeId> {
+    cluster.ids().into_iter().filter(|node| cluster.is_wiped(*node)).collect()
+}

@@ -1,0 +1,121 @@
+//! Reads what each node holds, for the oracle `leaks`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::event::Events;
+use engine::log::Log;
+use engine::options::Options;
+use engine::protocol::region::{ReplicaStatus, SstStatus};
+use engine::protocol::{Request, Response};
+use engine::storage::manifest::{self, Manifest};
+use engine::storage::sst;
+use engine::types::{NodeId, RegionId};
+use madsim::runtime::Handle;
+
+use super::{ASK, Finale};
+use crate::disk::SimDisk;
+use crate::oracle::{Violation, leaks};
+use crate::run::hub::now;
+
+/// The longest lease of the engine, in `rpc_timeout_ms`: that of a snapshot whose sender may still lead.
+const LONGEST_LEASE: u64 = 120;
+
+/// A log may keep its newest segments, although they hold no entry.
+const NEWEST_SEGMENTS: u64 = 3;
+
+impl Finale {
+    /// Waits until no node holds anything that it does not need. Reports a leak if that never happens.
+    pub(super) async fn check_leaks(&self) {
+        let options = self.cluster.options().clone();
+        let leases = LONGEST_LEASE * options.rpc_timeout_ms;
+        let deadline = now() + self.timeout() + Duration::from_millis(leases);
+        for node in self.nodes() {
+            let mut pause = Duration::from_millis(50);
+            while let Err(mut leak) = self.check_node(node, &options).await {
+                if now() > deadline {
+                    leak.evidence.push("the cluster has been idle for longer than any lease or timeout".to_string());
+                    return self.hub.fail(leak);
+                }
+                madsim::time::sleep(pause).await;
+                pause = (pause * 3 / 2).min(Duration::from_secs(10));
+            }
+        }
+    }
+
+    async fn check_node(&self, node: NodeId, options: &Options) -> Result<(), Violation> {
+        // A node that does not answer is a matter of convergence.
+        let ask = |request| self.cluster.ask(node, request, ASK);
+        let Ok(Response::Status(replicas)) = ask(Request::Status { region: None }).await else { return Ok(()) };
+        let Ok(Response::Metrics(samples)) = ask(Request::Metrics).await else { return Ok(()) };
+        let Ok(Response::Files(files)) = ask(Request::Files).await else { return Ok(()) };
+        let disk = self.cluster.disk(node);
+        let copy = disk.copy();
+        self.hub.state().count_leak_check();
+
+        leaks::check_memory(node, &samples)?;
+        leaks::check_tasks(
+            node,
+            &replicas,
+            &tasks_of(node, &Handle::current().metrics().num_tasks_by_node_by_spawn()),
+        )?;
+        leaks::check_files(node, disk, unneeded_files(node, &copy, &replicas, &files, options).await)?;
+        leaks::check_log(node, unneeded_log(node, &copy, &replicas, options).await)
+    }
+}
+
+/// The files of tables' replicas that neither a manifest nor a read needs. This changes `copy`.
+async fn unneeded_files(
+    node: NodeId,
+    copy: &SimDisk,
+    replicas: &[ReplicaStatus],
+    read: &[SstStatus],
+    options: &Options,
+) -> Vec<String> {
+    let paths: Vec<String> = copy.files().into_iter().map(|file| file.path).collect();
+    let disk = copy.mount();
+    let mut unneeded = Vec::new();
+    for status in replicas.iter().filter(|status| status.region != RegionId::META) {
+        // Opening a manifest removes its obsolete files. `disk_images` checks one that cannot be opened.
+        let folder = format!("replicas/{}", status.replica.0);
+        let Ok(Some(opened)) = Manifest::open(disk.clone(), &folder, options, Events::of(node)).await else { continue };
+        let own = manifest::folder(&folder);
+        let names = disk.list(&own).await.unwrap_or_default();
+        let mut needed: BTreeSet<String> = names.iter().map(|name| format!("{own}/{name}")).collect();
+
+        // The files that a truncation hid stay until the next flush.
+        for id in opened.state().files.keys() {
+            let name = id.to_string();
+            let is_read = read.iter().any(|file| file.replica == status.replica && file.file == name);
+            if is_read || status.flushed != status.applied {
+                needed.insert(sst::path(&folder, *id));
+            }
+        }
+        let prefix = format!("{folder}/");
+        unneeded.extend(paths.iter().filter(|path| path.starts_with(&prefix) && !needed.contains(*path)).cloned());
+    }
+    unneeded
+}
+
+/// What the log keeps for no replica. This changes `copy`.
+async fn unneeded_log(node: NodeId, copy: &SimDisk, replicas: &[ReplicaStatus], options: &Options) -> Option<String> {
+    let disk = copy.mount();
+    let segments = disk.list("log").await.ok()?.len() as u64;
+    let log = Log::open(disk, "log", options, Events::of(node)).await.ok()?;
+    let dropped = log.replicas().into_iter().find(|id| replicas.iter().all(|status| status.replica != *id));
+    let is_too_long = segments > NEWEST_SEGMENTS && log.holders(segments - NEWEST_SEGMENTS).is_empty();
+    log.close().await.ok()?;
+    let dropped = dropped.map(|id| format!("has records of replica {id}, which the node does not run"));
+    dropped.or_else(|| is_too_long.then(|| format!("has {segments} segments, and the oldest hold no needed entry")))
+}
+
+/// The tasks of `node` by the place that spawned them. madsim offers them only as a printed map of maps.
+fn tasks_of(node: NodeId, printed: &str) -> BTreeMap<String, usize> {
+    let heading = format!("\"{node}\": {{");
+    let lines = printed.lines().map(str::trim).skip_while(|line| *line != heading).skip(1);
+    let entry = |line: &str| -> Option<(String, usize)> {
+        let (place, count) = line.strip_prefix('"')?.strip_suffix(',')?.rsplit_once("\": ")?;
+        Some((place.to_string(), count.parse().ok()?))
+    };
+    lines.map_while(entry).collect()
+}

@@ -1,0 +1,335 @@
+//! Carries out a scenario's [ending](crate::scenario::ending).
+//!
+//! A wrong manifest or a stale copy does no harm until something reads it. Each step makes the engine use such state,
+//! and the usual oracles check the result. A step is skipped if a correct engine might not survive it, as when the
+//! other replicas are damaged already. The features of the report say which steps ran.
+
+mod leftovers;
+mod statements;
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use engine::catalog::TableDef;
+use engine::protocol::Request;
+use engine::types::{NodeId, RegionId, ReplicaId};
+use futures::future::try_join_all;
+
+use super::clients::{Clients, quoted};
+use super::cluster::Cluster;
+use super::hub::{Hub, now};
+use super::inject::{Injector, Outage};
+use super::probes::{self, Versions};
+use super::steps::Failed;
+use super::{calm, script};
+use crate::outcome::Outcome;
+use crate::plan::Plan;
+use crate::scenario::ending::{self, Ending};
+
+/// The timeout of a request that needs no disk.
+const ASK: Duration = Duration::from_secs(5);
+
+/// The interval at which a step checks what it waits for.
+const POLL: Duration = Duration::from_millis(25);
+
+/// An ending may store a row this many times: in the log, an index, a view, a snapshot and a compaction's output.
+const COPIES: u64 = 8;
+
+/// A simulated disk is in the worker's memory, so an ending fills no more of it than this.
+const DISK_BYTES_MAX: u64 = 512 << 20;
+
+/// The ending of one run.
+pub(super) struct Finale {
+    cluster: Cluster,
+    clients: Clients,
+    injector: Injector,
+    hub: Hub,
+    /// The running step and the number of its draws. They name the next draw, so no step changes those of another.
+    turn: Cell<(Ending, u64)>,
+}
+
+impl Finale {
+    pub(super) fn new(cluster: Cluster, clients: Clients, injector: Injector) -> Finale {
+        Finale { hub: clients.hub().clone(), cluster, clients, injector, turn: Cell::new((Ending::Idle, 0)) }
+    }
+
+    /// Runs [`Ending::FaultsStay`], if the plan has it. The calm follows.
+    pub(super) async fn before_calm(&self, plan: &Plan) -> Result<(), Failed> {
+        let steps = ending::with_lines(&plan.steps);
+        let Some((line, part)) = steps.into_iter().find(|(_, part)| *part == Ending::FaultsStay) else { return Ok(()) };
+        self.begin(line, part);
+        // A row would change what the scenario's own queries return.
+        let writes = plan.expect.result.is_empty() && plan.expect.holds.is_empty();
+        let ended = if self.has_room() { self.outlast(writes).await } else { Ok(false) };
+        self.end(line, part, ended)
+    }
+
+    /// Runs all other steps. The cluster has converged and has passed the scenario's checks.
+    pub(super) async fn after_checks(&self, plan: &Plan) -> Result<(), Failed> {
+        if !self.injector.can_recover() {
+            self.note("skipped");
+            return Ok(());
+        }
+        let mut steps = ending::with_lines(&plan.steps);
+        steps.retain(|(_, part)| *part != Ending::FaultsStay);
+
+        if !self.has_room() {
+            for (_, part) in steps.extract_if(.., |(_, part)| !matches!(*part, Ending::Idle | Ending::Drop)) {
+                self.note(&format!("{part} skipped"));
+            }
+        }
+
+        let mut is_checked = true;
+        for (line, part) in steps {
+            self.begin(line, part);
+            // These steps destroy the evidence: wrong rows, or what a process has leaked.
+            if !is_checked && matches!(part, Ending::Rebuild | Ending::Retract | Ending::Drop) {
+                calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
+            }
+            if matches!(part, Ending::LoseMinority | Ending::Restart | Ending::Rebuild | Ending::Drop) {
+                self.check_leaks().await;
+            }
+            let ended = self.step(part).await;
+            is_checked &= part == Ending::Idle;
+            self.end(line, part, ended)?;
+        }
+
+        if !is_checked {
+            calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
+        }
+        self.check_leaks().await;
+        Ok(())
+    }
+
+    /// False: the step was skipped.
+    async fn step(&self, part: Ending) -> Result<bool, Failed> {
+        let is_done = match part {
+            Ending::FaultsStay | Ending::Idle => return Ok(true),
+            Ending::LoseMinority => self.lose_minority().await?,
+            Ending::Compact => self.compact().await.map(|()| true)?,
+            Ending::Restart => self.injector.restart_all(self.draw(3) > 0).await,
+            Ending::Rebuild => self.rebuild().await?,
+            Ending::Lead => self.lead().await.map(|()| true)?,
+            Ending::Retract => self.retract().await.map(|()| true)?,
+            Ending::Drop => self.drop_all().await.map(|()| true)?,
+        };
+        self.converge().await.map(|()| is_done)
+    }
+
+    async fn lose_minority(&self) -> Result<bool, Failed> {
+        if self.injector.minority(0).is_empty() {
+            return Ok(false);
+        }
+        self.start_fills().await?;
+        self.until(&|| self.injector.open_change()).await?;
+        let is_done = self.outlast(true).await?;
+        self.injector.calm();
+        Ok(is_done)
+    }
+
+    /// Heals all but a minority, and waits until the others serve each region and have finished the fills.
+    async fn outlast(&self, writes: bool) -> Result<bool, Failed> {
+        let minority = self.injector.minority(self.draw(self.nodes().len()));
+        if minority.is_empty() {
+            return Ok(false);
+        }
+        let outage = Outage::ALL[self.draw(Outage::ALL.len())];
+        let broken = self.injector.keep_broken(&minority, outage).await;
+
+        let recovered = async {
+            if writes {
+                self.write().await?;
+            }
+            let regions = self.hub.state().standing();
+            try_join_all(regions.into_iter().map(|region| self.until_served(region, &minority))).await?;
+            self.hub.state().forget_goals();
+            self.until(&|| self.open_fill()).await
+        };
+        recovered.await.map_err(|failed| Failed { what: format!("while {broken}: {}", failed.what), ..failed })?;
+        self.hub.state().forget_goals();
+        Ok(true)
+    }
+
+    /// Waits until a leader outside of `minority` has confirmed its majority.
+    async fn until_served(&self, region: RegionId, minority: &[NodeId]) -> Result<(), Failed> {
+        let deadline = now() + self.timeout();
+        while now() < deadline {
+            let leader = self.hub.state().leader(region).filter(|leader| !minority.contains(leader));
+            if let Some(leader) = leader
+                && (region == RegionId::META
+                    || self.cluster.call(leader, Request::ReadIndex { region }, ASK).await.is_ok())
+            {
+                return Ok(());
+            }
+            madsim::time::sleep(4 * POLL).await;
+        }
+        Err(late(format!("the majority of {region} has no leader")))
+    }
+
+    /// A source, view or index that has not caught up.
+    fn open_fill(&self) -> Option<String> {
+        let unready = |table: &TableDef| {
+            let mut running = table.schema.indexes().iter().filter(|index| !index.is_paused);
+            let index = running.find(|index| table.indexes.get(&index.id).is_some_and(|state| !state.is_ready))?;
+            Some(format!("index {} on {} is not ready", index.name, table.name))
+        };
+        let mut state = self.hub.state();
+        let index = state.catalog().tables().find_map(unready);
+        index.or_else(|| state.behind())
+    }
+
+    async fn compact(&self) -> Result<(), Failed> {
+        let is_strict = self.draw(4) == 0;
+        let replicas = self.nodes().into_iter().flat_map(|node| self.replicas_on(node));
+        let compacted = replicas.map(|(node, region, replica)| async move {
+            let compact = (region != RegionId::META).then_some(Request::Compact { region, is_strict });
+            for request in std::iter::once(Request::Flush { region }).chain(compact) {
+                let what = format!("{} of {region} on {node}", request.kind().name());
+                let deadline = now() + self.timeout();
+                while self.exists(replica) {
+                    let answer = self.cluster.call(node, request.clone(), self.timeout()).await;
+                    if self.settle(&what, answer.err(), deadline).await?.is_some() {
+                        break;
+                    }
+                }
+            }
+            Ok::<(), Failed>(())
+        });
+        try_join_all(compacted).await.map(drop)
+    }
+
+    /// Gives a node an empty disk. If the cluster cannot do without that node, moves its replicas to others.
+    async fn rebuild(&self) -> Result<bool, Failed> {
+        let nodes = self.nodes();
+        let Some(&node) = nodes.get(self.draw(nodes.len())) else { return Ok(false) };
+        if self.injector.replace_disk(node).await {
+            return Ok(true);
+        }
+        let mut is_done = false;
+        for (_, region, _) in self.replicas_on(node) {
+            let taken = self.hub.state().replicas_of(region);
+            let free = nodes.iter().find(|free| taken.iter().all(|(place, _)| place != *free));
+            let table = self.hub.state().catalog().table_by_id(region.table()).map(|table| quoted(&table.name));
+            if let (Some(free), Some(table)) = (free, table) {
+                let place = format!("REGION {} FROM NODE {} TO NODE {}", region.number(), node.0, free.0);
+                is_done |= self.execute(&format!("ADMIN MOVE REPLICA OF TABLE {table} {place}")).await?;
+            }
+        }
+        Ok(is_done)
+    }
+
+    async fn lead(&self) -> Result<(), Failed> {
+        for node in self.nodes() {
+            try_join_all(self.replicas_on(node).into_iter().map(|replica| self.elect(replica))).await?;
+            self.write().await?;
+            self.hub.state().forget_goals();
+            self.until(&|| self.hub.state().behind()).await?;
+        }
+        Ok(())
+    }
+
+    /// Asks the leaders of the region to hand over, until the replica has led.
+    async fn elect(&self, (node, region, replica): (NodeId, RegionId, ReplicaId)) -> Result<(), Failed> {
+        let deadline = now() + self.timeout();
+        let mut again = now();
+        loop {
+            let leader = self.hub.state().leader(region);
+            if leader == Some(node) || !self.exists(replica) {
+                return Ok(());
+            }
+            if now() > deadline {
+                return Err(late(format!("replica {replica} of {region} on {node} does not become the leader")));
+            }
+            if let Some(leader) = leader.filter(|_| now() >= again)
+                && probes::apart(&self.cluster, &self.hub, &[region]).await.is_none()
+                && self.cluster.call(leader, Request::Transfer { region, to: replica }, ASK).await.is_ok()
+            {
+                again = now() + Duration::from_millis(self.cluster.options().election_max_ms);
+            }
+            madsim::time::sleep(POLL).await;
+        }
+    }
+
+    async fn converge(&self) -> Result<(), Failed> {
+        self.hub.state().forget_goals();
+        calm::converge(&self.cluster, &self.hub).await
+    }
+
+    /// Waits until `open` names nothing.
+    async fn until(&self, open: &dyn Fn() -> Option<String>) -> Result<(), Failed> {
+        let deadline = now() + self.timeout();
+        while let Some(why) = open() {
+            if now() > deadline {
+                return Err(late(why));
+            }
+            madsim::time::sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    fn begin(&self, line: u32, part: Ending) {
+        script::begun(line);
+        self.turn.set((part, 0));
+        self.hub.note("step", &format!("the ending {part} of line {line} begins"));
+        // Other rows may make a group overflow or divide by zero, and an outage may make a view lag.
+        if matches!(part, Ending::FaultsStay | Ending::LoseMinority | Ending::Lead | Ending::Retract) {
+            self.hub.state().views.allow_failures();
+        }
+    }
+
+    fn end(&self, line: u32, part: Ending, ended: Result<bool, Failed>) -> Result<(), Failed> {
+        let named = |failed: Failed| format!("the ending {part} does not finish: {}", failed.what);
+        let is_done = ended.map_err(|failed| Failed::new(failed.outcome, named(failed)))?;
+        self.note(&if is_done { part.to_string() } else { format!("{part} skipped") });
+        script::done(line);
+        Ok(())
+    }
+
+    fn note(&self, feature: &str) {
+        self.hub.note("step", &format!("ending: {feature}"));
+        self.hub.state().ending_features().insert(format!("ending:{feature}"));
+    }
+
+    /// A number below `count`, or 0.
+    fn draw(&self, count: usize) -> usize {
+        let (part, number) = self.turn.get();
+        self.turn.set((part, number + 1));
+        self.hub.draws().range(format_args!("ending/{part}/{number}"), 0..count.max(1) as u64) as usize
+    }
+
+    /// Whether the disks can take several more copies of all that was written. A node with a full disk may stay down.
+    fn has_room(&self) -> bool {
+        self.nodes().into_iter().all(|node| {
+            let disk = self.cluster.disk(node);
+            COPIES * disk.effects().bytes_written <= disk.options().capacity.min(DISK_BYTES_MAX)
+        })
+    }
+
+    fn timeout(&self) -> Duration {
+        calm::recovery_time(&self.cluster)
+    }
+
+    /// The nodes that have a disk.
+    fn nodes(&self) -> Vec<NodeId> {
+        self.cluster.ids().into_iter().filter(|node| !self.cluster.is_wiped(*node)).collect()
+    }
+
+    fn replicas_on(&self, node: NodeId) -> Vec<(NodeId, RegionId, ReplicaId)> {
+        let state = self.hub.state();
+        let mut here = Vec::new();
+        for region in state.catalog().regions() {
+            let replicas = region.replicas.iter().filter(|(_, place)| **place == node);
+            here.extend(replicas.map(|(replica, _)| (node, region.id, *replica)));
+        }
+        here
+    }
+
+    /// Meta may replace a replica at any time.
+    fn exists(&self, replica: ReplicaId) -> bool {
+        self.hub.state().region_of(replica).is_some()
+    }
+}
+
+fn late(what: String) -> Failed {
+    Failed::new(Outcome::Liveness, what)
+}

@@ -1,0 +1,160 @@
+//! The statements of an ending. They are made from the catalog and the model, and the oracles check them as any other.
+
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use engine::Error;
+use engine::catalog::TableDef;
+use engine::frontend::Output;
+use engine::types::{Column, MergeMode, Sequence, Value};
+
+use super::Finale;
+use crate::oracle::model::{Model, Row};
+use crate::run::clients::{as_rows, keyed, quoted};
+use crate::run::hub::now;
+use crate::run::steps::{Failed, failed};
+
+const CLIENT: &str = "ending";
+
+/// The time before a statement is sent again.
+const BACKOFF: Duration = Duration::from_millis(200);
+
+impl Finale {
+    /// Writes one row to each region of each table, if the region ever had one.
+    pub(super) async fn write(&self) -> Result<(), Failed> {
+        for table in self.tables().iter().filter(|table| table.schema.source().is_none()) {
+            let choice = self.draw(1 << 16);
+            let Some(rows) = changed_rows(&self.hub.state().model, table, choice) else { continue };
+            // A client's write of the same row may have been refused.
+            for (key, row) in as_rows(table, &rows).iter().flat_map(|rows| keyed(table, rows)) {
+                self.hub.state().clients.sent(table.regions[0].id, &key, Some(&row));
+            }
+
+            let deadline = now() + self.timeout();
+            loop {
+                let session = self.clients.session(CLIENT);
+                let followed = self.hub.load(CLIENT, &table.name, rows.num_rows() as u64, false);
+                let insert = session.insert_within(&table.name, rows.clone(), self.timeout());
+                let answer = followed.run(&session, insert).await.map(Output::Affected);
+                followed.answered(answer.as_ref());
+                if self.settle(&format!("a write to {}", table.name), answer.err(), deadline).await?.is_some() {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts a view and an index on one table. Their fills take a few batches.
+    pub(super) async fn start_fills(&self) -> Result<(), Failed> {
+        let tables = self.tables();
+        let Some(table) = tables.get(self.draw(tables.len())) else { return Ok(()) };
+        let rows = self.hub.state().model.rows(table).len() / table.regions.len().max(1);
+        let number = self.hub.state().table_names().len();
+        let name = quoted(&table.name);
+
+        if let Some(column) = table.schema.visible_columns().last().filter(|_| !appends(table)) {
+            self.execute(&format!("CREATE INDEX ending_{number} ON {name} ({})", quoted(&column.name))).await?;
+        }
+        // A run from stored data does not know its rows, so a limit could make the fill take any time.
+        let limit = if rows > 0 { format!(", fill_rate_limit = {}", rows / 2 + 1) } else { String::new() };
+        let query = format!("SELECT count(*) AS n FROM {name}");
+        let create = format!("CREATE MATERIALIZED VIEW ending_{number} WITH (regions = 1{limit}) AS {query}");
+        self.execute(&create).await.map(drop)
+    }
+
+    /// Deletes all rows. A view then has to find each of them in its state.
+    pub(super) async fn retract(&self) -> Result<(), Failed> {
+        for table in self.tables() {
+            let name = quoted(&table.name);
+            let deletes = !appends(&table) && table.schema.source().is_none();
+            if !(deletes && self.execute(&format!("DELETE FROM {name}")).await?) {
+                self.execute(&format!("TRUNCATE TABLE {name}")).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the views first, so that their feeders show what they leave behind.
+    pub(super) async fn drop_all(&self) -> Result<(), Failed> {
+        let views = self.hub.state().views();
+        for (view, _) in views.iter().rev() {
+            self.execute(&format!("DROP MATERIALIZED VIEW IF EXISTS {} CASCADE", quoted(&view.name))).await?;
+        }
+        if !views.is_empty() {
+            self.converge().await?;
+            let regions = self.hub.state().standing();
+            crate::run::probes::look_at_views(&self.cluster, &self.hub, &regions).await;
+        }
+        for table in self.tables() {
+            let kind = if table.schema.source().is_some() { "SOURCE" } else { "TABLE" };
+            self.execute(&format!("DROP {kind} IF EXISTS {} CASCADE", quoted(&table.name))).await?;
+        }
+        self.until(&|| self.hub.state().catalog().tables().next().map(|left| format!("{} still exists", left.name)))
+            .await
+    }
+
+    /// Sends the statement until its outcome is known. False: it was refused for good.
+    pub(super) async fn execute(&self, sql: &str) -> Result<bool, Failed> {
+        let deadline = now() + self.timeout();
+        loop {
+            let answer = self.clients.execute(CLIENT, sql, self.timeout()).await;
+            if let Some(is_done) = self.settle(sql, answer.err(), deadline).await? {
+                return Ok(is_done);
+            }
+        }
+    }
+
+    /// Whether a request that ended with `error` was done. None: send it again.
+    pub(super) async fn settle(
+        &self,
+        what: &str,
+        error: Option<Error>,
+        deadline: Duration,
+    ) -> Result<Option<bool>, Failed> {
+        let Some(err) = error else { return Ok(Some(true)) };
+        let cause: &Error = if let Error::Partial { cause, .. } = &err { cause } else { &err };
+        // The scenario's options and disks may allow less than an ending asks for.
+        if matches!(cause, Error::Invalid { .. }) || cause.code() == "storage_full" {
+            self.note(&format!("refused with {}", cause.code()));
+            return Ok(Some(false));
+        }
+        if now() > deadline {
+            return Err(failed(&err, format!("{what}: {err}")));
+        }
+        madsim::time::sleep(BACKOFF).await;
+        Ok(None)
+    }
+
+    /// The tables and sources in the catalog.
+    fn tables(&self) -> Vec<TableDef> {
+        self.hub.state().catalog().tables().filter(|table| table.view.is_none()).cloned().collect()
+    }
+}
+
+fn appends(table: &TableDef) -> bool {
+    table.schema.options().merge_mode == MergeMode::Append
+}
+
+/// A row for each region: the key of one version that it has had, and the other cells of another. So the row fits the
+/// table, and usually moves to another group and index entry.
+fn changed_rows(model: &Model, table: &TableDef, choice: usize) -> Option<RecordBatch> {
+    let mut pairs: Vec<(&Row, &Row)> = Vec::new();
+    let regions = table.regions.iter().filter_map(|region| model.region(region.id));
+    for region in regions.filter(|region| region.newest().is_some_and(|schema| schema.version == table.schema.version))
+    {
+        let keys = region.written(Sequence(0), region.sequence());
+        let rows: Vec<&Row> = keys.filter_map(|key| region.history(key).find_map(|(_, row)| row)).collect();
+        if !rows.is_empty() {
+            pairs.push((rows[choice % rows.len()], rows[choice / 256 % rows.len()]));
+        }
+    }
+
+    let array = |column: &Column| {
+        let is_key = table.schema.column(&column.name).is_some_and(|(at, _)| table.schema.is_key(at));
+        let rows = pairs.iter().map(|(keyed, other)| if is_key { keyed } else { other });
+        let cells: Vec<Value> = rows.map(|row| row.get(&column.id).cloned().unwrap_or(Value::Null)).collect();
+        (column.name.clone(), Value::to_array(&cells, column.column_type))
+    };
+    RecordBatch::try_from_iter(table.schema.visible_columns().map(array)).ok().filter(|rows| rows.num_rows() > 0)
+}

@@ -1,0 +1,311 @@
+//! The order of a plan's writes and fills, and what it fixes about a fill under every schedule. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::sql::{Source, Statement, WaitFor, parse};
+
+use crate::plan::Plan;
+use crate::scenario::fault::Fault;
+use crate::scenario::rule_sql::{statements, words};
+use crate::scenario::{Action, Rule, Step, Trigger, Unknown, Until, WorkloadKind};
+
+/// Functions whose values differ between runs.
+const VOLATILE: [&str; 5] = ["now", "random", "uuid", "current_timestamp", "current_time"];
+
+pub(super) struct Outline<'a> {
+    pub steps: Vec<Item<'a>>,
+    pub rules: Vec<(&'a Rule, Vec<Item<'a>>)>,
+    /// The writes of the workloads that no rule starts.
+    workloads: Vec<Item<'a>>,
+}
+
+/// The part of a step or a rule that concerns fills.
+pub(super) enum Item<'a> {
+    /// Creates or refills a view or an index.
+    Fill(String),
+    /// Waits until it is ready.
+    Wait {
+        name: String,
+        may_fail: bool,
+    },
+    Write(Write),
+    Join(&'a str),
+    /// Waits until the rule has fired.
+    Fired(&'a str),
+    /// Creates a table whose rows arrive or expire by themselves.
+    Volatile(String),
+    /// Gives a table a TTL.
+    Expire(String),
+    /// Waits until views have all earlier writes.
+    Flush,
+    /// Changes a rate limit, and so the size of batches.
+    Throttle,
+    Fault(&'a Fault),
+}
+
+#[derive(Default)]
+pub(super) struct Write {
+    table: String,
+    /// It runs in the background under this name.
+    pub start: Option<String>,
+    may_fail: bool,
+    /// The words of the statement, if it computes its rows.
+    inputs: Vec<String>,
+}
+
+/// The rounds that have the same rows in every run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rounds {
+    None,
+    First,
+    All,
+}
+
+/// What a plan fixes about one fill.
+pub(super) struct Fixed<'a> {
+    pub rounds: Rounds,
+    /// The size of batches or of the window may change.
+    pub is_resized: bool,
+    /// A step waits for its end.
+    pub is_awaited: bool,
+    /// The faults of the steps before that end.
+    pub faults: Vec<&'a Fault>,
+}
+
+impl<'a> Outline<'a> {
+    pub fn of(plan: &'a Plan) -> Outline<'a> {
+        let mut steps = Vec::new();
+        follow(&plan.steps, &mut steps);
+        let free = plan.workloads.iter().filter(|workload| !plan.rules.iter().any(|rule| rule.starts(&workload.name)));
+        Outline {
+            steps,
+            rules: plan.rules.iter().map(|rule| (rule, of_rule(plan, rule))).collect(),
+            workloads: free.flat_map(|workload| of_workload(&workload.kind)).collect(),
+        }
+    }
+
+    /// Whether a step creates the view or index.
+    pub fn creates(&self, name: &str) -> bool {
+        self.steps.iter().any(|item| matches!(item, Item::Fill(fill) if fill == name))
+    }
+
+    /// `feeders` has the source of the fill `name`, and all that feeds that source. `has_begun` tells whether the first
+    /// round has certainly begun when a rule fires.
+    pub fn fixed(&self, name: &str, feeders: &BTreeSet<&str>, has_begun: &dyn Fn(&str) -> bool) -> Fixed<'a> {
+        let mut fixed = Fixed {
+            rounds: if self.creates(name) { Rounds::All } else { Rounds::None },
+            is_resized: self.rules.iter().flat_map(|(_, items)| items).any(Item::resizes),
+            is_awaited: false,
+            faults: Vec::new(),
+        };
+        // Tables that may change at any time from now on.
+        let mut racing: BTreeSet<&str> = self.workloads.iter().filter_map(Item::table).collect();
+        racing.extend(self.written_in(None));
+        let mut started: BTreeMap<&str, &str> = BTreeMap::new();
+        let mut faults = Vec::new();
+        // While the fill runs: the rounds that a write leaves as they are.
+        let mut unaffected = None;
+        let mut has_view_as_feeder = false;
+        let mut feeder_lags = false;
+
+        for item in &self.steps {
+            match item {
+                Item::Fill(fill) if fill == name => {
+                    let is_written = self.written_in(Some(name)).iter().any(|table| feeders.contains(table));
+                    if feeder_lags || is_written && (fixed.is_awaited || unaffected.is_some()) {
+                        fixed.rounds = Rounds::None;
+                    } else if is_written {
+                        fixed.rounds = fixed.rounds.min(Rounds::First);
+                    }
+                    unaffected = Some(Rounds::None);
+                    fixed.is_awaited = false;
+                }
+                Item::Fill(other) => {
+                    has_view_as_feeder |= feeders.contains(other.as_str());
+                    racing.extend(self.written_in(Some(other.as_str())));
+                }
+                Item::Wait { name: fill, may_fail: false } if fill == name => {
+                    fixed.is_awaited |= unaffected.take().is_some();
+                }
+                Item::Fired(rule) if has_begun(rule) => unaffected = unaffected.and(Some(Rounds::First)),
+                Item::Write(Write { table, start, may_fail, inputs }) => {
+                    let varies = |word: &String| VOLATILE.contains(&word.as_str()) || racing.contains(word.as_str());
+                    if *may_fail || inputs.iter().any(varies) {
+                        racing.insert(table.as_str());
+                    }
+                    started.extend(start.as_deref().map(|start| (start, table.as_str())));
+                    feeder_lags |= has_view_as_feeder && feeders.contains(table.as_str());
+                }
+                Item::Join(start) => _ = started.remove(*start),
+                Item::Volatile(table) | Item::Expire(table) => _ = racing.insert(table.as_str()),
+                Item::Flush => feeder_lags = false,
+                Item::Fault(fault) => faults.push(*fault),
+                Item::Wait { .. } | Item::Fired(_) | Item::Throttle => {}
+            }
+
+            let Some(unaffected) = unaffected else { continue };
+            fixed.faults.append(&mut faults);
+            fixed.is_resized |= item.resizes();
+            let mut changing = racing.iter().chain(started.values()).copied().chain(item.table());
+            if changing.any(|table| feeders.contains(table)) {
+                fixed.rounds = fixed.rounds.min(unaffected);
+            }
+        }
+        fixed.is_resized |= fixed.faults.iter().any(|fault| Item::Fault(fault).resizes());
+        fixed
+    }
+
+    /// The tables that the rules at a place in this fill write. None: the rules with other triggers.
+    fn written_in(&self, fill: Option<&str>) -> Vec<&str> {
+        let rules = self.rules.iter().filter(|(rule, _)| match &rule.on {
+            Trigger::Fill(place) => fill == Some(place.fill.as_str()),
+            _ => fill.is_none(),
+        });
+        rules.flat_map(|(_, items)| items).filter_map(Item::table).collect()
+    }
+}
+
+impl Item<'_> {
+    /// The table whose rows it changes.
+    fn table(&self) -> Option<&str> {
+        match self {
+            Item::Write(Write { table, .. }) | Item::Volatile(table) | Item::Expire(table) => Some(table.as_str()),
+            _ => None,
+        }
+    }
+
+    fn resizes(&self) -> bool {
+        match self {
+            Item::Fault(Fault::Option(options)) => {
+                options.keys().any(|name| name.starts_with("fill_") || name == "write_batch_rows")
+            }
+            other => matches!(other, Item::Throttle),
+        }
+    }
+}
+
+/// Whether the rule changes rows, itself or through a workload.
+pub(super) fn writes(plan: &Plan, rule: &Rule) -> bool {
+    of_rule(plan, rule).iter().any(|item| item.table().is_some())
+}
+
+fn follow<'a>(steps: &'a [Step], items: &mut Vec<Item<'a>>) {
+    for step in steps {
+        match &step.action {
+            Action::Sql(step) => {
+                let may_fail = step.unknown == Unknown::Ignore || step.answers().iter().any(|one| one.error.is_some());
+                items.extend(of_statement(&step.sql, step.start.clone(), may_fail));
+            }
+            Action::Load(load) => items.push(Item::Write(Write {
+                table: load.table.clone(),
+                start: load.start.clone(),
+                may_fail: load.unknown == Unknown::Ignore,
+                inputs: Vec::new(),
+            })),
+            Action::Join(name) => items.push(Item::Join(name)),
+            Action::Wait(wait) => match &wait.until {
+                Until::Ready(name) => items.push(Item::Wait { name: name.clone(), may_fail: false }),
+                Until::Fired(rule) => items.push(Item::Fired(rule)),
+                _ => {}
+            },
+            // Twice, because its end comes before its start.
+            Action::Repeat { times, steps } => (0..(*times).min(2)).for_each(|_| follow(steps, items)),
+            Action::Fault(fault) => items.push(Item::Fault(fault)),
+            _ => {}
+        }
+    }
+}
+
+fn of_rule<'a>(plan: &Plan, rule: &'a Rule) -> Vec<Item<'a>> {
+    match (plan.workloads.iter().find(|workload| rule.starts(&workload.name)), &rule.fault) {
+        (Some(workload), _) => of_workload(&workload.kind),
+        (None, Fault::Sql(sql)) => statements(sql).iter().filter_map(|sql| of_statement(sql, None, false)).collect(),
+        (None, fault) => vec![Item::Fault(fault)],
+    }
+}
+
+fn of_workload<'a>(kind: &WorkloadKind) -> Vec<Item<'a>> {
+    let tables = match kind {
+        WorkloadKind::Mutate { table, .. }
+        | WorkloadKind::Increment { table, .. }
+        | WorkloadKind::Transfer { table, .. }
+        | WorkloadKind::Metrics { table }
+        | WorkloadKind::Produce { table, .. } => vec![table.as_str()],
+        WorkloadKind::Nexmark => vec!["person", "auction", "bid"],
+        WorkloadKind::Check { .. } | WorkloadKind::Ddl { .. } => Vec::new(),
+    };
+    tables.into_iter().map(|table| Item::Write(Write { table: table.to_string(), ..Write::default() })).collect()
+}
+
+fn of_statement<'a>(sql: &str, start: Option<String>, may_fail: bool) -> Option<Item<'a>> {
+    let mut inputs = words(sql);
+    let has = |wanted: &str| inputs.iter().any(|word| word == wanted);
+    match inputs.first()?.as_str() {
+        "flush" if start.is_none() && !may_fail => return Some(Item::Flush),
+        "alter" if has("rate_limit") || has("fill_rate_limit") => return Some(Item::Throttle),
+        "alter" if has("ttl") => return inputs.get(2).cloned().map(Item::Expire),
+        _ => {}
+    }
+
+    let table = match parse(sql).ok()? {
+        Statement::CreateView(view) => return Some(Item::Fill(view.name)),
+        Statement::RefillView { name } | Statement::CreateIndex { name, .. } => return Some(Item::Fill(name)),
+        Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } => {
+            return start.is_none().then_some(Item::Wait { name, may_fail });
+        }
+        Statement::CreateTable(table) => {
+            let is_volatile = table.source.is_some() || table.options.iter().any(|(name, _)| name == "ttl");
+            return is_volatile.then_some(Item::Volatile(table.name));
+        }
+        Statement::Insert(insert) => {
+            if matches!(insert.source, Source::Values(_)) {
+                inputs.retain(|word| VOLATILE.contains(&word.as_str()));
+            }
+            insert.table
+        }
+        Statement::Change(change) => change.table,
+        Statement::TruncateTable { name, .. } => name,
+        _ => return None,
+    };
+    Some(Item::Write(Write { table, start, may_fail, inputs }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The fixed rounds of the view `v` of `t`, with these steps after its creation and a rule `r` in its fill.
+    fn rounds(steps: &[&str], action: &str, workload_table: &str) -> Rounds {
+        let text = format!(
+            r#"# Goal.
+            title = "x"
+            step = [
+                {{ sql = "CREATE TABLE t (k INT PRIMARY KEY)" }},
+                {{ sql = "CREATE TABLE u (k INT PRIMARY KEY)" }},
+                {{ sql = "INSERT INTO t VALUES (1)" }},
+                {{ sql = "CREATE MATERIALIZED VIEW v AS SELECT k FROM t" }},
+                {}
+            ]
+            on = [{{ name = "r", fill = "v", progress = "50%", do = {action} }}]
+            workload = [{{ name = "w", kind = "mutate", table = "{workload_table}", ops = 5, mix = {{ insert = 1 }} }}]
+            expect = {{ holds = ["SELECT 1"] }}"#,
+            steps.join(", ")
+        );
+        let scenario = crate::scenario::parse(&text, "x.toml", "x", std::path::Path::new("."));
+        let plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
+        Outline::of(&plan).fixed("v", &BTreeSet::from(["t"]), &|_| true).rounds
+    }
+
+    #[test]
+    fn a_round_is_fixed_unless_a_write_to_its_source_may_race_with_its_start() {
+        let wait = "{ sql = 'WAIT FOR MATERIALIZED VIEW v' }";
+        let write = "{ sql = 'DELETE FROM t' }";
+        let crash = "{ crash = 'it' }";
+        assert_eq!(rounds(&[wait, write], crash, "u"), Rounds::All);
+        assert_eq!(rounds(&[write, wait], crash, "u"), Rounds::None);
+        assert_eq!(rounds(&[wait], crash, "t"), Rounds::None);
+        assert_eq!(rounds(&[wait], write, "u"), Rounds::First);
+        assert_eq!(rounds(&[wait], "{ sql = 'START WORKLOAD w' }", "t"), Rounds::First);
+        assert_eq!(rounds(&["{ wait = { fired = 'r' } }", write, wait], crash, "u"), Rounds::First);
+    }
+}

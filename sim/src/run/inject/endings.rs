@@ -1,0 +1,152 @@
+//! The faults of an ending, and the conditions under which a correct engine survives them.
+
+use engine::types::{NodeId, RegionId};
+
+use super::Injector;
+use crate::oracle::LIVENESS;
+use crate::run::cluster::Still;
+use crate::scenario::fault::Direction;
+
+/// How a node of a minority is broken.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::run) enum Outage {
+    PowerLoss,
+    Crash,
+    Pause,
+    CutOff(Direction),
+}
+
+impl Outage {
+    pub(in crate::run) const ALL: &[Outage] = &[
+        Outage::PowerLoss,
+        Outage::Crash,
+        Outage::Pause,
+        Outage::CutOff(Direction::Both),
+        Outage::CutOff(Direction::In),
+        Outage::CutOff(Direction::Out),
+    ];
+}
+
+impl Injector {
+    /// Whether the cluster must survive a restart, and a read of any file. Damage that nothing has found yet must be
+    /// on one node that the others can replace.
+    pub(in crate::run) fn can_recover(&self) -> bool {
+        let is_exempt = self.hub.state().is_exempt(LIVENESS);
+        let has_lied = self.cluster.ids().into_iter().any(|node| self.cluster.disk(node).effects().lies > 0);
+        let damaged = self.damaged_nodes();
+        let is_repairable = damaged.len() <= 1 && damaged.iter().all(|node| self.can_lose(*node));
+        !is_exempt && !has_lied && is_repairable
+    }
+
+    /// A procedure that may have to wait for a certain node. A fill never has to.
+    pub(in crate::run) fn open_change(&self) -> Option<String> {
+        let state = self.hub.state();
+        let open = state.catalog().procedures().find(|open| !["fill_view", "create_index"].contains(&open.kind()))?;
+        Some(format!("procedure {} ({}) has not ended", open.id, open.kind()))
+    }
+
+    /// As many nodes as every group can do without. Those that are down or paused come first, then the others from
+    /// the one at `first`.
+    pub(in crate::run) fn minority(&self, first: usize) -> Vec<NodeId> {
+        let has_statements = self.shared().statements.iter().any(|statement| !statement.is_finished());
+        if has_statements || self.open_change().is_some() || !self.can_recover() {
+            return Vec::new();
+        }
+        let mut nodes = self.cluster.ids();
+        nodes.rotate_left(first);
+        nodes.retain(|node| !self.cluster.is_wiped(*node));
+        nodes.sort_by_key(|node| !self.is_stopped(*node));
+
+        let mut minority = Vec::new();
+        for node in nodes {
+            minority.push(node);
+            if !self.has_majorities_without(&minority) {
+                minority.pop();
+            }
+        }
+        minority
+    }
+
+    /// Lifts all faults but those that stop a node of `minority`, and breaks its other nodes. Returns a description.
+    pub(in crate::run) async fn keep_broken(&self, minority: &[NodeId], outage: Outage) -> String {
+        let down: Vec<NodeId> = minority.iter().copied().filter(|node| !self.cluster.is_up(*node)).collect();
+        let paused: Vec<NodeId> = minority.iter().copied().filter(|node| self.cluster.is_paused(*node)).collect();
+        self.calm_except(&down);
+        // The timer of an earlier fault must not start them.
+        minority.iter().for_each(|node| _ = self.keep_down(*node, true));
+
+        let mut states = Vec::new();
+        for &node in minority {
+            let state = match if paused.contains(&node) { Outage::Pause } else { outage } {
+                _ if down.contains(&node) => "is down",
+                Outage::PowerLoss | Outage::Crash => {
+                    self.kill(node, matches!(outage, Outage::PowerLoss)).await;
+                    "is down"
+                }
+                Outage::Pause => {
+                    self.cluster.pause(node, Still::Paused);
+                    "is paused"
+                }
+                Outage::CutOff(direction) => {
+                    self.keep("the ending", vec![self.obstruct(&[node], &self.others(node), direction)]);
+                    match direction {
+                        Direction::Both => "is isolated",
+                        Direction::In => "receives nothing",
+                        Direction::Out => "cannot send",
+                    }
+                }
+            };
+            states.push(format!("{node} {state}"));
+        }
+        let broken = states.join(" and ");
+        self.hub.note("fault", &format!("fault ending: {broken}"));
+        broken
+    }
+
+    /// Kills all nodes and starts them again. False: the cluster might not recover.
+    pub(in crate::run) async fn restart_all(&self, power: bool) -> bool {
+        if !self.can_recover() {
+            return false;
+        }
+        let nodes: Vec<NodeId> = self.cluster.ids().into_iter().filter(|node| self.cluster.is_up(*node)).collect();
+        self.hub.note("fault", &format!("fault ending: every node {}", if power { "loses power" } else { "crashes" }));
+        nodes.iter().for_each(|node| _ = self.cluster.kill(*node, power));
+        // The executor drops the tasks of the dead processes first.
+        madsim::time::sleep(std::time::Duration::from_millis(1)).await;
+        nodes.iter().for_each(|node| _ = self.cluster.boot(*node));
+        true
+    }
+
+    /// Gives the node an empty disk, with which it joins again. False: the cluster cannot do without it.
+    pub(in crate::run) async fn replace_disk(&self, node: NodeId) -> bool {
+        if !self.can_lose(node) || !self.has_majorities_without(&[node]) {
+            return false;
+        }
+        self.hub.note("fault", &format!("fault ending: {node} gets an empty disk"));
+        self.keep_down(node, true);
+        self.kill(node, true).await;
+        self.cluster.wipe(node, true);
+        self.cluster.replace_disk(node)
+    }
+
+    fn has_majorities_without(&self, minority: &[NodeId]) -> bool {
+        let damaged = self.damaged_nodes();
+        let regions: Vec<RegionId> = self.hub.state().standing();
+        regions.into_iter().all(|region| {
+            let replicas = self.hub.state().replicas_of(region);
+            let others = replicas.iter().filter(|(node, _)| !minority.contains(node) && !damaged.contains(node));
+            2 * others.filter(|replica| self.is_whole(replica)).count() > replicas.len()
+        })
+    }
+
+    /// The nodes with a corrupted file that they may still read.
+    fn damaged_nodes(&self) -> Vec<NodeId> {
+        let is_damaged =
+            |node: &NodeId| self.cluster.disk(*node).rotten().iter().any(|path| !path.starts_with("damaged/"));
+        self.cluster.ids().into_iter().filter(is_damaged).collect()
+    }
+
+    fn is_stopped(&self, node: NodeId) -> bool {
+        !self.cluster.is_up(node) || self.cluster.is_paused(node)
+    }
+}

@@ -1,0 +1,198 @@
+//! Picks a batch size for a scenario that sets none, if a `progress` rule could not otherwise interrupt its fill.
+//!
+//! The size comes from an estimate of the rows, and becomes part of the plan. If the estimate is far too high, the run is
+//! vacuous and names the option.
+
+use std::collections::BTreeMap;
+
+use engine::sql::{Partition, Source, Statement, parse};
+
+use super::progress::Progress;
+use super::rule_sql::words;
+use super::steps::all_steps;
+use super::{Action, Rule, Scenario, Step, Trigger, WorkloadKind, data};
+use crate::outcome::Outcome;
+
+/// Begins the line of a scenario's goal that records the choice.
+const PICKED: &str = "the simulator picked ";
+
+/// Windows of batches that should be left when a leader dies. One may be in flight.
+const WINDOWS_AFTER_A_DEATH: u64 = 3;
+/// The same for other faults and for writes, which take several round trips.
+const WINDOWS_AFTER_OTHERS: u64 = 10;
+/// A view or a later round is assumed to have this many times fewer rows than its table.
+const DERIVED: u64 = 8;
+/// The assumed size of a row that no file holds.
+const ROW_BYTES: u64 = 64;
+
+/// Sets the options that the rules need. `is_set` tells whether the file has an option.
+pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) {
+    let rules = || scenario.rules.iter().map(|drawn| &drawn.rule);
+    let must_fire = !scenario.expect.may_idle && scenario.expect.outcome == Outcome::Pass;
+    let has_size = is_set("fill_chunk_rows") || is_set("fill_chunk_bytes");
+    if has_size || !must_fire || !rules().any(|rule| matches!(rule.on, Trigger::Fill(_))) {
+        return;
+    }
+
+    let estimate = Estimate::of(scenario);
+    let Some(rows) = rules().filter_map(|rule| estimate.batch_for(rule)).min() else { return };
+    let is_later = |rule: &Rule| matches!(&rule.on, Trigger::Fill(place) if place.progress.round() > Some(1));
+    let needs_rounds = !is_set("fill_live_rows") && rules().any(is_later);
+
+    let options = &mut scenario.cluster.options;
+    options.fill_chunk_rows = rows;
+    let mut picked = format!("fill_chunk_rows = {rows}");
+    if needs_rounds {
+        options.fill_live_rows = 1;
+        picked += " and fill_live_rows = 1";
+    }
+    scenario.goal += &format!("\n{PICKED}{picked}, so that each `progress` rule can interrupt its fill");
+}
+
+impl Scenario {
+    /// A line for each choice of options that the simulator made for this scenario or its cells.
+    pub(crate) fn picked_options(&self) -> Vec<String> {
+        let all = self.cells.iter().map(|(_, cell)| cell).chain([self]);
+        let picked = all.filter_map(|one| one.goal.lines().last()).filter(|line| line.starts_with(PICKED));
+        let mut lines: Vec<String> = picked.map(|line| format!("{}: {line}", self.name)).collect();
+        lines.sort();
+        lines.dedup();
+        lines
+    }
+}
+
+struct Estimate<'a> {
+    scenario: &'a Scenario,
+    /// By name, in lower case.
+    relations: BTreeMap<String, Size>,
+    /// By view or index: its sources, and the most rows of a batch.
+    fills: BTreeMap<String, (Vec<Size>, u64)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Size {
+    rows: u64,
+    bytes: u64,
+    regions: u64,
+    is_view: bool,
+}
+
+impl Estimate<'_> {
+    fn of(scenario: &Scenario) -> Estimate<'_> {
+        let mut estimate = Estimate { scenario, relations: BTreeMap::new(), fills: BTreeMap::new() };
+        estimate.follow(&scenario.steps);
+        estimate
+    }
+
+    /// A repeated step counts once, because it usually writes the same keys again.
+    fn follow(&mut self, steps: &[Step]) {
+        for step in all_steps(steps) {
+            match &step.action {
+                Action::Sql(step) => parse(&step.sql).into_iter().for_each(|parsed| self.statement(parsed, &step.sql)),
+                Action::Load(load) => {
+                    let (rows, bytes) = data::size(&self.scenario.directory, load).unwrap_or_default();
+                    self.add(&load.table, rows, bytes);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn statement(&mut self, statement: Statement, sql: &str) {
+        let options = &self.scenario.cluster.options;
+        match statement {
+            Statement::CreateTable(table) => {
+                let regions = regions(&table.partition, &table.options);
+                self.relations.insert(table.name.to_lowercase(), Size { regions, ..Size::default() });
+            }
+            Statement::Insert(insert) => {
+                let rows = match &insert.source {
+                    Source::Values(values) => values.rows() as u64,
+                    Source::Query(query) => self.rows_of(&query.to_string()),
+                };
+                self.add(&insert.table, rows, rows.saturating_mul(ROW_BYTES));
+            }
+            Statement::CreateIndex { name, table, .. } => {
+                let batch = options.fill_chunk_rows.min(options.write_batch_rows);
+                self.fills.insert(name, (self.read_by(&table), batch));
+            }
+            Statement::CreateView(view) => {
+                let sources = self.read_by(sql);
+                let largest = sources.iter().copied().max_by_key(|size| size.rows).unwrap_or_default();
+                if number(&view.options, "fill_chunk_rows").is_none() {
+                    let batch =
+                        number(&view.options, "fill_rate_limit").unwrap_or(u64::MAX).min(options.fill_chunk_rows);
+                    self.fills.insert(view.name.clone(), (sources, batch.max(1)));
+                }
+                let regions = regions(&view.partition, &view.options);
+                self.relations.insert(view.name.to_lowercase(), Size { regions, is_view: true, ..largest });
+            }
+            _ => {}
+        }
+    }
+
+    fn add(&mut self, table: &str, rows: u64, bytes: u64) {
+        let size = self.relations.entry(table.to_lowercase()).or_default();
+        size.rows = size.rows.saturating_add(rows);
+        size.bytes = size.bytes.saturating_add(bytes);
+    }
+
+    fn read_by(&self, sql: &str) -> Vec<Size> {
+        words(sql).iter().filter_map(|word| self.relations.get(word)).copied().collect()
+    }
+
+    /// The rows of the query's largest table, times the lengths of its series.
+    fn rows_of(&self, query: &str) -> u64 {
+        let mut rows = self.read_by(query).iter().map(|size| size.rows).max().unwrap_or(1);
+        let words = words(query);
+        for after in words.split(|word| word == "generate_series" || word == "range").skip(1) {
+            let arguments: Vec<u64> = after.iter().map_while(|word| word.parse().ok()).collect();
+            rows = rows.saturating_mul(match arguments[..] {
+                [] => 1,
+                [end] => end,
+                [from, to] => from.abs_diff(to).saturating_add(1),
+                [from, to, step, ..] => (from.abs_diff(to) / step.max(1)).saturating_add(1),
+            });
+        }
+        rows
+    }
+
+    /// The batch size that the rule needs. None if it can fire without a change.
+    fn batch_for(&self, rule: &Rule) -> Option<u64> {
+        let Trigger::Fill(place) = &rule.on else { return None };
+        let (sources, batch) = self.fills.get(&place.fill)?;
+        let options = &self.scenario.cluster.options;
+        let is_limited = *batch < options.write_batch_rows;
+        let has_clients = self.scenario.workloads.iter().any(|one| !matches!(one.kind, WorkloadKind::Check { .. }));
+
+        // An empty table gets its rows from clients or from a topic, and nothing tells how many.
+        let Some(size) = sources.iter().filter(|size| size.rows > 0).min_by_key(|size| size.rows) else {
+            let is_inside = matches!(place.progress, Progress::Percent { percent: 1..100, .. } | Progress::Rows { .. });
+            return (is_inside && !is_limited && (has_clients || self.scenario.cluster.kafka.is_some())).then_some(1);
+        };
+        let regions = size.regions.max(1);
+        let rows = size.rows.div_ceil(regions);
+        let wanted = match place.progress {
+            Progress::Percent { percent: percent @ 1..100, .. } => rows.saturating_mul(percent).div_ceil(100),
+            Progress::Rows { rows, .. } => rows,
+            _ => return None,
+        };
+        let leaves_a_batch = wanted.div_ceil(*batch).saturating_mul(*batch) < rows;
+        if wanted >= rows || leaves_a_batch || size.bytes / regions > options.fill_chunk_bytes {
+            return None;
+        }
+
+        let windows = if rule.at_once { WINDOWS_AFTER_A_DEATH } else { WINDOWS_AFTER_OTHERS };
+        let fewer = if size.is_view || place.progress.round() > Some(1) { DERIVED } else { 1 };
+        let most = (rows - wanted) / fewer / windows / options.fill_window.max(1);
+        Some(1 << most.max(1).ilog2())
+    }
+}
+
+fn regions(partition: &Option<Partition>, options: &[(String, String)]) -> u64 {
+    partition.as_ref().map(|partition| partition.expressions.len() as u64).or(number(options, "regions")).unwrap_or(1)
+}
+
+fn number(options: &[(String, String)], name: &str) -> Option<u64> {
+    options.iter().find(|(known, _)| known == name)?.1.parse().ok()
+}

@@ -1,0 +1,109 @@
+//! Endings: steps that run after a scenario's own checks, and use state that nothing else would have read.
+//!
+//! An ending names no table and no node, so it fits any scenario. `run::ending` carries it out.
+
+use std::fmt;
+use std::str::FromStr;
+
+use super::fault::words;
+use super::period::as_text;
+use super::position::one_of;
+use super::steps::all_steps;
+use super::{Action, Step};
+use crate::draw::Draws;
+
+words! {
+    /// One step of an ending.
+    #[non_exhaustive]
+    Ending("an ending") {
+        /// A minority stays broken at the calm, until the others have finished writes and the running fills.
+        FaultsStay = "faults_stay",
+        /// Only the check for leaks, which every ending has.
+        Idle = "idle",
+        /// A minority breaks, and the others must finish writes and new fills.
+        LoseMinority = "lose_minority",
+        /// Every replica flushes and compacts.
+        Compact = "compact",
+        /// Every node loses power or crashes, and starts again.
+        Restart = "restart",
+        /// The replicas of one node are built again from their peers.
+        Rebuild = "rebuild",
+        /// Each replica leads in turn, and takes a write.
+        Lead = "lead",
+        /// Every row is deleted.
+        Retract = "retract",
+        /// Every table, source and view is dropped.
+        Drop = "drop",
+    }
+}
+
+/// The steps that [`draw`] chooses from, with their chances. Each one reads what those before it have stored.
+const DRAWN: &[(Ending, f64)] = &[
+    (Ending::LoseMinority, 0.08),
+    (Ending::Compact, 0.4),
+    (Ending::Restart, 0.3),
+    (Ending::Rebuild, 0.1),
+    (Ending::Lead, 0.3),
+    (Ending::Retract, 0.3),
+    (Ending::Compact, 0.1),
+    (Ending::Drop, 0.25),
+    (Ending::Restart, 0.06),
+];
+
+/// A random ending for any scenario. It never has [`Ending::FaultsStay`], whose fault counts for the scenario's claims.
+pub(crate) fn draw(seed: u64) -> Vec<Ending> {
+    let draws = Draws::new(seed);
+    let drawn = DRAWN.iter().enumerate().filter(|(at, (_, chance))| draws.chance(format_args!("ending/{at}"), *chance));
+    let mut ending: Vec<Ending> = drawn.map(|(_, (part, _))| *part).collect();
+    ending.dedup();
+    if ending.is_empty() { vec![Ending::Idle] } else { ending }
+}
+
+/// The steps of the ending, with their lines.
+pub(crate) fn with_lines(steps: &[Step]) -> Vec<(u32, Ending)> {
+    let part = |step: &Step| if let Action::Ending(part) = step.action { Some((step.line, part)) } else { None };
+    all_steps(steps).into_iter().filter_map(part).collect()
+}
+
+/// The ending among `steps`.
+pub(crate) fn of(steps: &[Step]) -> Vec<Ending> {
+    with_lines(steps).into_iter().map(|(_, part)| part).collect()
+}
+
+/// Replaces the ending. Its steps get the lines after the last one, unless the steps have no lines yet.
+pub(crate) fn set(steps: &mut Vec<Step>, ending: &[Ending]) {
+    steps.retain(|step| !matches!(step.action, Action::Ending(_)));
+    let mut line = all_steps(steps).iter().map(|step| step.line).max().unwrap_or_default();
+    for part in ending {
+        line += u32::from(line > 0);
+        steps.push(Step { line, action: Action::Ending(*part) });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::Path;
+
+    use super::*;
+    use crate::scenario::parse;
+
+    #[test]
+    fn every_step_that_fits_any_scenario_is_drawn() {
+        let drawn: BTreeSet<Ending> = (0..200).flat_map(draw).collect();
+        let missing: Vec<&Ending> = Ending::ALL.iter().filter(|part| !drawn.contains(*part)).collect();
+        assert_eq!(missing, [&Ending::FaultsStay]);
+    }
+
+    #[test]
+    fn a_misspelt_or_repeated_ending_is_refused() {
+        for (step, hint) in [
+            ("ending = \"restrat\"", "did you mean \"restart\"?"),
+            ("repeat = 2\nsteps = [{ ending = \"lead\" }]", "cannot be inside `repeat`"),
+        ] {
+            let text = format!("# Goal.\ntitle = \"x\"\n[[step]]\n{step}\n[expect]\nholds = [\"SELECT 1\"]\n");
+            let message = parse(&text, "x.toml", "x", Path::new(".")).unwrap_err().to_string();
+            assert!(message.contains(hint), "{message}");
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Finds the snapshot files that no run is compared with.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use super::project::{Project, file_of, files_below};
+use crate::report::snapshot::{Kind, is_of};
+use crate::scenario::Scenario;
+
+/// A warning for each snapshot whose scenario does not exist, or is one of `scenarios` and does not use it.
+pub(crate) fn warnings(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
+    let folder = project.snapshots();
+    let (Ok(mut snapshots), Ok(sources)) = (files_below(&folder, "snap"), project.files()) else { return Vec::new() };
+    snapshots.sort();
+
+    let mut used = BTreeSet::new();
+    for scenario in scenarios {
+        for seed in (0..scenario.cells.len().max(1) as u64).chain(scenario.seeds.iter().copied()) {
+            used.extend(Kind::ALL.into_iter().filter_map(|kind| kind.file(&folder, scenario, seed)));
+        }
+    }
+    let read: BTreeSet<PathBuf> = scenarios.iter().map(|scenario| file_of(scenario)).collect();
+    let sources: Vec<(&str, &PathBuf)> = sources.iter().map(|file| (stem(file), file)).collect();
+
+    let mut warnings = Vec::new();
+    for file in snapshots.iter().filter(|file| !used.contains(*file)) {
+        let name = stem(file);
+        let problem = match sources.iter().filter(|source| is_of(name, source.0)).max_by_key(|source| source.0.len()) {
+            None => "has no scenario".to_string(),
+            Some((_, source)) if read.contains(*source) => format!("is not used by {}", project.shown(source)),
+            Some(_) => continue,
+        };
+        warnings.push(format!("warning: the snapshot {} {problem}; delete, rename or move it", project.shown(file)));
+    }
+    warnings
+}
+
+fn stem(file: &Path) -> &str {
+    file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default()
+}
