@@ -42,6 +42,31 @@ jobs:
             snapshots/**/*.snap.new
           if-no-files-found: ignore
 
+  # Aims at the lines that a pull request changes. The checkout is a merge commit, whose first parent is the base.
+  changes:
+    if: github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          fetch-depth: 2
+      - uses: ./.github/actions/setup
+        with:
+          cache: dev
+      - uses: actions/cache/restore@v6
+        with:
+          path: target/corpus
+          key: corpus-${{ github.run_id }}
+          restore-keys: corpus-
+      - run: cargo sim hunt --diff HEAD^1 --for 5m --seed git --corpus target/corpus --format github --out hunt
+      - uses: actions/upload-artifact@v7
+        if: failure()
+        with:
+          name: changes
+          path: hunt
+          if-no-files-found: ignore
+
   # Builds both programs, and replays a seed twice: the second replay fails if its fingerprint differs.
   macos:
     runs-on: macos-latest
@@ -67,7 +92,7 @@ jobs:
   sweep:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 240
     strategy:
       fail-fast: false
       matrix:
@@ -82,7 +107,7 @@ jobs:
           SEEDS: ${{ inputs.seeds || '1000' }}
         run: |
           from=$((GITHUB_RUN_NUMBER * 100000))
-          cargo sim run --seeds "$from..$((from + SEEDS - 1))" --shard ${{ matrix.shard }}/4 --for 2h \
+          cargo sim-fast run --seeds "$from..$((from + SEEDS - 1))" --shard ${{ matrix.shard }}/4 --for 2h \
             --deny unreviewed --allow vacuous --shrink --format github --out part
       - uses: actions/upload-artifact@v7
         if: always()
@@ -100,7 +125,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
         with:
-          cache: sweep
+          cache: dev
       - uses: actions/download-artifact@v8
         with:
           pattern: part-*
@@ -112,16 +137,16 @@ jobs:
           name: report
           path: |
             report.xml
-            parts/index.html
-            parts/**/timeline.html
-            parts/**/shrunk.toml
+            parts
+            !parts/**/*.log
+            !parts/**/log.txt
           if-no-files-found: ignore
 
   # Divides its time over the scenarios, both generators and exploration. The run's number gives it new seeds every night.
   hunt:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 240
     strategy:
       fail-fast: false
       matrix:
@@ -131,27 +156,56 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: sweep
+      - uses: actions/cache/restore@v6
+        with:
+          path: target/corpus
+          key: corpus-${{ github.run_id }}
+          restore-keys: corpus-
       - run: |
-          cargo sim hunt --for 2h --seed "$GITHUB_RUN_NUMBER" --shard ${{ matrix.shard }}/2 --shrink-for 15m \
-            --format github --junit hunt/report.xml --out hunt
+          cargo sim-fast hunt --for 2h --seed "$GITHUB_RUN_NUMBER" --shard ${{ matrix.shard }}/2 --shrink-for 15m \
+            --corpus target/corpus --format github --junit hunt/report.xml --out hunt
       - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: hunt-${{ matrix.shard }}
           path: hunt
           if-no-files-found: ignore
+      - uses: actions/upload-artifact@v7
+        if: always()
+        with:
+          name: corpus-${{ matrix.shard }}
+          path: target/corpus
+          if-no-files-found: ignore
+
+  # Keeps the corpora of all shards in one folder. The next hunt merges them.
+  corpus:
+    needs: hunt
+    if: ${{ !cancelled() && needs.hunt.result != 'skipped' }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: corpus-*
+          merge-multiple: true
+          path: target/corpus
+      - uses: actions/cache/save@v6
+        if: hashFiles('target/corpus/**') != ''
+        with:
+          path: target/corpus
+          key: corpus-${{ github.run_id }}-${{ github.run_attempt }}
 
   # Damage that is more than replicas can repair: much is refused then, and nothing may be wrong.
   unbounded:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
         with:
           cache: sweep
-      - run: cargo sim fuzz --profile unbounded --for 1h --allow vacuous --shrink --format github --out part
+      - run: cargo sim-fast fuzz --profile unbounded --for 1h --allow vacuous --shrink --format github --out part
       - uses: actions/upload-artifact@v7
         if: failure()
         with:
@@ -159,7 +213,7 @@ jobs:
           path: part
           if-no-files-found: ignore
 
-  # Each planted bug is built and must be found.
+  # Each planted bug is built and must be found. Building takes most of the time, so this job uses the default build.
   planted:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
@@ -168,5 +222,5 @@ jobs:
       - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
         with:
-          cache: sweep
+          cache: dev
       - run: cargo sim planted

@@ -25,10 +25,13 @@ runs:
           target/debug/.fingerprint
           target/debug/build
           target/debug/deps
+          target/sweep/.fingerprint
+          target/sweep/build
+          target/sweep/deps
           target/real/debug/.fingerprint
           target/real/debug/build
           target/real/debug/deps
-        key: ${{ inputs.cache }}-${{ runner.os }}-${{ runner.arch }}-${{ steps.rust.outputs.version }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '*/Cargo.toml', '.cargo/config.toml', 'sim/vendor/**') }}
+        key: ${{ inputs.cache }}-${{ runner.os }}-${{ runner.arch }}-${{ steps.rust.outputs.version }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '*/Cargo.toml', '.cargo/*', 'sim/vendor/**') }}
     # Cargo rebuilds a path dependency whose files are newer than its build, and a checkout makes all files new.
     # The cache key covers their content, so an old date hides no change.
     - shell: bash
