@@ -119,7 +119,7 @@ pub fn shrunk(recipe: &Recipe, mut scenario: Scenario, draws: &Draws) -> Option<
         drawn += 1;
         !draws.chance(drawn, share)
     };
-    scenario.rules.retain(|drawn| !ends_by_itself(&drawn.rule.fault) || stays());
+    scenario.rules.retain(|drawn| !can_be_cut(&drawn.rule.fault) || stays());
     scenario.storms.retain(|_| stays());
     for workload in scenario.workloads.iter_mut().filter(|_| !stays()) {
         workload.ops = (workload.ops / 3).max(workload.clients.into());
@@ -143,14 +143,16 @@ fn is_optional(step: &Step) -> bool {
             one.start.is_none() && verbs.iter().any(|verb| one.sql.starts_with(verb))
         }
         Action::Load(load) => load.start.is_none(),
-        Action::Fault(fault) => ends_by_itself(fault),
+        Action::Fault(fault) => can_be_cut(fault),
         _ => false,
     }
 }
 
-fn ends_by_itself(fault: &Fault) -> bool {
+/// Whether no later step relies on the fault: it ends by itself, and leaves the topics as they are.
+fn can_be_cut(fault: &Fault) -> bool {
     let properties = fault.properties();
-    properties.role == Role::Disruption && properties.awaits.is_none()
+    let changes_topic = matches!(fault, Fault::Broker(fault) if fault.effect.changes_topic());
+    properties.role == Role::Disruption && properties.awaits.is_none() && !changes_topic
 }
 
 #[cfg(test)]
@@ -170,7 +172,11 @@ step = [
     { restart = "n1" },
     { crash = "n2", restart_after = "1s" },
     { join = "a" },
+    { broker = { effect = "add_partition" } },
+    { broker = { effect = "move_leaders" } },
+    { broker = { effect = "commit_open" } },
 ]
+cluster = { kafka = { topics = { events = 1 } } }
 expect = { happened = ["Applied"] }
 "#;
 
@@ -184,7 +190,7 @@ expect = { happened = ["Applied"] }
         for seed in 0..20 {
             recipe = shrunk(&recipe, recipe.scenario(&library).unwrap(), &Draws::new(seed)).unwrap_or(recipe);
         }
-        assert_eq!(actions(&recipe), [0, 1, 2, 3, 5, 7].map(|at| before[at].clone()));
+        assert_eq!(actions(&recipe), [0, 1, 2, 3, 5, 7, 8, 10].map(|at| before[at].clone()));
     }
 
     #[test]

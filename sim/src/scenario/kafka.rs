@@ -139,6 +139,16 @@ impl Kafka {
 }
 
 impl BrokerEffect {
+    /// Whether it changes a topic's id, partitions or messages for good.
+    pub(crate) fn changes_topic(self) -> bool {
+        use BrokerEffect::*;
+        match self {
+            MoveLeaders | LoseAnswers | CutAnswers | Down | Silent | Stale | Throttle => false,
+            Expire | ExpireAll | AddPartition | ChangeId | UncleanElection | Compact | Recreate | CommitOpen
+            | AbortOpen => true,
+        }
+    }
+
     /// The keys that apply to it.
     pub fn keys(self) -> &'static [&'static str] {
         match self {
