@@ -2,11 +2,14 @@
 //!
 //! Not here: the state machine that keeps the catalog ([`meta`](crate::meta)).
 
+mod stack;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::stack::{Stack, Stage, stage_name};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{
     Column, ColumnId, ColumnType, IndexId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId, Timestamp, Value,
@@ -119,17 +122,44 @@ impl ViewDef {
 
     /// The query without the comment.
     pub fn sql(&self) -> &str {
-        self.parts().1
+        self.parts().2
     }
 
-    fn parts(&self) -> (PlanVersion, &str) {
+    /// Whether the view outlives an error of any duration: `on_error = 'heal'`.
+    pub fn heals(&self) -> bool {
+        self.words().any(|word| word == HEAL)
+    }
+
+    /// The same definition with another text of its query.
+    pub fn with_sql(&self, sql: &str) -> ViewDef {
+        let comment = &self.query[..self.query.len() - self.sql().len()];
+        ViewDef { query: format!("{comment}{sql}"), ..self.clone() }
+    }
+
+    /// The [`ViewDef::query`] of a new view. A view of several stages has its stack, and its place in that.
+    pub(crate) fn marked(sql: &str, heals: bool, stage: Option<(&Stack, usize)>) -> String {
+        let mut words = vec![PlanVersion::CURRENT.to_string()];
+        words.extend(heals.then(|| HEAL.to_string()));
+        words.extend(stage.map(|(stack, number)| stack.words(number)));
+        format!("/* plan {} */ {sql}", words.join(" "))
+    }
+
+    /// The words of the comment after the version.
+    fn words(&self) -> impl Iterator<Item = &str> {
+        self.parts().1.split(' ')
+    }
+
+    fn parts(&self) -> (PlanVersion, &str, &str) {
         let marked = || {
-            let (number, sql) = self.query.strip_prefix("/* plan ")?.split_once(" */ ")?;
-            Some((PlanVersion(number.parse().ok()?), sql))
+            let (comment, sql) = self.query.strip_prefix("/* plan ")?.split_once(" */ ")?;
+            let (number, words) = comment.split_once(' ').unwrap_or((comment, ""));
+            Some((PlanVersion(number.parse().ok()?), words, sql))
         };
-        marked().unwrap_or((PlanVersion::FIRST, &self.query))
+        marked().unwrap_or((PlanVersion::FIRST, "", &self.query))
     }
 }
+
+const HEAL: &str = "heal";
 
 /// Numbers the meaning of a view's query. It goes up when a fix changes the rows that a stored view computes, or their layout.
 ///
@@ -148,12 +178,14 @@ impl PlanVersion {
     pub const SECOND: PlanVersion = PlanVersion(2);
     /// Version 3 computes the same as version 2, and has another [layout](columns) of groups.
     pub const THIRD: PlanVersion = PlanVersion(3);
-    /// New views get this one. It differs from version 3 in three things:
+    /// Version 4 differs from version 3 in three things:
     ///
     /// - A cast of text, or of a float to a DECIMAL, converts as an INSERT does.
     /// - A number keeps all its digits where it is compared with a DECIMAL or cast to one. FLOAT(53) is a DOUBLE.
     /// - Arithmetic on the constant columns of a subquery does not wrap around.
-    pub const CURRENT: PlanVersion = PlanVersion(4);
+    pub const FOURTH: PlanVersion = PlanVersion(4);
+    /// New views get this one. It computes the same as version 4. Its regions count errors, and can defer work.
+    pub const CURRENT: PlanVersion = PlanVersion(5);
 
     /// The [`ViewDef::query`] of a view of `sql` that has this version.
     pub fn mark(self, sql: &str) -> String {
@@ -178,7 +210,12 @@ impl fmt::Display for PlanVersion {
 /// group's aggregates in [`STATE`](columns::STATE). Parts 2 and up hold the values of DISTINCT, MIN and MAX calls.
 ///
 /// Before plan version 3, the part follows the GROUP BY columns, and each value has a row of its own.
+///
+/// A *join* or a *top-N* has the same layout, with [`ID`](columns::ID) in place of the value. Its groups are its join
+/// keys or its partitions, and each can show many rows.
 pub mod columns {
+    /// BINARY: tells the rows of a group apart in a join or a top-N.
+    pub const ID: &str = "__id";
     /// BINARY: the leg (4 bytes, big endian), then the feeder's row key. For a feeder in append mode, the sequence
     /// follows (8 bytes, big endian).
     pub const KEY: &str = "__key";
@@ -208,6 +245,13 @@ pub struct LegDef {
     pub schema: Schema,
     /// The columns that the query uses. While the view exists, they cannot be dropped, renamed or given another type.
     pub uses: BTreeSet<ColumnId>,
+}
+
+impl LegDef {
+    /// Whether the feeder is a view. Only a view's row key can be NULL.
+    pub(crate) fn reads_view(&self) -> bool {
+        self.schema.key().iter().any(|at| self.schema.columns()[*at].nullable)
+    }
 }
 
 /// A region and where its replicas are.

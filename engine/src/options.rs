@@ -72,13 +72,13 @@ pub struct Options {
     /// Maximum step by which one expiry advances the time up to which rows have expired.
     pub expire_step_ms: u64,
     /// Maximum number of rows that a fill reads and sends as one page. The chunks of an index backfill are also limited
-    /// by `write_batch_rows`.
+    /// by `write_batch_rows`. It also limits the pairs that one entry of a join changes.
     pub fill_chunk_rows: u64,
     /// Maximum size in memory of one page of a fill.
     pub fill_chunk_bytes: u64,
     /// A fill combines pages into one batch if a page has at least this many groups and values of DISTINCT, MIN and
     /// MAX, or at least 32768 rows. The view then updates each group less often. A view with its own `fill_chunk_rows`
-    /// or a rate limit never combines pages.
+    /// or a rate limit never combines pages. A batch with this many groups is merged only at the end of the fill.
     pub fill_combine_entries: u64,
     /// Memory for the batches that all fills of a node read and have in flight. One batch takes at most half of it. 0
     /// means half of `write_buffer_bytes`, and at least 128 MiB.
@@ -293,6 +293,11 @@ impl Options {
     /// in one window, in key order.
     pub fn fill_reach(&self) -> u64 {
         self.fill_live_rows.max(1).saturating_mul(self.fill_window)
+    }
+
+    /// How long a view that does not heal waits for the rest of a statement, before an error fails it.
+    pub(crate) fn error_grace(&self) -> Duration {
+        Duration::from_millis(self.rpc_timeout_ms.saturating_add(self.retry_max_ms))
     }
 
     /// The memory for the fills of a node, see `fill_buffer_bytes`.

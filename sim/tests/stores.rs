@@ -58,6 +58,15 @@ async fn cell(cluster: &Cluster, query: &str) -> String {
     sql(cluster, query).await.unwrap().lines().nth(3).unwrap().replace(['|', ' '], "")
 }
 
+/// Replaces `@name` with the job of that view.
+async fn with_job(cluster: &Cluster, line: &str) -> String {
+    let Some(view) = line.split(' ').find_map(|word| word.strip_prefix('@')) else { return line.to_string() };
+    line.replace(
+        &format!("@{view}"),
+        &cell(cluster, &format!("SELECT job_id FROM sys.fills WHERE object = '{view}'")).await,
+    )
+}
+
 /// Waits until no ready view lags, twice in a row: a view on a view begins to lag when the other one has caught up.
 async fn settle(cluster: &Cluster) {
     let lagging = "SELECT count(*) FROM sys.fills WHERE kind <> 'index' AND state = 'ready' AND coalesce(lag, 1) > 0";
@@ -78,13 +87,12 @@ async fn gives_its_answers(format: u32, nodes: u32) {
     let (cluster, hub) = start(format, nodes).await;
     // Every region elects a leader.
     sleep(Duration::from_secs(15)).await;
-    let job = cell(&cluster, "SELECT job_id FROM sys.fills WHERE object = 'half'").await;
     let mut found = Vec::new();
     for line in text("queries.sql").lines() {
         if line == "-- settle" {
             settle(&cluster).await;
         } else if !line.starts_with("--") {
-            let answer = sql(&cluster, &line.replace("@half", &job)).await.unwrap_or_else(|err| err.to_string());
+            let answer = sql(&cluster, &with_job(&cluster, line).await).await.unwrap_or_else(|err| err.to_string());
             found.push(format!("{line}\n{answer}"));
         }
     }

@@ -49,6 +49,12 @@
 //! A destination gets no batch for a page that has no rows for it. An occasional empty batch moves its position, so that the next
 //! leader does not read those pages again.
 //!
+//! # Backlogs and errors
+//!
+//! A batch may leave work in its destination: the pairs of a join key with many matches, or the changes of many groups. The
+//! destination's own leader logs `Settle` entries until that *backlog* is done (`tend`). The same task fails a view whose error lasts,
+//! unless the view heals.
+//!
 //! # Indexes
 //!
 //! The same leader backfills indexes ([`backfill`]). An index lives in its table's region, so the backfill needs no windows and no
@@ -61,6 +67,7 @@ pub mod pace;
 pub mod plan;
 pub mod reader;
 pub mod send;
+mod tend;
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -101,6 +108,7 @@ pub async fn run_as_leader(context: Context<'_>, group: &Group, region: &Region,
         () = reader.read_all() => {}
         () = reader.advance_all() => {}
         () = reader.backfill_all() => {}
+        () = reader.tend_view() => {}
     }
 }
 

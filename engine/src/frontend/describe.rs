@@ -174,7 +174,7 @@ impl Session {
     pub async fn definitions(&self, within: Duration) -> Result<Vec<TableDef>> {
         let deadline = Deadline::after(within);
         self.require(Role::ReadOnly, "SHOW", deadline).await?;
-        self.frontend().routes().tables(deadline).await
+        self.frontend().public_tables(deadline).await
     }
 }
 

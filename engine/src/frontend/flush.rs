@@ -36,11 +36,23 @@ impl Frontend {
             return Err(Error::invalid(Invalid::ViewNotReady, message));
         }
         let views = self.routes().views(deadline).await?;
-        let is_wanted =
-            |status: &&ViewStatus| status.state == "ready" && only.is_none_or(|name| status.view.name == name);
-        let levels = levels(&views, views.iter().filter(is_wanted).map(|status| status.view.id).collect());
+        let is_wanted = |status: &&ViewStatus| {
+            status.state == "ready" && !status.view.is_hidden() && only.is_none_or(|name| status.view.name == name)
+        };
+        self.flush_all(&views, views.iter().filter(is_wanted).map(|status| status.view.id).collect(), deadline).await?;
+        Ok(Output::Done)
+    }
+
+    /// Waits for one view or stage whose legs are live. It need not be ready.
+    pub(crate) async fn flush_view(&self, view: TableId, within: Duration) -> Result<()> {
+        let deadline = Deadline::after(within);
+        self.flush_all(&self.routes().views(deadline).await?, [view].into(), deadline).await
+    }
+
+    async fn flush_all(&self, views: &[ViewStatus], wanted: BTreeSet<TableId>, deadline: Deadline) -> Result<()> {
+        let levels = levels(views, wanted);
         if levels.is_empty() {
-            return Ok(Output::Done);
+            return Ok(());
         }
         let tables = self.routes().tables(deadline).await?;
         for level in levels {
@@ -48,16 +60,17 @@ impl Frontend {
             for status in level {
                 let sources =
                     tables.iter().filter(|table| status.view.reads(table.id)).flat_map(|table| &table.regions);
-                waits.extend(sources.map(|source| self.catch_up(status, source, deadline)));
+                let owner = views.iter().find(|owner| owner.view.name == status.view.public_name()).unwrap_or(status);
+                waits.extend(sources.map(|source| self.catch_up(status.view.id, owner, source, deadline)));
             }
             try_join_all(waits).await?;
         }
-        Ok(Output::Done)
+        Ok(())
     }
 
-    /// Waits until the view has all that `source` has now.
-    async fn catch_up(&self, status: &ViewStatus, source: &RegionDef, deadline: Deadline) -> Result<()> {
-        let (view, name) = (status.view.id, &status.view.name);
+    /// Waits until `view` has all that `source` has now. `status` is that of the view that it is a stage of.
+    async fn catch_up(&self, view: TableId, status: &ViewStatus, source: &RegionDef, deadline: Deadline) -> Result<()> {
+        let name = &status.view.name;
         let late = |err: Error| match err {
             Error::Deadline { waiting_for } => {
                 Error::Deadline { waiting_for: format!("materialized view {name} to catch up: {waiting_for}") }

@@ -67,7 +67,7 @@ impl Session {
         loop {
             let is_ready = match what {
                 WaitFor::Source(name) => return self.frontend().wait_for_source(name, deadline).await,
-                WaitFor::View(name) => self.frontend().is_view_ready(name, deadline).await?,
+                WaitFor::View(name) => self.frontend().is_view_readable(name, deadline).await?,
                 WaitFor::Index { name, table } => self.frontend().is_index_ready(name, table, deadline).await?,
             };
             if is_ready {

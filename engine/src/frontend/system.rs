@@ -39,8 +39,15 @@ const TABLES: [&str; 13] = [
 ];
 
 impl Frontend {
+    /// The catalog without the hidden stages of views.
+    pub(super) async fn public_tables(&self, deadline: Deadline) -> Result<Vec<TableDef>> {
+        let mut tables = self.routes().tables(deadline).await?;
+        tables.retain(|table| !table.is_hidden());
+        Ok(tables)
+    }
+
     pub(super) async fn show_tables(&self, deadline: Deadline) -> Result<Output> {
-        let tables = self.routes().tables(deadline).await?;
+        let tables = self.public_tables(deadline).await?;
         let names = StringArray::from_iter_values(tables.iter().map(|table| &table.name));
         let (schema, batch) = batch(vec![("table_name", false, Arc::new(names))])?;
         Ok(Output::Rows { schema, batches: vec![batch] })
@@ -49,7 +56,7 @@ impl Frontend {
     /// The table `sys.name`.
     pub(super) async fn system_table(&self, name: &str, deadline: Deadline) -> Result<Arc<dyn TableProvider>> {
         let (schema, batch) = match name {
-            "tables" => tables(&self.routes().tables(deadline).await?)?,
+            "tables" => tables(&self.public_tables(deadline).await?)?,
             "regions" => self.regions(deadline).await?,
             "ssts" => self.ssts(deadline).await?,
             "pins" => self.pins(deadline).await?,

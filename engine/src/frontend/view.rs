@@ -17,6 +17,7 @@ use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
 use crate::catalog::{CreateTable, PlanVersion, TableDef};
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::Request;
 use crate::protocol::meta::{Control, MetaAnswer, MetaRequest, ViewStatus};
 use crate::protocol::region::{LegStatus, PositionStatus};
 use crate::sql::{CreateView, JobVerb, redefine_view};
@@ -84,7 +85,7 @@ struct Fill {
     /// How many there are.
     total: usize,
     positions: Vec<PositionStatus>,
-    /// Of the regions that did not answer.
+    /// Of a region that did not answer, or that cannot compute some rows.
     error: Option<String>,
 }
 
@@ -146,7 +147,8 @@ impl Fill {
     /// read.
     fn rows(&self, leg: &LegStatus) -> (u64, u64) {
         let of_window = |one: &&PositionStatus| {
-            let is_source = one.source.leg == leg.leg.leg && one.source.feeder == leg.feeder;
+            let is_source =
+                one.region.table() == leg.leg.view && one.source.leg == leg.leg.leg && one.source.feeder == leg.feeder;
             is_source && leg.upto.is_some() && one.position.upto() == leg.upto
         };
         let settled = self.positions.iter().filter(of_window).map(|one| one.settled).max().unwrap_or_default();
@@ -169,6 +171,25 @@ impl Fill {
 impl Frontend {
     /// Whether the view may be read. An error if it never will.
     pub(super) async fn is_view_ready(&self, name: &str, deadline: Deadline) -> Result<bool> {
+        Ok(self.ready_view(name, deadline).await?.is_some())
+    }
+
+    /// As [`Frontend::is_view_ready`], but also fails while a ready view waits for its data to be corrected.
+    pub(super) async fn is_view_readable(&self, name: &str, deadline: Deadline) -> Result<bool> {
+        let Some(view) = self.ready_view(name, deadline).await? else { return Ok(false) };
+        self.check_health(&view, deadline).await.map(|()| true)
+    }
+
+    /// Returns the error of the first region that has one. Only a view that heals has errors for long.
+    async fn check_health(&self, view: &TableDef, deadline: Deadline) -> Result<()> {
+        let regions = view.regions.iter().filter(|_| view.view.as_ref().is_some_and(|view| view.heals()));
+        let asked = regions.map(|region| async move {
+            self.routes().region(region, &Request::Health { region: region.id }, deadline).await.result.map(drop)
+        });
+        join_all(asked).await.into_iter().collect()
+    }
+
+    async fn ready_view(&self, name: &str, deadline: Deadline) -> Result<Option<TableDef>> {
         let views = self.routes().views(deadline).await?;
         let view = views.into_iter().find(|status| status.view.name == name);
         let unknown = || Error::invalid(Invalid::UnknownTable, format!("there is no materialized view {name:?}"));
@@ -177,7 +198,7 @@ impl Frontend {
             let message = format!("materialized view {name} has failed: {reason}; REFILL or DROP it");
             return Err(Error::invalid(Invalid::ViewFailed, message));
         }
-        Ok(view.state == "ready")
+        Ok((view.state == "ready").then_some(view.view))
     }
 
     /// What meta would be asked to create.
@@ -226,20 +247,35 @@ impl Frontend {
                 Err(err) => error = Some(err.to_string()),
             }
         }
+        if error.is_none() && status.failed.is_none() {
+            error = self.check_health(&status.view, deadline).await.err().map(|err| err.to_string());
+        }
         Fill { status, legs, total, positions, error }
     }
 
     /// What `SHOW JOBS` says of the fills.
     pub(super) async fn fill_jobs(&self, deadline: Deadline) -> Result<Vec<Job>> {
-        Ok(self.fills(deadline).await?.iter().map(Fill::job).collect())
+        let fills = self.fills(deadline).await?;
+        let (stages, mut fills): (Vec<Fill>, Vec<Fill>) =
+            fills.into_iter().partition(|fill| fill.status.view.is_hidden());
+        for stage in stages {
+            if let Some(fill) = fills.iter_mut().find(|fill| fill.status.view.name == stage.status.view.public_name()) {
+                fill.legs.extend(stage.legs);
+                fill.positions.extend(stage.positions);
+                fill.total += stage.total;
+                fill.error = fill.error.take().or(stage.error);
+            }
+        }
+        Ok(fills.iter().map(Fill::job).collect())
     }
 
     /// One row for each view: what it is.
     pub(super) async fn views(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
-        let views = self.routes().views(deadline).await?;
+        let mut views = self.routes().views(deadline).await?;
+        views.retain(|status| !status.view.is_hidden());
         let reads = |status: &ViewStatus| {
-            let legs = status.view.view.iter().flat_map(|view| &view.legs);
-            legs.map(|leg| leg.name.clone()).collect::<Vec<_>>().join(", ")
+            let legs = status.view.view.iter().flat_map(|view| view.scans());
+            legs.map(|leg| leg.name).collect::<Vec<_>>().join(", ")
         };
         let query = |status: &ViewStatus| status.view.view.as_ref().map(|view| view.sql().to_string());
         batch(vec![

@@ -16,6 +16,7 @@
 mod check;
 mod members;
 mod sections;
+mod stages;
 mod tables;
 mod views;
 
@@ -491,10 +492,25 @@ impl MetaState {
 
         self.locks.retain(|lock, by| *by != procedure.id || !matches!(lock, Lock::Name(_)));
         let Some(request) = procedure.request else { return };
+        if self.continue_with_next_stage(procedure, request) {
+            return;
+        }
         if let Some(statement) = self.statements.get_mut(&request) {
             statement.answer = Answer::Decided(decision);
         }
         self.forget_old_statements(request);
+    }
+
+    /// Lets another procedure answer a running statement.
+    fn hand_on(&mut self, request: StatementId, started: Started) {
+        let answer = match started {
+            Started::Procedure { answer, .. } => answer,
+            Started::Decided(decision) => Answer::Decided(decision),
+            Started::Held { .. } => unreachable!("the statement had the locks"),
+        };
+        if let Some(statement) = self.statements.get_mut(&request) {
+            statement.answer = answer;
+        }
     }
 
     /// Removes a decided procedure and releases its locks.

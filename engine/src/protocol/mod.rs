@@ -363,6 +363,11 @@ pub enum Request {
         /// The ends that region 0 adds. It waits for them for at most half of the timeout.
         ends: Ends,
     },
+    /// Fails as a read does while a view's region has an error, also during the fill. Sent to the leader. Linearizable.
+    Health {
+        /// The region of the view.
+        region: RegionId,
+    },
 }
 
 /// A place in the order of the requests that undo each other. A node issues it, and only that node accepts it.
@@ -616,7 +621,7 @@ impl Request {
             Request::Greet { .. } => Kind::Greet,
             Request::Absorb { .. } => Kind::Absorb,
             Request::Legs { .. } | Request::CatchUp { .. } | Request::Hold { .. } => Kind::Legs,
-            Request::Positions { .. } => Kind::Positions,
+            Request::Positions { .. } | Request::Health { .. } => Kind::Positions,
             Request::Indexes { .. } => Kind::Indexes,
             Request::CheckIndex { .. } => Kind::CheckIndex,
             Request::Lend { .. } => Kind::Lend,

@@ -209,7 +209,8 @@ pub struct Absorb {
     /// Rows, encoded by [`encode_batch`](crate::types::encode_batch). For a view without aggregates they are whole rows
     /// of the view. Otherwise they are the output of [`Leg::run`](crate::view::Leg::run).
     pub rows: Bytes,
-    /// For a view without aggregates: one byte for each row, see [`Op`](crate::types::Op).
+    /// If `rows` are rows of the view: one byte for each, see [`Op`](crate::types::Op). From plan version 5 on, notes on
+    /// errors and limits may follow.
     pub ops: Bytes,
     /// Number of rows in `rows`.
     pub changes: u64,

@@ -75,6 +75,7 @@ impl Region {
             Command::Advance { legs, at } => return Ok(self.apply_advance(id, command, legs, at)),
             Command::Greet { source, epoch } => return Ok(self.apply_fence(id, command, source, epoch)),
             Command::Absorb(batch) => return self.apply_absorb(id, command, batch).await,
+            Command::Settle { limit } => return self.apply_settle(id, command, limit).await,
             Command::Feed(feed) => return self.apply_feed(id, command, feed).await,
             Command::Backfill(chunk) => return self.apply_backfill(id, command, chunk).await,
         };

@@ -95,6 +95,11 @@ pub enum Command {
     Backfill(Chunk),
     /// In a region of a source: rows with their offsets, or another change of the offsets.
     Feed(Feed),
+    /// In a view's region: does the next part of the work that batches have deferred.
+    Settle {
+        /// The most pairs of a join to change, or about how many changes of groups to merge.
+        limit: u64,
+    },
 }
 
 impl ViewChange {

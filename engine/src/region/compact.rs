@@ -272,11 +272,11 @@ impl Region {
         is_filling && files.map(|sst| sst.meta().bytes).sum::<u64>() >= COSTLY_BYTES
     }
 
-    /// `strategy` for one tree. A fill only writes to an index or to a view without aggregates, so such a tree collects
+    /// `strategy` for one tree. A fill that folds no groups reads little of its tree, so such a tree collects
     /// as many files as one compaction can merge.
     fn deferring(&self, index: Option<IndexId>, strategy: &Strategy) -> Strategy {
         let has_groups = self.program.as_ref().is_some_and(|program| program.fold().is_some());
-        if has_groups || !self.is_bulk_filled(index) {
+        if (has_groups && !self.has_backlog()) || !self.is_bulk_filled(index) {
             return strategy.clone();
         }
         let Strategy { active_runs, small_files, max_inputs, .. } = *strategy;

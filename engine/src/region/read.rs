@@ -30,6 +30,7 @@ impl Region {
         self.check_ready()?;
         // Read the sequence first, so that the version has all rows up to it.
         let visible = self.visible();
+        self.check_health(request.upto.unwrap_or(visible).min(visible))?;
         self.page_of(self.version(), visible, request).await
     }
 

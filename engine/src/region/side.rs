@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::fill::health::Health;
 use super::fill::progress::Leg;
 use super::fill::progress::{FillState, Filled};
 use super::index::Backfill;
@@ -18,6 +19,7 @@ use crate::raft::Membership;
 use crate::storage::range::RangeTombstones;
 use crate::storage::rules::Rules;
 use crate::types::{IndexId, LegId, LogId, ProcedureId, Schema, Sequence, TableId, Timestamp};
+use crate::view::Backlog;
 
 // Former paths.
 #[doc(hidden)]
@@ -64,6 +66,7 @@ pub struct Side {
 enum Section {
     Source(Offsets),
     Tracks(BTreeMap<u32, Track>),
+    View(Box<ViewSection>),
 }
 
 /// The replicated metadata that was added after format 3. It is stored with the [`Side`], whose public fields are fixed.
@@ -71,6 +74,16 @@ enum Section {
 pub(super) struct Sections {
     /// In a region of a source: the leader epoch and the restarts of each partition.
     pub tracks: BTreeMap<u32, Track>,
+    pub view: ViewSection,
+}
+
+/// What a region of a view stores beside [`Filled`], from plan version 5 on.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct ViewSection {
+    pub health: Health,
+    pub backlog: Backlog,
+    /// Whether a `Ready` was refused. All legs are live by then.
+    pub is_ready_asked: bool,
 }
 
 /// A sequence that stays readable on every replica, as do all later ones.
@@ -114,6 +127,7 @@ impl Side {
         let present = [
             (self.source != Offsets::default()).then(|| Section::Source(self.source.clone())),
             (!sections.tracks.is_empty()).then(|| Section::Tracks(sections.tracks.clone())),
+            (sections.view != ViewSection::default()).then(|| Section::View(Box::new(sections.view.clone()))),
         ];
         let mut bytes = postcard::to_allocvec(self).expect("the replicated metadata has an encoding");
         for section in present.iter().flatten() {
@@ -134,6 +148,7 @@ impl Side {
             match take(&mut bytes)? {
                 Section::Source(offsets) => side.source = offsets,
                 Section::Tracks(tracks) => sections.tracks = tracks,
+                Section::View(view) => sections.view = *view,
             }
         }
         Ok((side, sections))
@@ -174,7 +189,7 @@ mod tests {
     /// `Side` contains the table definition, which a manifest also holds on its own.
     #[test]
     fn golden_bytes() {
-        Golden::default().of::<Command>().of::<Side>().of::<Section>().check("region");
+        Golden::default().of::<Command>().of::<Side>().of::<Section>().of::<crate::catalog::Stack>().check("region");
     }
 
     #[test]

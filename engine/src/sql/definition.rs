@@ -57,6 +57,7 @@ pub fn create_statement_with_replicas(table: &TableDef, replicas: Option<usize>)
         Some(view) => {
             options.extend(view.chunk_rows.map(|rows| format!("fill_chunk_rows = {rows}")));
             options.extend(view.rate_limit.map(|rows| format!("fill_rate_limit = {rows}")));
+            options.extend(view.heals().then(|| "on_error = 'heal'".to_string()));
         }
         None => options.extend(schema.options().shown().iter().map(|(name, value)| format!("{name} = '{value}'"))),
     }

@@ -61,8 +61,9 @@ pub use planner::{Evaluator, Planner, TARGET, Tables};
 pub use setting::Setting;
 pub use values::{Values, for_column, is_default};
 pub use view::{
-    AggregatePlan, Call, CreateView, Function, LegPlan, StoredPlan, ViewPlan, explain as explain_view,
-    plan as view_plan, redefine as redefine_view, stored_plan as stored_view_plan,
+    AggregatePlan, Call, CreateView, Function, KeyedPlan, LegPlan, Operator, StagePlan, StoredPlan, ViewPlan,
+    break_ties, explain as explain_view, plan as view_plan, redefine as redefine_view, stage_plan,
+    stored_plan as stored_view_plan,
 };
 
 /// One statement, as written: names are folded (an unquoted one to lower case), nothing is looked up.

@@ -1,18 +1,23 @@
-//! `CREATE MATERIALIZED VIEW`: what its query asks for, as legs and at most one fold of them.
+//! `CREATE MATERIALIZED VIEW`: what its query asks for, as stages. A stage has legs and at most one aggregate, join or top-N.
 //!
 //! The plan is made from the definition in the catalog ([`plan`]), on every node and after every restart, and is the same each
 //! time: it depends on the text of the query and the columns of its feeders as they were at CREATE, on no catalog, clock or option.
 //! What a new release does with a view whose plan it would make differently is in [`version`].
 
 mod explain;
+mod join;
 mod plan;
+mod refuse;
 mod resolve;
+mod stages;
 #[cfg(test)]
 mod tests;
+mod top;
 mod version;
 
 use std::sync::Arc;
 
+use arrow::compute::SortOptions;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::Expr;
 
@@ -21,14 +26,67 @@ use crate::types::ColumnType;
 pub use explain::explain;
 pub use plan::plan;
 pub use resolve::{CreateView, redefine};
-pub use version::{StoredPlan, stored_plan};
+pub use top::break_ties;
+pub use version::{StoredPlan, stage_plan, stored_plan};
+
+/// All that one stage of a view does.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StagePlan {
+    /// Its legs, its columns, and its aggregate if it has one.
+    pub plan: ViewPlan,
+    /// Its join or top-N, if it has one.
+    pub keyed: Option<KeyedPlan>,
+    /// See [`StoredPlan::outdated`].
+    pub(crate) outdated: Option<String>,
+}
+
+/// A join or a top-N. It stores the rows of its legs by a key.
+///
+/// The outputs of each leg are the key, the sort keys of a top-N, and then that leg's columns of `result.input`.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct KeyedPlan {
+    /// What it does with the rows of one key.
+    pub operator: Operator,
+    /// The types of the join key, or of PARTITION BY.
+    pub keys: Vec<ColumnType>,
+    /// For each column of the key, the view's column that shows it unchanged.
+    pub(crate) shown_keys: Vec<Option<usize>>,
+    /// Computes the view's row from a pair or a winner.
+    pub result: LegPlan,
+}
+
+/// The operator of a [`KeyedPlan`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Operator {
+    /// Pairs each left row with each right row. A key with a NULL matches nothing.
+    #[non_exhaustive]
+    Join {
+        /// The number of legs on the left side. They come first.
+        left_legs: usize,
+        /// The number of the left side's columns in a pair. They come first.
+        left_columns: usize,
+        /// Whether a left row without a match is padded with NULLs.
+        keeps_left: bool,
+    },
+    /// Keeps the first rows. Ties are broken by the columns of the rows, ascending with NULLs first.
+    #[non_exhaustive]
+    Top {
+        /// The direction of each sort key.
+        order: Vec<SortOptions>,
+        /// The number of rows.
+        limit: u64,
+    },
+}
 
 /// What a view does with the rows of its feeders.
 #[derive(Clone, Debug)]
 pub struct ViewPlan {
     /// One for each scan of a feeder, in the order of [`ViewDef::legs`](crate::catalog::ViewDef::legs).
     pub legs: Vec<LegPlan>,
-    /// What the outputs of the legs are folded by; none: they are the rows of the view.
+    /// What the outputs of the legs are folded by; none: they are the rows of the view, or the input of a [`KeyedPlan`].
     pub aggregate: Option<AggregatePlan>,
     /// The columns that `SELECT *` shows.
     pub columns: Vec<(String, ColumnType)>,

@@ -305,9 +305,16 @@ impl MemtableScan {
         let batch_rows = self.batch_rows();
         let (content, mut found) = (self.memtable.content(), Found::default());
         let before = self.taken();
-        for (version, slot) in content.index.range((self.from.clone(), Bound::Unbounded)) {
+        let mut ranges = self.plan.ranges_from(&self.lower_bound()).unwrap_or_default();
+        let mut versions = content.index.range((self.from.clone(), Bound::Unbounded));
+        while let Some((version, slot)) = versions.next() {
             if found.keys.len() == batch_rows || self.is_behind_all(&version.key) {
                 break;
+            }
+            ranges = &ranges[ranges.iter().take_while(|range| range.end <= version.key).count()..];
+            if let Some(next) = ranges.first().filter(|next| version.key < next.start) {
+                versions = content.index.range(InternalKey::newest(next.start.clone())..);
+                continue;
             }
             let is_older = self.plan.wants_newest() && found.keys.last().or(before) == Some(&version.key);
             if !is_older && version.sequence.0 > self.plan.since {

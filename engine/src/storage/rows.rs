@@ -1,5 +1,6 @@
 //! Sorted batches of row versions: the output of memtables, SSTs and the merge.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt8Array, UInt64Array};
@@ -75,6 +76,18 @@ impl Rows {
             next = start + self.keys[start..].iter().take_while(|found| *found == key).count();
             (start..next).map(move |row| (at, row))
         })
+    }
+
+    /// The positions of the rows in `ranges`, which ascend and are disjoint.
+    pub(super) fn within(&self, ranges: &[Range<Key>]) -> Vec<usize> {
+        let mut rows = Vec::new();
+        let mut end = 0;
+        for range in ranges.iter().take_while(|range| Some(&range.start) <= self.keys.last()) {
+            let start = end + less_than(&self.keys[end..], &range.start.0);
+            end = start + less_than(&self.keys[start..], &range.end.0);
+            rows.extend(start..end);
+        }
+        rows
     }
 
     /// Memory of the cells, without the buffers' spare capacity.

@@ -5,6 +5,7 @@
 //! Tombstones have no fields, so conditions on fields never remove them.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, Scalar};
@@ -138,6 +139,8 @@ pub(crate) struct Plan {
     pub(crate) since: Sequence,
     /// Only these keys, ascending.
     pub(crate) only: Option<Arc<[Key]>>,
+    /// Only the keys in these ranges, which ascend and are disjoint. It excludes `only`.
+    ranges: Option<Vec<Range<Key>>>,
     /// The time range of the keys in `only`, if they have times.
     only_times: Option<(i64, i64)>,
     /// Ascending positions in the table: returned columns, columns with conditions, and usually the key columns.
@@ -204,6 +207,7 @@ impl Plan {
             hidden: rules.ranges.upto(scan.upto),
             range: KeyRange::of(&conditions, schema).after(scan.after.as_ref()).over(scan.only.as_deref()),
             only: scan.only.clone(),
+            ranges: None,
             only_times: scan.only.as_ref().filter(|_| schema.time_index().is_some()).and_then(|only| {
                 let times = || only.iter().filter_map(Key::time);
                 times().min().zip(times().max())
@@ -285,6 +289,24 @@ impl Plan {
         self.range = range.and(KeyRange { from: Key::default(), below: Some(key.clone()) });
     }
 
+    /// Narrows the plan to `ranges`, which ascend and are disjoint.
+    pub(super) fn restrict_to(&mut self, ranges: Vec<Range<Key>>) {
+        let from = ranges.first().map(|first| first.start.clone()).unwrap_or_default();
+        let below = Some(ranges.last().map(|last| last.end.clone()).unwrap_or_default());
+        self.range = std::mem::take(&mut self.range).and(KeyRange { from, below });
+        self.ranges = (ranges.len() > 1).then_some(ranges);
+    }
+
+    /// If the plan has several ranges: those that end after `key`.
+    pub(super) fn ranges_from(&self, key: &Key) -> Option<&[Range<Key>]> {
+        self.ranges.as_deref().map(|ranges| &ranges[ranges.partition_point(|range| range.end <= *key)..])
+    }
+
+    /// Whether it picks scattered keys or ranges.
+    pub(super) fn is_lookup(&self) -> bool {
+        self.only.is_some() || self.ranges.is_some()
+    }
+
     /// Whether an input with this time range can have a matching row. True if the range is unknown.
     pub(crate) fn can_be_in(&self, times: Option<(i64, i64)>) -> bool {
         let Some((first, last)) = times else { return true };
@@ -301,7 +323,7 @@ impl Plan {
 
     /// Whether the plan includes every key in `first..=last`.
     pub(crate) fn covers(&self, first: &Key, last: &Key) -> bool {
-        self.only.is_none()
+        !self.is_lookup()
             && self.range.from <= *first
             && self.range.below.as_ref().is_none_or(|below| last < below)
             && self.behind.as_ref().is_none_or(|behind| behind.key < *first)

@@ -4,6 +4,7 @@
 //! with. The mutable memtable is shared and keeps growing, but a reader sees it only up to its own sequence.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::FileId;
@@ -231,6 +232,13 @@ impl Version {
     pub(crate) fn scan_uncached(&self, scan: &Scan, batch_rows: usize) -> Result<Merge> {
         let mut plan = Plan::new(scan, &self.rules, batch_rows)?;
         plan.is_cached = false;
+        Ok(Merge::new(plan, self.memtables().cloned(), self.ssts.values().cloned()))
+    }
+
+    /// As [`Version::scan`], for the rows in `ranges`, which ascend and are disjoint.
+    pub(crate) fn scan_ranges(&self, scan: &Scan, ranges: Vec<Range<Key>>, batch_rows: usize) -> Result<Merge> {
+        let mut plan = Plan::new(scan, &self.rules, batch_rows)?;
+        plan.restrict_to(ranges);
         Ok(Merge::new(plan, self.memtables().cloned(), self.ssts.values().cloned()))
     }
 

@@ -127,11 +127,16 @@ pub(crate) struct FlatKeys {
 impl FlatKeys {
     /// The arguments are those of [`encode_keys`].
     pub(crate) fn of(batch: &RecordBatch, key: &[usize]) -> FlatKeys {
-        let columns: Vec<Cells> = key.iter().map(|at| Cells::of(batch.column(*at))).collect();
+        FlatKeys::of_columns(key.iter().map(|at| batch.column(*at)), batch.num_rows())
+    }
+
+    /// The keys of `rows` rows, which consist of `columns`.
+    pub(crate) fn of_columns<'a>(columns: impl Iterator<Item = &'a ArrayRef>, rows: usize) -> FlatKeys {
+        let columns: Vec<Cells> = columns.map(Cells::of).collect();
         let mut bytes = Vec::with_capacity(columns.iter().map(|column| column.bytes).sum());
-        let mut starts = Vec::with_capacity(batch.num_rows() + 1);
+        let mut starts = Vec::with_capacity(rows + 1);
         starts.push(0);
-        for row in 0..batch.num_rows() {
+        for row in 0..rows {
             for column in &columns {
                 match column.nulls {
                     Some(nulls) if nulls.is_null(row) => bytes.push(NULL),
@@ -224,6 +229,24 @@ pub fn decode_key(key: &Key, types: &[ColumnType]) -> Result<Vec<Value>, KeyErro
     let mut rest = &key.0[..];
     let values = types.iter().map(|column_type| take(&mut rest, *column_type)).collect::<Result<Vec<_>, _>>()?;
     if rest.is_empty() { Ok(values) } else { Err(KeyError("longer than its columns")) }
+}
+
+/// Decodes the first columns of each key.
+pub(crate) fn decode_columns<'a>(
+    keys: impl Iterator<Item = &'a [u8]>,
+    types: &[ColumnType],
+) -> Result<Vec<ArrayRef>, KeyError> {
+    let mut keys: Vec<&[u8]> = keys.collect();
+    let mut cells = Vec::with_capacity(keys.len());
+    let mut columns = Vec::with_capacity(types.len());
+    for column_type in types {
+        cells.clear();
+        for rest in &mut keys {
+            cells.push(take(rest, *column_type)?);
+        }
+        columns.push(Value::to_array(&cells, *column_type));
+    }
+    Ok(columns)
 }
 
 impl Value {

@@ -26,7 +26,7 @@ pub use id::{
     Incarnation, IndexId, LogId, NodeId, Op, ProcedureId, RegionId, ReplicaId, RequestId, Sequence, SessionId, TableId,
     Timestamp, Vote,
 };
-pub(crate) use key::FlatKeys;
+pub(crate) use key::{FlatKeys, decode_columns};
 pub use key::{Key, KeyError, Position, ReadOrder, decode_key, encode_key, encode_keys};
 pub use options::{MergeMode, OptionError, TableOptions};
 pub use predicate::{Condition, Predicate};

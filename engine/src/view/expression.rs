@@ -58,6 +58,11 @@ impl Expression {
         Ok(condition)
     }
 
+    /// Makes messages call it `text`.
+    pub(super) fn rename(&mut self, text: String) {
+        self.text = text;
+    }
+
     /// The type of what it computes.
     pub(super) fn data_type(&self) -> &DataType {
         &self.data_type

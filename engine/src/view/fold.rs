@@ -1,38 +1,33 @@
 //! Adds deltas to the groups of a view with aggregates, at the view.
 //!
-//! [`columns`] describes the rows of a group. Its state (part 1) has its counts and sums, and the current results of MIN and MAX.
+//! [`columns`](crate::catalog::columns) describes the rows of a group. Its state (part 1) has its counts and sums, and the current results of MIN and MAX.
 //! Parts 2 and up have all values of a DISTINCT, MIN or MAX call. DISTINCT keeps a count row for each value, and its result changes
 //! when such a row appears or disappears. [`rank`](super::rank) describes MIN and MAX.
 //!
-//! What a group shows is computed of its state, and there may be no such value: `100 / sum(x)` of a sum that is 0, a sum that does
-//! not fit BIGINT. As long as a view is filled its states are none that anybody's rows had: of a group with rows in several batches
-//! or regions some are in it and some are not. So a group that cannot be shown then is *broken*: it has its state, and no row; how many
-//! are is counted, and only one that is still broken when the view is to be read is an error ([`Fold::first_broken`]).
-//!
-//! A view that is READY passes through such states too, when rows of a group are written in several regions, or a window has
-//! several batches. There a failure is one at once. To hide the group would be to answer SELECT with rows that its query never gave,
-//! without a word; to show its row of before would be to do that for as long as nobody writes to the group; and how long it is in
-//! passing nobody can say, for other feeders may lag for any time. A view that is loud can be refilled.
+//! A group's row is computed from its state, and that can fail: `100 / sum(x)` of a sum that is 0, or a sum beyond BIGINT. The state
+//! may be one that the table never had, because a group's rows arrive in several batches and from several regions. So such a group is
+//! only *broken*: it keeps its state, has no row, and counts as an error. The region decides what an error means for the view.
 
-use std::fmt;
+mod deferred;
+
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{
-    Array, ArrayRef, AsArray, BinaryArray, RecordBatch, RecordBatchOptions, UInt8Array, UInt32Array, new_null_array,
-};
+use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::datatypes::{Field, Schema as ArrowSchema, SchemaRef};
 use async_trait::async_trait;
 
+use super::builder::{Builder, Shape, What};
+use super::entry::encoded;
 use super::expression::{Expression, cells, pick};
 use super::group::{Calls, Change, Known, Partial, State};
 use super::layout::Layout;
 use super::leg::comparator;
 use super::packed::Packed;
 use super::rank::{Chunks, Counts, Ranking, is_chunked};
-use super::{Failure, PARTIAL, mismatch};
-use crate::catalog::{TableDef, columns};
-use crate::error::{Error, Invalid, Result};
+use super::{Effect, Failure, PARTIAL, Stop, mismatch};
+use crate::catalog::TableDef;
+use crate::error::Result;
 use crate::sql::{AggregatePlan, ViewPlan};
 use crate::types::{ColumnType, Key, Op, Value, encode_keys};
 
@@ -46,11 +41,11 @@ const PART_BYTES: usize = 32 << 20;
 /// The rows of a view as they are stored. Only what [`Fold::apply`] asks for is read.
 #[async_trait]
 pub trait Groups: Sync {
-    /// The cells in [`STATE`](columns::STATE) of the rows with these row keys, which are ascending; none where there is no row.
+    /// The cells in [`STATE`](crate::catalog::columns::STATE) of the rows with these row keys, which are ascending; none where there is no row.
     async fn states(&self, keys: &[Key]) -> Result<Vec<Option<Vec<u8>>>>;
 
     /// The first `most` rows of a part of a group in the order of their keys, fewer only if there are no more: the cells in
-    /// [`VALUE`](columns::VALUE) and [`STATE`](columns::STATE). `group` are the cells of the columns of GROUP BY; with `behind`
+    /// [`VALUE`](crate::catalog::columns::VALUE) and [`STATE`](crate::catalog::columns::STATE). `group` are the cells of the columns of GROUP BY; with `behind`
     /// it begins at the first row whose value is greater.
     async fn values(
         &self,
@@ -61,7 +56,7 @@ pub trait Groups: Sync {
     ) -> Result<Vec<(Vec<u8>, Vec<u8>)>>;
 }
 
-/// Rows to put and to delete: whole rows of the view, each key once, in the order of the keys. Of a row to delete only the key
+/// Rows to put and to delete: whole rows of the view. A fold gives each key once, in order. Of a row to delete only the key
 /// says anything, and the rest is NULL.
 #[derive(Clone, Debug)]
 pub struct Writes {
@@ -100,22 +95,7 @@ pub struct Fold {
     input: SchemaRef,
     having: Option<Expression>,
     outputs: Vec<Expression>,
-    /// The view's columns.
-    schema: SchemaRef,
-    /// What each of them has.
-    made: Vec<Made>,
-}
-
-/// What a column of the view has.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Made {
-    /// The cell of the column of GROUP BY at this position.
-    Group(usize),
-    Part,
-    Value,
-    State,
-    /// In the row that is shown, what is computed at this position of the outputs.
-    Output(usize),
+    shape: Shape,
 }
 
 /// A group that a delta changes.
@@ -149,22 +129,15 @@ struct Row {
     bytes: usize,
     part: u8,
     value: Vec<u8>,
-    what: What,
-}
-
-enum What {
-    Delete,
-    /// The row of [`Shown`] that has the cells.
-    Show(u32),
-    State(Vec<u8>),
+    what: What<Vec<u8>>,
 }
 
 /// What the states of some groups show.
 struct Shown {
     /// For each state the row of `columns`; none: HAVING does not let it, or it is broken.
     rows: Vec<Option<u32>>,
-    /// Whether each state is broken.
-    broken: Vec<bool>,
+    /// The positions of the broken states, each with its reason.
+    broken: Vec<(usize, Failure)>,
     /// The outputs.
     columns: Vec<ArrayRef>,
 }
@@ -177,23 +150,6 @@ impl Fold {
         calls: Arc<Calls>,
         layout: Layout,
     ) -> Result<Fold> {
-        let schema = &table.schema;
-        let mut made = Vec::with_capacity(schema.columns().len());
-        for (position, column) in schema.columns().iter().enumerate() {
-            let name = column.name.as_str();
-            let output = plan.columns.iter().position(|(of, _)| of == name);
-            made.push(match (layout.columns.iter().position(|at| *at == position), name, output) {
-                (Some(at), ..) => Made::Group(at),
-                (None, columns::PART, _) => Made::Part,
-                (None, columns::VALUE, _) => Made::Value,
-                (None, columns::STATE, _) => Made::State,
-                (None, _, Some(at)) if at < aggregate.outputs.len() => Made::Output(at),
-                _ => return Err(mismatch(table, format!("nothing is computed for {name:?}"))),
-            });
-        }
-        if !made.contains(&Made::State) {
-            return Err(mismatch(table, "it has no column for the state of a group"));
-        }
         let types = layout.types.iter().copied().chain(calls.iter().map(|(call, _)| call.output_type));
         let types: Vec<_> = types.map(ColumnType::to_arrow).collect();
         let fields = aggregate.input.fields();
@@ -204,24 +160,22 @@ impl Fold {
         let input = Arc::new(ArrowSchema::new(fields.collect::<Vec<_>>()));
         let having = aggregate.having.as_ref().map(|having| Expression::condition(having, &aggregate.input));
         let outputs = aggregate.outputs.iter().map(|output| Expression::new(output, &aggregate.input));
-        let outputs = outputs.collect::<Result<Vec<_>>>()?;
-        for (column, made) in schema.columns().iter().zip(&made) {
-            if let Made::Output(at) = made
-                && *outputs[*at].data_type() != column.column_type.to_arrow()
-            {
-                let what = format!("{} is {}, {:?} is not", outputs[*at], outputs[*at].data_type(), column.name);
-                return Err(mismatch(table, what));
+        let mut having = having.transpose()?;
+        let mut outputs = outputs.collect::<Result<Vec<_>>>()?;
+        if table.view.as_ref().is_some_and(|view| view.heals()) {
+            let planned = aggregate.having.iter().chain(&aggregate.outputs);
+            for (expression, planned) in having.iter_mut().chain(&mut outputs).zip(planned) {
+                expression.rename(aggregate.written(planned, plan)?);
             }
         }
         Ok(Fold {
+            shape: Shape::of(table, plan, &layout, &outputs)?,
             layout,
             lists: calls.parts().into_iter().enumerate().filter_map(|(at, part)| Some((at, part?))).collect(),
             calls,
             input,
-            having: having.transpose()?,
+            having,
             outputs,
-            schema: schema.to_arrow(),
-            made,
         })
     }
 
@@ -234,7 +188,7 @@ impl Fold {
         self.layout.types.is_empty()
     }
 
-    pub(super) fn initial(&self, broken: Broken) -> Result<Option<Folded>, Failure> {
+    pub(super) fn initial(&self, broken: Broken) -> Result<Option<Effect>, Failure> {
         if !self.is_global() {
             return Ok(None);
         }
@@ -244,9 +198,10 @@ impl Fold {
         if let Some(show) = shown.rows[0] {
             rows.push(Row { group: 0, bytes: 0, part: 0, value: Vec::new(), what: What::Show(show) });
         }
-        rows.push(Row { group: 0, bytes: 0, part: 1, value: Vec::new(), what: What::State(stored(&nothing)) });
-        let broken = i64::from(shown.broken[0]);
-        Ok(Some(Folded { writes: vec![self.writes(&[], &rows, &shown)], broken }))
+        rows.push(Row { group: 0, bytes: 0, part: 1, value: Vec::new(), what: What::State(encoded(&nothing)) });
+        let mut effect = Effect { writes: vec![self.writes(&[], &rows, &shown)], ..Effect::default() };
+        shown.broken.into_iter().for_each(|(_, failure)| effect.errors.count(failure, 1));
+        Ok(Some(effect))
     }
 
     /// What is to be written where `delta`, of whatever leg, comes to the view. The groups that it has are read from `groups`.
@@ -260,63 +215,66 @@ impl Fold {
         groups: &dyn Groups,
         broken: Broken,
     ) -> Result<Result<Folded, Failure>> {
+        let mut effect = Effect::default();
+        match self.fold(delta, groups, broken, broken == Broken::Hidden, &mut effect).await {
+            Ok(()) => Ok(Ok(effect.folded())),
+            Err(Stop::Failed(failure)) => Ok(Err(failure)),
+            Err(Stop::Unreadable(err)) => Err(err),
+        }
+    }
+
+    pub(super) async fn fold(
+        &self,
+        delta: &RecordBatch,
+        groups: &dyn Groups,
+        broken: Broken,
+        is_filling: bool,
+        effect: &mut Effect,
+    ) -> Result<(), Stop> {
         let (keys, order) = self.keys(delta)?;
         let (cells, partials) = delta.columns().split_at(self.layout.types.len());
-        let partials = partials[0].as_binary_opt::<i32>().ok_or_else(|| self.wrong(&PARTIAL))?;
-        let mut folded = Folded { writes: Vec::new(), broken: 0 };
+        let partials = partials[0].as_binary_opt::<i32>().ok_or_else(|| self.layout.wrong(&PARTIAL))?;
         let mut rows = order.into_iter().peekable();
         while rows.peek().is_some() {
             let (mut touched, mut entries) = (Vec::new(), 0);
             while let Some(row) = rows.next_if(|_| entries < SLICE_ENTRIES) {
-                let group = self.decode(partials, row, &keys[row as usize], broken == Broken::Hidden);
-                let (group, size) = group.ok_or_else(|| self.wrong(&format_args!("its row {row}")))?;
+                let group = self.decode(partials, row, &keys[row as usize], is_filling);
+                let (group, size) = group.ok_or_else(|| self.layout.wrong(&format_args!("its row {row}")))?;
                 touched.push(group);
                 entries += size;
             }
-            if let Err(failure) = self.apply_slice(cells, touched, groups, broken, &mut folded).await? {
-                return Ok(Err(failure));
-            }
+            self.apply_slice(cells, touched, groups, broken, effect).await?;
         }
-        Ok(Ok(folded))
+        Ok(())
     }
 
-    /// Adds the writes for some groups of a delta to `folded`.
+    /// Adds the writes for some groups of a delta to `effect`.
     async fn apply_slice(
         &self,
         cells: &[ArrayRef],
         mut touched: Vec<Touched<'_>>,
         groups: &dyn Groups,
         broken: Broken,
-        folded: &mut Folded,
-    ) -> Result<Result<(), Failure>> {
+        effect: &mut Effect,
+    ) -> Result<(), Stop> {
         self.read_states(&mut touched, groups).await?;
         self.read_counts(&mut touched, groups).await?;
         let mut news: Vec<State> = Vec::with_capacity(touched.len());
         for group in &mut touched {
-            let Some(new) = self.add(group, groups).await? else {
-                let message = format!("more rows go from group {} than it has", self.layout.named(group.key));
-                return Ok(Err(Failure { message }));
-            };
-            news.push(new);
+            news.push(self.add(group, groups).await?.ok_or_else(|| self.layout.overdrawn(&group.key.0))?);
         }
         let bytes = touched
             .iter()
             .zip(&news)
             .map(|(group, new)| 2 * group.key.0.len() + group.old.as_ref().map_or(0, State::bytes) + new.bytes());
         for part in parts(bytes) {
-            match self.write(cells, &mut touched[part.clone()], &news[part], broken) {
-                Ok((writes, broken)) => {
-                    folded.writes.extend(writes);
-                    folded.broken += broken;
-                }
-                Err(failure) => return Ok(Err(failure)),
-            }
+            self.write(cells, &mut touched[part.clone()], &news[part], broken, effect)?;
         }
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// Why one of these groups cannot be shown; none: all can. `states` are rows of part 1 with the columns of GROUP BY, then
-    /// [`STATE`](columns::STATE).
+    /// [`STATE`](crate::catalog::columns::STATE).
     pub fn first_broken(&self, states: &RecordBatch) -> Result<Option<Failure>> {
         let (cells, column) = states.columns().split_at(self.layout.types.len());
         let [column] = column else { return Err(self.layout.unreadable(&Key::default())) };
@@ -332,23 +290,20 @@ impl Fold {
 
     /// The names of the columns of GROUP BY.
     pub fn groups(&self) -> impl Iterator<Item = &str> {
-        (0..self.layout.types.len()).map(|group| {
-            let at = self.made.iter().position(|made| *made == Made::Group(group)).expect("each is in the row key");
-            self.schema.field(at).name().as_str()
-        })
+        self.layout.columns.iter().map(|at| self.shape.schema.field(*at).name().as_str())
     }
 
     /// The encoded GROUP BY cells of each row of a delta, and the positions of the rows in that order.
     fn keys(&self, delta: &RecordBatch) -> Result<(Vec<Key>, Vec<u32>)> {
         let types = delta.columns().iter().map(|column| ColumnType::from_arrow(column.data_type()));
         if !types.eq(self.layout.types.iter().copied().chain([ColumnType::Binary]).map(Some)) {
-            return Err(self.wrong(&delta.schema()));
+            return Err(self.layout.wrong(&delta.schema()));
         }
         let keys = encode_keys(delta, &(0..self.layout.types.len()).collect::<Vec<_>>());
         let mut order: Vec<u32> = (0..keys.len() as u32).collect();
         order.sort_by_key(|row| &keys[*row as usize]);
         match order.windows(2).find(|pair| keys[pair[0] as usize] == keys[pair[1] as usize]) {
-            Some(pair) => Err(self.wrong(&format_args!("rows {} and {} are of one group", pair[0], pair[1]))),
+            Some(pair) => Err(self.layout.wrong(&format_args!("rows {} and {} are of one group", pair[0], pair[1]))),
             None => Ok((keys, order)),
         }
     }
@@ -375,7 +330,7 @@ impl Fold {
     }
 
     async fn read_states(&self, touched: &mut [Touched<'_>], groups: &dyn Groups) -> Result<()> {
-        let keys = self.layout.row_keys(touched.iter().map(|group| (group.key, 1, &[][..])));
+        let keys = self.layout.row_keys(touched.iter().map(|group| (&group.key.0[..], 1, &[][..])));
         let states = groups.states(&keys).await?;
         assert_eq!(states.len(), keys.len(), "as many states as keys");
         for ((group, key), state) in touched.iter_mut().zip(&keys).zip(states) {
@@ -390,7 +345,7 @@ impl Fold {
         for (at, (_, part)) in self.lists.iter().enumerate() {
             let mut rows = Vec::new();
             for group in touched.iter().filter(|group| group.old.is_some() && !group.lists[at].is_chunked) {
-                rows.extend(group.lists[at].values.iter().map(|(value, _)| (group.key, *part, value)));
+                rows.extend(group.lists[at].values.iter().map(|(value, _)| (&group.key.0[..], *part, value)));
             }
             let keys = self.layout.row_keys(rows.into_iter());
             let stored = if keys.is_empty() { Vec::new() } else { groups.states(&keys).await? };
@@ -458,14 +413,15 @@ impl Fold {
         Ok(is_there.then_some(new))
     }
 
-    /// The rows to write where the groups' states become `news`; and how many more are broken.
+    /// Adds the rows and the errors that result when the groups' states become `news`.
     fn write(
         &self,
         cells: &[ArrayRef],
         touched: &mut [Touched<'_>],
         news: &[State],
         broken: Broken,
-    ) -> Result<(Vec<Writes>, i64), Failure> {
+        effect: &mut Effect,
+    ) -> Result<(), Failure> {
         let stays = |state: &State| state.rows > 0 || self.is_global();
         let olds = touched.iter().filter_map(|group| Some((group.row, group.old.as_ref()?)));
         let rows = touched.iter().map(|group| group.row);
@@ -474,8 +430,9 @@ impl Fold {
         let same: Vec<_> = shown.columns.iter().map(comparator).collect();
 
         let olds = touched.iter().filter(|group| group.old.is_some()).count();
-        let count = |broken: &[bool]| broken.iter().filter(|broken| **broken).count() as i64;
-        let broken = count(&shown.broken[olds..]) - count(&shown.broken[..olds]);
+        for (at, failure) in &shown.broken {
+            effect.errors.count(failure.clone(), if *at < olds { -1 } else { 1 });
+        }
         let (befores, afters) = shown.rows.split_at(olds);
         let (mut befores, mut afters) = (befores.iter().copied(), afters.iter().copied());
         let mut rows = Vec::new();
@@ -494,7 +451,7 @@ impl Fold {
                 (Some(_), None) => put(0, Vec::new(), What::Delete),
             }
             match stays(new) {
-                true if group.old.as_ref() != Some(new) => put(1, Vec::new(), What::State(stored(new))),
+                true if group.old.as_ref() != Some(new) => put(1, Vec::new(), What::State(encoded(new))),
                 false if group.old.is_some() => put(1, Vec::new(), What::Delete),
                 _ => {}
             }
@@ -504,7 +461,7 @@ impl Fold {
                     put(*part, value, chunk.map_or(What::Delete, What::State));
                 }
                 for (value, (_, after)) in values.into_iter().filter(|(_, (before, after))| before != after) {
-                    put(*part, value, if after == 0 { What::Delete } else { What::State(stored(&after)) });
+                    put(*part, value, if after == 0 { What::Delete } else { What::State(encoded(&after)) });
                 }
             }
         }
@@ -512,7 +469,8 @@ impl Fold {
             rows.sort_by_key(|row| row.part);
         }
         let parts = parts(rows.iter().map(|row| row.bytes)).into_iter();
-        Ok((parts.map(|part| self.writes(cells, &rows[part], &shown)).collect(), broken))
+        effect.writes.extend(parts.map(|part| self.writes(cells, &rows[part], &shown)));
+        Ok(())
     }
 
     /// What states show; those that are broken show nothing, unless that is an error.
@@ -525,13 +483,15 @@ impl Fold {
             return Err(failure);
         }
         // Whether a state can be shown does not depend on those beside it.
-        let broken: Vec<bool> =
-            states.iter().map(|state| self.show(cells, std::slice::from_ref(state)).is_err()).collect();
-        let sound = states.iter().zip(&broken).filter(|(_, broken)| !**broken).map(|(state, _)| *state);
+        let failures: Vec<Option<Failure>> = states.chunks(1).map(|state| self.show(cells, state).err()).collect();
+        let sound = states.iter().zip(&failures).filter(|(_, failure)| failure.is_none()).map(|(state, _)| *state);
         let shown = self.show(cells, &sound.collect::<Vec<_>>())?;
         let mut rows = shown.rows.into_iter();
-        let rows =
-            broken.iter().map(|broken| if *broken { None } else { rows.next().expect("one for each") }).collect();
+        let rows = failures
+            .iter()
+            .map(|failure| if failure.is_some() { None } else { rows.next().expect("one for each") })
+            .collect();
+        let broken = failures.into_iter().enumerate().filter_map(|(at, failure)| Some((at, failure?))).collect();
         Ok(Shown { rows, broken, columns: shown.columns })
     }
 
@@ -565,45 +525,13 @@ impl Fold {
         let results = pick(&results, &UInt32Array::from(shown.clone()));
         let named = |row: usize| named(shown[row] as usize);
         let columns = self.outputs.iter().map(|output| output.column(&results, &named)).collect::<Result<_, _>>()?;
-        Ok(Shown { rows, broken: vec![false; states.len()], columns })
+        Ok(Shown { rows, broken: Vec::new(), columns })
     }
 
     fn writes(&self, groups: &[ArrayRef], rows: &[Row], shown: &Shown) -> Writes {
-        let group: UInt32Array = rows.iter().map(|row| row.group).collect();
-        let show = |row: &Row| match row.what {
-            What::Show(at) => Some(at),
-            What::Delete | What::State(_) => None,
-        };
-        let show: UInt32Array = rows.iter().map(show).collect();
-        let column = |made: &Made| -> ArrayRef {
-            match made {
-                Made::Group(at) => cells(&groups[*at], &group),
-                Made::Part => Arc::new(UInt8Array::from_iter_values(rows.iter().map(|row| row.part))),
-                Made::Value => Arc::new(BinaryArray::from_iter_values(rows.iter().map(|row| &row.value))),
-                Made::State => Arc::new(rows.iter().map(Row::state).collect::<BinaryArray>()),
-                Made::Output(at) if show.null_count() == rows.len() => {
-                    new_null_array(self.outputs[*at].data_type(), rows.len())
-                }
-                Made::Output(at) => cells(&shown.columns[*at], &show),
-            }
-        };
-        let columns = self.made.iter().map(column).collect();
-        let ops = rows.iter().map(|row| if matches!(row.what, What::Delete) { Op::Delete } else { Op::Put }).collect();
-        Writes { rows: RecordBatch::try_new(self.schema.clone(), columns).expect("the columns of the view"), ops }
-    }
-
-    fn wrong(&self, what: &dyn fmt::Display) -> Error {
-        let message = format!("a batch for view {} does not match its query: {what}", self.layout.view);
-        Error::invalid(Invalid::Mismatch, message)
-    }
-}
-
-impl Row {
-    fn state(&self) -> Option<&[u8]> {
-        match &self.what {
-            What::State(state) => Some(state),
-            What::Delete | What::Show(_) => None,
-        }
+        let mut builder = Builder::with_capacity(rows.len());
+        rows.iter().for_each(|row| builder.push(row.group, row.part, &row.value, &row.what));
+        builder.finish(&self.shape, groups, &shown.columns)
     }
 }
 
@@ -620,8 +548,4 @@ fn parts(sizes: impl Iterator<Item = usize>) -> Vec<Range<usize>> {
     }
     parts.push(first..end);
     parts
-}
-
-fn stored(what: &impl serde::Serialize) -> Vec<u8> {
-    postcard::to_allocvec(what).expect("plain data has bytes")
 }

@@ -355,12 +355,11 @@ fn in_key_order(columns: &[ArrayRef]) -> Vec<u32> {
 }
 
 fn keys(columns: &[ArrayRef]) -> FlatKeys {
-    let rows = RecordBatch::try_from_iter_with_nullable(columns.iter().map(|column| ("", column.clone(), true)));
-    FlatKeys::of(&rows.expect("columns of one length"), &(0..columns.len()).collect::<Vec<_>>())
+    FlatKeys::of_columns(columns.iter(), columns[0].len())
 }
 
 /// The first `N` bytes, padded with zeros.
-fn start<const N: usize>(bytes: &[u8]) -> [u8; N] {
+pub(super) fn start<const N: usize>(bytes: &[u8]) -> [u8; N] {
     bytes.first_chunk().copied().unwrap_or_else(|| {
         let mut start = [0; N];
         start[..bytes.len()].copy_from_slice(bytes);

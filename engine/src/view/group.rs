@@ -193,6 +193,21 @@ impl Call {
 }
 
 impl Partial {
+    /// Adds another change of the same calls. They are all counts and sums.
+    pub(super) fn merge(&mut self, other: &Partial) {
+        self.rows += other.rows;
+        for pair in self.calls.iter_mut().zip(&other.calls) {
+            match pair {
+                (Change::Count(count), Change::Count(more)) => *count += more,
+                (Change::Sum(total, count), Change::Sum(by, more)) => {
+                    total.merge(by);
+                    *count += more;
+                }
+                other => panic!("these changes cannot be deferred: {other:?}"),
+            }
+        }
+    }
+
     /// Whether nothing changes by it.
     pub(super) fn is_zero(&self) -> bool {
         let is_zero = |change: &Change| match change {
@@ -411,6 +426,8 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let list = crate::view::tests::packed(&[(b"a", 1), (b"bc", -64)]);
-        crate::format::golden::Golden::default().of::<Partial>().of::<State>().bytes("Packed", &list.0).check("view");
+        let chunk = crate::view::entry::encode_chunk(&[(b"a", b"bc"), (b"d", b"")]);
+        let types = crate::format::golden::Golden::default().of::<Partial>().of::<State>().of::<crate::view::Notes>();
+        types.bytes("Packed", &list.0).bytes("chunk", &chunk).check("view");
     }
 }

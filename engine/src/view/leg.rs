@@ -1,32 +1,27 @@
 //! What becomes of the changes of a feeder's rows, at the feeder.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, BinaryArray, DynComparator, Int8Array, RecordBatch, UInt32Array, make_comparator};
+use arrow::array::{ArrayRef, BinaryArray, DynComparator, Int8Array, RecordBatch, UInt32Array, make_comparator};
 use arrow::compute::SortOptions;
-use arrow::datatypes::{FieldRef, SchemaRef};
-use datafusion::common::DFSchema;
+use arrow::datatypes::SchemaRef;
 
-use super::expression::{Expression, cells, pick};
+use super::expression::cells;
 use super::gather::{Gathered, Size};
 use super::group::Calls;
-use super::{Failure, mismatch};
+use super::keyed::Encoder;
+use super::select::Select;
+use super::{Errors, Failure, mismatch};
 use crate::catalog::{TableDef, columns};
 use crate::error::Result;
-use crate::sql::{LegPlan, ViewPlan, show};
+use crate::sql::{KeyedPlan, ViewPlan};
 use crate::types::{Key, Op, Sequence};
-
-/// How much of a cell a message has: it is stored, with the view that failed.
-const CELL_CHARS: usize = 100;
 
 /// What becomes of the rows that one scan of a feeder reads.
 #[derive(Debug)]
 pub struct Leg {
     number: u32,
-    columns: Vec<String>,
-    filter: Option<Expression>,
-    outputs: Vec<Expression>,
+    select: Select,
     /// The columns of its deltas.
     delta: SchemaRef,
     into: Into,
@@ -41,6 +36,7 @@ enum Into {
         key: Vec<usize>,
     },
     Partials(Arc<Calls>),
+    Changes(Encoder),
 }
 
 /// Combines the changes of several pages into one delta of a view with aggregates.
@@ -49,19 +45,11 @@ pub struct Combiner<'a> {
     gathered: Gathered,
 }
 
-/// The rows that pass a leg's filter.
-struct Passed {
-    /// Their positions.
-    rows: Vec<u32>,
-    signs: Vec<i8>,
-    outputs: Vec<ArrayRef>,
-}
-
 /// What some changes come to in the view.
 #[derive(Clone, Debug)]
 pub struct Delta {
     /// Of a view without aggregates whole rows, at most one for each key. Otherwise one row for each group: its key, and what the
-    /// changes come to, which is not nothing. In the order of the keys.
+    /// changes come to, which is not nothing. A join or top-N has such a row for each changed row. In the order of the keys.
     pub rows: RecordBatch,
     /// What is done with the rows of a view without aggregates; of a row to delete only the key says anything, and the rest is
     /// NULL.
@@ -73,29 +61,16 @@ impl Leg {
         table: &TableDef,
         plan: &ViewPlan,
         number: u32,
-        leg: &LegPlan,
+        keyed: Option<&KeyedPlan>,
         calls: Option<&Arc<Calls>>,
         delta: &SchemaRef,
     ) -> Result<Leg> {
-        let used: BTreeSet<&str> = leg
-            .filter
-            .iter()
-            .chain(&leg.outputs)
-            .flat_map(|expr| expr.column_refs())
-            .map(|column| column.name())
-            .collect();
-        let fields: Vec<_> =
-            leg.input.fields().iter().filter(|field| used.contains(field.name().as_str())).cloned().collect();
-        let names = fields.iter().map(|field| field.name().clone()).collect();
-        let input =
-            DFSchema::from_unqualified_fields(fields.into(), Default::default()).map_err(crate::sql::invalid)?;
-        let filter = leg.filter.as_ref().map(|filter| Expression::condition(filter, &input)).transpose()?;
-        let outputs =
-            leg.outputs.iter().map(|output| Expression::new(output, &input)).collect::<Result<Vec<Expression>>>()?;
-
+        let select = Select::new(&plan.legs[number as usize])?;
+        let outputs = &select.outputs;
         let schema = &table.schema;
-        let into = match (&plan.aggregate, calls) {
-            (Some(aggregate), Some(calls)) => {
+        let into = match (&plan.aggregate, calls, keyed) {
+            (.., Some(keyed)) => Into::Changes(Encoder::new(keyed, number)),
+            (Some(aggregate), Some(calls), _) => {
                 for (output, field) in outputs.iter().zip(delta.fields()).take(aggregate.groups) {
                     if output.data_type() != field.data_type() {
                         let what = format!("it groups by {output}, {}, as {field}", output.data_type());
@@ -131,17 +106,17 @@ impl Leg {
                 Into::Rows { made, key: schema.key() }
             }
         };
-        Ok(Leg { number, columns: names, filter, outputs, delta: delta.clone(), into })
+        Ok(Leg { number, select, delta: delta.clone(), into })
     }
 
     /// The names of the feeder's columns to read, in this order: those that the query uses.
     pub fn columns(&self) -> &[String] {
-        &self.columns
+        &self.select.columns
     }
 
     /// Whether the keys of the feeder's rows decide what comes of them.
     pub fn needs_keys(&self) -> bool {
-        matches!(self.into, Into::Rows { .. })
+        !matches!(self.into, Into::Partials(_))
     }
 
     /// What some changes of the feeder's rows come to.
@@ -160,50 +135,43 @@ impl Leg {
         sequences: &[Sequence],
         appends: bool,
     ) -> Result<Delta, Failure> {
-        let (made, key) = match &self.into {
-            Into::Rows { made, key } => (made, key),
-            Into::Partials(_) => {
-                let mut combiner = self.combiner().expect("the view has aggregates");
-                combiner.add(rows, signs)?;
-                return Ok(combiner.finish());
-            }
-        };
+        self.run_counting(rows, signs, keys, sequences, appends, None)
+    }
+
+    /// As [`Leg::run`]. With `errors`, a row that cannot be computed is left out and counted there.
+    pub(crate) fn run_counting(
+        &self,
+        rows: &RecordBatch,
+        signs: &Int8Array,
+        keys: &[Key],
+        sequences: &[Sequence],
+        appends: bool,
+        errors: Option<&mut Errors>,
+    ) -> Result<Delta, Failure> {
+        if let Some(mut combiner) = self.combiner() {
+            combiner.add_counting(rows, signs, errors)?;
+            return Ok(combiner.finish());
+        }
+
         let count = rows.num_rows();
         assert!(keys.len() == count && sequences.len() == count, "{count} rows");
-        let passed = self.evaluate(rows, signs)?;
+        let passed = self.select.run(rows, signs.values(), errors)?;
         let row = |row: &u32| {
             let row = *row as usize;
             (&keys[row], if appends { sequences[row] } else { Sequence(0) })
         };
         let rows: Vec<(&Key, Sequence)> = passed.rows.iter().map(row).collect();
-        Ok(self.rows(&passed.outputs, &passed.signs, &rows, appends, made, key))
+        Ok(match &self.into {
+            Into::Rows { made, key } => self.rows(&passed.outputs, &passed.signs, &rows, appends, made, key),
+            Into::Changes(encoder) => Delta { rows: encoder.encode(&passed, &rows, &self.delta), ops: Vec::new() },
+            Into::Partials(_) => unreachable!("it has a combiner"),
+        })
     }
 
     /// An empty combiner. None: the view has no aggregates.
     pub fn combiner(&self) -> Option<Combiner<'_>> {
         let Into::Partials(calls) = &self.into else { return None };
         Some(Combiner { leg: self, gathered: Gathered::new(calls, &self.delta) })
-    }
-
-    fn evaluate(&self, rows: &RecordBatch, signs: &Int8Array) -> Result<Passed, Failure> {
-        let count = rows.num_rows();
-        assert!(signs.len() == count && signs.null_count() == 0, "{count} rows");
-        let signs = signs.values();
-        assert!(signs.iter().all(|sign| matches!(sign, -1 | 1)), "a sign is neither -1 nor 1");
-        let passed: Vec<u32> = match &self.filter {
-            Some(filter) => filter.holds(rows, &|row| named(rows, row))?,
-            None => (0..count as u32).collect(),
-        };
-        let (rows, signs) = match passed.len() == count {
-            true => (rows.clone(), signs.to_vec()),
-            false => {
-                let signs = passed.iter().map(|row| signs[*row as usize]).collect();
-                (pick(rows, &UInt32Array::from(passed.clone())), signs)
-            }
-        };
-        let output = |output: &Expression| output.column(&rows, &|row| named(&rows, row));
-        let outputs = self.outputs.iter().map(output).collect::<Result<_, _>>()?;
-        Ok(Passed { rows: passed, signs, outputs })
     }
 
     /// Of each row of the feeder what it was at first and what it is at last decide. `rows` says which row each one is.
@@ -260,7 +228,16 @@ impl Leg {
 impl Combiner<'_> {
     /// Adds a page of changes. The arguments are those of [`Leg::run`].
     pub fn add(&mut self, rows: &RecordBatch, signs: &Int8Array) -> Result<(), Failure> {
-        let passed = self.leg.evaluate(rows, signs)?;
+        self.add_counting(rows, signs, None)
+    }
+
+    pub(crate) fn add_counting(
+        &mut self,
+        rows: &RecordBatch,
+        signs: &Int8Array,
+        errors: Option<&mut Errors>,
+    ) -> Result<(), Failure> {
+        let passed = self.leg.select.run(rows, signs.values(), errors)?;
         self.gathered.add(&passed.outputs, &passed.signs);
         Ok(())
     }
@@ -274,20 +251,6 @@ impl Combiner<'_> {
     pub fn finish(self) -> Delta {
         Delta { rows: self.gathered.finish(), ops: Vec::new() }
     }
-}
-
-/// A row for a message, by all that the query reads of it: whoever looks for it finds it so, whether its key is read or not.
-fn named(rows: &RecordBatch, row: usize) -> String {
-    let schema = rows.schema();
-    let cell = |(field, column): (&FieldRef, &ArrayRef)| {
-        let mut text = show(column, row);
-        if let Some((end, _)) = text.char_indices().nth(CELL_CHARS) {
-            text.replace_range(end.., "..");
-        }
-        format!("{} = {text}", field.name())
-    };
-    let cells: Vec<String> = schema.fields().iter().zip(rows.columns()).map(cell).collect();
-    if cells.is_empty() { "any row".to_string() } else { format!("the row with {}", cells.join(", ")) }
 }
 
 /// Compares two cells of a column.

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::entry::put_slice;
+
 /// Postcard pairs of a value and its count. The values ascend, and no count is zero.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -28,10 +30,8 @@ pub(super) struct Packer(Vec<u8>);
 impl Packer {
     /// Appends a value that is greater than all earlier ones.
     pub(super) fn push(&mut self, value: &[u8], count: i64) {
-        let mut number = [0; 10];
-        self.0.extend_from_slice(postcard::to_slice(&value.len(), &mut number).expect("a varint has ten bytes"));
-        self.0.extend_from_slice(value);
-        self.0.extend_from_slice(postcard::to_slice(&count, &mut number).expect("a varint has ten bytes"));
+        put_slice(&mut self.0, value);
+        self.0.extend_from_slice(postcard::to_slice(&count, &mut [0; 10]).expect("a varint has ten bytes"));
     }
 
     pub(super) fn finish(self) -> Packed {

@@ -207,7 +207,7 @@ impl Ranking<'_> {
     async fn add(&self, chunk: &Packed, counts: &mut Counts) -> Result<()> {
         let unread: Vec<&[u8]> =
             chunk.iter().map(|(value, _)| value).filter(|value| !counts.values.contains_key(*value)).collect();
-        let keys = self.layout.row_keys(unread.iter().map(|value| (self.group, self.part, *value)));
+        let keys = self.layout.row_keys(unread.iter().map(|value| (&self.group.0[..], self.part, *value)));
         let stored = if keys.is_empty() { Vec::new() } else { self.groups.states(&keys).await? };
         for ((value, key), stored) in unread.into_iter().zip(&keys).zip(stored) {
             let count = self.layout.count(key, stored.as_deref())?;

@@ -176,6 +176,11 @@ impl FillOracle {
                 self.applied(model, *region, *log_id, command, outcome, *sequence)
             }
             Event::ViewWritten { region, log_id, ops, .. } => self.written(*region, *log_id, ops),
+            // The outcome of a `Settle` does not show this.
+            Event::ViewFailed { region, .. } => {
+                self.regions.entry(*region).or_default().filled.get_or_insert_default().stage = Stage::Failed;
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
@@ -212,13 +217,23 @@ impl FillOracle {
     /// How far `place`, a region of a view, is with `source`.
     pub fn frontier(&self, place: RegionId, source: Source) -> Frontier {
         let leg = LegId { view: place.table(), leg: source.leg };
-        let done = self.regions.get(&source.feeder).and_then(|feeder| feeder.done.get(&leg)).copied();
+        let done = self.done(leg, source.feeder);
         let filled = self.regions.get(&place).and_then(|region| region.filled.as_ref());
         let position = filled.and_then(|filled| filled.sources.get(&source)).map(|from| from.position.clone());
         let FillPosition { done: since, within } = position.unwrap_or_default();
         // The window may be complete without a last batch to this destination.
         let within = within.filter(|(upto, _)| Some(*upto) > done);
         Frontier { since: since.max(done), within }
+    }
+
+    /// The sequence that the log of `feeder` records as done for `leg`.
+    pub(crate) fn done(&self, leg: LegId, feeder: RegionId) -> Option<Sequence> {
+        self.regions.get(&feeder)?.done.get(&leg).copied()
+    }
+
+    /// Whether each stage of `view` is ready, and has the newest rows of its feeders.
+    pub(crate) fn has_caught_up(&self, model: &Model, view: &TableDef) -> bool {
+        model.stages(view).iter().all(|stage| self.lag(model, stage, &BTreeMap::new()).is_none())
     }
 
     /// The newest sequence of a region.
@@ -325,7 +340,7 @@ impl FillOracle {
                 return fail(NAME, "a fill is said to be ready before it is", evidence(truth));
             }
 
-            let legs = legs_of(model, view);
+            let legs: Vec<_> = model.stages(view).iter().flat_map(|stage| legs_of(model, stage)).collect();
             let live = legs.iter().filter(|leg| self.leg_at(**leg).is_none_or(|leg| leg.is_live)).count() as u64;
             if job.regions_done > live {
                 let truth = format!("{live} of {} source regions are live", legs.len());
@@ -335,7 +350,7 @@ impl FillOracle {
             if legs.iter().any(|leg| self.leg_at(*leg).is_none_or(|leg| leg.done.is_some())) {
                 continue;
             }
-            let read: u64 = legs.iter().map(|(leg, feeder)| self.rows_read(model, view, *leg, *feeder)).sum();
+            let read: u64 = legs.iter().map(|(leg, feeder)| self.rows_read(model, *leg, *feeder)).sum();
             if job.rows_done > read {
                 let truth = format!("the view has stored {}", counted(read, "source row"));
                 return fail(NAME, "a fill is said to be further than it is", evidence(truth));
@@ -349,8 +364,8 @@ impl FillOracle {
     }
 
     /// The rows of `feeder` up to the position of the furthest destination.
-    fn rows_read(&self, model: &Model, view: &TableDef, leg: LegId, feeder: RegionId) -> u64 {
-        let Some(rows) = model.region(feeder) else { return 0 };
+    fn rows_read(&self, model: &Model, leg: LegId, feeder: RegionId) -> u64 {
+        let Some((rows, view)) = model.region(feeder).zip(model.table(leg.view)) else { return 0 };
         let source = Source { leg: leg.leg, feeder };
         let of_place = |place: RegionId| match self.frontier(place, source) {
             Frontier { since: Some(since), .. } => rows.visible(since).count(),
@@ -408,7 +423,7 @@ impl FillOracle {
             }
 
             // The entries of a destination.
-            Command::View { change: ViewChange::Begin, .. } => {
+            Command::View { change: ViewChange::Begin, .. } | Command::Settle { .. } => {
                 region.filled.get_or_insert_default().writes = Some(log_id.index);
             }
             Command::View { change: ViewChange::Ready, .. } => {

@@ -203,6 +203,16 @@ impl Model {
         self.tables.get(&id.0)
     }
 
+    /// The stages of a view, from the first one up to `stage`. Most views have only one.
+    pub(crate) fn stages<'a>(&'a self, stage: &'a TableDef) -> Vec<&'a TableDef> {
+        let number = |table: &TableDef| table.view.as_ref().and_then(|view| view.stage());
+        let earlier = |wanted: usize| {
+            let mut older = self.tables.range(..stage.id.0).map(|(_, table)| table);
+            older.rfind(|table| table.public_name() == stage.public_name() && number(table) == Some(wanted))
+        };
+        (0..number(stage).unwrap_or(0)).filter_map(earlier).chain([stage]).collect()
+    }
+
     /// Takes an applied entry into account, once however many replicas apply it.
     pub fn on_event(&mut self, event: &Event) {
         if let Event::ViewWritten { region, log_id, rows, ops, sequence, .. } = event {
@@ -281,6 +291,12 @@ impl RegionModel {
     /// The newest version of a key; none: it is gone, or never was.
     pub fn newest_row(&self, key: &Key) -> Option<&Row> {
         self.versions.get(key)?.values().next_back()?.as_ref()
+    }
+
+    /// The newest rows of the keys that start with `prefix`.
+    pub(crate) fn newest_rows(&self, prefix: Key) -> impl Iterator<Item = &Row> {
+        let versions = self.versions.range(prefix.clone()..).take_while(move |(key, _)| key.0.starts_with(&prefix.0));
+        versions.filter_map(|(_, versions)| versions.values().next_back()?.as_ref())
     }
 
     /// The row that a read by key finds at `upto`.
@@ -525,7 +541,7 @@ impl RegionModel {
             Command::View { change: ViewChange::Detach { view }, .. } => {
                 self.pins.retain(|pinned, _| !matches!(pinned, Pinned::Leg(leg) if leg.view == view));
             }
-            Command::View { .. } | Command::Greet { .. } | Command::Absorb(_) => {}
+            Command::View { .. } | Command::Greet { .. } | Command::Absorb(_) | Command::Settle { .. } => {}
 
             // A refused command changes nothing.
             _ if decode_outcome(outcome).is_err() => {}

@@ -175,7 +175,9 @@ fn follows(
 ) -> Result<(), Violation> {
     let rows = match (Command::decode(command), decode_outcome(outcome)) {
         // A batch may write any number of rows to a view.
-        (Ok(Command::Absorb(_) | Command::View { change: ViewChange::Begin, .. }), _) => return Ok(()),
+        (Ok(Command::Absorb(_) | Command::Settle { .. } | Command::View { change: ViewChange::Begin, .. }), _) => {
+            return Ok(());
+        }
         // These take one sequence, after the rows that they remove.
         (Ok(Command::Truncate { .. } | Command::Expire { .. }), Ok(_)) => 1,
         (Ok(Command::Write { .. } | Command::Feed(_)), Ok(answer)) => answer.rows,

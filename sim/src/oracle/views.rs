@@ -4,19 +4,25 @@
 //! # Invariants
 //!
 //! * After each batch, the rows that it wrote or should have written are right ([`absorbed`]).
+//!   A batch that leaves a backlog is checked when the backlog is done.
+//! * A region reports exactly its errors, and is not read while it has some. No progress is logged for pairs that a join
+//!   still owes ([`health`]).
 //! * All rows of a region are right after round 1, when it becomes READY, and at every [`STRIDE`]th batch.
 //! * At calm, a view equals its query and what SELECT returns. A small view also equals the [plain
 //!   plan](super::reference).
 //! * No SELECT reads a view before one of its regions is READY. A successful FLUSH has waited for it ([`flush`]).
-//! * A view fails only if the scenario claims so, and only for one of the [`CAUSES`].
+//! * A view fails only if the scenario claims so, and only for one of the [`CAUSES`]. A view that heals does not
+//!   fail for an error of its own.
 //!
-//! Does not check: the last digits of floats, or that replicas store the rows that they report (`replicas_scan`). Rows
-//! on which the query fails are checked once it succeeds again, at the latest at calm.
+//! Does not check: the last digits of floats, or that replicas store the rows that they report (`replicas_scan`).
 
 mod absorbed;
+mod compute;
 mod float_sum;
 mod flush;
+mod health;
 mod query;
+mod stage;
 #[cfg(test)]
 mod tests;
 
@@ -25,13 +31,14 @@ use std::collections::BTreeMap;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::cast;
+use bytes::Bytes;
 use engine::catalog::{LegDef, TableDef, columns};
 use engine::event::Event;
 use engine::frontend::split;
 use engine::protocol::region::ViewChange;
 use engine::region::command::Command;
 use engine::sql::{Planner, Statement, parse};
-use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Source, Value};
+use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Sequence, Source, Value};
 
 use super::evidence::{Diff, Differing, position_text, schema_of, source_text, value_text};
 use super::fills::{FillOracle, legs_of};
@@ -65,6 +72,8 @@ pub type Shown = Vec<Value>;
 pub struct ViewOracle {
     queries: Queries,
     regions: BTreeMap<RegionId, Judged>,
+    /// The backlogs of joins.
+    owed: BTreeMap<RegionId, health::Owed>,
     /// The scenario claims that a view fails.
     may_fail: bool,
     is_due: bool,
@@ -78,6 +87,11 @@ struct Judged {
     last: u64,
     /// Whether the latest `Applied` event was the first for its entry.
     is_new: bool,
+    /// The command of the last entry, and the first and last sequence that it took.
+    command: Bytes,
+    sequences: (Sequence, Sequence),
+    has_backlog: bool,
+    reported: health::Reported,
     batches: u64,
     absorbed: Option<Absorbed>,
     is_ready: bool,
@@ -131,21 +145,22 @@ impl ViewOracle {
     /// Checks an event that `model` and `fills` have already received.
     pub fn on_event(&mut self, model: &Model, fills: &FillOracle, event: &Event) -> Result<(), Violation> {
         match event {
-            Event::Applied { region, log_id, command, .. } if *region != RegionId::META => {
+            Event::Applied { region, log_id, command, sequence, .. } if *region != RegionId::META => {
                 let begins = || matches!(Command::decode(command), Ok(Command::View { change: ViewChange::Begin, .. }));
                 self.is_due = self.is_due || begins();
                 let judged = self.regions.entry(*region).or_default();
                 judged.is_new = log_id.index > judged.last;
                 judged.last = judged.last.max(log_id.index);
-                Ok(())
-            }
-            Event::BatchAbsorbed { region, feeder, .. } => {
-                let is_new = self.regions.get(region).is_some_and(|judged| judged.is_new);
-                match model.table(region.table()) {
-                    Some(view) if is_new => self.judge_batch(model, fills, view, *region, *feeder),
-                    _ => Ok(()),
+                if judged.is_new {
+                    judged.command = command.clone();
+                    judged.sequences = (Sequence(judged.sequences.1.0 + 1), *sequence);
                 }
+                self.check_owed(fills)
             }
+            Event::BatchAbsorbed { region, .. }
+            | Event::BatchDeferred { region, .. }
+            | Event::BacklogSettled { region, .. }
+            | Event::ViewErrors { region, .. } => self.on_change(model, fills, *region, event),
             Event::ViewReady { region, .. } => {
                 let judged = self.regions.entry(*region).or_default();
                 if std::mem::replace(&mut judged.is_ready, true) {
@@ -157,7 +172,11 @@ impl ViewOracle {
                 }
             }
             Event::ViewFailed { region, reason, .. } => {
-                let may_fail = self.may_fail_for(reason);
+                let heals =
+                    model.table(region.table()).and_then(|table| table.view.as_ref()).is_some_and(|def| def.heals());
+                let is_own_error = !reason.starts_with("it reads ") && reason.contains(" cannot be computed for ");
+                let may_fail = self.may_fail_for(reason) && !(heals && is_own_error);
+                self.owed.remove(region);
                 let judged = self.regions.entry(*region).or_default();
                 match std::mem::replace(&mut judged.has_failed, true) || may_fail {
                     true => Ok(()),
@@ -169,6 +188,47 @@ impl ViewOracle {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Follows what an entry has changed in a region of a view, on the first replica that applies it.
+    fn on_change(
+        &mut self,
+        model: &Model,
+        fills: &FillOracle,
+        region: RegionId,
+        event: &Event,
+    ) -> Result<(), Violation> {
+        let judged = self.regions.get_mut(&region).filter(|judged| judged.is_new);
+        let Some((judged, view)) = judged.zip(model.table(region.table())) else { return Ok(()) };
+        match *event {
+            Event::ViewErrors { errors, sources, .. } => judged.reported.record(errors, sources, judged.sequences.0),
+            Event::BatchDeferred { chunks, .. } => {
+                judged.has_backlog = true;
+                if let (Some(_), Ok(Command::Absorb(batch))) =
+                    (view.schema.column(columns::ID), Command::decode(&judged.command))
+                {
+                    self.owed
+                        .entry(region)
+                        .or_default()
+                        .resize(chunks as usize, (batch.source, batch.to.upto().unwrap_or_default()));
+                }
+            }
+            Event::BacklogSettled { chunks: 0, .. } => {
+                judged.has_backlog = false;
+                self.owed.remove(&region);
+                return self.judge_batch(model, fills, view, region, None);
+            }
+            Event::BacklogSettled { chunks, .. } => {
+                self.owed
+                    .entry(region)
+                    .and_modify(|owed| drop(owed.drain(..owed.len().saturating_sub(chunks as usize))));
+            }
+            Event::BatchAbsorbed { feeder, .. } if !judged.has_backlog => {
+                return self.judge_batch(model, fills, view, region, Some(feeder));
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Checks that a successful SELECT read no view before it was READY.
@@ -193,6 +253,9 @@ impl ViewOracle {
 
     /// At calm: compares a view that has caught up with its query.
     pub fn judge_whole(&mut self, model: &Model, view: &TableDef) -> Result<(), Violation> {
+        if view.is_hidden() || self.is_in_error(view) {
+            return Ok(());
+        }
         let result = self.result(model, view, &|source| newest(model, source))?;
         self.evaluations += 1;
         let rows = view.regions.iter().flat_map(|region| content(model, view, region.id)).collect();
@@ -202,6 +265,9 @@ impl ViewOracle {
     /// As [`ViewOracle::judge_whole`], with a reference that shares neither the engine's rewrites nor DataFusion's
     /// optimizer.
     pub(crate) fn check_plainly(&self, model: &Model, view: &TableDef, tally: &mut Tally) -> Result<(), Violation> {
+        if view.is_hidden() || self.is_in_error(view) {
+            return Ok(());
+        }
         let verdict = self.plain_verdict(model, view, tally);
         let Some(difference) = tally.note(verdict) else { return Ok(()) };
         let evidence =
@@ -220,13 +286,15 @@ impl ViewOracle {
 
     fn plain_verdict(&self, model: &Model, view: &TableDef, tally: &mut Tally) -> Verdict {
         let def = view.view.as_ref().expect("it is a view");
+        let scans = def.scans();
+        let regions = |leg: &LegDef| model.table(leg.feeder).into_iter().flat_map(|table| &table.regions);
         let feeders =
-            sources(model, view).into_iter().filter_map(|source| Some((source.leg, model.region(source.feeder)?)));
+            scans.iter().flat_map(|leg| regions(leg).filter_map(move |region| Some((leg, model.region(region.id)?))));
         let mut keys = 0;
         for (leg, region) in feeders {
             let now = region.newest().map_or(&[][..], Schema::columns);
             let is_retyped = |was: &Column| now.iter().any(|is| is.id == was.id && is.column_type != was.column_type);
-            if def.legs[leg as usize].schema.columns().iter().any(is_retyped) {
+            if leg.schema.columns().iter().any(is_retyped) {
                 return Err(Skip::Redefined);
             }
             keys += region.size();
@@ -236,13 +304,13 @@ impl ViewOracle {
         }
 
         let Ok(Statement::Query(query)) = parse(def.sql()) else { return Err(Skip::Failed) };
-        let schemas: BTreeMap<_, _> = def.legs.iter().map(|leg| (leg.name.clone(), &leg.schema)).collect();
+        let schemas: BTreeMap<_, _> = scans.iter().map(|leg| (leg.name.clone(), &leg.schema)).collect();
         let prepared = self.reference().prepare(&query, &schemas, Sums::Exact, tally)?;
-        if !prepared.scans().iter().eq(def.legs.iter().map(|leg| &leg.name)) {
+        if !prepared.scans().iter().eq(scans.iter().map(|leg| &leg.name)) {
             return Err(Skip::Failed);
         }
 
-        let legs = || (0..).zip(&def.legs);
+        let legs = || (0..).zip(&scans);
         let inputs = |_: usize| -> Vec<Vec<Row>> {
             legs().map(|(number, leg)| read(model, number, leg, &|source| newest(model, source))).collect()
         };
@@ -273,27 +341,27 @@ impl ViewOracle {
         fills: &FillOracle,
         view: &TableDef,
         region: RegionId,
-        feeder: RegionId,
+        feeder: Option<RegionId>,
     ) -> Result<(), Violation> {
         let judged = self.regions.entry(region).or_default();
         judged.batches += 1;
         let absorbed = match &mut judged.absorbed {
             Some(absorbed) => absorbed,
-            none => none.insert(Absorbed::new(view, region).map_err(|err| unable(view, &err))?),
+            none => {
+                none.insert(Absorbed::new(view, region, &self.queries).map_err(|err| unable(view, &err.to_string()))?)
+            }
         };
         let through = absorbed.through();
         let frontiers = sources(model, view).into_iter().map(|source| (source, fills.frontier(region, source)));
-        // The query may fail on a group's intermediate state. The view hides the group until a later batch corrects it.
-        let result = absorbed.advance(model, view, frontiers).and_then(|()| self.queries.run(view, &absorbed.inputs()));
-        let Ok(result) = result else { return Ok(()) };
+        absorbed.advance(model, view, frontiers).map_err(|err| unable(view, &err.to_string()))?;
         self.evaluations += 1;
-        let found = absorbed.take_touched(model).iter().filter_map(|row| cells_shown(view, row)).collect();
-        let place = || place(model, fills, view, region, Some(feeder));
-        compare(WRONG, view, Some(&place), rows_of(view, &result), found)?;
-        match absorbed.through() > through || judged.batches.is_multiple_of(STRIDE) {
-            true => self.judge_region(model, fills, view, region),
-            false => Ok(()),
-        }
+        let [expected, found] = absorbed.take_touched(model, view, &mut self.queries);
+        compare(WRONG, view, Some(&|| place(model, fills, view, region, feeder)), expected, found)?;
+
+        let is_whole_due = absorbed.through() > through || judged.batches.is_multiple_of(STRIDE);
+        let errors = absorbed.errors();
+        self.check_errors(model, fills, view, region, errors)?;
+        if is_whole_due { self.judge_region(model, fills, view, region) } else { Ok(()) }
     }
 
     /// Compares a whole region with the query over the rows that it has absorbed.
@@ -304,6 +372,10 @@ impl ViewOracle {
         view: &TableDef,
         region: RegionId,
     ) -> Result<(), Violation> {
+        let is_stage = view.view.as_ref().is_some_and(|def| def.stage().is_some());
+        if is_stage || self.owed.contains_key(&region) || self.is_in_error(view) {
+            return Ok(());
+        }
         // With a hidden partition column, the result does not show which rows belong to this region.
         if view.regions.len() > 1 && view.partition.columns().iter().any(|column| columns::is_hidden(column)) {
             return Ok(());
@@ -325,8 +397,9 @@ impl ViewOracle {
         frontier: &dyn Fn(Source) -> Frontier,
     ) -> Result<RecordBatch, Violation> {
         let def = view.view.as_ref().expect("it is a view");
-        let contents = def.legs.iter().enumerate().map(|(number, leg)| read(model, number as u32, leg, frontier));
-        self.queries.run(view, &contents.collect::<Vec<_>>()).map_err(|err| unable(view, &err))
+        let scans = def.scans();
+        let contents = scans.iter().enumerate().map(|(number, leg)| read(model, number as u32, leg, frontier));
+        self.queries.run(view, &contents.collect::<Vec<_>>()).map_err(|err| unable(view, &err.to_string()))
     }
 }
 

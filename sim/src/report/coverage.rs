@@ -15,6 +15,7 @@ const FAMILIES: &[&str] = &["action", "alter", "during fill", "fault", "history"
 
 /// The events that are paired. Each stands for a mechanism of the engine that many runs do without.
 const EVENTS: &[&str] = &[
+    "BacklogSettled",
     "CompactionFinished",
     "FillResumed",
     "FlushFinished",
@@ -25,6 +26,7 @@ const EVENTS: &[&str] = &[
     "ReplicaMended",
     "SnapshotInstalled",
     "Truncated",
+    "ViewErrors",
     "ViewFailed",
     "WriteConflict",
     "WriteRepeated",

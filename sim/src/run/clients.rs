@@ -483,9 +483,10 @@ impl Clients {
             let mut rest = Rest::default();
             loop {
                 rest.begin(&self.hub.state().model, &table);
-                let found = match self.execute("oracle", &sql, Duration::from_secs(60)).await? {
-                    Output::Rows { batches, .. } => batches,
-                    _ => return Err(Error::Stopped),
+                let found = match self.execute("oracle", &sql, Duration::from_secs(60)).await {
+                    Ok(Output::Rows { batches, .. }) => batches,
+                    Err(err) if err.code() == "view_failed" && self.hub.state().may_have_error(&table) => break,
+                    other => return other.and(Err(Error::Stopped)),
                 };
                 // Rows of its feeders may expire still.
                 if !rest.has_lasted(&self.hub.state().model, &table) {

@@ -274,6 +274,7 @@ async fn compare_at(
         }
     }
     let scanned = Scanned { region, replica: status.replica, node, sequence, version, rows };
+    hub.check(|state| state.views.check_readable(region, sequence));
     hub.check(|state| match since {
         None => state.scans.judge(&state.model, &scanned),
         Some(since) => state.scans.judge_changes(&state.model, since, &scanned, &signs),

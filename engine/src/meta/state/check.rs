@@ -53,7 +53,8 @@ impl MetaState {
                 }
             }
 
-            let name = Lock::Name(procedure.subject.name().to_string());
+            let name = procedure.subject.table().map_or(procedure.subject.name(), |table| table.public_name());
+            let name = Lock::Name(name.to_string());
             // In a refill, the name passes to the new view at once.
             let is_going = matches!(procedure.state, ProcedureState::Unpublished { .. });
             if procedure.state.is_creating() || (is_going && self.locks.get(&name) == Some(id)) {

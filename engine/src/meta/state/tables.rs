@@ -21,19 +21,23 @@ impl MetaState {
                 false => Err(Error::invalid(Invalid::DuplicateTable, format!("table {:?} exists already", table.name))),
             });
         }
-        let name = Lock::Name(table.name.clone());
-        if let Some(by) = self.locks.get(&name) {
+        if let Some(by) = self.locks.get(&Lock::Name(table.name.clone())) {
             return Started::Held { by: *by };
         }
         if let Some(error) = table.view.as_ref().and_then(|view| self.unfit_feeder(view)) {
             return Started::Decided(Err(error));
         }
-        let table = match self.place_table(table) {
+        self.prepare(table.stage(0).unwrap_or(table), request)
+    }
+
+    /// Starts to create a table, a view or one stage of a view. The request has been checked.
+    pub(super) fn prepare(&mut self, table: CreateTable, request: StatementId) -> Started {
+        let table = match self.with_stage_ids(table).and_then(|table| self.place_table(table)) {
             Ok(table) => table,
             Err(error) => return Started::Decided(Err(error)),
         };
         let id = self.next_procedure();
-        self.locks.insert(name, id);
+        self.locks.insert(Lock::Name(table.public_name().to_string()), id);
         self.locks.insert(Lock::Table(table.id), id);
         let open = table.regions.iter().flat_map(|region| region.replicas.keys().copied()).collect();
         let state = ProcedureState::Prepared { open };
@@ -50,15 +54,14 @@ impl MetaState {
         procedure.term = term;
         procedure.state = ProcedureState::Undoing { error, open: procedure.replicas() };
         let reached = vec![procedure.reached(procedure.state.step())];
-        self.locks.remove(&Lock::Name(table.name.clone()));
+        self.locks.remove(&Lock::Name(table.public_name().to_string()));
         let request = request.expect("a creation that is not decided has a statement");
-        let answer = match self.start_create(CreateTable::again(table), request) {
-            Started::Procedure { answer, .. } => answer,
-            Started::Decided(decision) => Answer::Decided(decision),
-            Started::Held { .. } => unreachable!("the name is free"),
-        };
-        if let Some(statement) = self.statements.get_mut(&request) {
-            statement.answer = answer;
+        match table.view.as_ref().and_then(|view| view.stage()) {
+            Some(stage) => self.create_stage(&table, stage, request),
+            None => {
+                let started = self.start_create(CreateTable::again(table), request);
+                self.hand_on(request, started);
+            }
         }
         Outcome::Advanced { reached }
     }
@@ -133,7 +136,7 @@ impl MetaState {
         if let Some(by) = self.locks.get(&Lock::Name(name.to_string())) {
             return Started::Held { by: *by };
         }
-        let Some(table) = self.names.get(name).and_then(|table| self.tables.get(table)) else {
+        let Some(table) = self.table(name).filter(|table| !table.is_hidden()) else {
             return Started::Decided(match if_exists {
                 true => Ok(Decision::Dropped(false)),
                 false => Err(Error::invalid(Invalid::UnknownTable, format!("there is no table {name:?}"))),
@@ -222,11 +225,12 @@ impl MetaState {
 
         let id = self.next_procedure();
         self.locks.insert(Lock::Table(table_id), id);
-        self.locks.insert(Lock::Name(name), id);
+        self.locks.insert(Lock::Name(name.clone()), id);
         let open = table.regions.iter().flat_map(|region| region.replicas.keys().copied()).collect();
         let state = ProcedureState::Unpublished { open, members };
         self.procedures
             .insert(id, Procedure { id, step: 0, term: 0, request, subject: Subject::Whole(Box::new(table)), state });
+        self.drop_stages(&name);
         Ok(id)
     }
 
@@ -242,8 +246,8 @@ impl MetaState {
         request: StatementId,
     ) -> Started {
         let legs_of = |def: &TableDef| {
-            let legs = def.view.iter().flat_map(|view| &view.legs).filter(|leg| leg.feeder == of.0);
-            legs.map(|leg| (def.name.clone(), leg.clone())).collect::<Vec<(String, LegDef)>>()
+            let legs = def.view.iter().flat_map(|view| view.scans()).filter(|leg| leg.feeder == of.0);
+            legs.map(|leg| (def.public_name().to_string(), leg)).collect::<Vec<(String, LegDef)>>()
         };
         // Views that are being created count too, because they check their columns only at the start.
         let coming = self.procedures.values().filter(|procedure| procedure.state.is_creating());

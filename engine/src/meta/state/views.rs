@@ -23,7 +23,7 @@ impl MetaState {
             return Started::Held { by: *by };
         }
         let refused = |kind, message: String| Started::Decided(Err(Error::invalid(kind, message)));
-        let Some(view) = self.table(name).filter(|table| table.view.is_some()).cloned() else {
+        let Some(view) = self.table(name).filter(|table| table.view.is_some() && !table.is_hidden()).cloned() else {
             return refused(Invalid::UnknownTable, format!("there is no materialized view {name:?}"));
         };
         match self.dependants(view.id) {
@@ -56,9 +56,8 @@ impl MetaState {
 
     pub(super) fn start_control(&mut self, job: ProcedureId, control: Control, request: StatementId) -> Started {
         let refused = |kind, message: String| Started::Decided(Err(Error::invalid(kind, message)));
-        let Some((id, view)) =
-            self.views.iter().find(|(_, view)| view.job == job).map(|(id, view)| (*id, view.clone()))
-        else {
+        let is_it = |(id, view): &(&TableId, &View)| view.job == job && !self.tables[*id].is_hidden();
+        let Some((id, view)) = self.views.iter().find(is_it).map(|(id, view)| (*id, view.clone())) else {
             return self.control_index(job, control, request);
         };
         let Some(table) = self.tables.get(&id).cloned() else { unreachable!("a view is in the catalog") };
@@ -75,9 +74,10 @@ impl MetaState {
 
         let filling = |procedure: &&Procedure| matches!(&procedure.state, ProcedureState::View(work) if matches!(work.doing, Doing::Beginning | Doing::Attaching));
         // The legs must be attached before they can be controlled.
-        let begins =
-            self.procedures.values().filter(|other| other.subject.id() == id).find(filling).map(|other| other.id);
-        if let Some(by) = begins.or(self.locks.get(&Lock::Rows(id)).copied()) {
+        let stages = self.stages(&table.name);
+        let own = |other: &&Procedure| stages.contains(&other.subject.id());
+        let begins = self.procedures.values().filter(own).find(filling).map(|other| other.id);
+        if let Some(by) = begins.or(stages.iter().find_map(|id| self.locks.get(&Lock::Rows(*id)).copied())) {
             return Started::Held { by };
         }
 
@@ -87,7 +87,19 @@ impl MetaState {
             Control::RateLimit(limit) => (view.is_paused, limit),
             Control::Cancel => unreachable!("handled above"),
         };
-        self.views.insert(id, View { is_paused, rate_limit, ..view });
+        self.control(stages[0], is_paused, rate_limit, request)
+    }
+
+    /// Starts to give the legs of one stage these settings.
+    pub(super) fn control(
+        &mut self,
+        id: TableId,
+        is_paused: bool,
+        rate_limit: Option<u64>,
+        request: StatementId,
+    ) -> Started {
+        let table = self.tables[&id].clone();
+        self.views.insert(id, View { is_paused, rate_limit, ..self.views[&id].clone() });
         let work = ViewWork::begin(&table, self.feeders(&table), Doing::Controlling { is_paused, rate_limit });
         let id = self.next_procedure();
         self.locks.insert(Lock::Rows(table.id), id);
@@ -117,19 +129,23 @@ impl MetaState {
             if let Some(statement) = other.request.and_then(|request| self.statements.get_mut(&request))
                 && matches!(statement.answer, Answer::Running(_))
             {
-                let message = format!("materialized view {} has failed: {reason}", table.name);
+                let message = format!("materialized view {} has failed: {reason}", table.public_name());
                 statement.answer = Answer::Decided(Err(Error::invalid(Invalid::ViewFailed, message)));
             }
             self.end(other.id);
         }
 
         let because = format!("it reads {}, which has failed: {reason}", table.name);
-        let work = ViewWork::begin(&table, self.feeders(&table), Doing::Detaching(Then::Fail(reason)));
+        let stages = self.stages(table.public_name());
+        let work = ViewWork::begin(&table, self.feeders(&table), Doing::Detaching(Then::Fail(reason.clone())));
         let procedure = self.next_procedure();
         let state = ProcedureState::View(work);
         let subject = Subject::Whole(Box::new(table));
         self.procedures.insert(procedure, Procedure { id: procedure, step: 0, term: 0, request: None, subject, state });
 
+        for stage in stages {
+            self.start_fail(stage, reason.clone());
+        }
         let readers: Vec<TableId> =
             self.tables.values().filter(|table| table.reads(id)).map(|table| table.id).collect();
         for reader in readers {
@@ -147,7 +163,8 @@ impl MetaState {
         let subject = Subject::Whole(Box::new(view.clone()));
         self.procedures.insert(job, Procedure { id: job, step: 0, term: 0, request: None, subject, state });
         // A feeder may have failed during the creation.
-        if let Some(Error::Invalid { message, .. }) = view.view.as_ref().and_then(|view| self.failed_feeder(view)) {
+        if let Some(Error::Invalid { message, .. }) = view.view.as_ref().and_then(|view| self.failed_feeder(&view.legs))
+        {
             self.start_fail(view.id, message);
         }
     }
@@ -188,11 +205,13 @@ impl MetaState {
             let other = std::iter::once(&table.schema).chain(coming).find(|schema| !is_as_thought(leg, schema));
             other.and_then(|schema| changed(schema.version))
         };
-        self.failed_feeder(view).or_else(|| view.legs.iter().find_map(changed))
+        let scans = view.scans();
+        self.failed_feeder(&scans).or_else(|| scans.iter().find_map(changed))
     }
 
-    fn failed_feeder(&self, view: &ViewDef) -> Option<Error> {
-        view.legs.iter().find_map(|leg| match &self.views.get(&leg.feeder)?.state {
+    fn failed_feeder(&self, legs: &[LegDef]) -> Option<Error> {
+        legs.iter().find_map(|leg| match &self.views.get(&leg.feeder)?.state {
+            ViewState::Failed(reason) if leg.reads_stage() => Some(Error::invalid(Invalid::ViewFailed, reason.clone())),
             ViewState::Failed(reason) => {
                 let message = format!("it reads {}, which has failed: {reason}", leg.name);
                 Some(Error::invalid(Invalid::ViewFailed, message))
@@ -201,19 +220,20 @@ impl MetaState {
         })
     }
 
-    /// The views that read a table, directly or not. Each comes after the views that read it.
+    /// The views that read a table, directly or not, without hidden stages. Each comes after the views that read it.
     pub(super) fn dependants(&self, table: TableId) -> Dependants {
         let mut all = Vec::new();
         match self.add_dependants(table, &mut all) {
             Some(by) => Dependants::Coming(by),
-            None => Dependants::There(all),
+            None => Dependants::There(all.into_iter().filter(|id| !self.tables[id].is_hidden()).collect()),
         }
     }
 
     /// Adds the table's dependants to `all`. Stops at one that is being created, and returns its procedure.
     fn add_dependants(&self, table: TableId, all: &mut Vec<TableId>) -> Option<ProcedureId> {
         let mut coming = self.procedures.values().filter(|p| p.state.is_creating());
-        if let Some(procedure) = coming.find(|procedure| procedure.whole().reads(table)) {
+        let will_read = |view: &ViewDef| view.scans().iter().any(|leg| leg.feeder == table);
+        if let Some(procedure) = coming.find(|procedure| procedure.whole().view.as_deref().is_some_and(will_read)) {
             return Some(procedure.id);
         }
         for view in self.tables.values().filter(|def| def.reads(table)) {

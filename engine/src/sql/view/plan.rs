@@ -1,12 +1,10 @@
 //! From the text of a view's query to its plan.
 //!
-//! DataFusion plans the query over empty tables and coerces its types; it does not optimise. What comes out is a tree of
-//! projections, filters, unions and at most one aggregate, over scans. It is taken apart from the scans upwards: each
-//! expression is rewritten over the columns of what it reads, until nothing is left but expressions over the columns of a
-//! feeder (the legs) and over the groups and aggregates (the fold). All else is refused here, by name.
+//! DataFusion plans the query over empty tables and coerces its types; it does not optimize. Its tree is taken apart from
+//! the scans upwards. Each expression is rewritten over the columns of the nearest scan, aggregate, join or top-N below it.
+//! [`stages`](super::stages) then finishes the result from the top down.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, Fields, Schema as ArrowSchema};
@@ -18,20 +16,20 @@ use datafusion::error::DataFusionError;
 use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::utils::{conjunction, grouping_set_to_exprlist};
-use datafusion::logical_expr::{
-    Aggregate, Case, Cast, Distinct, Expr, ExprSchemable, LogicalPlan, Union, Volatility, lit,
-};
+use datafusion::logical_expr::{Aggregate, Case, Cast, Distinct, Expr, ExprSchemable, LogicalPlan, Union, lit};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
-use datafusion::sql::sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier, TableFactor, Visitor};
+use datafusion::sql::sqlparser::ast;
 
+use super::refuse::{allowed, named_twice, refuse_by_name, refused, unsupported};
+use super::stages::{Feeder, Leg, Relation, Select, Stage, Stages, Work};
+use super::top::with_order;
 use super::version::stored_plan;
-use super::{AggregatePlan, Call, Function, LegPlan, ViewPlan};
+use super::{Call, Function, LegPlan, StagePlan, ViewPlan};
 use crate::catalog::{PlanVersion, ViewDef, columns};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::compat::optimizer::keeping_case;
 use crate::sql::compat::sealed::seal_constant;
 use crate::sql::error::invalid;
-use crate::sql::visit::visit;
 use crate::sql::{Budget, Planner, Statement, Tables, parse};
 use crate::types::{ColumnType, Schema};
 
@@ -51,16 +49,24 @@ pub fn plan(view: &ViewDef) -> Result<ViewPlan> {
 }
 
 /// The plan that `version` makes of `view`.
-pub(super) fn plan_as(view: &ViewDef, version: PlanVersion) -> Result<ViewPlan> {
-    let schemas = view.legs.iter().map(|leg| (leg.name.as_str(), &leg.schema)).collect();
+pub(super) fn plan_as(view: &ViewDef, version: PlanVersion) -> Result<StagePlan> {
+    let stage = stages_as(view, version)?.planned.into_iter().nth(view.stage().unwrap_or(0));
+    let stage = stage.filter(|(_, feeders)| feeders.len() == view.legs.len());
+    Ok(stage.ok_or_else(|| Error::invalid(Invalid::Mismatch, "the view's query has no such stage"))?.0)
+}
+
+/// All stages that `version` makes of the query of `view`.
+pub(super) fn stages_as(view: &ViewDef, version: PlanVersion) -> Result<Stages> {
+    let scans = view.scans();
+    let schemas = scans.iter().map(|leg| (leg.name.as_str(), &leg.schema)).collect();
     let query = read(view.sql())?;
-    let (plan, scans) = take_apart(&query, &schemas, version, &Budget::default())?;
-    if !scans.iter().eq(view.legs.iter().map(|leg| &leg.name)) {
-        let message =
-            format!("the view's query reads other tables than those that it was created over: {}", scans.join(", "));
+    let stages = take_apart(&query, &schemas, version, &Budget::default())?;
+    if !stages.scans.iter().eq(scans.iter().map(|leg| &leg.name)) {
+        let names = stages.scans.join(", ");
+        let message = format!("the view's query reads other tables than those that it was created over: {names}");
         return Err(Error::invalid(Invalid::Mismatch, message));
     }
-    Ok(plan)
+    Ok(stages)
 }
 
 /// The query that a definition keeps as text.
@@ -71,24 +77,24 @@ pub(super) fn read(text: &str) -> Result<Box<ast::Query>> {
     }
 }
 
-/// What `query` is over tables with these columns, and the tables that it scans, leg by leg.
+/// The stages of `query` over tables with these columns.
 pub(super) fn take_apart(
     query: &ast::Query,
     schemas: &BTreeMap<&str, &Schema>,
     version: PlanVersion,
     budget: &Budget,
-) -> Result<(ViewPlan, Vec<String>)> {
-    refuse_by_name(query)?;
+) -> Result<Stages> {
+    let has_join = refuse_by_name(query)?;
     let tables: Tables = schemas
         .iter()
         .map(|(name, schema)| (name.to_string(), Arc::new(EmptyTable::new(Arc::new(visible(schema)))) as _))
         .collect();
     let planner = Planner::of_version(version);
     let state = planner.timeless();
-    let plan = planner.plan_within(&state, query, &tables, budget).map_err(named_twice)?;
+    let plan = planner.plan_within(&state, query, &tables, budget).map_err(|err| named_twice(err, has_join))?;
     let config = state.config_options();
-    let plan = state.analyzer().execute_and_check(plan, config, |_, _| {}).map_err(invalid)?;
-    let mut walk = Walk { config, version, budget, nodes: 0 };
+    let plan = state.analyzer().execute_and_check(with_order(plan, Vec::new())?, config, |_, _| {}).map_err(invalid)?;
+    let mut walk = Walk { config, version, budget, nodes: 0, stages: Stages::default() };
     let relation = walk.relation(&plan)?;
     walk.finish(&plan, relation)
 }
@@ -100,192 +106,50 @@ fn visible(schema: &Schema) -> ArrowSchema {
     ArrowSchema::new(fields)
 }
 
-fn unsupported(construct: impl std::fmt::Display, instead: &str) -> Error {
-    Error::invalid(Invalid::Unsupported, format!("{construct} is not supported in a materialized view; {instead}"))
-}
-
-/// Two outputs of one name are a rule of their own here: a view has columns, where a query has only a result. (That a name could
-/// mean several columns is the same: there are no joins.)
-fn named_twice(err: Error) -> Error {
-    match err {
-        Error::Invalid { code: Invalid::Plan | Invalid::UnknownColumn, message }
-            if message.contains("unique expression names") || message.contains("is in several tables") =>
-        {
-            let name = message.split('"').nth(1).unwrap_or_default();
-            let message = format!("column {name:?} occurs twice; rename one with AS");
-            Error::invalid(Invalid::DuplicateColumn, message)
-        }
-        err => err,
-    }
-}
-
-/// Refuses what DataFusion would leave out of the plan, or turn into something that is called differently.
-pub(super) fn refuse_by_name(query: &ast::Query) -> Result<()> {
-    match visit(query, &mut ByName) {
-        ControlFlow::Continue(()) => Ok(()),
-        ControlFlow::Break(err) => Err(*err),
-    }
-}
-
-struct ByName;
-
-impl ByName {
-    fn body(body: &SetExpr) -> Result<()> {
-        match body {
-            SetExpr::SetOperation { op: SetOperator::Union, set_quantifier, left, right } => {
-                if !matches!(set_quantifier, SetQuantifier::All | SetQuantifier::AllByName) {
-                    let instead = "write UNION ALL, and SELECT DISTINCT .. FROM (.. UNION ALL ..) to remove duplicates";
-                    return Err(unsupported("UNION without ALL", instead));
-                }
-                ByName::body(left)?;
-                ByName::body(right)
-            }
-            SetExpr::SetOperation { op, .. } => {
-                Err(unsupported(op, "create a view of each side, and combine them when you SELECT"))
-            }
-            SetExpr::Values(_) => Err(unsupported("VALUES", "INSERT the rows into a table and read that")),
-            // A query in parentheses is visited by itself.
-            _ => Ok(()),
-        }
-    }
-
-    fn factor(factor: &TableFactor) -> Result<()> {
-        match factor {
-            TableFactor::Table { args: Some(_), .. }
-            | TableFactor::Function { .. }
-            | TableFactor::TableFunction { .. } => {
-                Err(unsupported(format!("the table function {factor}"), "a view reads tables and other views"))
-            }
-            TableFactor::Table { version: Some(_), name, .. } => {
-                Err(unsupported(format!("a version of {name}"), "a view reads only the current rows"))
-            }
-            TableFactor::Table { name, .. } => match name.0.as_slice() {
-                [_] => Ok(()),
-                _ => Err(unsupported(format!("reading {name}"), "a view reads only tables that store rows")),
-            },
-            TableFactor::Derived { .. } => Ok(()),
-            TableFactor::NestedJoin { table_with_joins, .. } => ByName::from(std::slice::from_ref(table_with_joins)),
-            TableFactor::UNNEST { .. } => Err(unsupported("UNNEST", "a view reads tables and other views")),
-            other => Err(unsupported(other, "a view reads tables and other views")),
-        }
-    }
-
-    fn from(tables: &[ast::TableWithJoins]) -> Result<()> {
-        if tables.len() > 1 || tables.iter().any(|table| !table.joins.is_empty()) {
-            return Err(join());
-        }
-        Ok(())
-    }
-
-    fn query(query: &ast::Query) -> Result<()> {
-        if query.order_by.is_some() {
-            return Err(unsupported("ORDER BY", "a view has no order; write it where you SELECT from the view"));
-        }
-        if query.limit_clause.is_some() || query.fetch.is_some() {
-            let instead = "a view has all rows; write it where you SELECT from the view";
-            return Err(unsupported("LIMIT, OFFSET or FETCH", instead));
-        }
-        if !query.pipe_operators.is_empty() {
-            return Err(unsupported("|>", "write a subquery in FROM"));
-        }
-        if query.with.as_ref().is_some_and(|with| with.recursive) {
-            return Err(unsupported("WITH RECURSIVE", "leave RECURSIVE out"));
-        }
-        ByName::body(&query.body)
-    }
-}
-
-impl Visitor for ByName {
-    type Break = Box<Error>;
-
-    fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<Box<Error>> {
-        ByName::query(query).map_or_else(|err| ControlFlow::Break(Box::new(err)), ControlFlow::Continue)
-    }
-
-    fn pre_visit_select(&mut self, select: &ast::Select) -> ControlFlow<Box<Error>> {
-        ByName::from(&select.from).map_or_else(|err| ControlFlow::Break(Box::new(err)), ControlFlow::Continue)
-    }
-
-    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<Box<Error>> {
-        ByName::factor(factor).map_or_else(|err| ControlFlow::Break(Box::new(err)), ControlFlow::Continue)
-    }
-}
-
-/// What a part of the plan gives.
-enum Relation {
-    /// The outputs of the legs, one after the other.
-    Rows(Vec<Leg>),
-    /// What they are folded to.
-    Groups(Groups),
-}
-
-/// A scan, and what is done with its rows so far.
-struct Leg {
-    name: String,
-    input: Arc<DFSchema>,
-    filters: Vec<Expr>,
-    outputs: Vec<Expr>,
-}
-
-/// An aggregate, and what is done with its groups so far.
-struct Groups {
-    legs: Vec<Leg>,
-    groups: usize,
-    calls: Vec<Call>,
-    input: Arc<DFSchema>,
-    having: Vec<Expr>,
-    outputs: Vec<Expr>,
-}
-
-struct Walk<'a> {
+pub(super) struct Walk<'a> {
     config: &'a Arc<ConfigOptions>,
     version: PlanVersion,
     budget: &'a Budget,
     /// How large all that was written out is.
     nodes: usize,
+    pub stages: Stages,
 }
 
 impl Walk<'_> {
-    fn relation(&mut self, plan: &LogicalPlan) -> Result<Relation> {
+    pub(super) fn relation(&mut self, plan: &LogicalPlan) -> Result<Relation> {
         match plan {
             LogicalPlan::TableScan(scan) => {
+                let name = scan.table_name.table().to_string();
+                self.stages.scans.push(name.clone());
+                if self.stages.scans.len() > LEGS {
+                    let message = format!("a view of a query that scans more than {LEGS} tables; make several views");
+                    return Err(Error::invalid(Invalid::QueryTooLarge, message));
+                }
                 let fields = scan.source.schema().fields().clone();
                 let outputs = fields.iter().map(|field| column(field.name())).collect();
-                let input = unqualified(fields)?;
-                let name = scan.table_name.table().to_string();
-                Ok(Relation::Rows(vec![Leg { name, input, filters: Vec::new(), outputs }]))
+                let select = Select { input: unqualified(fields)?, filters: Vec::new(), outputs };
+                Ok(Relation::Rows(vec![Leg { feeder: Feeder::Table(name), select }]))
             }
             LogicalPlan::SubqueryAlias(alias) => self.relation(&alias.input),
             LogicalPlan::Filter(filter) => {
                 let mut relation = self.relation(&filter.input)?;
-                let schema = filter.input.schema();
-                match &mut relation {
-                    Relation::Rows(legs) => {
-                        for leg in legs {
-                            leg.filters.push(self.written_out(&filter.predicate, schema, &leg.outputs)?);
-                        }
-                    }
-                    Relation::Groups(groups) => {
-                        groups.having.push(self.written_out(&filter.predicate, schema, &groups.outputs)?);
-                    }
+                for select in relation.selects() {
+                    self.restrict(select, &filter.predicate, filter.input.schema())?;
                 }
                 Ok(relation)
             }
             LogicalPlan::Projection(projection) => {
                 let mut relation = self.relation(&projection.input)?;
-                let schema = projection.input.schema();
-                match &mut relation {
-                    Relation::Rows(legs) => {
-                        for leg in legs {
-                            leg.outputs = self.all_written_out(&projection.expr, schema, &leg.outputs)?;
-                        }
-                    }
-                    Relation::Groups(groups) => {
-                        groups.outputs = self.all_written_out(&projection.expr, schema, &groups.outputs)?;
-                    }
+                for select in relation.selects() {
+                    select.outputs =
+                        self.all_written_out(&projection.expr, projection.input.schema(), &select.outputs)?;
                 }
                 Ok(relation)
             }
+            LogicalPlan::Join(join) => self.join(join),
+            LogicalPlan::Sort(sort) => self.sort(sort),
+            LogicalPlan::Limit(limit) => self.limit(limit),
+            LogicalPlan::Window(window) => self.window(window),
             LogicalPlan::Union(union) => self.union(union),
             LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate),
             LogicalPlan::Distinct(Distinct::All(input)) => {
@@ -302,20 +166,9 @@ impl Walk<'_> {
     fn union(&mut self, union: &Union) -> Result<Relation> {
         let mut all = Vec::new();
         for input in &union.inputs {
-            let Relation::Rows(legs) = self.relation(input)? else {
-                let instead = "make a view of it and read that in the UNION ALL";
-                return Err(unsupported("an aggregate or DISTINCT below a UNION ALL", instead));
-            };
-            for mut leg in legs {
-                let outputs = leg.outputs.into_iter().zip(union.schema.fields());
-                leg.outputs = outputs
-                    .map(|(output, field)| cast(output, &leg.input, field.data_type()))
-                    .collect::<Result<_>>()?;
+            for mut leg in self.legs(input)? {
+                leg.select.cast_to(union.schema.fields().iter().map(|field| field.data_type().clone()))?;
                 all.push(leg);
-            }
-            if all.len() > LEGS {
-                let message = format!("a view of a query that scans more than {LEGS} tables; make several views");
-                return Err(Error::invalid(Invalid::QueryTooLarge, message));
             }
         }
         Ok(Relation::Rows(all))
@@ -333,10 +186,7 @@ impl Walk<'_> {
 
     /// The rows of `input` by `groups`, with the aggregates `calls`. The result has the columns of `schema`.
     fn fold(&mut self, input: &LogicalPlan, groups: &[Expr], calls: &[Expr], schema: &DFSchema) -> Result<Relation> {
-        let Relation::Rows(mut legs) = self.relation(input)? else {
-            let instead = "make a view of the inner one and read that";
-            return Err(unsupported("an aggregate or DISTINCT of an aggregate", instead));
-        };
+        let mut legs = self.legs(input)?;
         let over = input.schema();
         // What the legs give: each once.
         let mut inputs: Vec<(Expr, ColumnType)> = Vec::new();
@@ -364,7 +214,7 @@ impl Walk<'_> {
             fields.push(Field::new(format!("a{at}"), output_type.to_arrow(), true));
             made.push(Call { function, input, input_type, output_type });
         }
-        for leg in &mut legs {
+        for Leg { select: leg, .. } in &mut legs {
             let mut outputs = Vec::with_capacity(inputs.len());
             for (expr, of) in &inputs {
                 let expr = self.written_out(expr, over, &leg.outputs)?;
@@ -372,23 +222,22 @@ impl Walk<'_> {
             }
             leg.outputs = outputs;
         }
-        let input = unqualified(fields.into())?;
-        let outputs = input
-            .fields()
-            .iter()
-            .zip(schema.fields())
-            .map(|(has, wants)| cast(column(has.name()), &input, wants.data_type()))
-            .collect::<Result<_>>()?;
-        let groups = groups.len();
-        Ok(Relation::Groups(Groups { legs, groups, calls: made, input, having: Vec::new(), outputs }))
+        let work = Work::Groups { groups: groups.len(), calls: made };
+        Ok(Relation::Stage(Stage { legs, work, select: Select::over(fields, schema)? }))
     }
 
-    fn all_written_out(&mut self, exprs: &[Expr], schema: &DFSchema, outputs: &[Expr]) -> Result<Vec<Expr>> {
+    /// Adds a filter to `select`, whose outputs are the columns of `schema`.
+    pub(super) fn restrict(&mut self, select: &mut Select, filter: &Expr, schema: &DFSchema) -> Result<()> {
+        select.filters.push(self.written_out(filter, schema, &select.outputs)?);
+        Ok(())
+    }
+
+    pub(super) fn all_written_out(&mut self, exprs: &[Expr], schema: &DFSchema, outputs: &[Expr]) -> Result<Vec<Expr>> {
         exprs.iter().map(|expr| self.written_out(expr, schema, outputs)).collect()
     }
 
     /// `expr` over `schema`, with `outputs` in place of the columns of that.
-    fn written_out(&mut self, expr: &Expr, schema: &DFSchema, outputs: &[Expr]) -> Result<Expr> {
+    pub(super) fn written_out(&mut self, expr: &Expr, schema: &DFSchema, outputs: &[Expr]) -> Result<Expr> {
         self.budget.check_time().map_err(invalid)?;
         allowed(expr)?;
         let mut size = Size::of(expr);
@@ -416,49 +265,9 @@ impl Walk<'_> {
             .map_err(invalid)
     }
 
-    /// `relation` with columns of the types that columns can have.
-    fn finish(&self, plan: &LogicalPlan, relation: Relation) -> Result<(ViewPlan, Vec<String>)> {
-        let mut columns = output_columns(plan.schema())?;
-        let only = match &relation {
-            Relation::Rows(legs) if legs.len() > 1 => None,
-            Relation::Rows(legs) => legs.first().map(|leg| (&leg.outputs, &leg.input)),
-            Relation::Groups(groups) => Some((&groups.outputs, &groups.input)),
-        };
-        // Simplification may change the scale of a DECIMAL: in version 1 it did so for each `round(x, 2)`.
-        for (output, (name, of)) in only.iter().flat_map(|(outputs, _)| *outputs).zip(&mut columns) {
-            let input = only.expect("it has an output").1;
-            let decimal = self.simplified(output.clone(), input)?.get_type(input.as_ref()).map_err(invalid)?;
-            if matches!(decimal, DataType::Decimal128(..)) {
-                *of = column_type(&decimal, format_args!("column {name:?}"))?;
-            }
-        }
-        let to_columns = |outputs: Vec<Expr>, schema: &DFSchema| {
-            let outputs = outputs.into_iter().zip(&columns);
-            outputs.map(|(output, (_, of))| cast(output, schema, &of.to_arrow())).collect::<Result<Vec<_>>>()
-        };
-        let (mut legs, aggregate) = match relation {
-            Relation::Rows(mut legs) => {
-                for leg in &mut legs {
-                    leg.outputs = to_columns(std::mem::take(&mut leg.outputs), &leg.input)?;
-                }
-                (legs, None)
-            }
-            Relation::Groups(Groups { legs, groups, calls, input, having, outputs }) => {
-                let outputs = self.simple_all(to_columns(outputs, &input)?, &input)?;
-                let having = self.condition(having, &input)?;
-                (legs, Some(AggregatePlan { groups, calls, input, having, outputs }))
-            }
-        };
-        let scans = legs.iter_mut().map(|leg| std::mem::take(&mut leg.name)).collect();
-        let legs = legs
-            .into_iter()
-            .map(|Leg { input, filters, outputs, .. }| {
-                let filter = self.condition(filters, &input)?;
-                let outputs = self.simple_all(outputs, &input)?;
-                Ok(LegPlan { input, filter, outputs })
-            })
-            .collect::<Result<_>>()?;
-        Ok((ViewPlan { legs, aggregate, columns }, scans))
+    /// The plan of a select that is complete.
+    pub(super) fn planned(&self, Select { input, filters, outputs }: Select) -> Result<LegPlan> {
+        Ok(LegPlan { filter: self.condition(filters, &input)?, outputs: self.simple_all(outputs, &input)?, input })
     }
 
     /// All of `filters`; none if they always hold.
@@ -478,7 +287,7 @@ impl Walk<'_> {
     }
 
     /// Functions that DataFusion only evaluates in another form (COALESCE) need it.
-    fn simplified(&self, expr: Expr, schema: &Arc<DFSchema>) -> Result<Expr> {
+    pub(super) fn simplified(&self, expr: Expr, schema: &Arc<DFSchema>) -> Result<Expr> {
         let context =
             SimplifyContext::builder().with_schema(schema.clone()).with_config_options(self.config.clone()).build();
         self.budget.check_expression(&expr).map_err(invalid)?;
@@ -490,15 +299,15 @@ impl Walk<'_> {
     }
 }
 
-fn column(name: &str) -> Expr {
+pub(super) fn column(name: &str) -> Expr {
     Expr::Column(Column::new_unqualified(name))
 }
 
-fn unqualified(fields: Fields) -> Result<Arc<DFSchema>> {
+pub(super) fn unqualified(fields: Fields) -> Result<Arc<DFSchema>> {
     DFSchema::from_unqualified_fields(fields, Default::default()).map(Arc::new).map_err(invalid)
 }
 
-fn cast(expr: Expr, schema: &DFSchema, to: &DataType) -> Result<Expr> {
+pub(super) fn cast(expr: Expr, schema: &DFSchema, to: &DataType) -> Result<Expr> {
     let is_there = expr.get_type(schema).map_err(invalid)? == *to;
     Ok(if is_there { expr } else { Expr::Cast(Cast::new(Box::new(expr), to.clone())) })
 }
@@ -587,92 +396,8 @@ fn function(call: &Expr, schema: &DFSchema) -> Result<(Function, Option<Expr>)> 
     Ok((function, Some(Expr::Case(Case::new(None, vec![(Box::new(filter), Box::new(argument))], None)))))
 }
 
-/// Refuses what does not give the same for the same row at all times, and what a row alone does not decide.
-fn allowed(expr: &Expr) -> Result<()> {
-    let refuse = |err: Error| Err(DataFusionError::External(Box::new(err)));
-    expr.apply(|part| match part {
-        Expr::ScalarFunction(function) if function.func.signature().volatility != Volatility::Immutable => {
-            let instead = "its result is not deterministic; store it in a column when the row is written";
-            refuse(unsupported(format!("{}()", function.func.name()), instead))
-        }
-        Expr::ScalarSubquery(_)
-        | Expr::InSubquery(_)
-        | Expr::Exists(_)
-        | Expr::SetComparison(_)
-        | Expr::OuterReferenceColumn(..) => {
-            let instead = "write it where you SELECT from the view";
-            refuse(unsupported("a subquery in an expression", instead))
-        }
-        Expr::GroupingSet(_) => {
-            refuse(unsupported("GROUPING SETS, ROLLUP or CUBE", "make a view for each way to GROUP BY"))
-        }
-        Expr::WindowFunction(_) => refuse(unsupported("a window function", "write it where you SELECT from the view")),
-        Expr::HigherOrderFunction(_) | Expr::Lambda(_) | Expr::LambdaVariable(_) => {
-            refuse(unsupported("a lambda function", "write it where you SELECT from the view"))
-        }
-        Expr::Unnest(_) => refuse(unsupported("UNNEST", "a row of a table gives one row of the view, or none")),
-        Expr::ScalarVariable(..) | Expr::Placeholder(_) => refuse(unsupported(part, "write the value")),
-        _ => Ok(TreeNodeRecursion::Continue),
-    })
-    .map(drop)
-    .map_err(invalid)
-}
-
-fn join() -> Error {
-    let instead = "make a view of each table and join them where you SELECT";
-    unsupported("JOIN, or several tables in FROM,", instead)
-}
-
-/// What DataFusion plans and a view cannot be filled by.
-fn refused(plan: &LogicalPlan) -> Error {
-    let later = "write it where you SELECT from the view";
-    match plan {
-        LogicalPlan::Join(_) => join(),
-        LogicalPlan::Window(_) => unsupported("a window function", later),
-        LogicalPlan::EmptyRelation(_) => unsupported("SELECT without FROM", "a view reads at least one table"),
-        LogicalPlan::Distinct(Distinct::On(_)) => unsupported("DISTINCT ON", "use GROUP BY with MIN or MAX"),
-        LogicalPlan::Sort(_) => unsupported("ORDER BY", later),
-        LogicalPlan::Limit(_) => unsupported("LIMIT, OFFSET or FETCH", later),
-        LogicalPlan::Values(_) => unsupported("VALUES", "INSERT the rows into a table and read that"),
-        LogicalPlan::Unnest(_) => unsupported("UNNEST", "a row of a table gives one row of the view, or none"),
-        LogicalPlan::RecursiveQuery(_) => unsupported("WITH RECURSIVE", later),
-        LogicalPlan::Subquery(_) => unsupported("a subquery in an expression", later),
-        other => {
-            let text = other.display().to_string();
-            let operator = text.split([':', ' ']).next().unwrap_or_default().to_string();
-            unsupported(operator, "a view has WHERE, GROUP BY, HAVING and UNION ALL")
-        }
-    }
-}
-
-/// The columns of a view whose query gives `schema`.
-fn output_columns(schema: &DFSchema) -> Result<Vec<(String, ColumnType)>> {
-    let mut columns: Vec<(String, ColumnType)> = Vec::with_capacity(schema.fields().len());
-    for field in schema.fields() {
-        let name = field.name();
-        if name.is_empty() {
-            return Err(Error::invalid(Invalid::Schema, "a column of the view has no name; name it with AS"));
-        }
-        if columns::is_hidden(name) {
-            let message = format!(
-                "column name {name:?} is reserved: names that start with two underscores belong to the engine; rename it with AS"
-            );
-            return Err(Error::invalid(Invalid::Schema, message));
-        }
-        if columns.iter().any(|(other, _)| other == name) {
-            let message = format!("column {name:?} occurs twice; rename one with AS");
-            return Err(Error::invalid(Invalid::DuplicateColumn, message));
-        }
-        columns.push((name.clone(), column_type(field.data_type(), format_args!("column {name:?}"))?));
-    }
-    if columns.is_empty() {
-        return Err(Error::invalid(Invalid::Schema, "a view needs at least one column"));
-    }
-    Ok(columns)
-}
-
 /// The type of a column that holds `data_type`.
-fn column_type(data_type: &DataType, what: impl std::fmt::Display) -> Result<ColumnType> {
+pub(super) fn column_type(data_type: &DataType, what: impl std::fmt::Display) -> Result<ColumnType> {
     let has_zone = matches!(data_type, DataType::Timestamp(_, Some(_)));
     match ColumnType::from_arrow(data_type).filter(|_| !has_zone) {
         Some(ColumnType::Decimal { precision, scale }) if !(0..=precision as i8).contains(&scale) => {

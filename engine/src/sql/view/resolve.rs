@@ -3,12 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use arrow::datatypes::FieldRef;
 use datafusion::logical_expr::Expr;
 use datafusion::sql::sqlparser::ast;
 
-use super::plan::{plan_as, read, refuse_by_name, take_apart};
-use super::{LegPlan, ViewPlan};
-use crate::catalog::{self, LegDef, PartitionExpr, PartitionRule, PlanVersion, TableDef, ViewDef, columns};
+use super::plan::{plan_as, read, take_apart};
+use super::refuse::{refuse_by_name, unsupported};
+use super::stages::Feeder;
+use super::{LegPlan, StagePlan, ViewPlan};
+use crate::catalog::{
+    self, LegDef, PartitionExpr, PartitionRule, PlanVersion, Stack, Stage, TableDef, ViewDef, columns, stage_name,
+};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::cast::{to_scalar, to_value};
 use crate::sql::create::{Partition, check_name};
@@ -34,11 +39,12 @@ pub struct CreateView {
 }
 
 /// The options of a view and what their values are.
-const OPTIONS: [(&str, &str); 4] = [
+const OPTIONS: [(&str, &str); 5] = [
     ("regions", "the number of regions that the rows are hashed into, at least 1"),
     ("replicas", "the number of replicas of each region, at least 1"),
     ("fill_chunk_rows", "the maximum number of rows in a batch of the fill, at least 1"),
     ("fill_rate_limit", "the rows per second that the fill reads from each region, at least 1"),
+    ("on_error", "'fail' or 'heal'"),
 ];
 
 /// The options of `CREATE MATERIALIZED VIEW .. WITH (..)`.
@@ -48,6 +54,7 @@ struct Given {
     replicas: Option<u32>,
     chunk_rows: Option<u64>,
     rate_limit: Option<u64>,
+    heals: Option<bool>,
 }
 
 /// The columns of a view and what its rows are told apart by.
@@ -55,6 +62,12 @@ struct Layout {
     schema: Schema,
     /// The columns of the row key that say where a row belongs: without those that tell the rows of one group apart.
     places: Vec<String>,
+}
+
+impl Layout {
+    fn has_one_group(&self) -> bool {
+        self.places == [columns::PART]
+    }
 }
 
 impl CreateView {
@@ -73,27 +86,59 @@ impl CreateView {
     ) -> Result<catalog::CreateTable> {
         let view = &self.name;
         check_name("view", view, evaluator)?;
-        let Given { regions, replicas, chunk_rows, rate_limit } = self.options()?;
+        let Given { regions, replicas, chunk_rows, rate_limit, heals } = self.options()?;
         // The text is what is kept, so the text is what counts.
         let text = text_of_query(&self.query)?;
         let query = read(&text)?;
         let schemas = feeders.iter().map(|(name, feeder)| (name.as_str(), &feeder.schema)).collect();
-        let (plan, scans) = take_apart(&query, &schemas, PlanVersion::CURRENT, evaluator.budget())?;
-        let legs: Vec<LegDef> = scans
-            .iter()
-            .zip(&plan.legs)
-            .map(|(name, leg)| leg_of(feeders[name].id, &feeders[name].schema, name, leg))
-            .collect();
-        let layout = layout(&plan, &legs);
-        let partition = self.partition(&plan, &layout, regions, evaluator)?;
-        Ok(catalog::CreateTable {
-            name: view.clone(),
-            schema: layout.schema,
-            partition,
-            replicas,
-            if_not_exists: self.if_not_exists,
-            view: Some(Box::new(ViewDef { query: PlanVersion::CURRENT.mark(&text), legs, chunk_rows, rate_limit })),
-        })
+        let stages = take_apart(&query, &schemas, PlanVersion::CURRENT, evaluator.budget())?;
+        let scanned: Vec<&TableDef> = stages.scans.iter().map(|name| &*feeders[name]).collect();
+        if let Some(hidden) = scanned.iter().find(|feeder| feeder.is_hidden()) {
+            return Err(unsupported(
+                format!("reading the stage {}", hidden.name),
+                "make a view of that part of the query",
+            ));
+        }
+        let heals = self.heals(heals, &scanned)?;
+
+        let mut stack = Stack(Vec::new());
+        for (number, (stage, reads)) in stages.planned.iter().enumerate() {
+            let leg = |(feeder, leg): (&Feeder<usize>, &LegPlan)| match feeder {
+                Feeder::Table(name) => leg_of(feeders[name].id, &feeders[name].schema, name, leg),
+                Feeder::Stage(at) => leg_of(TableId(0), &stack.0[*at].schema, &stack.0[*at].name, leg),
+            };
+            let legs: Vec<LegDef> = reads.iter().zip(&stage.plan.legs).map(leg).collect();
+            let layout = layout(stage, &legs);
+            let (name, partition) = if number + 1 == stages.planned.len() {
+                (view.clone(), self.partition(&stage.plan, &layout, regions, evaluator)?)
+            } else {
+                let ranges = self.partition.as_ref().map(|partition| partition.expressions.len() as u32);
+                let regions = regions.or(ranges).filter(|_| !layout.has_one_group()).unwrap_or(1);
+                (stage_name(view, number), PartitionRule::Hash { columns: layout.places, regions })
+            };
+            stack.0.push(Stage { name, schema: layout.schema, partition, legs });
+        }
+
+        let last = stack.0.len() - 1;
+        let query = ViewDef::marked(&text, heals, (last > 0).then_some((&stack, last)));
+        let Stage { name, schema, partition, legs } = stack.0.remove(last);
+        let view = Some(Box::new(ViewDef { query, legs, chunk_rows, rate_limit }));
+        Ok(catalog::CreateTable { name, schema, partition, replicas, if_not_exists: self.if_not_exists, view })
+    }
+
+    /// Whether the view heals. `given` is its option `on_error`.
+    fn heals(&self, given: Option<bool>, feeders: &[&TableDef]) -> Result<bool> {
+        let healing = feeders.iter().find(|feeder| feeder.view.as_ref().is_some_and(|view| view.heals()));
+        let reason = match healing {
+            Some(feeder) => format!("it reads {}, which heals", feeder.name),
+            None if refuse_by_name(&self.query)? => "a join can pair rows that never existed together".to_string(),
+            None => return Ok(given == Some(true)),
+        };
+        if given == Some(false) {
+            let message = format!("view option on_error = fail: view {} must heal, because {reason}", self.name);
+            return Err(Error::invalid(Invalid::Option, message));
+        }
+        Ok(true)
     }
 
     fn options(&self) -> Result<Given> {
@@ -112,6 +157,10 @@ impl CreateView {
                 "regions" => set(&mut given.regions, value),
                 "replicas" => set(&mut given.replicas, value),
                 "fill_chunk_rows" => set(&mut given.chunk_rows, value),
+                "on_error" => {
+                    given.heals = Some(value.eq_ignore_ascii_case("heal"));
+                    given.heals == Some(true) || value.eq_ignore_ascii_case("fail")
+                }
                 _ => set(&mut given.rate_limit, value),
             };
             if !is_set {
@@ -129,10 +178,13 @@ impl CreateView {
         evaluator: &Evaluator,
     ) -> Result<PartitionRule> {
         let view = &self.name;
-        let has_one_row = plan.aggregate.as_ref().is_some_and(|aggregate| aggregate.groups == 0);
-        if has_one_row && (self.partition.is_some() || regions.is_some_and(|regions| regions > 1)) {
+        if layout.has_one_group() && (self.partition.is_some() || regions.is_some_and(|regions| regions > 1)) {
+            let reason = match plan.aggregate {
+                Some(_) => "one row and one region, because its query has aggregates and no GROUP BY",
+                None => "one region, because its query ranks all rows together",
+            };
             let message = format!(
-                "view {view} has one row and one region, because its query has aggregates and no GROUP BY; omit {}",
+                "view {view} has {reason}; omit {}",
                 if self.partition.is_some() { "PARTITION ON COLUMNS" } else { "regions" }
             );
             return Err(Error::invalid(Invalid::PartitionRule, message));
@@ -174,10 +226,13 @@ pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
     let Some(view) = table.view.as_deref() else {
         return Err(Error::invalid(Invalid::UnknownTable, format!("there is no materialized view {:?}", table.name)));
     };
-    let plan = plan_as(view, PlanVersion::CURRENT)?;
+    if view.plan_version() == PlanVersion::CURRENT {
+        return Ok(catalog::CreateTable::again(table.clone()));
+    }
+    let stage = plan_as(view, PlanVersion::CURRENT)?;
     let leg = |(def, leg): (&LegDef, &LegPlan)| leg_of(def.feeder, &def.schema, &def.name, leg);
-    let legs: Vec<LegDef> = view.legs.iter().zip(&plan.legs).map(leg).collect();
-    let Layout { schema, places } = layout(&plan, &legs);
+    let legs: Vec<LegDef> = view.legs.iter().zip(&stage.plan.legs).map(leg).collect();
+    let Layout { schema, places } = layout(&stage, &legs);
     let partition = match &table.partition {
         PartitionRule::Hash { regions, .. } => PartitionRule::Hash { columns: places, regions: *regions },
         PartitionRule::Expressions { columns, expressions } => {
@@ -234,36 +289,46 @@ fn leg_of(feeder: TableId, schema: &Schema, name: &str, leg: &LegPlan) -> LegDef
 }
 
 /// How the rows are stored, see [`columns`].
-fn layout(plan: &ViewPlan, legs: &[LegDef]) -> Layout {
-    let mut all = plan.columns.clone();
-    let (places, is_grouped) = match &plan.aggregate {
-        None => {
-            let places = feeder_key(plan, legs).unwrap_or_else(|| {
-                all.push((columns::KEY.to_string(), ColumnType::Binary));
-                vec![columns::KEY.to_string()]
-            });
-            (places, false)
+fn layout(stage: &StagePlan, legs: &[LegDef]) -> Layout {
+    let plan = &stage.plan;
+    // Each column of the groups, with the output that shows it; and the last column of the row key.
+    let (groups, last): (Vec<(ColumnType, Option<usize>)>, _) = match (&plan.aggregate, &stage.keyed) {
+        (Some(aggregate), _) => {
+            let group = |field: &FieldRef| {
+                let of = ColumnType::from_arrow(field.data_type()).expect("groups are of columns' types");
+                (of, aggregate.outputs.iter().position(|output| is_column(output, field.name())))
+            };
+            (aggregate.input.fields()[..aggregate.groups].iter().map(group).collect(), Some(columns::VALUE))
         }
-        Some(aggregate) => {
-            let places: Vec<String> = (0..aggregate.groups)
-                .map(|group| {
-                    let field = aggregate.input.field(group);
-                    let selected = aggregate.outputs.iter().position(|output| is_column(output, field.name()));
-                    if let Some(at) = selected {
-                        return plan.columns[at].0.clone();
-                    }
-                    let name = format!("{}{group}", columns::GROUP);
-                    let column_type = ColumnType::from_arrow(field.data_type()).expect("groups are of columns' types");
-                    all.push((name.clone(), column_type));
-                    name
-                })
-                .collect();
-            all.push((columns::PART.to_string(), ColumnType::UInt8));
-            all.push((columns::VALUE.to_string(), ColumnType::Binary));
-            all.push((columns::STATE.to_string(), ColumnType::Binary));
-            (places, true)
+        (_, Some(keyed)) => (keyed.keys.iter().copied().zip(keyed.shown_keys.clone()).collect(), Some(columns::ID)),
+        (None, None) => (Vec::new(), None),
+    };
+
+    let mut all = plan.columns.clone();
+    let mut add = |name: &str, of: ColumnType| {
+        all.push((name.to_string(), of));
+        name.to_string()
+    };
+    let mut places = Vec::new();
+    for (group, (of, shown)) in groups.into_iter().enumerate() {
+        places.push(match shown {
+            Some(at) => plan.columns[at].0.clone(),
+            None => add(&format!("{}{group}", columns::GROUP), of),
+        });
+    }
+    let key = match last {
+        Some(last) => {
+            let key =
+                [vec![add(columns::PART, ColumnType::UInt8)], places.clone(), vec![add(last, ColumnType::Binary)]];
+            add(columns::STATE, ColumnType::Binary);
+            key.concat()
+        }
+        None => {
+            places = feeder_key(plan, legs).unwrap_or_else(|| vec![add(columns::KEY, ColumnType::Binary)]);
+            places.clone()
         }
     };
+
     let column = |(at, (name, column_type)): (usize, (String, ColumnType))| Column {
         id: ColumnId(at as u32 + 1),
         name,
@@ -271,8 +336,6 @@ fn layout(plan: &ViewPlan, legs: &[LegDef]) -> Layout {
         nullable: true,
         default: None,
     };
-    let hidden = |name: &str| is_grouped.then(|| name.to_string()).into_iter();
-    let key: Vec<String> = hidden(columns::PART).chain(places.iter().cloned()).chain(hidden(columns::VALUE)).collect();
     let schema = Schema::of_view(all.into_iter().enumerate().map(column).collect(), &key);
     // All there is of the one row of a view without GROUP BY.
     let places = if places.is_empty() { vec![columns::PART.to_string()] } else { places };

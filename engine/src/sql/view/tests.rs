@@ -95,7 +95,7 @@ impl Script {
     /// Without what `CREATE MATERIALIZED VIEW` finds out besides.
     fn definition(&self, query: &ast::Query) -> Result<ViewDef> {
         let schemas = self.feeders.iter().map(|(name, feeder)| (name.as_str(), &feeder.schema)).collect();
-        let (_, scans) = plan::take_apart(query, &schemas, PlanVersion::CURRENT, &Budget::default())?;
+        let scans = plan::take_apart(query, &schemas, PlanVersion::CURRENT, &Budget::default())?.scans;
         let leg = |name: &String| {
             let TableDef { id, schema, .. } = &*self.feeders[name];
             LegDef { feeder: *id, name: name.clone(), schema: schema.clone(), uses: BTreeSet::new() }

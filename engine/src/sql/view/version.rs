@@ -17,8 +17,8 @@ use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::logical_expr::{Expr, ExprSchemable};
 
-use super::ViewPlan;
 use super::plan::plan_as;
+use super::{StagePlan, ViewPlan};
 use crate::catalog::{PlanVersion, ViewDef};
 use crate::error::{Error, Invalid, Result};
 
@@ -33,24 +33,29 @@ pub struct StoredPlan {
 
 /// Plans the stored `view`, and finds out whether it is outdated.
 pub fn stored_plan(view: &ViewDef) -> Result<StoredPlan> {
+    stage_plan(view).map(|StagePlan { plan, outdated, .. }| StoredPlan { plan, outdated })
+}
+
+/// As [`stored_plan`], with the view's join or top-N.
+pub fn stage_plan(view: &ViewDef) -> Result<StagePlan> {
     let (version, current) = (view.plan_version(), PlanVersion::CURRENT);
     if version > current {
         let message = format!("the view has plan version {version}, this release knows {current}; run a newer release");
         return Err(Error::invalid(Invalid::Mismatch, message));
     }
-    let plan = plan_as(view, version)?;
+    let stored = plan_as(view, version)?;
     let second = PlanVersion::SECOND;
     if version >= second {
-        return Ok(StoredPlan { plan, outdated: None });
+        return Ok(stored);
     }
     Ok(match plan_as(view, PlanVersion::THIRD) {
-        Ok(now) if meaning(&now) == meaning(&plan) && !had_null_bins(&now) => StoredPlan { plan: now, outdated: None },
+        Ok(now) if meaning(&now.plan) == meaning(&stored.plan) && !had_null_bins(&now.plan) => now,
         _ => {
             let outdated = format!(
                 "it was filled with plan version {version}, and version {second} computes its query differently, so it \
                  needs a REFILL"
             );
-            StoredPlan { plan, outdated: Some(outdated) }
+            StagePlan { outdated: Some(outdated), ..stored }
         }
     })
 }

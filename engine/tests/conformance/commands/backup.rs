@@ -105,6 +105,23 @@ fn a_backup_of_three_nodes_restores_on_one() {
 }
 
 #[test]
+fn a_backup_restores_views_with_stages_and_with_errors() {
+    let source = Local::started(1);
+    source.csv(
+        "CREATE TABLE t (k INT PRIMARY KEY, g INT); INSERT INTO t VALUES (0, 1), (1, 2), (2, 2);
+        CREATE MATERIALIZED VIEW most AS
+            SELECT b.k, count(*) AS n FROM t a JOIN t b ON a.g = b.k GROUP BY b.k ORDER BY n DESC LIMIT 1;
+        CREATE MATERIALIZED VIEW shares WITH (on_error = 'heal') AS SELECT sum(6 / k) AS s FROM t",
+    );
+    assert!(source.run(&["backup", "copy"]).ok().contains("2 views"));
+
+    let target = Local::started(1);
+    target.run(&["restore", source.path("copy").to_str().unwrap()]).ok();
+    let read = "DELETE FROM t WHERE k = 0; FLUSH; SELECT * FROM most, shares";
+    assert_eq!(target.csv(read), "k,n,s\n2,2,9\n");
+}
+
+#[test]
 fn a_backup_of_format_1_restores_and_a_newer_one_is_refused() {
     let local = Local::started(1);
     local.write("manifest.json", r#"{"format": 2}"#);

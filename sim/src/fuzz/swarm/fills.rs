@@ -47,12 +47,18 @@ impl Walk {
     /// A view that fails when a row has a zero, or when the result of a group is zero.
     pub(super) fn failing_query(&self, feeder: &Relation) -> Option<Query> {
         let is_number = |term: &Term| term.of.family == Family::Signed && term.has_room();
-        let divisor = self.dice.any(feeder.terms().into_iter().filter(is_number))?.sql;
-        let (key, aggregate) = (self.dice.pick(&feeder.terms()).sql, self.dice.pick(&["sum", "min", "max"]));
-        Some(match self.dice.percent(30) {
-            true => dividing(feeder, format!("12 / {divisor}"), ""),
-            false => dividing(feeder, format!("12 / {aggregate}({divisor})"), &format!(" GROUP BY {key}")),
-        })
+        let mut query = dividing(feeder, String::new());
+        let depth = u64::from(!self.is_large() && self.dice.percent(30));
+        let (from, terms) = self.stateful(feeder, depth, &mut query);
+        let divisor = self.dice.any(terms.iter().filter(|term| is_number(term)))?.sql.clone();
+        let key = self.dice.pick(&terms).sql;
+        let aggregate = self.dice.pick(&["sum", "min", "max"]);
+        query.sql = if self.dice.percent(40) {
+            format!("SELECT 12 / {divisor} AS q1 FROM {from}")
+        } else {
+            format!("SELECT 12 / {aggregate}({divisor}) AS q1 FROM {from} GROUP BY {key}")
+        };
+        Some(query)
     }
 
     /// Gives a table tombstones before a fill reads it.
@@ -99,6 +105,10 @@ impl Walk {
             options.push(format!("fill_chunk_rows = {}", self.dice.spread(1, 8)));
         }
         options.extend(rate.map(|rate| format!("fill_rate_limit = {rate}")));
+        if may_fail && self.dice.percent(50) {
+            options.push("on_error = 'heal'".to_string());
+            self.note("view", "heals");
+        }
         let feeders: Vec<Relation> = query.feeders.iter().filter_map(|name| self.catalog.get(name).cloned()).collect();
         let has_fragile_feeder = feeders.iter().any(|feeder| feeder.is_fragile);
         for shape in query.shapes.iter().chain(feeders.iter().any(Relation::is_view).then_some(&"of a view")) {
@@ -340,9 +350,9 @@ impl Walk {
 }
 
 /// The query of a view that fails when `quotient` divides by zero.
-pub(super) fn dividing(feeder: &Relation, quotient: String, tail: &str) -> Query {
+pub(super) fn dividing(feeder: &Relation, quotient: String) -> Query {
     Query {
-        sql: format!("SELECT {quotient} AS q1 FROM {}{tail}", feeder.name),
+        sql: format!("SELECT {quotient} AS q1 FROM {}", feeder.name),
         columns: vec![Term::computed("q1".to_string(), "BIGINT", true)],
         feeders: [feeder.name.clone()].into(),
         has_one_row: false,

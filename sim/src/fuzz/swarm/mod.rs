@@ -33,6 +33,7 @@ mod expressions;
 mod faults;
 mod fills;
 mod focus;
+mod operators;
 mod options;
 mod overlaps;
 mod postgres;

@@ -16,7 +16,7 @@ pub(super) struct Query {
     /// Its output, by name.
     pub columns: Vec<Term>,
     pub feeders: BTreeSet<String>,
-    /// It has aggregates and no GROUP BY.
+    /// Its view has one region: it has aggregates and no GROUP BY, or ends with a LIMIT.
     pub has_one_row: bool,
     /// The constructs that it uses.
     pub shapes: Vec<&'static str>,
@@ -43,7 +43,13 @@ impl Walk {
             }
             "union" => self.union(relation, &prefix, &mut query),
             _ => {
-                let (with, from, terms) = self.source(relation, &mut query);
+                let (with, from, terms) =
+                    if is_view && !self.is_large() && self.dice.percent(if shape == "rows" { 45 } else { 15 }) {
+                        let (from, terms) = self.stateful(relation, self.dice.pick(&[1, 1, 1, 2]), &mut query);
+                        (String::new(), from, terms)
+                    } else {
+                        self.source(relation, &mut query)
+                    };
                 let from = format!("FROM {from}{}", self.filter(&terms, 30));
                 let (sql, columns) = match shape {
                     "rows" => select("SELECT", &self.projection(&terms), &prefix, &from),
@@ -56,7 +62,7 @@ impl Walk {
                 (with + &sql, columns)
             }
         };
-        query.has_one_row = shape == "total";
+        query.has_one_row |= shape == "total";
         query
     }
 
@@ -102,7 +108,7 @@ impl Walk {
         }
     }
 
-    fn projection(&self, terms: &[Term]) -> Vec<Term> {
+    pub(super) fn projection(&self, terms: &[Term]) -> Vec<Term> {
         (0..self.dice.range(1, 3)).map(|_| self.expression(terms, 2)).collect()
     }
 
@@ -136,7 +142,13 @@ impl Walk {
     }
 
     /// The items and the last clauses of a query with aggregates. Keys and aggregates may repeat, and a key need not be selected.
-    fn grouping(&self, terms: &[Term], has_keys: bool, is_view: bool, query: &mut Query) -> (Vec<Term>, String) {
+    pub(super) fn grouping(
+        &self,
+        terms: &[Term],
+        has_keys: bool,
+        is_view: bool,
+        query: &mut Query,
+    ) -> (Vec<Term>, String) {
         let count = if has_keys { self.dice.pick(&[1, 1, 1, 2]) } else { 0 };
         let mut keys: Vec<Term> = (0..count).map(|_| self.expression(terms, 1)).collect();
         // DataFusion names a cast after its operand, and refuses two keys of one name.
@@ -300,7 +312,7 @@ impl Walk {
 }
 
 /// `SELECT` with the items named `PREFIX1`, `PREFIX2`, .., and the terms under those names.
-fn select(verb: &str, items: &[Term], prefix: &str, tail: &str) -> (String, Vec<Term>) {
+pub(super) fn select(verb: &str, items: &[Term], prefix: &str, tail: &str) -> (String, Vec<Term>) {
     let columns: Vec<Term> =
         (1..).zip(items).map(|(at, item): (u64, _)| item.spelled(format!("{prefix}{at}"))).collect();
     let list: Vec<String> =
@@ -314,7 +326,7 @@ fn uncast(sql: &str) -> Vec<&str> {
     words.filter(|word| word.starts_with(|letter: char| letter.is_ascii_lowercase())).collect()
 }
 
-fn qualified(alias: &str, terms: &[Term]) -> Vec<Term> {
+pub(super) fn qualified(alias: &str, terms: &[Term]) -> Vec<Term> {
     terms.iter().map(|term| term.spelled(format!("{alias}.{}", term.sql))).collect()
 }
 

@@ -37,19 +37,20 @@ type Size = (Unit, u64, u64, &'static [&'static str]);
 const SIZES: &[Size] = &[
     (Unit::Rows, 128, 40, &["view/rank CHUNK_VALUES", "storage/scan FEW", "frontend/scan KEY_VALUES"]),
     (Unit::Rows, 2_048, 30, &["storage/sst/writer BLOCK_ROWS", "storage/sst/writer LEAST_COMPRESSED",
-        "view/rank PAGE_ROWS", "region/checksum ROWS"]),
-    (Unit::Rows, 4_096, 30, &["storage/memtable BULK_ROWS", "region/fill/target BULK_KEYS",
+        "view/rank PAGE_ROWS", "region/checksum ROWS", "view/keyed/mod PAGE_ROWS"]),
+    (Unit::Rows, 4_096, 30, &["storage/memtable BULK_ROWS", "region/fill/stored BULK_KEYS",
         "storage/sst/writer BUSY_ROWS"]),
-    (Unit::Rows, 16_384, 40, &["view/fold SLICE_ENTRIES"]),
+    (Unit::Rows, 16_384, 40, &["view/fold SLICE_ENTRIES", "view/keyed/top SLICE_PARTITIONS"]),
     (Unit::Rows, 32_768, 8, &["fill/batch LARGE_PAGE_ROWS"]),
     (Unit::Rows, 65_536, 1, &["frontend/running FEW_ROWS"]),
     (Unit::CellBytes, 256, 15, &["view/rank CHUNKED_VALUE_BYTES"]),
     (Unit::CellBytes, 2_048, 10, &["view/rank CHUNK_BYTES"]),
     (Unit::TableBytes, 1 << 20, 15, &["storage/sst/writer DICTIONARY_BYTES", "storage/compaction COSTLY_BYTES",
         "storage/sst/reader VERIFY_BYTES", "log/mod READ_GAP", "log/writer KEPT_BUFFER", "rpc/mod LARGE",
-        "rpc/frame KEPT_BUFFER", "rpc/pace FIRST_PIECE"]),
+        "rpc/frame KEPT_BUFFER", "rpc/pace FIRST_PIECE", "view/entry CHUNK_BYTES"]),
     (Unit::TableBytes, 8 << 20, 3, &["storage/sst/writer GROUP_BYTES", "raft/network UNSYNCED"]),
-    (Unit::TableBytes, 32 << 20, 1, &["view/fold PART_BYTES", "region/index PART_BYTES", "storage/merge BATCH_BYTES"]),
+    (Unit::TableBytes, 32 << 20, 1, &["view/fold PART_BYTES", "region/index PART_BYTES", "storage/merge BATCH_BYTES",
+        "view/entry ENTRY_BYTES"]),
     (Unit::Files, 16, 12, &["storage/merge FILES"]),
     (Unit::Windows, 32, 12, &["region/compact PARTS", "storage/range REMEMBERED"]),
 ];
@@ -71,6 +72,10 @@ enum Fill {
     Groups,
     /// Ranked values, in few groups.
     Values,
+    /// Rows of a join, in which one side has few keys or many.
+    Pairs,
+    /// Candidates of a top-N.
+    Candidates,
 }
 
 impl Walk {
@@ -94,7 +99,14 @@ impl Walk {
         let large = Large { table: self.create_large(unit, is_dear), rows, width, unit };
 
         // The load costs as much as a fill, so several fills share it. Aggregates have most of the thresholds.
-        let mut fills = self.dice.shuffled(vec![Fill::Index, Fill::Rows, Fill::Values, Fill::Values]);
+        let mut fills = self.dice.shuffled(vec![
+            Fill::Index,
+            Fill::Rows,
+            Fill::Values,
+            Fill::Values,
+            Fill::Pairs,
+            Fill::Candidates,
+        ]);
         fills.truncate(if is_dear { 1 } else { 2 });
         fills.insert(self.dice.range(0, 1) as usize, Fill::Groups);
         if self.dice.percent(35) {
@@ -184,6 +196,16 @@ impl Walk {
             Fill::Rows => format!("SELECT k AS c1, {value} AS c2 FROM {table}"),
             Fill::Values => format!("SELECT {ranked} FROM {table} GROUP BY k % {}", self.dice.pick(&[1, 1, 3, 50])),
             Fill::Groups => format!("SELECT count(*) AS c1, sum(k) AS c2 FROM {table} GROUP BY {value}"),
+            Fill::Pairs => {
+                let on = self.dice.pick(&["a.k = b.k % 2", "a.k % 2 = b.k", "a.k = b.n"]);
+                format!("SELECT a.k AS c1, b.{value} AS c2 FROM {table} a LEFT JOIN {table} b ON {on}")
+            }
+            Fill::Candidates => {
+                let (key, limit) = self.dice.pick(&[("k / 2", 1), ("k % 3", 10), ("k % 1", large.rows / 2)]);
+                format!(
+                    "SELECT k AS c1 FROM {table} QUALIFY row_number() OVER (PARTITION BY {key} ORDER BY {value}) <= {limit}"
+                )
+            }
         };
         let name = self.name("v");
         let query = Query { sql, feeders: [table.clone()].into(), shapes: vec![LARGE], ..Query::default() };

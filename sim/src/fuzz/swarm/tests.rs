@@ -93,7 +93,7 @@ fn every_option_message_type_and_fault_is_generated() {
 }
 
 #[test]
-fn every_kind_of_aggregate_is_generated_in_a_view() {
+fn every_operator_and_aggregate_is_generated_in_a_view() {
     let mut wanted = vec![
         "count(DISTINCT ",
         "sum(DISTINCT ",
@@ -101,6 +101,11 @@ fn every_kind_of_aggregate_is_generated_in_a_view() {
         " FILTER (WHERE ",
         "bool_and(",
         "bool_or(",
+        " AS a JOIN ",
+        " LEFT JOIN ",
+        " LIMIT ",
+        "row_number()",
+        "on_error",
         "min(",
         "max(",
     ];

@@ -86,6 +86,7 @@ pub(super) const VIEW_FILL: Topic = Topic {
         "BatchSent",
         "BatchAbsorbed",
         "BatchAcknowledged",
+        "BacklogSettled",
         "LegLive",
         "ViewReady",
         "ProcedureStep",
@@ -95,7 +96,7 @@ pub(super) const VIEW_FILL: Topic = Topic {
     ..LOGGED
 };
 pub(super) const LIVE_VIEW: Topic = Topic {
-    events: &["BatchSent", "BatchAbsorbed", "BatchAcknowledged", "ViewWritten"],
+    events: &["BatchSent", "BatchAbsorbed", "BatchAcknowledged", "ViewWritten", "BatchDeferred", "ViewErrors"],
     messages: &["absorb"],
     ..LOGGED
 };

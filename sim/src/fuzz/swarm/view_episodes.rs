@@ -25,7 +25,7 @@ impl Walk {
             let feeder = names.last().and_then(|name: &String| self.catalog.get(name)).unwrap_or(&table).clone();
             let is_failing = fails && names.is_empty();
             let query = match is_failing {
-                true => dividing(&table, format!("12 / (CAST({} AS BIGINT) - {poison})", table.number()), ""),
+                true => dividing(&table, format!("12 / (CAST({} AS BIGINT) - {poison})", table.number())),
                 false if names.len() == 2 && self.dice.percent(50) => self.diamond(&names),
                 false => self.query(&feeder, true),
             };

@@ -1,36 +1,40 @@
-//! Tracks which feeder rows contribute to each row in a region of a view.
+//! Tracks which feeder rows contribute to each *unit* in a region of a view: a row, a group, a join key or a partition.
 //!
-//! Moving a frontier marks the view rows that it touches, so checking a batch costs only those rows. The view's plan
-//! only routes feeder rows to view keys. The query computes the expected values.
+//! Moving a frontier marks the units that it touches, so checking a batch costs only those. The view's plan routes feeder
+//! rows to units, and finds the bad ones. The query computes the expected values, or else a [`Stage`] does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, BinaryArray, RecordBatch, UInt8Array};
-use arrow::compute::filter_record_batch;
+use arrow::array::{ArrayRef, BinaryArray, RecordBatch, UInt8Array};
 use datafusion::common::utils::normalize_float_zero;
-use datafusion::error::Result as Computed;
-use datafusion::logical_expr::Expr;
-use datafusion::logical_expr::execution_props::ExecutionProps;
-use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
-use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
+use datafusion::error::Result;
 use engine::catalog::{LegDef, TableDef, columns};
 use engine::frontend::split;
-use engine::sql::{LegPlan, ViewPlan, checked, checked_condition, view_plan};
+use engine::sql::{LegPlan, stage_plan};
 use engine::types::{
-    ColumnType, Key, MergeMode, RegionId, Sequence, Source, Value, encode_key, encode_keys, with_one_nan,
+    ColumnType, Key, MergeMode, RegionId, Sequence, Source, Value, decode_key, encode_key, encode_keys,
 };
 
-use super::{is_shown, query};
-use crate::oracle::model::{Change, Frontier, Model, Row};
+use super::compute::Compute;
+use super::query::{Queries, failed};
+use super::stage::Stage;
+use super::{Shown, cells_shown, is_shown, query, rows_of};
+use crate::oracle::model::{Change, Frontier, Model, Row, key_types};
 
-/// See the module.
+/// See the module. A unit is named by the prefix that its shown rows have in common.
 pub(super) struct Absorbed {
     region: RegionId,
     /// One for each leg.
     routes: Vec<Route>,
+    /// None: the view's query computes its units.
+    stage: Option<Stage>,
+    /// The number of feeder rows that their legs cannot compute.
+    bad_rows: i64,
+    /// For each unit that has some: the number of its results that cannot be computed.
+    broken: BTreeMap<Key, usize>,
     frontiers: BTreeMap<Source, Frontier>,
-    /// By the key of a row of the view: the versions of the feeders' rows that count in it.
+    /// By unit: the versions of the feeders' rows that count in it.
     members: BTreeMap<Key, BTreeMap<(Source, Key, Sequence), Row>>,
     /// The key of the single row of an aggregate without GROUP BY. That row exists even without input.
     only: Option<Key>,
@@ -42,13 +46,13 @@ pub(super) struct Absorbed {
 
 /// Maps a leg's row to the view row that it contributes to.
 struct Route {
-    filter: Option<Arc<dyn PhysicalExpr>>,
-    /// The columns of the view's row key, as [`columns`] lays them out.
+    compute: Compute,
+    /// The columns of the view's row key, as [`columns`] lays them out, without [`columns::ID`].
     key: Vec<(String, KeyColumn)>,
 }
 
 enum KeyColumn {
-    Computed(Arc<dyn PhysicalExpr>),
+    Output(usize),
     /// [`columns::KEY`]
     OfTheFeeder,
     /// [`columns::PART`]
@@ -59,15 +63,20 @@ enum KeyColumn {
 
 impl Absorbed {
     /// For an empty region of `view`.
-    pub(super) fn new(view: &TableDef, region: RegionId) -> Result<Absorbed, String> {
-        let plan = view_plan(view.view.as_ref().expect("it is a view")).map_err(|err| err.to_string())?;
-        let routes = plan.legs.iter().map(|leg| Route::new(view, &plan, leg)).collect::<Computed<_>>();
+    pub(super) fn new(view: &TableDef, region: RegionId, queries: &Queries) -> Result<Absorbed> {
+        let def = view.view.as_ref().expect("it is a view");
+        let stage = stage_plan(def).map_err(failed)?;
+        let plan = &stage.plan;
+        let needs_stage = stage.keyed.is_some() || def.stage().is_some();
         let is_global = plan.aggregate.as_ref().is_some_and(|aggregate| aggregate.groups == 0);
         let only =
             || encode_key(&[Value::UInt(0), Value::Binary(Vec::new())], &[ColumnType::UInt8, ColumnType::Binary]);
         Ok(Absorbed {
             region,
-            routes: routes.map_err(|err| err.to_string())?,
+            routes: plan.legs.iter().map(|leg| Route::new(view, leg)).collect::<Result<_>>()?,
+            stage: needs_stage.then(|| Stage::new(&stage, &queries.reference)).transpose()?,
+            bad_rows: 0,
+            broken: BTreeMap::new(),
             frontiers: BTreeMap::new(),
             members: BTreeMap::new(),
             only: is_global.then(only),
@@ -81,15 +90,15 @@ impl Absorbed {
         self.frontiers.values().filter(|frontier| frontier.since.is_some()).count()
     }
 
-    /// Moves the region to `frontiers`. If an expression fails on a row, that source stays where it was.
+    /// Moves the region to `frontiers`.
     pub(super) fn advance(
         &mut self,
         model: &Model,
         view: &TableDef,
         frontiers: impl Iterator<Item = (Source, Frontier)>,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         if let Some(own) = model.region(self.region) {
-            self.touched.extend(own.written(self.seen, own.sequence()).cloned());
+            self.touched.extend(own.written(self.seen, own.sequence()).map(|key| unit_of(view, key)));
             self.seen = own.sequence();
         }
         self.touched.extend(self.only.clone());
@@ -100,9 +109,9 @@ impl Absorbed {
             let leg = &view.view.as_ref().expect("it is a view").legs[source.leg as usize];
             let mut slice = feeder.slice(from, &to);
             slice.retain(|change| is_shown(&leg.schema, &change.row));
-            let (keys, slice) =
-                self.routes[source.leg as usize].keys(source, leg, slice).map_err(|err| err.to_string())?;
-            let shares = split(&keys, view).map_err(|err| err.to_string())?;
+            let (keys, slice, bad_rows) = self.routes[source.leg as usize].keys(source, leg, slice)?;
+            let shares = split(&keys, view).map_err(failed)?;
+            self.bad_rows += bad_rows;
             *from = to;
             let Some(share) = shares.iter().find(|share| view.regions[share.region].id == self.region) else {
                 continue;
@@ -125,20 +134,58 @@ impl Absorbed {
         self.touched.insert(into);
     }
 
-    /// Each leg's rows that contribute to the touched keys. Over them, the query returns exactly the touched rows.
-    pub(super) fn inputs(&self) -> Vec<Vec<Row>> {
-        let mut inputs = vec![Vec::new(); self.routes.len()];
-        for ((source, ..), row) in self.touched.iter().filter_map(|key| self.members.get(key)).flatten() {
-            inputs[source.leg as usize].push(row.clone());
-        }
-        inputs
+    /// The rows that the touched units must show, and those that they do. Marks the units as checked.
+    pub(super) fn take_touched(&mut self, model: &Model, view: &TableDef, queries: &mut Queries) -> [Vec<Shown>; 2] {
+        let touched = Vec::from_iter(std::mem::take(&mut self.touched));
+        self.broken.retain(|unit, _| touched.binary_search(unit).is_err());
+        let own = model.region(self.region);
+        let rows = own.iter().flat_map(|own| touched.iter().flat_map(|unit| own.newest_rows(unit.clone())));
+        let found = rows.filter_map(|row| cells_shown(view, row)).collect();
+
+        let mut units = touched.clone();
+        units.retain(|unit| self.members.contains_key(unit) || self.only.as_ref() == Some(unit));
+        [self.expected(view, &units, queries), found]
     }
 
-    /// Returns the region's rows at the touched keys, and marks them as checked.
-    pub(super) fn take_touched(&mut self, model: &Model) -> Vec<Row> {
-        let touched = std::mem::take(&mut self.touched);
-        let own = model.region(self.region);
-        touched.iter().filter_map(|key| own?.newest_row(key).cloned()).collect()
+    /// The rows of `units`. It halves them until it has found those with errors.
+    fn expected(&mut self, view: &TableDef, units: &[Key], queries: &mut Queries) -> Vec<Shown> {
+        let mut inputs = vec![Vec::new(); self.routes.len()];
+        for ((source, ..), row) in units.iter().filter_map(|unit| self.members.get(unit)).flatten() {
+            inputs[source.leg as usize].push(row.clone());
+        }
+        let result = match &self.stage {
+            Some(stage) => stage.run(view.view.as_ref().expect("it is a view"), &inputs, &queries.reference),
+            None => queries.run(view, &inputs).map(|rows| (rows, 0)),
+        };
+        let (rows, bad) = result.map_or((Vec::new(), 1), |(rows, bad)| (rows_of(view, &rows), bad));
+        match units {
+            [unit] if bad > 0 => _ = self.broken.insert(unit.clone(), bad),
+            [_, _, ..] if bad > 0 => {
+                return units
+                    .chunks(units.len().div_ceil(2))
+                    .flat_map(|half| self.expected(view, half, queries))
+                    .collect();
+            }
+            _ => {}
+        }
+        rows
+    }
+
+    /// The number of rows and groups that cannot be computed, as of the last check.
+    pub(super) fn errors(&self) -> u64 {
+        self.bad_rows.unsigned_abs() + self.broken.values().sum::<usize>() as u64
+    }
+}
+
+/// The unit that a written row belongs to. A hidden row stands for itself.
+fn unit_of(view: &TableDef, key: &Key) -> Key {
+    if view.schema.column(columns::ID).is_none() {
+        return key.clone();
+    }
+    let types = key_types(view);
+    match decode_key(key, &types).as_deref() {
+        Ok([cells @ .., _]) if cells[0] == Value::UInt(0) => encode_key(cells, &types[..cells.len()]),
+        _ => key.clone(),
     }
 }
 
@@ -158,8 +205,8 @@ pub(crate) fn rows_routed_to(
             .visible(upto)
             .filter(|(key, sequence, _)| rows.iter().any(|(wanted, version)| wanted == *key && version == sequence));
         let changes = asked.map(|(key, sequence, row)| Change { key: key.clone(), sequence, sign: 1, row }).collect();
-        let (keys, _) =
-            Absorbed::new(view, region).ok()?.routes[source.leg as usize].keys(source, leg, changes).ok()?;
+        let plan = stage_plan(view.view.as_ref()?).ok()?.plan;
+        let (keys, ..) = Route::new(view, &plan.legs[source.leg as usize]).ok()?.keys(source, leg, changes).ok()?;
         let share = split(&keys, view).ok()?.into_iter().find(|share| view.regions[share.region].id == region)?;
         Some(share.rows.num_rows())
     };
@@ -167,39 +214,33 @@ pub(crate) fn rows_routed_to(
 }
 
 impl Route {
-    fn new(view: &TableDef, plan: &ViewPlan, leg: &LegPlan) -> Computed<Route> {
-        let input = leg.input.as_arrow();
-        let physical = |expr: &Expr| {
-            create_physical_expr(expr, &leg.input, &ExecutionProps::new(), &PhysicalPlanningContext::default())
-        };
-        let parts_before = usize::from(view.schema.columns()[view.schema.key()[0]].name == columns::PART);
+    fn new(view: &TableDef, leg: &LegPlan) -> Result<Route> {
+        let part = view.schema.column(columns::PART).map(|(at, _)| at);
+        let parts_before = usize::from(part == Some(view.schema.key()[0]));
         let column = |(at, column): (usize, usize)| {
             let name = &view.schema.columns()[column].name;
-            // The group keys are the first outputs. Without aggregates, the outputs are the view's columns.
-            let output = if plan.aggregate.is_some() { at.saturating_sub(parts_before) } else { column };
             let column = match name.as_str() {
+                columns::ID => return None,
                 columns::KEY => KeyColumn::OfTheFeeder,
                 columns::PART => KeyColumn::Part,
                 columns::VALUE => KeyColumn::Value,
-                _ => KeyColumn::Computed(checked(physical(&leg.outputs[output])?, input)?.data),
+                // The group keys are the first outputs. Without groups, the outputs are the view's columns.
+                _ => KeyColumn::Output(if part.is_some() { at - parts_before } else { column }),
             };
-            Ok((name.clone(), column))
+            Some((name.clone(), column))
         };
         Ok(Route {
-            filter: leg.filter.as_ref().map(|filter| checked_condition(physical(filter)?, input)).transpose()?,
-            key: view.schema.key().into_iter().enumerate().map(column).collect::<Computed<_>>()?,
+            compute: Compute::new(leg)?,
+            key: view.schema.key().into_iter().enumerate().filter_map(column).collect(),
         })
     }
 
-    /// The `changes` that pass the filter, and the view key of each.
-    fn keys(&self, source: Source, leg: &LegDef, mut changes: Vec<Change>) -> Computed<(RecordBatch, Vec<Change>)> {
-        let mut rows = query::batch(leg, &changes.iter().map(|change| change.row.clone()).collect::<Vec<_>>());
-        if let Some(filter) = &self.filter {
-            let holds = filter.evaluate(&rows)?.into_array(rows.num_rows())?;
-            rows = filter_record_batch(&rows, holds.as_boolean())?;
-            let mut holds = holds.as_boolean().iter();
-            changes.retain(|_| holds.next() == Some(Some(true)));
-        }
+    /// The units of the `changes` that pass the filter, those changes, and the change of the number of bad rows.
+    fn keys(&self, source: Source, leg: &LegDef, changes: Vec<Change>) -> Result<(RecordBatch, Vec<Change>, i64)> {
+        let rows = query::batch(leg, &changes.iter().map(|change| change.row.clone()).collect::<Vec<_>>());
+        let computed = self.compute.run(&rows)?;
+        let bad_rows = computed.bad.iter().map(|row| i64::from(changes[*row].sign)).sum();
+        let changes: Vec<Change> = computed.passed.iter().map(|row| changes[*row].clone()).collect();
 
         let appends = leg.schema.options().merge_mode == MergeMode::Append;
         let hidden = |change: &Change| {
@@ -209,16 +250,14 @@ impl Route {
         let mut keys = Vec::new();
         for (name, column) in &self.key {
             let cells: ArrayRef = match column {
-                // Zeros are one group, and so are NaNs.
-                KeyColumn::Computed(expr) => {
-                    with_one_nan(&normalize_float_zero(&expr.evaluate(&rows)?.into_array(changes.len())?))
-                }
+                // Zeros are one group.
+                KeyColumn::Output(at) => normalize_float_zero(computed.outputs.column(*at)),
                 KeyColumn::OfTheFeeder => Arc::new(BinaryArray::from_iter_values(changes.iter().map(hidden))),
                 KeyColumn::Part => Arc::new(UInt8Array::from_value(0, changes.len())),
                 KeyColumn::Value => Arc::new(BinaryArray::from_iter_values(changes.iter().map(|_| b""))),
             };
             keys.push((name, cells, true));
         }
-        Ok((RecordBatch::try_from_iter_with_nullable(keys)?, changes))
+        Ok((RecordBatch::try_from_iter_with_nullable(keys)?, changes, bad_rows))
     }
 }

@@ -61,7 +61,7 @@ impl ViewOracle {
         let regions = meta.tables().filter(|table| table.view.is_none()).flat_map(|table| &table.regions);
         let mut flush = Flush {
             promised: ready
-                .filter(|view| only.as_ref().is_none_or(|name| view.name == *name))
+                .filter(|view| !view.is_hidden() && only.as_ref().is_none_or(|name| view.name == *name))
                 .map(|view| view.id)
                 .collect(),
             behind: meta.views().map(|(view, _)| (view.id, view.clone())).collect(),

@@ -55,6 +55,8 @@ impl<'a> Writer<'a> {
             Some(FillDetail::Exact) => Rounds::All,
             Some(FillDetail::Bounds) => Rounds::None,
             None if has_drawn_keys => Rounds::None,
+            // A stage is read only after its own fill, and writes race with that.
+            None if fixed.rounds < Rounds::All && record.id.reads_stage(record.model) => Rounds::None,
             None => fixed.rounds,
         };
         Writer { record, fixed, ending }

@@ -29,7 +29,9 @@ use engine::protocol::region::{Absorb, Taken};
 use engine::region::command::{Command, LegAnswer, decode_answer};
 use engine::region::fill::progress::Leg;
 use engine::region::index::Chunk;
-use engine::types::{FillPosition, IndexId, Key, LegId, MergeMode, NodeId, Position, RegionId, ReplicaId, Sequence};
+use engine::types::{
+    FillPosition, IndexId, Key, LegId, MergeMode, NodeId, Position, RegionId, ReplicaId, Sequence, TableId,
+};
 
 use self::course::{Attempt, Batch, Course, Round};
 use self::impact::Impact;
@@ -84,6 +86,8 @@ struct Leader {
 #[derive(Default)]
 struct Fill {
     name: String,
+    /// Of a view: its first stage.
+    first_stage: TableId,
     /// Rows of a full batch.
     batch_rows: u64,
     /// Whether some batch held several pages of `batch_rows`.
@@ -320,23 +324,33 @@ impl Journal {
         }
     }
 
-    /// Whether every source of the view or index has begun its first round.
+    /// The same for all fills of one view or index.
+    fn object(&self, id: FillId) -> (u32, Option<u32>) {
+        match id.subject {
+            Subject::View(_) => (self.fills[&id].first_stage.0, None),
+            Subject::Index(index) => (id.source.table().0, Some(index.0)),
+        }
+    }
+
+    /// Whether every source of the view or index has begun its first round. Hidden stages are read later.
     fn have_all_begun(&self, model: &Model, id: FillId) -> bool {
         let regions = |table| model.table(table).map_or(0, |table| table.regions.len());
         let sources: usize = match id.subject {
             Subject::View(leg) => {
                 let def = model.table(leg.view).and_then(|view| view.view.as_ref());
-                def.into_iter().flat_map(|def| &def.legs).map(|leg| regions(leg.feeder)).sum()
+                def.into_iter().flat_map(|def| def.scans()).map(|leg| regions(leg.feeder)).sum()
             }
             Subject::Index(_) => regions(id.source.table()),
         };
-        let own = self.fills.iter().filter(|(other, _)| other.object() == id.object());
+        let own =
+            self.fills.iter().filter(|(other, _)| self.object(**other) == self.object(id) && !other.reads_stage(model));
         own.filter(|(_, fill)| !fill.course.rounds.is_empty()).count() >= sources
     }
 
     /// The fill, and the other sources of its view or index. Their writing rules may have waited for it to begin.
     fn with_siblings(&self, id: FillId) -> Vec<Moved> {
-        let is_woken = |other: &&FillId| **other == id || !self.writers.is_empty() && other.object() == id.object();
+        let is_woken =
+            |other: &&FillId| **other == id || !self.writers.is_empty() && self.object(**other) == self.object(id);
         self.fills.keys().filter(is_woken).map(|id| Moved { id: *id, is_resumed: false }).collect()
     }
 
@@ -404,7 +418,8 @@ impl Journal {
             let def = now.view.view.as_ref();
             let rows = def.and_then(|def| def.chunk_rows).unwrap_or(self.options.fill_chunk_rows);
             let rows = def.and_then(|def| def.rate_limit).map_or(rows, |rate| rate.min(rows));
-            Fill::new(&now.view.name, rows, now.view.regions.iter().map(|region| region.id).collect())
+            let destinations = now.view.regions.iter().map(|region| region.id).collect();
+            Fill { first_stage: model.stages(&now.view)[0].id, ..Fill::new(now.view.public_name(), rows, destinations) }
         });
         let course = &mut fill.course;
         if let Some(upto) = now.upto.filter(|_| now.round > course.rounds.len() as u64) {
@@ -489,12 +504,8 @@ impl Journal {
 }
 
 impl FillId {
-    /// The same for all fills of one view or index.
-    fn object(self) -> (u32, Option<u32>) {
-        match self.subject {
-            Subject::View(leg) => (leg.view.0, None),
-            Subject::Index(index) => (self.source.table().0, Some(index.0)),
-        }
+    fn reads_stage(self, model: &Model) -> bool {
+        model.table(self.source.table()).is_some_and(|table| table.is_hidden())
     }
 
     /// The source region as a scenario names it.
@@ -556,20 +567,20 @@ fn round(model: &Model, source: RegionId, since: Option<Sequence>, upto: Sequenc
 /// Whether a rule watches this source region: the one that it names, each one, or the first one that has rows.
 fn is_watched(model: &Model, id: FillId, named: Option<&Region>, each: bool) -> bool {
     let Some(table) = model.table(id.source.table()) else { return false };
-    let legs_before = match id.subject {
-        Subject::View(leg) => {
-            let def = model.table(leg.view).and_then(|view| view.view.as_ref());
-            def.map_or(&[][..], |def| &def.legs[..leg.leg as usize])
+    let mut legs_before = Vec::new();
+    if let Subject::View(leg) = id.subject {
+        for stage in model.table(leg.view).into_iter().flat_map(|view| model.stages(view)) {
+            let before = if stage.id == leg.view { leg.leg as usize } else { usize::MAX };
+            legs_before.extend(stage.view.iter().flat_map(|def| &def.legs).take(before));
         }
-        Subject::Index(_) => &[],
-    };
+    }
     // A view may scan a table twice. The first scan counts.
     if legs_before.iter().any(|leg| leg.feeder == table.id) {
         return false;
     }
     match named {
         Some(region) => *region == Region::Of(table.name.clone(), id.source.number()),
-        None if each => true,
+        None if each => !table.is_hidden(),
         None => {
             let has_rows = |region: &RegionId| {
                 model.region(*region).is_some_and(|region| region.visible(region.sequence()).next().is_some())

@@ -53,7 +53,7 @@ impl<'a> Record<'a> {
 
     /// All fills of this view or index.
     pub fn sources(&self) -> impl Iterator<Item = (&FillId, &Fill)> {
-        self.journal.fills.iter().filter(|(other, _)| other.object() == self.id.object())
+        self.journal.fills.iter().filter(|(other, _)| self.journal.object(**other) == self.journal.object(self.id))
     }
 
     /// The scans of the source region by this view.

@@ -55,10 +55,12 @@ impl Snapshot {
         let outline = Outline::of(plan);
         let was_exact = former::is_exact(plan, &outline);
         let mut ids: Vec<FillId> = journal.fills.keys().copied().collect();
-        ids.sort_by_key(|id| (journal.name(*id).to_string(), id.object(), *id));
+        ids.sort_by_key(|id| (journal.name(*id).to_string(), journal.object(*id), *id));
 
-        for of_object in ids.chunk_by(|a, b| a.object() == b.object()) {
-            let (kind, ending) = match of_object[0].subject {
+        let objects: Vec<&[FillId]> = ids.chunk_by(|a, b| journal.object(*a) == journal.object(*b)).collect();
+        for of_object in objects {
+            // The last stage is the view itself.
+            let (kind, ending) = match of_object[of_object.len() - 1].subject {
                 Subject::View(leg) => ("view", state.ending_of_view(leg.view)),
                 Subject::Index(index) => ("index", state.ending_of_index(of_object[0].source.table(), index)),
             };
@@ -105,6 +107,7 @@ impl Ending {
             (Ending::Right, false) => "ready, with one entry for each row",
             (Ending::Wrong, false) => "ready, and DIFFERENT from its table",
             (Ending::Unchecked, _) => "ready, and not compared because it is paused or its source still changes",
+            (Ending::InError, _) => "ready, and unreadable until its data is corrected",
             (Ending::Unfinished, _) => "not ready",
             (Ending::Failed, _) => "failed",
             (Ending::Dropped, _) => "dropped",

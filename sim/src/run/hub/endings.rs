@@ -1,7 +1,5 @@
 //! How each view and index ended, for the fill snapshot. An exemption does not hide a difference here.
 
-use std::collections::BTreeMap;
-
 use engine::meta::view::ViewState;
 use engine::types::{IndexId, TableId};
 
@@ -16,6 +14,8 @@ pub(in crate::run) enum Ending {
     Wrong,
     /// It is ready, and could not be compared.
     Unchecked,
+    /// It is ready, and waits for its data to be corrected.
+    InError,
     Unfinished,
     Failed,
     Dropped,
@@ -27,7 +27,8 @@ impl State {
         match view.state {
             ViewState::Filling => Ending::Unfinished,
             ViewState::Failed(_) => Ending::Failed,
-            ViewState::Ready if self.fills.lag(&self.model, table, &BTreeMap::new()).is_some() => Ending::Unchecked,
+            ViewState::Ready if !self.fills.has_caught_up(&self.model, table) => Ending::Unchecked,
+            ViewState::Ready if self.views.is_in_error(table) => Ending::InError,
             ViewState::Ready if self.views.judge_whole(&self.model, table).is_ok() => Ending::Right,
             ViewState::Ready => Ending::Wrong,
         }

@@ -41,7 +41,10 @@ impl State {
         with_id(sql, |name| {
             let is_created = self.meta.procedures().any(|procedure| match &procedure.state {
                 ProcedureState::Altering { schema, .. } => schema.index(name).is_some(),
-                _ => procedure.kind() == "create_table" && procedure.subject.name() == name,
+                _ => {
+                    procedure.kind() == "create_table"
+                        && procedure.subject.table().is_some_and(|table| table.public_name() == name)
+                }
             });
             is_early = is_created && self.job_of(name).is_none();
             0

@@ -171,6 +171,7 @@ impl State {
         if let Some(frozen) = reads_a_failed_view(&views) {
             return Some(frozen);
         }
+        let has_pause = views.iter().any(|(_, view)| view.is_paused);
         views.retain(|(_, view)| !view.is_paused && !matches!(view.state, ViewState::Failed(_)));
         // Feeders have lower ids. A view's goal is known only when its feeders have reached theirs.
         views.sort_unstable_by_key(|(table, _)| table.id);
@@ -181,7 +182,11 @@ impl State {
             }
             let needed = if is_patient { &BTreeMap::new() } else { &due };
             let lag = self.fills.lag(&self.model, &table, needed).filter(|_| self.knows_history);
+            // A paused feeder may hold the correction back.
+            let must_fail =
+                !has_pause && self.views.is_in_error(&table) && table.view.as_ref().is_some_and(|def| !def.heals());
             let why = match view.state {
+                ViewState::Ready if must_fail => lag.or(Some("it has an error, and has not failed".to_string())),
                 ViewState::Ready => lag,
                 _ => Some(lag.unwrap_or_else(|| "the catalog says so".to_string())),
             };
@@ -198,7 +203,7 @@ impl State {
     /// At calm: compares each ready view that has caught up with its query.
     pub fn judge_whole_views(&mut self) -> Result<(), Violation> {
         for (table, view) in self.views() {
-            if view.state == ViewState::Ready && self.fills.lag(&self.model, &table, &BTreeMap::new()).is_none() {
+            if view.state == ViewState::Ready && self.fills.has_caught_up(&self.model, &table) {
                 self.views.judge_whole(&self.model, &table)?;
                 if self.knows_history {
                     self.views.check_plainly(&self.model, &table, self.checkers.statements.tally())?;

@@ -174,7 +174,13 @@ impl State {
     /// Names of the views that may be read.
     pub fn ready_views(&self) -> Vec<String> {
         let ready = self.meta.views().filter(|(_, view)| view.state == ViewState::Ready);
+        let ready = ready.filter(|(table, _)| !table.is_hidden() && !self.views.is_in_error(table));
         ready.map(|(table, _)| table.name.clone()).collect()
+    }
+
+    /// Whether the view may refuse reads because of an error. A run from stores does not know those of a view that heals.
+    pub(crate) fn may_have_error(&self, view: &TableDef) -> bool {
+        self.views.is_in_error(view) || !self.knows_history && view.view.as_ref().is_some_and(|def| def.heals())
     }
 
     /// Why the relation of that name cannot be used; none: it can.
@@ -182,9 +188,9 @@ impl State {
         if !self.is_published(name) {
             return Some(format!("there is no {name}"));
         }
-        let (_, view) = self.meta.views().find(|(table, _)| table.name == name)?;
+        let (table, view) = self.meta.views().find(|(table, _)| table.name == name)?;
         match &view.state {
-            ViewState::Ready => None,
+            ViewState::Ready => self.views.is_in_error(table).then(|| format!("view {name} has an error")),
             ViewState::Filling => Some(format!("view {name} is being filled")),
             ViewState::Failed(reason) => Some(format!("view {name} has failed: {reason}")),
         }

@@ -70,7 +70,7 @@ impl State {
     /// The views and indexes that `text` names and that are not up to date, each with the first region that lags.
     fn unfinished_fills(&self, text: &str) -> Vec<String> {
         let mut fills = Vec::new();
-        for (table, view) in self.meta.views().filter(|(table, _)| mentions(text, &table.name)) {
+        for (table, view) in self.meta.views().filter(|(table, _)| mentions(text, table.public_name())) {
             let why = match &view.state {
                 ViewState::Failed(reason) => Some(format!("it has failed: {reason}")),
                 _ if view.is_paused => Some("it is paused".to_string()),

@@ -260,6 +260,9 @@ impl Logbook {
             | Event::LegFailed { region, replica, .. }
             | Event::FillResumed { region, replica, .. }
             | Event::BatchAbsorbed { region, replica, .. }
+            | Event::BatchDeferred { region, replica, .. }
+            | Event::BacklogSettled { region, replica, .. }
+            | Event::ViewErrors { region, replica, .. }
             | Event::IndexBackfilled { region, replica, .. }
             | Event::IndexComplete { region, replica, .. } => {
                 self.regions.get(region).is_some_and(|log| log.ahead != Some(*replica))

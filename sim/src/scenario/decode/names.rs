@@ -111,7 +111,9 @@ impl Decoder<'_> {
         }
         let known: Vec<&str> = made.keys().map(String::as_str).collect();
         for (span, table, region) in spoken {
-            match (made.get(&table), region) {
+            // A hidden stage, `__view_1`, has at most the regions of its view.
+            let view = table.strip_prefix("__").and_then(|stage| stage.rsplit_once('_')).map(|(view, _)| view);
+            match (made.get(view.filter(|view| filled.contains(view)).unwrap_or(&table)), region) {
                 (None, _) => self.source.wrong(span, one_of("a table or view that a step creates", &table, &known)),
                 (Some(regions), Some(region)) if region >= *regions => {
                     let last = regions - 1;

@@ -115,7 +115,7 @@ impl<'a> Catalog<'a> {
                 let mut dropped: Vec<_> =
                     defined_by(statement).and_then(|name| self.tables.remove(name)).into_iter().collect();
                 while let Some(table) = dropped.pop() {
-                    dropped.extend(self.tables.extract_if(.., |_, view| view.reads(table.id)).map(|(_, view)| view));
+                    dropped.extend(self.tables.extract_if(.., |_, view| scans(view, table.id)).map(|(_, view)| view));
                 }
             }
             Effect::Unknown => self.may_change(statement),
@@ -224,6 +224,8 @@ impl<'a> Catalog<'a> {
     fn is_unknown(&self, name: &str) -> bool {
         self.unknown.contains(name)
             || name.starts_with("sys.")
+            // A hidden stage of a view.
+            || name.starts_with("__")
             || self.unknown_prefixes.iter().any(|prefix| name.starts_with(prefix))
     }
 
@@ -253,7 +255,7 @@ impl<'a> Catalog<'a> {
             return Ok(Some(Effect::Nothing));
         }
         let Some(table) = self.table(name)? else { return Ok(None) };
-        match self.tables.values().find(|view| view.reads(table.id) && !self.is_unknown(&view.name)) {
+        match self.tables.values().find(|view| scans(view, table.id) && !self.is_unknown(&view.name)) {
             Some(view) if !cascade && !self.views_may_be_gone => refuse(
                 Invalid::HasDependants,
                 format!("the view {} reads {name}; drop it first, or add CASCADE", view.name),
@@ -388,6 +390,11 @@ fn defined_by(statement: &Statement) -> Option<&str> {
         Statement::AlterTable(alter) => Some(&alter.name),
         _ => None,
     }
+}
+
+/// Whether the query of `view` reads the table. This catalog has no hidden stages.
+fn scans(view: &TableDef, table: TableId) -> bool {
+    view.view.iter().flat_map(|view| view.scans()).any(|leg| leg.feeder == table)
 }
 
 fn column<'a>(table: &'a TableDef, name: &str) -> Result<(usize, &'a Column)> {

@@ -19,7 +19,7 @@ fn what_the_engine_will_refuse_is_found_at_its_line() {
         ("{ check = 'DELETE FROM t' }", "expected a query"),
         ("{ sql = 'SELECT nope(k) FROM t' }", "[unknown_function]"),
         ("{ sql = 'SELECT sum(s) FROM t' }", "the engine will refuse"),
-        ("{ sql = 'CREATE MATERIALIZED VIEW j AS SELECT a.k FROM t a JOIN t b ON a.k = b.v' }", "[unsupported]"),
+        ("{ sql = 'CREATE MATERIALIZED VIEW j AS SELECT a.k FROM t a FULL JOIN t b ON a.k = b.v' }", "[unsupported]"),
         ("{ sql = \"INSERT INTO t VALUES (1, 'x', 'y')\" }", "[wrong_type]"),
         ("{ sql = 'INSERT INTO t VALUES (1)' }", "[syntax]"),
         ("{ sql = 'INSERT INTO t (v) VALUES (1)' }", "[missing_key]"),

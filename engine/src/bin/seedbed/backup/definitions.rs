@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::access::{User, Users};
-use engine::catalog::{PlanVersion, TableDef, columns};
+use engine::catalog::{TableDef, columns};
 use engine::clock::{Clock, OsClock};
 use engine::sql::{self, Planner, Statement, create_index_statements, create_statement_with_replicas, quote_name};
 use engine::types::Schema;
@@ -49,8 +49,7 @@ fn with_listed_columns(view: &TableDef) -> TableDef {
     let names: Vec<String> = visible(&view.schema).map(quote_name).collect();
     let mut listed = view.clone();
     if let Some(definition) = &mut listed.view {
-        definition.query =
-            PlanVersion::CURRENT.mark(&format!("SELECT {} FROM ({}) AS q", names.join(", "), definition.sql()));
+        **definition = definition.with_sql(&format!("SELECT {} FROM ({}) AS q", names.join(", "), definition.sql()));
     }
     listed
 }

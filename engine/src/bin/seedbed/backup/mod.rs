@@ -20,10 +20,10 @@ pub use self::restore::Restore;
 pub use self::save::save;
 use crate::client::unexpected_answer;
 
-/// The cluster's tables and views.
+/// The cluster's tables and views. The statement of a view creates its hidden stages.
 async fn catalog(frontend: &Frontend, within: Duration) -> Result<Vec<TableDef>> {
     match frontend.ask_meta(MetaRequest::Tables, within).await? {
-        MetaAnswer::Tables(tables) => Ok(tables),
+        MetaAnswer::Tables(tables) => Ok(tables.into_iter().filter(|table| !table.is_hidden()).collect()),
         _ => Err(unexpected_answer()),
     }
 }

@@ -199,6 +199,12 @@ impl Run<'_> {
         loop {
             match session.execute(&format!("WAIT FOR {what}")).await {
                 Err(Error::Deadline { .. }) => drop(catalog(&self.frontend, self.settings.within).await?),
+                // FLUSH succeeds if the view is ready, and only waits for its data to be corrected.
+                Err(err) if err.code() == "view_failed" => {
+                    session.execute(&format!("FLUSH {what}")).await?;
+                    console::warn(err.to_string());
+                    return Ok(());
+                }
                 ended => return ended.map(drop),
             }
         }

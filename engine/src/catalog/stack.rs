@@ -1,0 +1,100 @@
+//! A view whose query has several joins, aggregates or top-Ns is a *stack* of views, one *stage* for each.
+//!
+//! The last stage is the user's view. The others are hidden views, and each is read by one leg of a later stage. Every
+//! stage stores the whole query and the whole stack in its plan comment. So any stage can be planned alone, and meta can
+//! create each stage from the one before it.
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
+use serde::{Deserialize, Serialize};
+
+use super::{CreateTable, LegDef, PartitionRule, TableDef, ViewDef};
+use crate::types::Schema;
+
+/// The stages of a view, each after those that it reads.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Stack(pub Vec<Stage>);
+
+/// What differs between the stages of a view.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Stage {
+    pub name: String,
+    pub schema: Schema,
+    pub partition: PartitionRule,
+    /// A leg that reads a stage has only its name. Meta adds the id when it creates the reader.
+    pub legs: Vec<LegDef>,
+}
+
+/// The name of a hidden stage of `view`. `number` counts from 0.
+pub(crate) fn stage_name(view: &str, number: usize) -> String {
+    format!("__{view}_{}", number + 1)
+}
+
+/// The view that a name from [`stage_name`] belongs to.
+fn owner(name: &str) -> Option<&str> {
+    Some(name.strip_prefix("__")?.rsplit_once('_')?.0)
+}
+
+impl Stack {
+    pub(super) fn words(&self, number: usize) -> String {
+        let bytes = postcard::to_allocvec(self).expect("a stack has an encoding");
+        format!("stage={number} stack={}", BASE64.encode(bytes))
+    }
+}
+
+impl ViewDef {
+    /// The view's place in its stack, from 0. None: its query needs only one stage.
+    pub fn stage(&self) -> Option<usize> {
+        self.words().find_map(|word| word.strip_prefix("stage=")?.parse().ok())
+    }
+
+    /// The scans of the whole query, in their order. They differ from the legs only in a stack.
+    pub fn scans(&self) -> Vec<LegDef> {
+        self.stack().map_or_else(|| self.legs.clone(), |stack| scans(&stack.0))
+    }
+
+    fn stack(&self) -> Option<Stack> {
+        let text = self.words().find_map(|word| word.strip_prefix("stack="))?;
+        postcard::from_bytes(&BASE64.decode(text).ok()?).ok()
+    }
+}
+
+/// The scans of the last of `stages`.
+fn scans(stages: &[Stage]) -> Vec<LegDef> {
+    let Some((last, earlier)) = stages.split_last() else { return Vec::new() };
+    let expanded = |leg: &LegDef| match earlier.iter().position(|stage| stage.name == leg.name) {
+        Some(at) => scans(&earlier[..=at]),
+        None => vec![leg.clone()],
+    };
+    last.legs.iter().flat_map(expanded).collect()
+}
+
+impl LegDef {
+    /// Whether the feeder is a hidden stage of the same view.
+    pub fn reads_stage(&self) -> bool {
+        owner(&self.name).is_some()
+    }
+}
+
+impl TableDef {
+    /// The name that users know it by. For a hidden stage, that is the name of its view.
+    pub fn public_name(&self) -> &str {
+        owner(&self.name).filter(|_| self.view.is_some()).unwrap_or(&self.name)
+    }
+
+    /// Whether this is a hidden stage of a view.
+    pub fn is_hidden(&self) -> bool {
+        self.public_name() != self.name
+    }
+}
+
+impl CreateTable {
+    /// The request for another stage of the same stack, if there is such a stage.
+    pub(crate) fn stage(&self, number: usize) -> Option<CreateTable> {
+        let view = self.view.as_deref()?;
+        let stack = view.stack()?;
+        let Stage { name, schema, partition, legs } = stack.0.get(number)?.clone();
+        let query = ViewDef::marked(view.sql(), view.heals(), Some((&stack, number)));
+        let view = Some(Box::new(ViewDef { query, legs, ..view.clone() }));
+        Some(CreateTable { name, schema, partition, view, replicas: self.replicas, if_not_exists: false })
+    }
+}

@@ -1,0 +1,134 @@
+//! Plans a join of a view: finds its key, and moves each other condition to the place where it runs first.
+
+use std::mem::take;
+
+use datafusion::common::DFSchema;
+use datafusion::logical_expr::utils::split_conjunction_owned;
+use datafusion::logical_expr::{self as logical, BinaryExpr, Case, Expr, JoinType};
+
+use super::plan::{Walk, column, unqualified};
+use super::refuse::unsupported;
+use super::stages::{Leg, Relation, Select, Stage, Work, key_types, shown_keys, types_of};
+use super::{KeyedPlan, Operator};
+use crate::error::Result;
+
+/// A join whose conditions are not sorted yet.
+pub(super) struct Join {
+    left_legs: usize,
+    left_columns: usize,
+    keeps_left: bool,
+    /// Over the columns of both sides.
+    on: Vec<Expr>,
+}
+
+/// The conditions of a join, by where they run. Arrays have the left side first.
+#[derive(Default)]
+struct Conditions {
+    keys: [Vec<Expr>; 2],
+    of_rows: [Vec<Expr>; 2],
+    /// A left row that fails one of these stays, and matches nothing.
+    of_matching: Vec<Expr>,
+    of_pairs: Vec<Expr>,
+}
+
+impl Walk<'_> {
+    pub(super) fn join(&mut self, join: &logical::Join) -> Result<Relation> {
+        let keeps_left = match join.join_type {
+            JoinType::Inner => false,
+            JoinType::Left => true,
+            JoinType::Right => return Err(unsupported("RIGHT JOIN", "swap its sides, and write LEFT JOIN")),
+            JoinType::Full => return Err(unsupported("FULL JOIN", "write a UNION ALL of two left joins")),
+            _ => return Err(unsupported("a SEMI or ANTI JOIN", "write JOIN or LEFT JOIN")),
+        };
+        let mut legs = self.legs(&join.left)?;
+        let left_legs = legs.len();
+        legs.extend(self.legs(&join.right)?);
+
+        let select = Select::of_stored(&join.schema)?;
+        let left_columns = join.left.schema().fields().len();
+        let (left, right) = select.outputs.split_at(left_columns);
+        let mut on = self.all_written_out(join.filter.as_slice(), &join.schema, &select.outputs)?;
+        for (a, b) in &join.on {
+            on.push(self.written_out(a, join.left.schema(), left)?.eq(self.written_out(
+                b,
+                join.right.schema(),
+                right,
+            )?));
+        }
+        let work = Work::Join(Join { left_legs, left_columns, keeps_left, on });
+        Ok(Relation::Stage(Stage { legs, work, select }))
+    }
+
+    pub(super) fn finish_join(&mut self, join: Join, legs: &mut [Leg], mut select: Select) -> Result<KeyedPlan> {
+        let Join { left_legs, left_columns, keeps_left, on } = join;
+        let (left, right) = select.input.fields().split_at(left_columns);
+        let sides = [unqualified(left.into())?, unqualified(right.into())?];
+
+        let mut conditions = Conditions::default();
+        for (all, is_on) in [(on, true), (take(&mut select.filters), false)] {
+            for condition in all.into_iter().flat_map(split_conjunction_owned) {
+                conditions.add(condition, [&sides[0], &sides[1]], keeps_left, is_on)?;
+            }
+        }
+        let Conditions { mut keys, of_rows, of_matching, of_pairs } = conditions;
+        let Some(first) = keys[0].first_mut() else {
+            let instead = "each table needs an equality with the tables before it, as in ON a.k = b.k";
+            return Err(unsupported("a JOIN without an equality, or a CROSS JOIN,", instead));
+        };
+        if let Some(matches) = of_matching.into_iter().reduce(Expr::and) {
+            *first = Expr::Case(Case::new(None, vec![(Box::new(matches), Box::new(take(first)))], None));
+        }
+        let types = key_types(&mut keys[0], &sides[0])?;
+        if key_types(&mut keys[1], &sides[1])? != types {
+            return Err(unsupported("a JOIN on columns of these two types", "CAST both to one type"));
+        }
+
+        select.filters = of_pairs;
+        let left_columns = select.prune()?.partition_point(|at| *at < left_columns);
+        let kept: Vec<Expr> = select.input.fields().iter().map(|field| column(field.name())).collect();
+        let kept = [&kept[..left_columns], &kept[left_columns..]];
+        for (number, Leg { select: leg, .. }) in legs.iter_mut().enumerate() {
+            let side = usize::from(number >= left_legs);
+            leg.cast_to(types_of(&sides[side]))?;
+            for filter in &of_rows[side] {
+                self.restrict(leg, filter, &sides[side])?;
+            }
+            leg.outputs = self.all_written_out(&[&keys[side], kept[side]].concat(), &sides[side], &leg.outputs)?;
+        }
+
+        // The right key is NULL in a padded row.
+        let shown_keys = shown_keys(&types, if keeps_left { &keys[..1] } else { &keys }, &select.outputs);
+        let operator = Operator::Join { left_legs, left_columns, keeps_left };
+        Ok(KeyedPlan { operator, keys: types, shown_keys, result: self.planned(select)? })
+    }
+}
+
+impl Conditions {
+    /// `is_on`: the condition is from ON, and not from WHERE. That matters only in a left join.
+    fn add(&mut self, condition: Expr, sides: [&DFSchema; 2], keeps_left: bool, is_on: bool) -> Result<()> {
+        let side_of = |expr: &Expr| {
+            let columns = expr.column_refs();
+            sides.iter().position(|side| columns.iter().all(|column| side.has_column(column)))
+        };
+        let key = match &condition {
+            Expr::BinaryExpr(BinaryExpr { left, op: logical::Operator::Eq, right }) => {
+                side_of(left).zip(side_of(right)).map(|(a, b)| [(a, left.clone()), (b, right.clone())])
+            }
+            _ => None,
+        };
+        match (side_of(&condition), key) {
+            (Some(0), _) if keeps_left && is_on => self.of_matching.push(condition),
+            (Some(0), _) => self.of_rows[0].push(condition),
+            // WHERE sees the NULLs of a padded row.
+            _ if keeps_left && !is_on => self.of_pairs.push(condition),
+            (Some(_), _) => self.of_rows[1].push(condition),
+            (None, Some(key)) => key.into_iter().for_each(|(side, expr)| self.keys[side].push(*expr)),
+            (None, None) if keeps_left => {
+                let what = format!("the condition {} in the ON of a LEFT JOIN", condition.human_display());
+                return Err(unsupported(what, "only equalities can compare its two sides"));
+            }
+            (None, None) => self.of_pairs.push(condition),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,186 @@
+//! Refuses by name what a view cannot have.
+
+use std::ops::ControlFlow;
+
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::error::DataFusionError;
+use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, Volatility};
+use datafusion::sql::sqlparser::ast::{self, LimitClause, SetExpr, SetOperator, SetQuantifier, TableFactor, Visitor};
+
+use crate::error::{Error, Invalid, Result};
+use crate::sql::error::invalid;
+use crate::sql::visit::visit;
+
+/// The advice for most refusals.
+pub(super) const LATER: &str = "write it where you SELECT from the view";
+
+pub(super) fn unsupported(construct: impl std::fmt::Display, instead: &str) -> Error {
+    Error::invalid(Invalid::Unsupported, format!("{construct} is not supported in a materialized view; {instead}"))
+}
+
+/// A view's columns need distinct names. Without a join, an ambiguous name has the same cause.
+pub(super) fn named_twice(err: Error, has_join: bool) -> Error {
+    match err {
+        Error::Invalid { code: Invalid::Plan | Invalid::UnknownColumn, message }
+            if message.contains("unique expression names") || !has_join && message.contains("is in several tables") =>
+        {
+            let name = message.split('"').nth(1).unwrap_or_default();
+            let message = format!("column {name:?} occurs twice; rename one with AS");
+            Error::invalid(Invalid::DuplicateColumn, message)
+        }
+        err => err,
+    }
+}
+
+/// Refuses what DataFusion would leave out of the plan, or turn into something that is called differently.
+/// Returns whether the query has a join.
+pub(super) fn refuse_by_name(query: &ast::Query) -> Result<bool> {
+    let mut visitor = ByName { has_join: false };
+    match visit(query, &mut visitor) {
+        ControlFlow::Continue(()) => Ok(visitor.has_join),
+        ControlFlow::Break(err) => Err(*err),
+    }
+}
+
+struct ByName {
+    has_join: bool,
+}
+
+impl ByName {
+    fn body(body: &SetExpr) -> Result<()> {
+        match body {
+            SetExpr::SetOperation { op: SetOperator::Union, set_quantifier, left, right } => {
+                if !matches!(set_quantifier, SetQuantifier::All | SetQuantifier::AllByName) {
+                    let instead = "write UNION ALL, and SELECT DISTINCT .. FROM (.. UNION ALL ..) to remove duplicates";
+                    return Err(unsupported("UNION without ALL", instead));
+                }
+                ByName::body(left)?;
+                ByName::body(right)
+            }
+            SetExpr::SetOperation { op, .. } => {
+                Err(unsupported(op, "create a view of each side, and combine them when you SELECT"))
+            }
+            SetExpr::Values(_) => Err(unsupported("VALUES", "INSERT the rows into a table and read that")),
+            // A query in parentheses is visited by itself.
+            _ => Ok(()),
+        }
+    }
+
+    fn factor(factor: &TableFactor) -> Result<()> {
+        match factor {
+            TableFactor::Table { args: Some(_), .. }
+            | TableFactor::Function { .. }
+            | TableFactor::TableFunction { .. } => {
+                Err(unsupported(format!("the table function {factor}"), "a view reads tables and other views"))
+            }
+            TableFactor::Table { version: Some(_), name, .. } => {
+                Err(unsupported(format!("a version of {name}"), "a view reads only the current rows"))
+            }
+            TableFactor::Table { name, .. } => match name.0.as_slice() {
+                [_] => Ok(()),
+                _ => Err(unsupported(format!("reading {name}"), "a view reads only tables that store rows")),
+            },
+            TableFactor::Derived { .. } | TableFactor::NestedJoin { .. } => Ok(()),
+            TableFactor::UNNEST { .. } => Err(unsupported("UNNEST", "a view reads tables and other views")),
+            other => Err(unsupported(other, "a view reads tables and other views")),
+        }
+    }
+
+    fn query(query: &ast::Query) -> Result<()> {
+        let has_limit = match &query.limit_clause {
+            None => false,
+            Some(LimitClause::LimitOffset { limit, offset: None, .. }) => limit.is_some(),
+            Some(_) => return Err(unsupported("OFFSET", LATER)),
+        };
+        if query.fetch.is_some() {
+            return Err(unsupported("FETCH", "write ORDER BY with LIMIT"));
+        }
+        match (query.order_by.is_some(), has_limit) {
+            (true, false) => return Err(order_without_limit()),
+            (false, true) => return Err(limit_without_order()),
+            _ => {}
+        }
+        if !query.pipe_operators.is_empty() {
+            return Err(unsupported("|>", "write a subquery in FROM"));
+        }
+        if query.with.as_ref().is_some_and(|with| with.recursive) {
+            return Err(unsupported("WITH RECURSIVE", "leave RECURSIVE out"));
+        }
+        ByName::body(&query.body)
+    }
+}
+
+impl Visitor for ByName {
+    type Break = Box<Error>;
+
+    fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<Box<Error>> {
+        ByName::query(query).map_or_else(|err| ControlFlow::Break(Box::new(err)), ControlFlow::Continue)
+    }
+
+    fn pre_visit_select(&mut self, select: &ast::Select) -> ControlFlow<Box<Error>> {
+        let is_join = |table: &ast::TableWithJoins| {
+            !table.joins.is_empty() || matches!(table.relation, TableFactor::NestedJoin { .. })
+        };
+        self.has_join |= select.from.len() > 1 || select.from.iter().any(is_join);
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<Box<Error>> {
+        ByName::factor(factor).map_or_else(|err| ControlFlow::Break(Box::new(err)), ControlFlow::Continue)
+    }
+}
+
+/// Refuses what does not give the same for the same row at all times, and what a row alone does not decide.
+pub(super) fn allowed(expr: &Expr) -> Result<()> {
+    let refuse = |err: Error| Err(DataFusionError::External(Box::new(err)));
+    expr.apply(|part| match part {
+        Expr::ScalarFunction(function) if function.func.signature().volatility != Volatility::Immutable => {
+            let instead = "its result is not deterministic; store it in a column when the row is written";
+            refuse(unsupported(format!("{}()", function.func.name()), instead))
+        }
+        Expr::ScalarSubquery(_)
+        | Expr::InSubquery(_)
+        | Expr::Exists(_)
+        | Expr::SetComparison(_)
+        | Expr::OuterReferenceColumn(..) => refuse(unsupported("a subquery in an expression", LATER)),
+        Expr::GroupingSet(_) => {
+            refuse(unsupported("GROUPING SETS, ROLLUP or CUBE", "make a view for each way to GROUP BY"))
+        }
+        Expr::WindowFunction(_) => refuse(unsupported("a window function", LATER)),
+        Expr::HigherOrderFunction(_) | Expr::Lambda(_) | Expr::LambdaVariable(_) => {
+            refuse(unsupported("a lambda function", LATER))
+        }
+        Expr::Unnest(_) => refuse(unsupported("UNNEST", "a row of a table gives one row of the view, or none")),
+        Expr::ScalarVariable(..) | Expr::Placeholder(_) => refuse(unsupported(part, "write the value")),
+        _ => Ok(TreeNodeRecursion::Continue),
+    })
+    .map(drop)
+    .map_err(invalid)
+}
+
+pub(super) fn order_without_limit() -> Error {
+    unsupported("ORDER BY without LIMIT", "a view has no order; write it where you SELECT from the view")
+}
+
+pub(super) fn limit_without_order() -> Error {
+    unsupported("LIMIT without ORDER BY", "add an ORDER BY that chooses the rows")
+}
+
+/// What DataFusion plans and a view cannot be filled by.
+pub(super) fn refused(plan: &LogicalPlan) -> Error {
+    match plan {
+        LogicalPlan::EmptyRelation(_) => unsupported("SELECT without FROM", "a view reads at least one table"),
+        LogicalPlan::Distinct(Distinct::On(_)) => {
+            unsupported("DISTINCT ON", "keep the rows with row_number() OVER (..) = 1")
+        }
+        LogicalPlan::Values(_) => unsupported("VALUES", "INSERT the rows into a table and read that"),
+        LogicalPlan::Unnest(_) => unsupported("UNNEST", "a row of a table gives one row of the view, or none"),
+        LogicalPlan::RecursiveQuery(_) => unsupported("WITH RECURSIVE", LATER),
+        LogicalPlan::Subquery(_) => unsupported("a subquery in an expression", LATER),
+        other => {
+            let text = other.display().to_string();
+            let operator = text.split([':', ' ']).next().unwrap_or_default().to_string();
+            unsupported(operator, "a view has WHERE, JOIN, GROUP BY, HAVING, UNION ALL and ORDER BY with LIMIT")
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The items of a FROM clause that keep state in a view: joins, top-Ns and aggregates. Under another such operator, each
+//! becomes a hidden stage.
+
+use super::catalog::Relation;
+use super::queries::{Query, names, qualified, select};
+use super::values::Term;
+use super::walk::Walk;
+
+/// Only tables with at most this many rows are joined many to many.
+const FEW_ROWS: u64 = 24;
+
+impl Walk {
+    /// An item over `relation` with up to `depth` operators, and the terms that it offers.
+    pub(super) fn stateful(&self, relation: &Relation, depth: u64, query: &mut Query) -> (String, Vec<Term>) {
+        if depth == 0 {
+            return (format!("{} AS a", relation.name), qualified("a", &relation.terms()));
+        }
+        let (from, terms) = self.stateful(relation, depth - 1, query);
+        let table = self.dice.any(self.catalog.relations.iter().filter(|table| table.is_writable()));
+        let shape = self.dice.weighted(&[
+            ("join", if table.is_some() { 6 } else { 0 }),
+            ("rank", 3),
+            ("limit", 2),
+            ("inner groups", 1),
+        ]);
+        query.shapes.push(shape);
+        query.has_one_row = shape == "limit";
+        if let ("join", Some(table)) = (shape, table) {
+            let may_multiply = depth == 1 && relation.is_writable() && self.data.rows <= FEW_ROWS;
+            query.feeders.insert(table.name.clone());
+            return self.joined((from, terms), table, depth, may_multiply);
+        }
+
+        let prefix = format!("s{depth}c");
+        let from = format!("FROM {from}{}", self.filter(&terms, 20));
+        let limit = self.dice.pick(&[1, 1, 2, 3, 5, 20]);
+        let (sql, columns) = match shape {
+            "limit" => select(
+                "SELECT",
+                &self.projection(&terms),
+                &prefix,
+                &format!("{from} {} LIMIT {limit}", self.order_by(&terms)),
+            ),
+            "rank" => {
+                let window = format!("PARTITION BY {} {}", self.expression(&terms, 1).sql, self.order_by(&terms));
+                let verb = format!("SELECT row_number() OVER ({window}) AS place,");
+                let (ranked, columns) = select(&verb, &self.projection(&terms), &prefix, &from);
+                (format!("SELECT {} FROM ({ranked}) AS r WHERE place <= {limit}", names(&columns)), columns)
+            }
+            _ => {
+                let (items, tail) = self.grouping(&terms, true, true, query);
+                select("SELECT", &items, &prefix, &(from + &tail))
+            }
+        };
+        (format!("({sql}) AS s{depth}"), columns)
+    }
+
+    /// Joins an item with `table`. Unless it `may_multiply`, each of its rows matches one row number of the table.
+    fn joined(
+        &self,
+        (from, terms): (String, Vec<Term>),
+        table: &Relation,
+        depth: u64,
+        may_multiply: bool,
+    ) -> (String, Vec<Term>) {
+        let alias = format!("j{depth}");
+        let others = qualified(&alias, &table.terms());
+        let equality = || {
+            let term = self.dice.pick(&terms);
+            let other = self.dice.any(others.iter().filter(|other| other.of == term.of))?;
+            Some(format!("{} = {}", term.sql, other.sql))
+        };
+        let by_number = || {
+            let key = match self.dice.any(terms.iter().filter(|term| term.of.is_integer() && term.has_room())) {
+                Some(term) if self.dice.percent(30) => term.sql.clone(),
+                Some(term) => {
+                    format!("CAST({} AS BIGINT) % {} + {}", term.sql, self.dice.pick(&[1, 2, 5]), self.row_number())
+                }
+                None => format!("CASE WHEN {} THEN {} END", self.condition(&terms, 0), self.row_number()),
+            };
+            format!("{key} = {alias}.{}", table.number())
+        };
+        let mut on = vec![equality().filter(|_| may_multiply && self.dice.percent(50)).unwrap_or_else(by_number)];
+        on.extend(equality().filter(|_| self.dice.percent(15)));
+        for side in [&terms, &others] {
+            on.extend(self.dice.percent(15).then(|| format!("({})", self.condition(side, 1))));
+        }
+
+        let mut sides = [from, format!("{} AS {alias}", table.name)];
+        // A join on the right side would need parentheses.
+        if (depth == 1 || !sides[0].contains(" JOIN ")) && self.dice.percent(40) {
+            sides.reverse();
+        }
+        let verb = self.dice.pick(&[" JOIN ", " LEFT JOIN "]);
+        (format!("{} ON {}", sides.join(verb), on.join(" AND ")), [terms, others].concat())
+    }
+
+    fn order_by(&self, terms: &[Term]) -> String {
+        let mut keys = self.dice.shuffled(terms.to_vec());
+        keys.truncate(self.dice.pick(&[1, 1, 2]));
+        let directed =
+            |key: &Term| key.sql.clone() + self.dice.pick(&["", " DESC", " NULLS FIRST", " DESC NULLS LAST"]);
+        format!("ORDER BY {}", keys.iter().map(directed).collect::<Vec<_>>().join(", "))
+    }
+}
