@@ -364,21 +364,22 @@ impl Region {
                 return Ok(());
             }
             let passes = match is_split {
-                true => windows(rules, &inputs, strategy, batch_rows).await?.into_iter().map(Some).collect(),
+                true => tokio::select! {
+                    biased;
+                    () = self.closed() => return Err(Error::Stopped),
+                    windows = windows(rules, &inputs, strategy, batch_rows) => windows?.into_iter().map(Some).collect(),
+                },
                 false => vec![None],
             };
             for within in passes {
                 let merged = Merge::retained(rules, inputs.iter().cloned(), retention.clone(), within, batch_rows);
+                // A close must not drop the write: a disk call in flight would change the folder of the reopened replica.
+                let merged = merged.until(self.closing.subscribe());
                 self.write_outputs(index, &rules.schema, merged, limit, &mut outputs).await?;
             }
             Ok(())
         };
-        let written = tokio::select! {
-            biased;
-            // Partial outputs are removed below, or by the next open.
-            () = self.closed() => Err(Error::Stopped),
-            written = work => written,
-        };
+        let written = work.await;
 
         // Steps 3 and 4: commit and publish.
         let generation = version.generation;

@@ -11,6 +11,7 @@ use arrow::array::{Array, RecordBatch};
 use arrow::compute::interleave;
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
+use tokio::sync::watch;
 
 use super::memtable::{Memtable, MemtableScan};
 use super::range::Hidden;
@@ -48,6 +49,8 @@ pub struct Merge {
     back: Option<Rows>,
     /// False while a batch is being built. After an error or a dropped future, further batches would lack rows.
     intact: bool,
+    /// Once this is true, [`Merge::next`] fails with `Stopped`.
+    stop: Option<watch::Receiver<bool>>,
 }
 
 /// The row whose versions are being merged, newest first.
@@ -227,7 +230,13 @@ impl Merge {
             most_taken: usize::MAX,
             back: None,
             intact: true,
+            stop: None,
         }
+    }
+
+    /// Lets `stop` end the merge between two batches.
+    pub(crate) fn until(self, stop: watch::Receiver<bool>) -> Merge {
+        Merge { stop: Some(stop), ..self }
     }
 
     /// The next non-empty batch, or `None` at the end. After an error or a dropped future, every later call fails.
@@ -236,6 +245,9 @@ impl Merge {
             return Ok(Some(rows));
         }
         while let Some(rows) = self.next_merged().await? {
+            if self.stop.as_ref().is_some_and(|stop| *stop.borrow()) {
+                return Err(Error::Stopped);
+            }
             if !rows.is_empty() {
                 return Ok(Some(rows));
             }

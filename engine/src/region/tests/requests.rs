@@ -558,16 +558,12 @@ async fn a_merge_that_is_under_way_ends_with_its_region() {
         let closing = region.clone();
         let close = tokio::spawn(async move { closing.close().await });
         sleep(Duration::from_secs(10)).await;
-        // An edit that is being written is not left alone half-way, a file is.
-        assert_eq!(close.is_finished(), !is_committing, "{below}");
-        if is_committing {
-            disk.end_fault();
-        }
+        assert!(!close.is_finished(), "{below}: the call in flight could change the folder after it is opened again");
+        disk.end_fault();
         close.await.unwrap();
         for asked in asked {
             assert_eq!(asked.await.unwrap(), Err(Error::Stopped), "{below}");
         }
-        disk.end_fault();
         drop(region);
         let left = files(&disk, "replicas/1/sst");
         sleep(Duration::from_secs(3_600)).await;
