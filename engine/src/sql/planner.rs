@@ -46,6 +46,7 @@ use super::compat::checked::CheckedArithmetic;
 use super::compat::exact::{exact, folded};
 use super::compat::literals::with_all_digits;
 use super::compat::sealed::seal_operators;
+use super::compat::windows::PushProjections;
 use super::compat::{conversions, optimizer};
 use super::error::invalid;
 use super::meter::{Meter, metered, metered_if_costly};
@@ -94,6 +95,9 @@ impl Planner {
         let mut rules = PhysicalOptimizer::new().rules;
         // It finds columns by their names only, and so asks of one table what was asked of the other. Regions get their conditions before.
         rules.retain(|rule| !rule.name().starts_with("FilterPushdown"));
+        for rule in rules.iter_mut().filter(|rule| rule.name() == "ProjectionPushdown") {
+            *rule = Arc::new(PushProjections);
+        }
         rules.insert(0, Arc::new(ChainUnions));
         rules.push(Arc::new(CheckedArithmetic));
         rules.push(Arc::new(OnePartition));
