@@ -31,7 +31,8 @@ use crate::one::{NODE, One};
 const STEP: &str = "SEEDBED_BENCH_GROWTH";
 
 /// The name and the query of each view. `small` has 1,000 values, `large` 100,000, and `many` a third as many as there are rows.
-const VIEWS: [(&str, &str); 8] = [
+/// The table `u` has the first 100,000 rows of `t`.
+const VIEWS: [(&str, &str); 11] = [
     ("groups_1k", "SELECT small AS k, count(*) AS a, sum(n) AS b, avg(x) AS c FROM t GROUP BY small"),
     ("filter", "SELECT id AS k, small AS a, x AS b FROM t WHERE n < 500"),
     ("groups_100k", "SELECT large AS k, count(*) AS a, sum(n) AS b FROM t GROUP BY large"),
@@ -43,9 +44,21 @@ const VIEWS: [(&str, &str); 8] = [
     ("distinct_few", "SELECT small AS k, count(DISTINCT n % 100) AS a, count(*) AS b FROM t GROUP BY small"),
     ("distinct_all", "SELECT small AS k, count(DISTINCT x) AS a, count(*) AS b FROM t GROUP BY small"),
     ("groups_many", "SELECT many AS k, count(*) AS a, sum(n) AS b FROM t GROUP BY many"),
+    ("join", "SELECT t.id AS k, t.n AS a, u.x AS b FROM t JOIN u ON t.large = u.id"),
+    // One key matches a third of all rows. It arrives last.
+    (
+        "join_one_key",
+        "SELECT t.id AS k, t.n AS a, m.x AS b FROM t JOIN (SELECT min(id) AS id, max(x) AS x FROM t) m ON t.id % 3 = m.id",
+    ),
+    (
+        "top_10",
+        "SELECT small AS k, id AS a, x AS b FROM (SELECT *, row_number() OVER (PARTITION BY small ORDER BY x) AS r FROM t) WHERE r <= 10",
+    ),
 ];
 /// The last case, because it changes the table's files.
 const INDEX: &str = "index";
+
+const COLUMNS: &str = "id BIGINT PRIMARY KEY, small BIGINT, large BIGINT, many BIGINT, n BIGINT, x DOUBLE";
 
 /// Rows of one insert.
 const BATCH: u64 = 65_536;
@@ -130,7 +143,7 @@ pub fn step() -> bool {
     let cost = match case.as_deref() {
         None => load(&one, rows),
         Some(INDEX) => fill(&one, "CREATE INDEX i ON t (x)", "t"),
-        Some(case) => view(&one, VIEWS.iter().find(|(name, _)| *name == case).unwrap().1),
+        Some(case) => view(&one, rows, VIEWS.iter().find(|(name, _)| *name == case).unwrap().1),
     };
     say(format_args!("{}", serde_json::to_string(&cost).unwrap()));
     true
@@ -145,8 +158,7 @@ fn measured(folder: &Path, rows: u64, case: Option<&str>) -> Cost {
 }
 
 fn load(one: &One, rows: u64) -> Cost {
-    let columns = "id BIGINT PRIMARY KEY, small BIGINT, large BIGINT, many BIGINT, n BIGINT, x DOUBLE";
-    one.sql(&format!("CREATE TABLE t ({columns}) WITH (regions = {})", regions()));
+    one.sql(&format!("CREATE TABLE t ({COLUMNS}) WITH (regions = {})", regions()));
     let (started, mut making) = (cpu(), 0.0);
     for first in (0..rows).step_by(BATCH as usize) {
         let before = cpu();
@@ -157,10 +169,17 @@ fn load(one: &One, rows: u64) -> Cost {
     Cost { settled: settle(one, "t") - started - making, ..Cost::default() }
 }
 
-fn view(one: &One, query: &str) -> Cost {
+fn view(one: &One, rows: u64, query: &str) -> Cost {
     let files = one.files();
+    let other = query.contains("JOIN u").then(|| batch(0..100_000, rows));
+    if let Some(other) = &other {
+        one.sql(&format!("CREATE TABLE u ({COLUMNS})"));
+        one.load("u", other);
+        settle(one, "u");
+    }
     let cost = fill(one, &format!("CREATE MATERIALIZED VIEW v WITH (regions = {}) AS {query}", regions()), "v");
     let context = datafusion_over("t", files.clone());
+    other.into_iter().for_each(|other| drop(context.register_batch("u", other).unwrap()));
     let theirs = |sql: &str| one.wait(async { context.sql(sql).await.unwrap().collect().await.unwrap() });
     let totals = |from: &str| format!("SELECT count(*), sum(k), sum(a), sum(b) FROM {from}");
     let (found, expected) = (one.sql(&totals("v")), theirs(&totals(&format!("({query})"))));
@@ -171,6 +190,7 @@ fn view(one: &One, query: &str) -> Cost {
     let read = median_cpu(|| drop(one.sql("SELECT * FROM v")));
     let written = numbers(&one.sql("SELECT sum(sequence) FROM sys.regions WHERE table_name = 'v'")[0]).next();
     one.sql("DROP MATERIALIZED VIEW v");
+    one.sql("DROP TABLE IF EXISTS u");
     // The next process takes all files for the table's.
     until_idle();
     assert_eq!(one.files(), files, "the view's files were not removed");
