@@ -42,11 +42,10 @@ use super::cast::{repeat, to_column, to_scalar};
 use super::compat::aggregates::aggregate_functions;
 use super::compat::buckets::widened;
 use super::compat::chain::{ChainUnions, OnePartition};
-use super::compat::checked::CheckedArithmetic;
+use super::compat::checked::{CheckedArithmetic, OpaqueFilters};
 use super::compat::exact::{exact, folded};
 use super::compat::literals::with_all_digits;
 use super::compat::sealed::seal_operators;
-use super::compat::windows::PushProjections;
 use super::compat::{conversions, optimizer};
 use super::error::invalid;
 use super::meter::{Meter, metered, metered_if_costly};
@@ -95,10 +94,8 @@ impl Planner {
         let mut rules = PhysicalOptimizer::new().rules;
         // It finds columns by their names only, and so asks of one table what was asked of the other. Regions get their conditions before.
         rules.retain(|rule| !rule.name().starts_with("FilterPushdown"));
-        for rule in rules.iter_mut().filter(|rule| rule.name() == "ProjectionPushdown") {
-            *rule = Arc::new(PushProjections);
-        }
         rules.insert(0, Arc::new(ChainUnions));
+        rules.insert(1, Arc::new(OpaqueFilters));
         rules.push(Arc::new(CheckedArithmetic));
         rules.push(Arc::new(OnePartition));
         let base = SessionStateBuilder::new()

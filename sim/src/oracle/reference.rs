@@ -74,9 +74,16 @@ const FOR_SUBQUERIES: [&str; 5] = [
     "extract_equijoin_predicate",
 ];
 /// The physical rules that every plan needs. The first and the last are the engine's: they keep a query from spawning
-/// tasks.
-const PHYSICAL: [&str; 6] =
-    ["chain_unions", "OutputRequirements", "join_selection", "EnsureRequirements", "SanityCheckPlan", "one_partition"];
+/// tasks. So is the second, without which DataFusion drops a sort that is needed.
+const PHYSICAL: [&str; 7] = [
+    "chain_unions",
+    "opaque_filters",
+    "OutputRequirements",
+    "join_selection",
+    "EnsureRequirements",
+    "SanityCheckPlan",
+    "one_partition",
+];
 
 /// The memory that a query may take, in bytes.
 const MEMORY: usize = 1 << 28;

@@ -9,14 +9,13 @@
 //! | `exact` | type coercion that changes the meaning of a comparison or a constant |
 //! | `subquery` | subqueries that give wrong rows once they are rewritten to joins |
 //! | `optimizer` | logical optimizer rules that change results |
-//! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit |
+//! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit or that make a sort seem needless |
 //! | `sealed` | the same in sorts, joins, windows and folded constants |
 //! | `sums` | sums that wrap |
 //! | `literals` | numbers that lose digits when they are read |
 //! | `conversions` | casts that convert text differently from an INSERT |
 //! | `aggregates` | aggregates that lose precision or mishandle NaN |
 //! | `buckets` | `date_trunc` and `date_bin` outside the years 1677 to 2262 |
-//! | `windows` | a window that fails when a filter fixes its partition key |
 //! | `chain` | UNION ALL, which would spawn tasks |
 
 pub(super) mod aggregates;
@@ -32,4 +31,3 @@ pub(super) mod refused;
 pub(super) mod sealed;
 mod subquery;
 mod sums;
-pub(super) mod windows;
