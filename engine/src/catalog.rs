@@ -450,6 +450,13 @@ pub struct CreateTable {
     pub view: Option<Box<ViewDef>>,
 }
 
+impl RegionDef {
+    /// The region's replica on `node`.
+    pub(crate) fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
+        self.replicas.iter().find(|(_, at)| **at == node).map(|(replica, _)| *replica)
+    }
+}
+
 impl CreateTable {
     /// The request for a table like `table`, with new regions.
     pub fn again(table: TableDef) -> CreateTable {

@@ -7,7 +7,8 @@
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use serde::{Deserialize, Serialize};
 
-use super::{CreateTable, LegDef, PartitionRule, TableDef, ViewDef};
+use super::{CreateTable, LegDef, PartitionRule, TableDef, ViewDef, columns};
+use crate::error::{Error, Invalid, Result};
 use crate::types::Schema;
 
 /// The stages of a view, each after those that it reads.
@@ -88,6 +89,32 @@ impl TableDef {
 }
 
 impl CreateTable {
+    /// The same view, with its rows and those of its stages hashed into `count` regions.
+    pub fn with_regions(mut self, count: u32) -> Result<CreateTable> {
+        let resize = |rule: &mut PartitionRule| match rule {
+            PartitionRule::Hash { columns, .. } if *columns == [columns::PART] && count > 1 => {
+                Err("its query has one group")
+            }
+            PartitionRule::Hash { regions, .. } => {
+                *regions = count;
+                Ok(())
+            }
+            PartitionRule::Expressions { .. } => Err("PARTITION ON COLUMNS defines its regions"),
+        };
+        resize(&mut self.partition).map_err(|why| {
+            Error::invalid(Invalid::PartitionRule, format!("view {} cannot have regions = {count}: {why}", self.name))
+        })?;
+
+        if let Some(view) = &mut self.view
+            && let Some(mut stack) = view.stack()
+        {
+            // A stage with one group keeps its one region.
+            stack.0.iter_mut().for_each(|stage| _ = resize(&mut stage.partition));
+            view.query = ViewDef::marked(view.sql(), view.heals(), Some((&stack, stack.0.len() - 1)));
+        }
+        Ok(self)
+    }
+
     /// The request for another stage of the same stack, if there is such a stage.
     pub(crate) fn stage(&self, number: usize) -> Option<CreateTable> {
         let view = self.view.as_deref()?;

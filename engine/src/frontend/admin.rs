@@ -17,7 +17,8 @@ use crate::types::{NodeId, RegionId, ReplicaId};
 
 impl Frontend {
     pub(super) async fn admin(&self, verb: AdminVerb, table: &str, deadline: Deadline) -> Result<Output> {
-        let table = self.routes().table(table, deadline).await?;
+        // Replicas may have moved since the table was cached.
+        let table = self.routes().table_refreshed(table, deadline).await?;
         match verb {
             AdminVerb::Flush => self.each_replica(&table, |region| Request::Flush { region }, deadline).await?,
             AdminVerb::Compact { is_strict } => {

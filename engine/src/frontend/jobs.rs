@@ -66,6 +66,7 @@ impl Session {
         let mut pauses = self.frontend().options().pauses();
         loop {
             let is_ready = match what {
+                WaitFor::Cluster => return self.frontend().wait_for_cluster(deadline).await,
                 WaitFor::Source(name) => return self.frontend().wait_for_source(name, deadline).await,
                 WaitFor::View(name) => self.frontend().is_view_readable(name, deadline).await?,
                 WaitFor::Index { name, table } => self.frontend().is_index_ready(name, table, deadline).await?,
@@ -75,7 +76,7 @@ impl Session {
             }
             if !deadline.pause(&mut pauses).await {
                 let waiting_for = match what {
-                    WaitFor::Source(name) => format!("source {name} to catch up"),
+                    WaitFor::Source(_) | WaitFor::Cluster => unreachable!("these have their own loops"),
                     WaitFor::View(name) => format!("materialized view {name} to be filled"),
                     WaitFor::Index { name, table } => format!("index {name} of {table} to be backfilled"),
                 };

@@ -24,6 +24,7 @@ mod change;
 mod check;
 mod checkpoint;
 mod checksum;
+mod cluster;
 mod deadline;
 mod describe;
 mod file_checksum;

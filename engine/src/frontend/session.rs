@@ -165,6 +165,8 @@ impl Session {
             }
             Statement::CreateView(view) => self.create_view(view, deadline).await,
             Statement::RefillView { name } => self.refill_view(name, deadline).await,
+            Statement::RepartitionView { name, regions } => self.repartition_view(name, *regions, deadline).await,
+            Statement::ChangeCluster(change) => self.change_cluster(change, deadline).await,
             Statement::ShowJobs => self.frontend.show_jobs(deadline).await,
             Statement::Job { id, verb } => self.control_job(*id, *verb, deadline).await,
             Statement::WaitFor { what, timeout } => self.wait_for(what, *timeout, deadline).await,

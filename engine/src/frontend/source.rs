@@ -14,6 +14,7 @@ use super::{Frontend, Output, Session};
 use crate::access::Role;
 use crate::catalog::{CreateTable, RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::cluster::ClusterChange;
 use crate::protocol::meta::MetaRequest;
 use crate::protocol::source::{Ends, Progress, SourceStatus};
 use crate::protocol::{Request, Response};
@@ -50,6 +51,7 @@ impl Session {
             _ if self.login().is_none() => return Ok(()),
             Statement::DropTable { name, .. } | Statement::TruncateTable { name } => name,
             Statement::AlterTable(alter) => &alter.name,
+            Statement::ChangeCluster(ClusterChange::SetReplicas { name, .. }) => name,
             _ => return Ok(()),
         };
         match self.frontend().routes().table_now(name, deadline).await {

@@ -22,7 +22,7 @@ use crate::sql::partition::show_rule;
 use crate::sql::{invalid, suggest};
 use crate::types::{IndexId, NodeId, ROW_ID, RegionId, ReplicaId};
 
-const TABLES: [&str; 13] = [
+const TABLES: [&str; 14] = [
     "tables",
     "views",
     "indexes",
@@ -36,6 +36,7 @@ const TABLES: [&str; 13] = [
     "metrics",
     "sources",
     "users",
+    "nodes",
 ];
 
 impl Frontend {
@@ -58,6 +59,7 @@ impl Frontend {
         let (schema, batch) = match name {
             "tables" => tables(&self.public_tables(deadline).await?)?,
             "regions" => self.regions(deadline).await?,
+            "nodes" => self.nodes(deadline).await?,
             "ssts" => self.ssts(deadline).await?,
             "pins" => self.pins(deadline).await?,
             "metrics" => self.metrics(deadline).await?,

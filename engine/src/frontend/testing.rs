@@ -549,6 +549,9 @@ impl State {
                 self.catalog_requests.insert(request, answer.clone());
                 answer
             }
+            MetaRequest::ChangeCluster { .. } | MetaRequest::Cluster | MetaRequest::RepartitionView { .. } => {
+                Err(Error::invalid(Invalid::Unsupported, "this cluster does not change"))
+            }
             MetaRequest::Table { name } => Ok(MetaAnswer::Table(self.tables.get(&name).cloned())),
             MetaRequest::Procedures => Ok(MetaAnswer::Procedures(vec![ProcedureStatus {
                 id: ProcedureId(7),

@@ -49,6 +49,13 @@ impl Session {
         refilled
     }
 
+    pub(super) async fn repartition_view(&self, name: &str, regions: u32, deadline: Deadline) -> Result<Output> {
+        let view = self.frontend().routes().table_now(name, deadline).await?;
+        let table = redefine_view(&view)?.with_regions(regions)?;
+        let request = |request| MetaRequest::RepartitionView { of: view.id, table: table.clone(), request };
+        self.change_table(request, deadline).await.inspect_err(|_| self.frontend().routes().forget(name))
+    }
+
     pub(super) async fn control_job(&self, job: u64, verb: JobVerb, deadline: Deadline) -> Result<Output> {
         let control = match verb {
             JobVerb::Pause => Control::Pause,

@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::format;
 use crate::options::Options;
+use crate::protocol::cluster::ClusterChange;
 use crate::protocol::meta::Control;
 use crate::types::{Alteration, NodeId, ProcedureId, RegionId, ReplicaId, SessionId, TableId, Timestamp};
 
@@ -167,6 +168,43 @@ pub enum Command {
         /// Names the statement.
         request: StatementId,
     },
+    /// Set a new goal for the placement of replicas.
+    ChangeCluster {
+        /// The change.
+        change: ClusterChange,
+        /// Names the statement.
+        request: StatementId,
+    },
+    /// Take a step toward that goal. The runner proposes this. It is refused if it no longer fits.
+    Reshape(Reshape),
+    /// As `StartRedefine`, with another number of regions. Any other view of that name is refused.
+    StartRepartition {
+        /// The view that the definition was derived from.
+        of: TableId,
+        /// The new view.
+        table: Box<CreateTable>,
+        /// Names the statement.
+        request: StatementId,
+    },
+}
+
+/// A step of a [`ClusterChange`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Reshape {
+    /// Begin to add, remove or move a replica.
+    Replica {
+        /// The region.
+        region: RegionId,
+        /// The node whose replica leaves, if any.
+        from: Option<NodeId>,
+        /// The node that gets one, if any.
+        to: Option<NodeId>,
+    },
+    /// Remove a draining node that has no replica left.
+    Retire(NodeId),
+    /// End the rebalancing.
+    Balanced,
 }
 
 /// Cluster-wide limits.
@@ -273,7 +311,7 @@ pub enum Decision {
     Altered(TableId),
     /// A replica of the table was moved.
     Moved(TableId),
-    /// The job or the user was changed.
+    /// The job, the user or the cluster was changed.
     Controlled,
     /// The node has joined. Replicas on its new store have this id or a higher one.
     Joined(ReplicaId),

@@ -1,7 +1,7 @@
 //! Detects dead nodes and chooses repairs. This is pure; the runner pings the nodes and logs the resulting procedures.
 //!
 //! A node's silence counts only while meta's leader reaches a majority, because otherwise the leader itself may be cut
-//! off. Silent nodes without replicas are left out of that majority, since nodes are never removed from the cluster. A
+//! off. Silent nodes without replicas are left out of that majority, since they may be gone for good. A
 //! new leader starts counting at zero.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,7 +163,7 @@ pub fn hopeless(
             Some((procedure.id, procedure.step, **node))
         }
         ProcedureState::Making(of) | ProcedureState::Joining(of) | ProcedureState::Switching(of) => {
-            let (replica, node) = of.change.joins;
+            let (replica, node) = of.change.joining()?;
             is_gone(state, dead, (&replica, &node)).then_some((procedure.id, procedure.step, node))
         }
         _ => None,

@@ -8,7 +8,8 @@
 //!    [`Command::Advance`], and repeats until the procedure ends.
 //! 4. The entry that publishes the table *decides* the statement, and [`Service`] replies.
 //!
-//! The runner also replaces the replicas of dead nodes (`detector`) and spreads the leaders (`balance`).
+//! The runner also replaces the replicas of dead nodes (`detector`) and spreads the leaders (`balance`). It
+//! changes replica counts, drains nodes and rebalances replicas at an operator's request (`reshape`).
 //!
 //! # Invariants
 //!
@@ -25,6 +26,7 @@ mod detector;
 mod machine;
 mod place;
 mod procedure;
+mod reshape;
 mod runner;
 mod service;
 mod state;
@@ -37,7 +39,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-pub use command::{Command, Decision, Entry, Limits, Outcome, Progress, Reached, StatementId, Step};
+pub use command::{Command, Decision, Entry, Limits, Outcome, Progress, Reached, Reshape, StatementId, Step};
 pub use machine::Machine;
 pub use place::{Load, emptiest, place};
 pub use procedure::{Action, Move, Next, Procedure, ProcedureState, Subject, Target};

@@ -10,6 +10,8 @@
 //! move     Making -> Joining -> Switching -> Leaving -> (ended: done)
 //!              \         \____________\__> Retracting -> Withdrawing -> (ended: failed)
 //!               \_________________________________________^
+//! add      as a move, without Leaving
+//! remove   Switching -> Leaving -> (ended: done)
 //! ```
 //!
 //! A statement is *decided* when its result is fixed. The client then gets its reply, and the rest runs in the
@@ -159,7 +161,7 @@ pub enum ProcedureState {
     },
 }
 
-/// The replacement of one replica of a region.
+/// The addition, removal or replacement of one replica of a region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     /// The region.
@@ -238,7 +240,10 @@ pub enum Next {
 impl Procedure {
     /// The procedure's name in events, such as `create_table`.
     pub fn kind(&self) -> &'static str {
+        let change = self.state.moves().map(|of| &of.change);
         match &self.state {
+            _ if change.is_some_and(|change| change.leaving().is_none()) => "add_replica",
+            _ if change.is_some_and(|change| change.joining().is_none()) => "remove_replica",
             ProcedureState::View(work) => work.kind(),
             ProcedureState::Indexing { .. } => "create_index",
             ProcedureState::Unpublished { .. } | ProcedureState::Dropping { .. } => {
@@ -402,7 +407,7 @@ impl Procedure {
                     ProcedureState::Joining(_) | ProcedureState::Switching(_),
                     _,
                     Err(error @ Error::Invalid { code: Invalid::Mismatch, .. }),
-                ) => return Some(Progress::GivenUp(error)),
+                ) if self.state.can_be_given_up() => return Some(Progress::GivenUp(error)),
                 _ => {}
             }
         }
@@ -508,7 +513,9 @@ impl Procedure {
                 closed(&[of.region].into(), &switched)?;
                 Next::Entered(ProcedureState::Leaving(of.clone()))
             }
-            (ProcedureState::Joining(of) | ProcedureState::Switching(of), Progress::GivenUp(error)) => {
+            (ProcedureState::Joining(of) | ProcedureState::Switching(of), Progress::GivenUp(error))
+                if self.state.can_be_given_up() =>
+            {
                 Next::Entered(ProcedureState::Retracting { of: of.clone(), error })
             }
             (ProcedureState::Retracting { of, error }, Progress::Regions(retracted)) => {
@@ -549,7 +556,9 @@ impl Procedure {
     /// once, because the leader is polled many times while the new replica catches up.
     fn of_members(&self, of: &Move, request: impl Fn(&Move) -> Request) -> Vec<Action> {
         let members = self.subject.regions().iter().filter(|region| region.id == of.region);
-        let nodes = members.flat_map(|region| region.replicas.values().copied()).chain([of.change.joins.1]);
+        let nodes = members
+            .flat_map(|region| region.replicas.values().copied())
+            .chain(of.change.joining().map(|(_, node)| node));
         let nodes: BTreeSet<NodeId> = nodes.collect();
         nodes.into_iter().map(|node| Action { target: Target::Region(of.region), node, request: request(of) }).collect()
     }
@@ -646,9 +655,10 @@ impl ProcedureState {
         }
     }
 
-    /// Whether a timeout may abort this step.
+    /// Whether a timeout may abort this step. A removal has no step that could be undone.
     pub fn can_be_given_up(&self) -> bool {
         matches!(self, ProcedureState::Making(_) | ProcedureState::Joining(_) | ProcedureState::Switching(_))
+            && self.moves().is_some_and(|of| of.change.joining().is_some())
     }
 
     /// Why the procedure was aborted, if it was.
@@ -705,6 +715,7 @@ impl ProcedureState {
             | ProcedureState::Altering { open, .. }
             | ProcedureState::Indexing { open, .. } => open.len(),
             ProcedureState::View(work) => work.open.len(),
+            ProcedureState::Leaving(of) if of.change.leaving().is_none() => 0,
             ProcedureState::Making(_)
             | ProcedureState::Joining(_)
             | ProcedureState::Switching(_)

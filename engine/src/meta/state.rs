@@ -1,6 +1,6 @@
 //! Meta's state machine. It uses no clock, randomness or node options, so all replicas agree at each log index.
 //!
-//! This file dispatches entries and advances procedures. `tables`, `views` and `members` start them.
+//! This file dispatches entries and advances procedures. `tables`, `views`, `members` and `shape` start them.
 //!
 //! # Invariants
 //!
@@ -16,6 +16,7 @@
 mod check;
 mod members;
 mod sections;
+mod shape;
 mod stages;
 mod tables;
 mod views;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(test)]
 pub(super) use self::sections::Section;
+use self::shape::Shape;
 use super::command::{Command, Decision, Entry, Limits, Outcome, Progress, StatementId, Step};
 use super::procedure::{Next, Procedure, ProcedureState};
 use super::view::{Doing, Then, View, ViewState, ViewWork};
@@ -63,6 +65,9 @@ pub struct MetaState {
     /// Stored as a section.
     #[serde(skip)]
     users: Users,
+    /// Stored as a section.
+    #[serde(skip)]
+    shape: Shape,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +124,7 @@ enum Verb {
     Control,
     Join,
     User,
+    Cluster,
 }
 
 /// The state of a statement.
@@ -158,6 +164,7 @@ impl MetaState {
             statements: BTreeMap::new(),
             forgotten: (SessionId(0), u64::MAX),
             users: Users::default(),
+            shape: Shape::default(),
         }
     }
 
@@ -239,6 +246,15 @@ impl MetaState {
                     Started::Decided(state.users.apply(&name, change).map(|()| Decision::Controlled))
                 })
             }
+            Command::ChangeCluster { change, request } => {
+                self.statement(Verb::Cluster, shape::subject(&change), request, |state| state.change_cluster(change))
+            }
+            Command::Reshape(step) => self.reshape(step),
+            Command::StartRepartition { of, table, request } => {
+                self.statement(Verb::Refill, table.name.clone(), request, |state| {
+                    state.start_repartition(of, *table, request)
+                })
+            }
             Command::Lose { replica } => self.lose(replica),
             Command::Advance { procedure, from, term, progress } => self.advance(procedure, from, term, progress),
         }
@@ -269,7 +285,7 @@ impl MetaState {
         &self.users
     }
 
-    /// The nodes of the cluster. None before it is bootstrapped.
+    /// The nodes of the cluster, including those that drain. None before it is bootstrapped.
     pub fn nodes(&self) -> Option<&BTreeSet<NodeId>> {
         self.cluster.as_ref().map(|cluster| &cluster.nodes)
     }

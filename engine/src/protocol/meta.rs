@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::cluster::{ClusterChange, ClusterStatus};
 use crate::access::{UserChange, Users};
 use crate::catalog::{CreateTable, TableDef};
 use crate::types::{Alteration, NodeId, ProcedureId, ReplicaId, SessionId, TableId, Timestamp};
@@ -134,6 +135,24 @@ pub enum MetaRequest {
     },
     /// Lists the users with their verifiers. Linearizable.
     Users,
+    /// Logs a change of the cluster. It does not wait for replicas to move.
+    ChangeCluster {
+        /// The change.
+        change: ClusterChange,
+        /// Identifies the statement, for deduplication.
+        request: (SessionId, u64),
+    },
+    /// Lists the nodes and what the changes of the cluster wait for. Linearizable.
+    Cluster,
+    /// As `RedefineView`, with another number of regions. Fails with `SchemaChanged` unless the view is still `of`.
+    RepartitionView {
+        /// The view from which the new definition was derived.
+        of: TableId,
+        /// The new view.
+        table: CreateTable,
+        /// Identifies the statement, for deduplication.
+        request: (SessionId, u64),
+    },
 }
 
 /// A user's command to a fill.
@@ -176,7 +195,7 @@ pub struct ProcedureStatus {
     /// The procedure.
     pub id: ProcedureId,
     /// `create_table`, `drop_table`, `truncate_table`, `alter_table`, `move_replica`, `fill_view`, `control_view`, `drop_view`,
-    /// `fail_view`.
+    /// `fail_view`, `add_replica`, `remove_replica`.
     pub kind: String,
     /// The table's name.
     pub table: String,
@@ -198,7 +217,7 @@ pub enum MetaAnswer {
     Dropped(bool),
     /// To `TruncateTable`.
     Truncated,
-    /// To `ControlJob` of a view, `FailView` and `ChangeUser`.
+    /// To `ControlJob` of a view, `FailView`, `ChangeUser` and `ChangeCluster`.
     Controlled,
     /// To `Join`: the first id that a replica on the store may have.
     Joined(ReplicaId),
@@ -217,4 +236,6 @@ pub enum MetaAnswer {
     Session(SessionId),
     /// To `Users`.
     Users(Users),
+    /// To `Cluster`.
+    Cluster(ClusterStatus),
 }

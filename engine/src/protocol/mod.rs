@@ -5,6 +5,7 @@
 //!
 //! Not here: framing and connections ([`rpc`](crate::rpc)), and the handlers ([`server`](crate::server)).
 
+pub mod cluster;
 pub mod load;
 pub mod meta;
 pub mod region;
@@ -233,7 +234,8 @@ pub enum Request {
         /// The procedure that sends it.
         by: ProcedureRef,
     },
-    /// Checks that the node runs and its store is open. Returns the node's wall clock.
+    /// Checks that the node runs and its store is open. Returns the node's wall clock. A replica of meta refuses it as
+    /// `Invalid` if the sender was removed from the cluster.
     Ping,
     /// Changes the state of a view in one of its regions or in a feeder region. Sent to the leader. Idempotent.
     View {
@@ -368,6 +370,11 @@ pub enum Request {
         /// The region of the view.
         region: RegionId,
     },
+    /// The heartbeats of all groups that the sender leads and the receiver follows, encoded by `raft`.
+    Beat {
+        /// The message.
+        message: Bytes,
+    },
 }
 
 /// A place in the order of the requests that undo each other. A node issues it, and only that node accepts it.
@@ -382,7 +389,7 @@ pub struct Ticket {
     pub(crate) term: u64,
 }
 
-/// The replacement of one replica of a region by another.
+/// The replacement of one replica of a region by another. In an addition or a removal, one of the two has the id 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
     /// The leaving replica and its node.
@@ -391,6 +398,28 @@ pub struct Replacement {
     pub joins: (ReplicaId, NodeId),
     /// The voters that stay.
     pub stay: BTreeSet<ReplicaId>,
+}
+
+impl Replacement {
+    const NONE: (ReplicaId, NodeId) = (ReplicaId(0), NodeId(0));
+
+    pub(crate) fn new(
+        leaves: Option<(ReplicaId, NodeId)>,
+        joins: Option<(ReplicaId, NodeId)>,
+        stay: BTreeSet<ReplicaId>,
+    ) -> Replacement {
+        Replacement { leaves: leaves.unwrap_or(Self::NONE), joins: joins.unwrap_or(Self::NONE), stay }
+    }
+
+    /// The leaving replica. None in an addition.
+    pub fn leaving(&self) -> Option<(ReplicaId, NodeId)> {
+        (self.leaves != Self::NONE).then_some(self.leaves)
+    }
+
+    /// The joining replica. None in a removal.
+    pub fn joining(&self) -> Option<(ReplicaId, NodeId)> {
+        (self.joins != Self::NONE).then_some(self.joins)
+    }
 }
 
 /// The origin of a command to a region: the procedure, its step, and the term of meta's leader.
@@ -588,7 +617,7 @@ impl Request {
     /// The kind for the frame's header.
     pub fn kind(&self) -> Kind {
         match self {
-            Request::Raft { verb: RaftVerb::Append, .. } => Kind::Append,
+            Request::Raft { verb: RaftVerb::Append, .. } | Request::Beat { .. } => Kind::Append,
             Request::Raft { verb: RaftVerb::Vote, .. } => Kind::Vote,
             Request::Raft { verb: RaftVerb::PreVote, .. } => Kind::PreVote,
             Request::Raft { verb: RaftVerb::Snapshot, .. } => Kind::Snapshot,

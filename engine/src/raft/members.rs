@@ -1,4 +1,4 @@
-//! The steps that replace one replica with another, as pure functions of the membership.
+//! The steps that add, remove or replace one replica, as pure functions of the membership.
 //!
 //! ```text
 //! Outside --add--> Learner --(caught up) switch--> Joint --finish--> Switched
@@ -8,6 +8,9 @@
 //! Each step is conditional on the membership that it was planned for. A joint membership needs a majority of both
 //! sets, so the old and the new voters cannot decide separately. A learner gets its vote only when it has nearly caught
 //! up. Otherwise the loss of one more voter would stall the group.
+//!
+//! A late request does not fit, because a replica that has left never returns. An addition is the exception: its voters
+//! return when the new replica is removed again. So the leader asks meta before it adds such a learner.
 
 use std::collections::BTreeSet;
 
@@ -82,6 +85,7 @@ pub fn to_learner(membership: &Membership, change: &Replacement) -> Step {
 /// The step that makes the learner a voter. `is_close` is whether it has nearly caught up.
 pub fn to_voter(membership: &Membership, change: &Replacement, is_close: bool) -> Step {
     match place(membership, change) {
+        Place::Outside if change.joining().is_none() => Step::Vote { voters: sets(change).1 },
         Place::Learner if !is_close => Step::Behind,
         Place::Learner | Place::Joint => Step::Vote { voters: sets(change).1 },
         Place::Switched => Step::Done,
@@ -116,8 +120,8 @@ pub fn is_close(matched: Option<LogId>, last: Option<u64>, added: Option<LogId>,
 /// The voters before and after.
 fn sets(change: &Replacement) -> (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) {
     let (mut old, mut new) = (change.stay.clone(), change.stay.clone());
-    old.insert(change.leaves.0);
-    new.insert(change.joins.0);
+    old.extend(change.leaving().map(|(replica, _)| replica));
+    new.extend(change.joining().map(|(replica, _)| replica));
     (old, new)
 }
 

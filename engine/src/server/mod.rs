@@ -15,6 +15,7 @@ mod fills;
 mod follower;
 mod identity;
 mod inspect;
+mod membership;
 mod meta_replica;
 mod node;
 mod rejoin;

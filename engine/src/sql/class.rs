@@ -2,6 +2,7 @@
 
 use super::{JobVerb, Statement};
 use crate::access::{Role, UserChange};
+use crate::protocol::cluster::ClusterChange;
 
 /// The name, the required role and the effect of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +68,9 @@ impl Statement {
             Statement::TruncateTable { .. } => ("TRUNCATE TABLE", ReadWrite, Defines),
             Statement::DropTable { .. } => ("DROP TABLE", ReadWrite, Defines),
             Statement::CreateView(_) => ("CREATE MATERIALIZED VIEW", ReadWrite, Defines),
-            Statement::RefillView { .. } => ("REFILL MATERIALIZED VIEW", ReadWrite, Defines),
+            Statement::RefillView { .. } | Statement::RepartitionView { .. } => {
+                ("REFILL MATERIALIZED VIEW", ReadWrite, Defines)
+            }
             Statement::DropView { .. } => ("DROP MATERIALIZED VIEW", ReadWrite, Defines),
             Statement::CreateIndex { .. } => ("CREATE INDEX", ReadWrite, Defines),
             Statement::DropIndex { .. } => ("DROP INDEX", ReadWrite, Defines),
@@ -78,7 +81,12 @@ impl Statement {
             Statement::CheckView { .. } | Statement::CheckIndex { .. } | Statement::Checksum { .. } => {
                 ("ADMIN", Admin, Checks)
             }
-            Statement::Admin { .. } | Statement::MoveReplica { .. } => ("ADMIN", Admin, Defines),
+            Statement::ChangeCluster(ClusterChange::SetReplicas { is_view, .. }) => {
+                (if *is_view { "ALTER MATERIALIZED VIEW" } else { "ALTER TABLE" }, ReadWrite, Defines)
+            }
+            Statement::Admin { .. } | Statement::ChangeCluster(_) | Statement::MoveReplica { .. } => {
+                ("ADMIN", Admin, Defines)
+            }
             Statement::User { change: UserChange::Create { .. }, .. } => ("CREATE USER", Admin, Defines),
             Statement::User { change: UserChange::Alter { .. }, .. } => ("ALTER USER", Admin, Defines),
             Statement::User { change: UserChange::Drop { .. }, .. } => ("DROP USER", Admin, Defines),

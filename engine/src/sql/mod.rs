@@ -39,6 +39,7 @@ use std::time::Duration;
 use datafusion::sql::sqlparser::ast;
 
 use crate::access::{Password, UserChange};
+use crate::protocol::cluster::ClusterChange;
 use crate::types::{NodeId, SourceControl};
 
 pub use alter::{AlterTable, Written};
@@ -230,6 +231,15 @@ pub enum Statement {
     },
     /// `SHOW USERS`
     ShowUsers,
+    /// `ALTER .. SET (replicas = n)`, `ADMIN REMOVE NODE n`, `ADMIN KEEP NODE n` or `ADMIN REBALANCE`
+    ChangeCluster(ClusterChange),
+    /// `REFILL MATERIALIZED VIEW name WITH (regions = n)`
+    RepartitionView {
+        /// The view.
+        name: String,
+        /// Its new number of regions.
+        regions: u32,
+    },
 }
 
 impl Statement {
@@ -316,6 +326,8 @@ pub enum WaitFor {
     },
     /// `WAIT FOR SOURCE name`
     Source(String),
+    /// `WAIT FOR CLUSTER`
+    Cluster,
 }
 
 /// `INSERT INTO table [(columns)] source`

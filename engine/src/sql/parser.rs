@@ -7,6 +7,7 @@
 mod admin;
 mod depth;
 mod kept;
+mod placement;
 mod source;
 mod table;
 mod user;
@@ -161,6 +162,9 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
             if is_word(&parser.peek_token(), "JOB") {
                 return view::alter_job(parser);
             }
+            if parser.peek_keyword(Keyword::MATERIALIZED) {
+                return placement::alter_view(parser);
+            }
             if !parser.parse_keyword(Keyword::TABLE) {
                 return Err(unsupported(keywords("ALTER", parser), "use ALTER TABLE or ALTER JOB"));
             }
@@ -273,7 +277,7 @@ fn of_jobs(verb: &str, parser: &mut Parser) -> Result<Statement> {
         return Ok(Statement::ControlSource { name: source::name(parser)?, control });
     }
     let verb = match verb {
-        "REFILL" => return Ok(Statement::RefillView { name: view::view_name(parser)? }),
+        "REFILL" => return placement::refill(parser),
         "WAIT" => return view::wait_for(parser),
         "PAUSE" => JobVerb::Pause,
         "RESUME" => JobVerb::Resume,

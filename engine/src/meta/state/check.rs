@@ -48,8 +48,11 @@ impl MetaState {
                 assert_eq!(nodes.len(), def.replicas.len(), "two replicas of a region on one node");
                 if !procedure.state.is_decided() {
                     let has = |(id, node): &(ReplicaId, NodeId)| def.replicas.get(id) == Some(node);
-                    assert!(has(&change.leaves) && !has(&change.joins), "the catalog is ahead of the region");
-                    assert_eq!(change.stay.len() + 1, def.replicas.len());
+                    assert!(
+                        change.leaving().iter().all(has) && !has(&change.joins),
+                        "the catalog is ahead of the region"
+                    );
+                    assert_eq!(change.stay.len() + change.leaving().iter().len(), def.replicas.len());
                 }
             }
 
@@ -78,6 +81,13 @@ impl MetaState {
 
         assert_eq!(self.locks, locks, "a lock without its procedure, or a procedure without its lock");
         self.check_views();
+        for def in self.regions() {
+            assert!((1..=self.active_nodes().count()).contains(&self.wanted_replicas(def)), "{def:?} cannot be placed");
+            assert!(
+                def.replicas.values().all(|node| !self.shape.removed.contains(node)),
+                "{def:?} is on a removed node"
+            );
+        }
         for statement in self.statements.values() {
             if let Answer::Running(id) = &statement.answer {
                 assert!(self.procedures.contains_key(id), "{statement:?} waits for ever");

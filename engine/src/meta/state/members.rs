@@ -9,6 +9,7 @@ use crate::meta::command::{Decision, Outcome, StatementId};
 use crate::meta::place::{Load, emptiest};
 use crate::meta::procedure::{Move, Procedure, ProcedureState, Subject};
 use crate::protocol::Replacement;
+use crate::protocol::cluster::NodeState;
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, TableId};
 
 impl MetaState {
@@ -31,10 +32,12 @@ impl MetaState {
             let last = table.regions.len() - 1;
             return refused(Invalid::OutOfRange, format!("table {name} has the regions 0 to {last}, not {region}"));
         };
-        let nodes = self.nodes().cloned().unwrap_or_default();
-        if let Some(unknown) = [from, to].into_iter().find(|node| !nodes.contains(node)) {
-            let message = format!("{unknown} is not in the cluster, whose nodes are {}", listed(nodes));
-            return refused(Invalid::OutOfRange, message);
+        match self.known_state(from).and(self.known_state(to)) {
+            Ok(NodeState::Active) => {}
+            Ok(state) => {
+                return refused(Invalid::OutOfRange, format!("{to} is {}, and gets no replica of {name}", state.name()));
+            }
+            Err(error) => return Started::Decided(Err(error)),
         }
 
         // The placement is uncertain while another move runs.
@@ -49,13 +52,16 @@ impl MetaState {
             return refused(Invalid::OutOfRange, format!("region {} has a replica on {to} already", def.id));
         }
 
-        let id = self.start_replacement(&def, (*leaves.0, *leaves.1), to, Some(request));
+        let id = self.start_replacement(&def, Some((*leaves.0, *leaves.1)), Some(to), Some(request));
         Started::Procedure { id, answer: Answer::Running(id) }
     }
 
     /// Registers a node's new, empty store. Its replicas get fresh ids, because peers remember the votes and logs of
     /// the old ones.
     pub(super) fn join(&mut self, node: NodeId) -> Started {
+        if let Err(error) = self.refuse_removed(node) {
+            return Started::Decided(Err(error));
+        }
         let first = self.next.replica;
         let cluster = self.cluster.as_mut().expect("nothing is applied before it is bootstrapped");
         cluster.nodes.insert(node);
@@ -102,7 +108,7 @@ impl MetaState {
         let Some(to) = self.target(&self.load(), &def, leaves, among) else {
             return refused(format!("every live node already has a replica of region {region}"));
         };
-        let procedure = self.start_replacement(&def, leaves, to, None);
+        let procedure = self.start_replacement(&def, Some(leaves), Some(to), None);
         Outcome::Started { procedure, reached: Vec::new() }
     }
 
@@ -115,7 +121,7 @@ impl MetaState {
         leaves: (ReplicaId, NodeId),
         among: &BTreeSet<NodeId>,
     ) -> Option<NodeId> {
-        if self.is_lost((&leaves.0, &leaves.1)) && among.contains(&leaves.1) {
+        if self.is_lost((&leaves.0, &leaves.1)) && among.contains(&leaves.1) && self.is_active(leaves.1) {
             return Some(leaves.1);
         }
         let nodes = self.nodes()?;
@@ -130,11 +136,11 @@ impl MetaState {
         self.locks.contains_key(&Lock::Members(region))
     }
 
-    fn start_replacement(
+    pub(super) fn start_replacement(
         &mut self,
         def: &RegionDef,
-        leaves: (ReplicaId, NodeId),
-        to: NodeId,
+        leaves: Option<(ReplicaId, NodeId)>,
+        to: Option<NodeId>,
         request: Option<StatementId>,
     ) -> ProcedureId {
         let mut table = self.whole(def.id.table());
@@ -142,12 +148,13 @@ impl MetaState {
             table.schema = origin.clone();
         }
         table.indexes.clear();
-        let joins = (self.next.replica, to);
-        self.next.replica.0 += 1;
-        let stay = def.replicas.keys().filter(|id| **id != leaves.0).copied().collect();
+        let joins = to.map(|node| (self.next.replica, node));
+        self.next.replica.0 += u64::from(joins.is_some());
+        let stay = def.replicas.keys().filter(|id| leaves.is_none_or(|(leaves, _)| **id != leaves)).copied().collect();
         let id = self.next_procedure();
         self.locks.insert(Lock::Members(def.id), id);
-        let state = ProcedureState::Making(Move { region: def.id, change: Replacement { leaves, joins, stay } });
+        let of = Move { region: def.id, change: Replacement::new(leaves, joins, stay) };
+        let state = if joins.is_some() { ProcedureState::Making(of) } else { ProcedureState::Switching(of) };
         let subject = Subject::Whole(Box::new(table));
         self.procedures.insert(id, Procedure { id, step: 0, term: 0, request, subject, state });
         id
@@ -167,7 +174,7 @@ impl MetaState {
         let swap_in = |def: &mut RegionDef| {
             if def.id == *region {
                 def.replicas.remove(&change.leaves.0);
-                def.replicas.insert(change.joins.0, change.joins.1);
+                def.replicas.extend(change.joining());
             }
         };
         let swap = |table: &mut TableDef| table.regions.iter_mut().for_each(swap_in);
@@ -192,7 +199,7 @@ impl MetaState {
     }
 }
 
-fn listed(nodes: impl IntoIterator<Item = NodeId>) -> String {
+pub(super) fn listed(nodes: impl IntoIterator<Item = NodeId>) -> String {
     let nodes: Vec<String> = nodes.into_iter().map(|node| node.to_string()).collect();
     nodes.join(", ")
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::MetaState;
+use super::shape::Shape;
 use crate::access::Users;
 use crate::error::Result;
 use crate::meta::command;
@@ -15,12 +16,16 @@ use crate::meta::command;
 #[derive(Serialize, Deserialize)]
 pub(in crate::meta) enum Section {
     Users(Users),
+    Shape(Shape),
 }
 
 pub(super) fn encode(state: &MetaState) -> Bytes {
     let mut sections = Vec::new();
     if state.users != Users::default() {
         sections.push(Section::Users(state.users.clone()));
+    }
+    if state.shape != Shape::default() {
+        sections.push(Section::Shape(state.shape.clone()));
     }
     if sections.is_empty() { command::encode(state) } else { command::encode(&(state, sections)) }
 }
@@ -35,6 +40,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<MetaState> {
         for section in sections {
             match section {
                 Section::Users(users) => state.users = users,
+                Section::Shape(shape) => state.shape = shape,
             }
         }
         Ok(state)

@@ -66,8 +66,8 @@ impl MetaState {
         Outcome::Advanced { reached }
     }
 
-    /// Allocates the ids of a table and its replicas, and places them.
-    fn place_table(&mut self, table: CreateTable) -> Result<TableDef> {
+    /// The numbers of regions and replicas of a new table, if the cluster allows them.
+    pub(super) fn size_of(&self, table: &CreateTable) -> Result<(u32, usize)> {
         let Some(cluster) = &self.cluster else {
             return Err(Error::invalid(Invalid::Request, "the cluster is not bootstrapped"));
         };
@@ -82,13 +82,18 @@ impl MetaState {
                 return Err(Error::invalid(Invalid::PartitionRule, message));
             }
         };
-        let nodes = cluster.nodes.len();
+        let nodes = self.active_nodes().count();
         let replicas = table.replicas.map_or(nodes.min(3), |replicas| replicas as usize);
         if !(1..=nodes).contains(&replicas) {
             let message = format!("table option replicas = {replicas}: must be 1 to {nodes}, the number of nodes");
             return Err(Error::invalid(Invalid::Option, message));
         }
+        Ok((regions, replicas))
+    }
 
+    /// Allocates the ids of a table and its replicas, and places them.
+    fn place_table(&mut self, table: CreateTable) -> Result<TableDef> {
+        let (regions, replicas) = self.size_of(&table)?;
         let used_up = || Error::invalid(Invalid::OutOfRange, "all table ids have been given out");
         let id = self.next.table;
         self.next.table = TableId(id.0.checked_add(1).ok_or_else(used_up)?);
@@ -105,7 +110,7 @@ impl MetaState {
         })
     }
 
-    /// The load of each node, including the tables that are being created and the moves in flight.
+    /// The load of each active node, including the tables that are being created and the moves in flight.
     pub fn load(&self) -> BTreeMap<NodeId, Load> {
         let nodes = self.nodes().into_iter().flatten();
         let mut load: BTreeMap<NodeId, Load> = nodes.map(|node| (*node, Load::default())).collect();
@@ -121,6 +126,7 @@ impl MetaState {
                 load.leaders += u64::from(at == 0);
             }
         }
+        load.retain(|node, _| self.is_active(*node));
         load
     }
 
@@ -200,7 +206,7 @@ impl MetaState {
             let Some(other) = self.procedures.get(&by).cloned() else { continue };
             moving.extend(other.state.moves().cloned());
             if let Some(Move { change, .. }) = other.state.moves().filter(|_| !other.state.is_decided()) {
-                members.push(change.stay.iter().copied().chain([change.joins.0]).collect());
+                members.push(change.stay.iter().copied().chain(change.joining().map(|(replica, _)| replica)).collect());
             }
             if let Some(request) = other.request
                 && !other.state.is_decided()
@@ -215,11 +221,12 @@ impl MetaState {
         self.names.remove(&name);
         self.origins.remove(&table_id);
         self.views.remove(&table_id);
+        self.shape.replicas.remove(&table_id);
         let mut table = self.tables.remove(&table_id).expect("it was found above");
         self.forget_feeder(table_id);
         for Move { region, change } in moving {
             if let Some(region) = table.regions.iter_mut().find(|def| def.id == region) {
-                region.replicas.extend([change.leaves, change.joins]);
+                region.replicas.extend(change.leaving().into_iter().chain(change.joining()));
             }
         }
 

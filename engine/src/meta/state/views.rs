@@ -39,7 +39,9 @@ impl MetaState {
         }
 
         let id = view.id;
+        let replicas = Some(self.wanted_replicas(&view.regions[0]) as u32);
         let table = redefined.filter(|(of, _)| *of == id).map_or_else(|| CreateTable::again(view), |(_, table)| table);
+        let table = CreateTable { replicas, ..table };
         // Check before the drop, or a failed creation would leave no view.
         if let Some(error) = table.view.as_ref().and_then(|view| self.unfit_feeder(view)) {
             return Started::Decided(Err(error));
@@ -51,6 +53,23 @@ impl MetaState {
                 self.start_create(table, request)
             }
             Err(by) => Started::Held { by },
+        }
+    }
+
+    pub(super) fn start_repartition(&mut self, of: TableId, table: CreateTable, request: StatementId) -> Started {
+        let name = table.name.clone();
+        if let Some(other) = self.table(&name).filter(|view| view.id != of) {
+            return Started::Decided(Err(Error::SchemaChanged {
+                region: RegionId::META,
+                version: other.schema.version,
+            }));
+        }
+        let table = CreateTable { replicas: None, ..table };
+        match self.size_of(&table) {
+            Err(Error::Invalid { code, message }) => {
+                Started::Decided(Err(Error::invalid(code, format!("view {name} cannot have {message}"))))
+            }
+            _ => self.start_refill(&name, Some((of, table)), request),
         }
     }
 

@@ -5,18 +5,26 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::{expected, fold, is_word, syntax, unsupported, view, word, words, written_table};
 use crate::error::Result;
+use crate::protocol::cluster::ClusterChange;
 use crate::sql::{AdminVerb, Statement};
 use crate::types::NodeId;
 
 /// Behind ADMIN: `FLUSH TABLE name`, `COMPACT TABLE name [STRICT WINDOW]`, `PIN TABLE name AS name`, `UNPIN TABLE name AS name`,
 /// `TRANSFER LEADER OF TABLE name REGION n TO NODE n`, `MOVE REPLICA OF TABLE name REGION n FROM NODE n TO NODE n`,
 /// `CLOSE REPLICA OF TABLE name [REGION n] ON NODE n [WITH FLUSH]`, `OPEN REPLICA OF TABLE name [REGION n] ON NODE n`,
-/// `CHECK MATERIALIZED VIEW name`, `CHECK INDEX name ON name` or `CHECKSUM TABLE name`.
+/// `CHECK MATERIALIZED VIEW name`, `CHECK INDEX name ON name`, `CHECKSUM TABLE name`, `REMOVE NODE n`, `KEEP NODE n` or
+/// `REBALANCE`.
 pub(super) fn admin(parser: &mut Parser) -> Result<Statement> {
     let verb = parser.next_token();
     let written = verb.token.to_string().to_uppercase();
     match written.as_str() {
         "CHECK" => return view::check(parser),
+        "REBALANCE" => return Ok(Statement::ChangeCluster(ClusterChange::Rebalance)),
+        "REMOVE" | "KEEP" => {
+            word(parser, "NODE")?;
+            let change = if written == "KEEP" { ClusterChange::KeepNode } else { ClusterChange::RemoveNode };
+            return Ok(Statement::ChangeCluster(change(NodeId(parser.parse_literal_uint().map_err(syntax)?))));
+        }
         "FLUSH" | "COMPACT" | "PIN" | "UNPIN" | "CHECKSUM" => {}
         "TRANSFER" => words(parser, &["LEADER", "OF"])?,
         "CLOSE" | "OPEN" => words(parser, &["REPLICA", "OF"])?,
@@ -31,7 +39,7 @@ pub(super) fn admin(parser: &mut Parser) -> Result<Statement> {
         }
         _ => {
             return Err(expected(
-                "FLUSH, COMPACT, PIN, UNPIN or CHECKSUM TABLE, CHECK, TRANSFER LEADER, or MOVE, CLOSE or OPEN REPLICA after ADMIN",
+                "FLUSH, COMPACT, PIN, UNPIN or CHECKSUM TABLE, CHECK, TRANSFER LEADER, REBALANCE, REMOVE or KEEP NODE, or MOVE, CLOSE or OPEN REPLICA after ADMIN",
                 &verb,
             ));
         }

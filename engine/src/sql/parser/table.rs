@@ -225,6 +225,12 @@ fn twice(what: &str) -> Error {
 /// `name change, ..`, behind ALTER TABLE.
 pub(super) fn alter_table(parser: &mut Parser) -> Result<Statement> {
     let name = written_table(&parser.parse_object_name(false).map_err(syntax)?)?;
+    let changes = alterations(parser)?;
+    Ok(super::placement::set_replicas(&name, false, &changes)?
+        .unwrap_or(Statement::AlterTable(AlterTable { name, changes })))
+}
+
+pub(super) fn alterations(parser: &mut Parser) -> Result<Vec<Written>> {
     let mut changes = Vec::new();
     loop {
         match parser.parse_one_of_keywords(&[Keyword::SET, Keyword::UNSET]) {
@@ -235,7 +241,7 @@ pub(super) fn alter_table(parser: &mut Parser) -> Result<Statement> {
             break;
         }
     }
-    Ok(Statement::AlterTable(AlterTable { name, changes }))
+    Ok(changes)
 }
 
 /// `(name = value, ..)` behind SET, `(name, ..)` behind UNSET.

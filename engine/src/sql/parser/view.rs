@@ -160,8 +160,10 @@ pub(super) fn wait_for(parser: &mut Parser) -> Result<Statement> {
         WaitFor::View(view_name(parser)?)
     } else if source::follows(parser) {
         WaitFor::Source(source::name(parser)?)
+    } else if parser.parse_keyword(Keyword::CLUSTER) {
+        WaitFor::Cluster
     } else {
-        return Err(expected("MATERIALIZED VIEW, INDEX or SOURCE", &parser.peek_token()));
+        return Err(expected("MATERIALIZED VIEW, INDEX, SOURCE or CLUSTER", &parser.peek_token()));
     };
     Ok(Statement::WaitFor { what, timeout: timeout(parser)? })
 }

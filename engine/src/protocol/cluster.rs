@@ -1,0 +1,69 @@
+//! An operator's changes to the cluster, and their status.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::NodeId;
+
+/// A new goal for the placement of replicas. Meta logs it, and then moves replicas in the background.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ClusterChange {
+    /// `ALTER TABLE name SET (replicas = count)`, or the same of a view or a source.
+    SetReplicas {
+        /// The table or view.
+        name: String,
+        /// Whether the name must be that of a materialized view.
+        is_view: bool,
+        /// The number of replicas of each region.
+        count: u32,
+    },
+    /// `ADMIN REMOVE NODE n`
+    RemoveNode(NodeId),
+    /// `ADMIN KEEP NODE n`
+    KeepNode(NodeId),
+    /// `ADMIN REBALANCE`
+    Rebalance,
+}
+
+/// A node's place in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum NodeState {
+    /// It can get new replicas.
+    Active,
+    /// Its replicas are being moved away. They still vote.
+    Draining,
+    /// It has left for good.
+    Removed,
+}
+
+impl NodeState {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            NodeState::Active => "active",
+            NodeState::Draining => "draining",
+            NodeState::Removed => "removed",
+        }
+    }
+}
+
+/// The nodes, and the progress of the changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterStatus {
+    pub(crate) nodes: Vec<NodeStatus>,
+    /// What the changes wait for. None: all are complete.
+    pub(crate) waits_for: Option<String>,
+}
+
+/// A row of `sys.nodes`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeStatus {
+    pub node: NodeId,
+    pub state: NodeState,
+    /// Its replicas of tables and views.
+    pub replicas: u64,
+    pub has_meta: bool,
+    /// What its removal waits for.
+    pub waits_for: Option<String>,
+}

@@ -1,0 +1,74 @@
+//! One heartbeat for all groups that two nodes share.
+//!
+//! Every `heartbeat_ms`, a node sends each peer one *beat*. It has a [`Claim`] for each follower there. openraft does
+//! not see a beat, and its timers are off, so an idle group runs no task.
+//!
+//! | openraft needs heartbeats for | instead |
+//! |---|---|
+//! | the election timer | A follower starts that timer when the claims have stopped. |
+//! | refusing candidates while the leader lives | [`Contact::has_leader`] refuses them. |
+//! | new terms, commit indexes, and logs that lost their end | A reply other than `InSync` triggers a real heartbeat. |
+//! | the lease without which a leader refuses writes | The first write after a rest renews it, in one round trip. |
+//!
+//! Safety does not depend on beats. They commit no entry and confirm no read.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, timeout};
+
+#[cfg(doc)]
+use super::contact::Contact;
+use super::contact::{Claim, Reply};
+use super::group::{Group, Surroundings};
+use super::network::{decode, encode};
+use crate::error::Result;
+use crate::protocol::{Request, Response};
+use crate::types::{NodeId, ReplicaId};
+
+/// The most claims in one message. At their largest they fit the smallest `rpc_frame_bytes`.
+const CLAIMS_PER_BEAT: usize = 800;
+
+/// Sends the beats of a node and switches the election timers of its `groups`.
+pub(crate) async fn send_beats(groups: impl Fn() -> Vec<Arc<Group>>, around: &Surroundings) -> Infallible {
+    let interval = Duration::from_millis(around.options.heartbeat_ms);
+    let mut in_flight = FuturesUnordered::new();
+    loop {
+        let now = Instant::now();
+        let mut beats: BTreeMap<NodeId, Vec<(Arc<Group>, Claim)>> = BTreeMap::new();
+        for group in groups() {
+            group.tick(now, |node, claim| beats.entry(node).or_default().push((group.clone(), claim)));
+        }
+        for (node, claims) in beats {
+            in_flight.extend(claims.chunks(CLAIMS_PER_BEAT).map(|claims| send(node, claims.to_vec(), around)));
+        }
+
+        // A silent peer must not delay the next round.
+        let replies = async {
+            while in_flight.next().await.is_some() {}
+            std::future::pending::<()>().await;
+        };
+        let _ = timeout(interval, replies).await;
+    }
+}
+
+async fn send(node: NodeId, claims: Vec<(Arc<Group>, Claim)>, around: &Surroundings) {
+    let sent = Instant::now();
+    let message = encode(&claims.iter().map(|(_, claim)| claim).collect::<Vec<_>>());
+    let within = Duration::from_millis(around.options.election_min_ms);
+    let Ok(Response::Raft(replies)) = around.router.call(node, Request::Beat { message }, within).await else { return };
+    for ((group, claim), reply) in claims.iter().zip(decode::<Vec<Reply>>(&replies).unwrap_or_default()) {
+        group.record_reply(claim, reply, sent);
+    }
+}
+
+/// Answers a peer's beat without I/O. `group` finds an open replica.
+pub(crate) fn answer_beat(message: &Bytes, group: impl Fn(ReplicaId) -> Option<Arc<Group>>) -> Result<Bytes> {
+    let now = Instant::now();
+    let reply = |claim: &Claim| group(claim.to).map_or(Reply::Refused, |group| group.answer_claim(claim, now));
+    Ok(encode(&decode::<Vec<Claim>>(message)?.iter().map(reply).collect::<Vec<_>>()))
+}

@@ -1,0 +1,143 @@
+//! What a replica has learned from beats (`beats`). This is pure: the caller passes the time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::options::Options;
+use crate::types::{LogId, ReplicaId, Vote};
+
+/// A leader's heartbeat to one follower.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Claim {
+    pub to: ReplicaId,
+    pub leader: Vote,
+    /// The last entry that the follower has acknowledged.
+    pub matched: Option<LogId>,
+    /// The last of its entries that is committed.
+    pub committed: Option<LogId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    /// A real heartbeat would change nothing.
+    InSync,
+    /// The replica accepts the leader, and needs a real heartbeat.
+    Behind,
+    /// The replica does not run, or knows a later term.
+    Refused,
+}
+
+/// The timers of one replica.
+pub struct Contact {
+    /// For this long after a heartbeat, openraft refuses candidates. Its election timeout begins afterwards.
+    lease: Duration,
+    election_timeout: Duration,
+    /// The last claim that this replica accepted.
+    heard: Option<Instant>,
+    /// openraft's election timer runs from this time on.
+    wakes_at: Instant,
+    /// By follower: when the last claim that it accepted was sent.
+    accepted: BTreeMap<ReplicaId, Instant>,
+    /// The leader of this term has handed over. Its claims must stop, or a failed transfer would never end.
+    resigned: Option<u64>,
+}
+
+impl Contact {
+    /// `jitter` is a random number from 0 to 1.
+    pub fn new(options: &Options, jitter: f64, now: Instant) -> Contact {
+        // The timer is switched up to one interval late. In a busy group openraft's own random timeout must pass too,
+        // so this one is in the lower half of the range.
+        let shortest = Duration::from_millis(options.election_min_ms.saturating_sub(options.heartbeat_ms));
+        let range = Duration::from_millis(options.election_max_ms.saturating_sub(options.election_min_ms));
+        let election_timeout = shortest + range.mul_f64(jitter / 2.0);
+        Contact {
+            lease: Duration::from_millis(options.election_max_ms),
+            election_timeout,
+            heard: None,
+            wakes_at: now + election_timeout,
+            accepted: BTreeMap::new(),
+            resigned: None,
+        }
+    }
+
+    pub fn record_claim(&mut self, term: u64, now: Instant) {
+        if !self.has_resigned(term) {
+            self.heard = Some(now);
+            self.wakes_at = now + self.lease + self.election_timeout;
+        }
+    }
+
+    pub fn record_accepted(&mut self, follower: ReplicaId, sent: Instant) {
+        let last = self.accepted.entry(follower).or_insert(sent);
+        *last = sent.max(*last);
+    }
+
+    /// The leader of `term` hands over. Its successor has one election timeout to win.
+    pub fn record_transfer(&mut self, term: u64, now: Instant) {
+        self.resigned = self.resigned.max(Some(term));
+        self.heard = None;
+        self.accepted.clear();
+        self.wakes_at = now + self.election_timeout;
+    }
+
+    pub fn has_resigned(&self, term: u64) -> bool {
+        self.resigned >= Some(term)
+    }
+
+    pub fn may_elect(&self, now: Instant) -> bool {
+        now >= self.wakes_at
+    }
+
+    /// Whether a leader's claim has arrived within the lease.
+    pub fn has_leader(&self, now: Instant) -> bool {
+        self.heard.is_some_and(|heard| now < heard + self.lease)
+    }
+
+    /// Whether a majority of each set of `voters` has accepted a claim of `leader` within the lease.
+    pub fn has_quorum(&self, leader: ReplicaId, voters: &[BTreeSet<ReplicaId>], now: Instant) -> bool {
+        let follows = |id: &&ReplicaId| **id == leader || self.silence(**id, now).is_some_and(|time| time < self.lease);
+        voters.iter().all(|set| set.iter().filter(follows).count() * 2 > set.len())
+    }
+
+    /// The age of the last claim that `follower` accepted.
+    pub fn silence(&self, follower: ReplicaId, now: Instant) -> Option<Duration> {
+        self.accepted.get(&follower).map(|sent| now.saturating_duration_since(*sent))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn claims_hold_elections_back_until_they_stop_or_the_leader_hands_over() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut contact = Contact::new(&Options::default(), 1.0, start);
+        assert_eq!([1_299, 1_300].map(|ms| contact.may_elect(at(ms))), [false, true]);
+
+        contact.record_claim(4, at(5_000));
+        assert_eq!([6_999, 7_000].map(|ms| contact.has_leader(at(ms))), [true, false]);
+        assert_eq!([8_299, 8_300].map(|ms| contact.may_elect(at(ms))), [false, true]);
+
+        contact.record_transfer(4, at(5_100));
+        contact.record_claim(4, at(5_200));
+        assert!(!contact.has_leader(at(5_200)) && contact.may_elect(at(6_400)), "that claim was in flight");
+        contact.record_claim(5, at(5_300));
+        assert!(contact.has_leader(at(5_300)));
+    }
+
+    #[tokio::test]
+    async fn a_quorum_is_a_recent_majority_of_each_set() {
+        let start = Instant::now();
+        let mut contact = Contact::new(&Options::default(), 0.0, start);
+        let joint = [[1, 2, 3].map(ReplicaId).into(), [1, 2, 7].map(ReplicaId).into()];
+        contact.record_accepted(ReplicaId(3), start);
+        assert!(contact.has_quorum(ReplicaId(1), &joint[..1], start));
+        assert!(!contact.has_quorum(ReplicaId(1), &joint, start));
+        assert!(!contact.has_quorum(ReplicaId(1), &joint[..1], start + Duration::from_secs(2)));
+    }
+}

@@ -1,0 +1,54 @@
+//! A node's part in changes of the cluster: it fences late additions of replicas, and stops once it is removed.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use super::node::Shared;
+use super::store::State;
+use crate::error::{Error, Invalid, Result};
+use crate::frontend::Frontend;
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::protocol::{ProcedureRef, Request};
+use crate::types::{NodeId, RegionId};
+
+impl Shared {
+    /// Returns a peer's report that this node was removed. A node that is in contact with meta's leader is a member,
+    /// and does not ask.
+    pub(super) async fn until_removed(&self, peers: Vec<NodeId>) -> Error {
+        let within = Duration::from_millis(self.options().rpc_timeout_ms);
+        loop {
+            sleep(2 * Duration::from_millis(self.options().election_max_ms)).await;
+            if self
+                .store()
+                .and_then(|store| store.of_region(RegionId::META))
+                .is_ok_and(|meta| meta.group.has_live_leader())
+            {
+                continue;
+            }
+            for answer in join_all(peers.iter().map(|peer| self.router().call(*peer, Request::Ping, within))).await {
+                if let Err(removed @ Error::Invalid { code: Invalid::OutOfRange, .. }) = answer {
+                    return removed;
+                }
+            }
+        }
+    }
+
+    /// Fails if the local replica of meta knows that `node` was removed. A removal is final, so that replica may lag.
+    pub(super) fn refuse_removed(&self, node: NodeId) -> Result<()> {
+        match self.store()?.of_region(RegionId::META).as_ref().map(|replica| &replica.state) {
+            Ok(State::Meta(meta)) => meta.refuse_removed(node),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Fails unless the procedure still waits for its learner.
+pub(super) async fn check_joining(frontend: &Frontend, by: ProcedureRef, within: Duration) -> Result<()> {
+    let joining = crate::meta::Step::Joining.name();
+    match frontend.ask_meta(MetaRequest::Procedures, within).await? {
+        MetaAnswer::Procedures(all) if all.iter().any(|one| one.id == by.procedure && one.step == joining) => Ok(()),
+        _ => Err(Error::invalid(Invalid::Request, format!("procedure {} no longer adds a learner", by.procedure))),
+    }
+}

@@ -1,0 +1,52 @@
+//! The statements that change the number of a table's replicas, or of a view's regions.
+
+use datafusion::sql::sqlparser::parser::Parser;
+
+use super::table::{Layout, alterations, layout};
+use super::unsupported;
+use super::view::view_name;
+use crate::error::{Error, Invalid, Result};
+use crate::protocol::cluster::ClusterChange;
+use crate::sql::{Statement, Written};
+
+/// The statement for `changes`, if they set the number of replicas.
+pub(super) fn set_replicas(name: &str, is_view: bool, changes: &[Written]) -> Result<Option<Statement>> {
+    if !changes.iter().any(|change| matches!(change, Written::SetOption { option, .. } if option == "replicas")) {
+        return Ok(None);
+    }
+    match changes {
+        [Written::SetOption { value: Some(value), .. }] => {
+            let count = count(name, "replicas", value)?;
+            Ok(Some(Statement::ChangeCluster(ClusterChange::SetReplicas { name: name.to_string(), is_view, count })))
+        }
+        [_] => Err(unsupported("UNSET (replicas)", "write SET (replicas = 3)")),
+        _ => Err(unsupported("SET (replicas = ..) together with other changes", "use a statement for it alone")),
+    }
+}
+
+/// After ALTER: `MATERIALIZED VIEW name SET (replicas = n)`.
+pub(super) fn alter_view(parser: &mut Parser) -> Result<Statement> {
+    let name = view_name(parser)?;
+    let instead = "it can only SET (replicas = n); REFILL .. WITH (regions = n) changes the regions";
+    let changes = alterations(parser).unwrap_or_default();
+    set_replicas(&name, true, &changes)?.ok_or_else(|| unsupported("this form of ALTER MATERIALIZED VIEW", instead))
+}
+
+/// After REFILL: `MATERIALIZED VIEW name [WITH (regions = n)]`.
+pub(super) fn refill(parser: &mut Parser) -> Result<Statement> {
+    let name = view_name(parser)?;
+    let Layout { partition, options } = layout(parser)?;
+    match (partition, options.as_slice()) {
+        (None, []) => Ok(Statement::RefillView { name }),
+        (None, [(option, value)]) if option == "regions" => {
+            Ok(Statement::RepartitionView { regions: count(&name, option, value)?, name })
+        }
+        _ => Err(unsupported("REFILL with a change other than regions", "DROP and CREATE the view")),
+    }
+}
+
+fn count(name: &str, option: &str, value: &str) -> Result<u32> {
+    let refused =
+        || Error::invalid(Invalid::Option, format!("{name} cannot have {option} = {value}: write a number from 1"));
+    value.parse().ok().filter(|count| *count >= 1).ok_or_else(refused)
+}
