@@ -7,8 +7,10 @@
 mod branch;
 mod storm;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
+use engine::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 pub use self::branch::{At, Branch, Mute};
@@ -16,10 +18,10 @@ use crate::draw::Draws;
 use crate::oracle::{LIVENESS, NEED_HISTORY};
 use crate::scenario::PLAN_BYTES_MAX;
 use crate::scenario::condition::Condition;
-use crate::scenario::fault::{Fault, Profile};
+use crate::scenario::fault::{Fault, Profile, check_spare};
 use crate::scenario::period::Period;
 use crate::scenario::position::{Problem, Problems, toml_problems};
-use crate::scenario::steps::all_steps;
+use crate::scenario::steps::{all_steps, fault_of};
 use crate::scenario::target::Target;
 use crate::scenario::{Action, Cluster, DrawnRule, Exempt, Expect, Rule, Scenario, Step, Until, Wait, WorkloadKind};
 
@@ -234,6 +236,21 @@ impl Plan {
         events
     }
 
+    /// The faults of its steps, rules and storms.
+    pub(crate) fn all_faults(&self) -> impl Iterator<Item = &Fault> {
+        let of_steps = all_steps(&self.steps).into_iter().filter_map(fault_of);
+        of_steps.chain(self.rules.iter().map(|rule| &rule.fault)).chain(self.faults.iter().map(|one| &one.fault))
+    }
+
+    /// The machines that start outside the cluster.
+    pub(crate) fn spares(&self) -> BTreeSet<NodeId> {
+        self.added().filter_map(Target::node).map(|node| NodeId(node.into())).collect()
+    }
+
+    fn added(&self) -> impl Iterator<Item = &Target> {
+        self.all_faults().filter_map(|fault| if let Fault::AddNode(target) = fault { Some(target) } else { None })
+    }
+
     /// Whether it has random faults: such a plan has no reviewed story.
     pub fn has_storm(&self) -> bool {
         !self.faults.is_empty()
@@ -245,6 +262,7 @@ impl Plan {
             return Err(format!("nodes = {}: expected 1 to 99", self.cluster.nodes));
         }
         self.cluster.kafka.iter().try_for_each(|kafka| kafka.check())?;
+        self.added().try_for_each(|target| check_spare(&self.cluster, target))?;
         if self.seed >= 1 << 53 {
             return Err(format!("seed = {}: expected a number below 2^53", self.seed));
         }

@@ -12,7 +12,7 @@
 //! | a replica that does not fit its log | a change of its manifest or of the log |
 //! | a repair from a peer | a failed read or a change of the replica's files or of the log |
 //! | a replica that stopped and is reopened | any fault of the replica's files, of the log or of the node's own files |
-//! | a node that stopped | any fault of its disk; for damage, a failed read or a change |
+//! | a node that stopped | its removal, or any fault of its disk; for damage, a failed read or a change |
 //!
 //! A failed write or sync explains no damage. A disk that lied about a sync and then lost power explains everything on
 //! its node.
@@ -30,6 +30,7 @@ use engine::meta::Command;
 use engine::types::{NodeId, ReplicaId};
 
 use super::images::{DiskImageOracle, NAME, Suspect};
+use super::placement::Placement;
 use super::{Context, Notice, Oracle, Violation, fail, violation};
 use crate::disk::{Class, Harm, SimDisk};
 
@@ -83,6 +84,9 @@ impl Oracle for Damage {
             Event::LogOpened { rotten: 1.., .. } => Report::Damaged("log"),
             Event::ReplicaMended { replica, .. } => Report::Repaired(*replica),
             Event::ReplicaReopening { replica, reason, .. } => Report::Reopening(*replica, reason),
+            Event::NodeStopped { .. } if context.earlier::<Placement>().is_some_and(|of| of.is_removed(node)) => {
+                return Ok(());
+            }
             // A scenario may give a node options that it refuses.
             Event::NodeStopped { reason } if reason.starts_with('[') && !reason.starts_with("[option]") => {
                 Report::Stopped(reason)

@@ -21,6 +21,7 @@ pub(crate) mod leaks;
 mod liveness;
 mod meaning;
 pub mod model;
+pub(crate) mod placement;
 pub(crate) mod promises;
 mod raft;
 pub(crate) mod reference;

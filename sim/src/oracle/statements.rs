@@ -26,6 +26,7 @@ use engine::Error;
 use engine::event::Event;
 use engine::frontend::Output;
 use engine::meta::{self, Answer, MetaState, Outcome, StatementId};
+use engine::protocol::cluster::ClusterChange;
 use engine::protocol::region::WriteAnswer;
 use engine::region::command::Command;
 use engine::sql::{Setting, Statement, parse};
@@ -159,13 +160,18 @@ impl Ddl {
     fn of(command: &meta::Command) -> Option<Ddl> {
         use meta::Command::*;
         let (name, table) = match command {
-            StartCreate { table, request } | StartRedefine { table, request, .. } => (request, Some(&table.name)),
+            StartCreate { table, request }
+            | StartRedefine { table, request, .. }
+            | StartRepartition { table, request, .. } => (request, Some(&table.name)),
             StartDrop { name, request, .. }
             | StartRefill { name, request }
             | StartAlter { name, request, .. }
+            | ChangeCluster { change: ClusterChange::SetReplicas { name, .. }, request }
             | StartTruncate { name, request }
             | StartMove { name, request, .. } => (request, Some(name)),
-            StartControl { request, .. } | ChangeUser { request, .. } => (request, None),
+            StartControl { request, .. } | ChangeUser { request, .. } | ChangeCluster { request, .. } => {
+                (request, None)
+            }
             _ => return None,
         };
         Some(Ddl { name: *name, table: table.cloned(), is_truncate: matches!(command, StartTruncate { .. }) })
@@ -519,6 +525,8 @@ fn subject(statement: Statement) -> Option<Subject> {
         | Statement::ControlSource { name, .. }
         | Statement::DropView { name, .. }
         | Statement::RefillView { name }
+        | Statement::RepartitionView { name, .. }
+        | Statement::ChangeCluster(ClusterChange::SetReplicas { name, .. })
         | Statement::TruncateTable { name }
         | Statement::CreateIndex { table: name, .. }
         | Statement::DropIndex { table: name, .. }

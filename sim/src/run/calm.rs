@@ -65,7 +65,7 @@ pub(super) async fn check_replicas(cluster: &Cluster, hub: &Hub, versions: Versi
     }
     probes::look_at_sources(cluster, hub).await;
     probes::look_at_views(cluster, hub, &regions()).await;
-    for node in cluster.ids() {
+    for node in cluster.members() {
         probes::look_at_disk(cluster, hub, node).await;
     }
 

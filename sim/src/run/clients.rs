@@ -216,7 +216,7 @@ impl Clients {
     pub async fn learn(&self) -> Result<()> {
         let mut last = Error::Stopped;
         for attempt in 0..200 {
-            for node in self.cluster.ids() {
+            for node in self.cluster.members() {
                 let request = Request::Meta(MetaRequest::Tables);
                 match self.cluster.call(node, request, Duration::from_secs(5)).await {
                     Ok(Response::Meta(MetaAnswer::Tables(tables))) => {

@@ -4,6 +4,8 @@
 //! A node is killed in this order: its tasks, its network, its disk; so nothing of the dead process has an effect any
 //! more when the kill returns. It is started as the product is: `Node::run` on whatever the disk holds.
 
+mod members;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
@@ -26,6 +28,7 @@ use engine::types::{NodeId, RegionId};
 use engine::{Error, Result};
 use madsim::runtime::{Handle, NodeHandle};
 
+use self::members::Store;
 use crate::archive::Archive;
 use crate::clock::SimClock;
 use crate::disk::{DiskOptions, Keep, SimDisk};
@@ -65,9 +68,6 @@ fn host_name(host: NodeId) -> String {
 
 /// The name of each new cluster: no two of them share a network.
 const CLUSTER: &str = "simulated";
-
-/// How long a node tries to join before it tries anew.
-const JOINING: Duration = Duration::from_secs(10);
 
 /// See the module. Clones are the same cluster.
 #[derive(Clone)]
@@ -127,21 +127,6 @@ struct State {
     stopped: Option<Stop>,
     /// What it has for its store.
     store: Store,
-}
-
-/// What a machine has on its disk.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Store {
-    /// Its own, from the beginning on or since it has joined again.
-    #[default]
-    There,
-    /// Nothing any more.
-    Lost {
-        /// It is going to get another disk.
-        returns: bool,
-    },
-    /// Nothing yet: its node has to join the cluster.
-    Joins,
 }
 
 impl Cluster {
@@ -232,9 +217,11 @@ impl Cluster {
             _client_host: host,
         }));
         for id in ids {
-            if store.is_none() {
+            if hub.state().spares().contains(&id) {
+                cluster.machine(id).state().store = Store::Spare;
+            } else if store.is_none() {
                 let disk = cluster.machine(id).disk.mount();
-                Node::init(&cluster.config(id), disk.as_ref()).await?;
+                Node::init(&cluster.founding_config(id), disk.as_ref()).await?;
             }
             cluster.boot(id);
         }
@@ -243,9 +230,9 @@ impl Cluster {
 
     /// Forms the meta group: once in the life of the cluster. Whoever does not answer may be lost for good, then another node is asked.
     pub async fn bootstrap(&self) -> Result<()> {
-        let members = Node::meta_members(&self.config(NodeId(1)));
+        let members = Node::meta_members(&self.founding_config(NodeId(1)));
         let request = Request::InitGroup { region: RegionId::META, members };
-        let mut nodes = self.ids().into_iter().cycle();
+        let mut nodes = self.members().into_iter().cycle();
         loop {
             let node = nodes.next().expect("a cluster has nodes");
             match self.0.peers.call(node, request.clone(), Duration::from_secs(5)).await {
@@ -356,13 +343,13 @@ impl Cluster {
         !self.machine(node).state().still.is_empty()
     }
 
-    /// Starts the process, unless it runs.
+    /// Starts the process, unless it runs or its machine is a spare.
     pub fn boot(&self, node: NodeId) -> bool {
         let machine = self.machine(node);
         let config = self.config(node);
         self.0.hub.state().fills.allow_window(config.options.fill_window);
         let mut state = machine.state();
-        if state.up {
+        if state.up || state.store == Store::Spare {
             return false;
         }
         let before = state.options.replace(config.options.clone());
@@ -419,22 +406,6 @@ impl Cluster {
         true
     }
 
-    /// Makes the disk of a machine that has a new one the store of its node.
-    async fn join(&self, node: NodeId, config: &NodeConfig, seams: &Seams, start: u64) {
-        while self.machine(node).state().store == Store::Joins {
-            match Node::join(config, seams, JOINING).await {
-                // (It may have joined, and lost power before that was noted here.)
-                Ok(()) | Err(Error::Invalid { code: Invalid::Mismatch, .. }) => {
-                    let mut state = self.machine(node).state();
-                    if state.start == start {
-                        state.store = Store::There;
-                    }
-                }
-                Err(_) => madsim::time::sleep(Duration::from_millis(200)).await,
-            }
-        }
-    }
-
     /// From this moment on the process neither writes nor sends anything: [`Cluster::kill`] follows when its tasks can be ended,
     /// which none of them can do itself.
     pub fn halt(&self, node: NodeId, power: bool) {
@@ -483,40 +454,6 @@ impl Cluster {
         loss
     }
 
-    /// All that is on the disk of a node that does not run is gone. Unless it `returns`, nobody makes it a store again: started, it
-    /// stops by itself.
-    pub fn wipe(&self, node: NodeId, returns: bool) {
-        let machine = self.machine(node);
-        machine.state().store = Store::Lost { returns };
-        machine.disk.wipe();
-        self.0.hub.wiped(node);
-    }
-
-    /// Starts a machine that has lost its disk and gets another one: its node joins the cluster again. False: there is no such thing
-    /// to be done.
-    pub fn replace_disk(&self, node: NodeId) -> bool {
-        let machine = self.machine(node);
-        {
-            let mut state = machine.state();
-            if state.store != (Store::Lost { returns: true }) {
-                return false;
-            }
-            state.store = Store::Joins;
-        }
-        self.boot(node);
-        true
-    }
-
-    /// Whether the node's store is lost, and it has no other one.
-    pub fn is_wiped(&self, node: NodeId) -> bool {
-        matches!(self.machine(node).state().store, Store::Lost { .. })
-    }
-
-    /// Whether that is so for good.
-    pub fn is_gone(&self, node: NodeId) -> bool {
-        self.machine(node).state().store == Store::Lost { returns: false }
-    }
-
     /// Stops the process where it is, unless it is down or held for the same reason already.
     pub fn pause(&self, node: NodeId, why: Still) -> bool {
         let machine = self.machine(node);
@@ -549,13 +486,13 @@ impl Cluster {
         self.0.nodes.values().map(|machine| machine.state().reconfigured).sum()
     }
 
-    /// Nodes whose process ended by itself, and why. Not those that were wiped: they must.
+    /// Nodes whose process ended by itself, and why. Not those that were wiped or removed: they must.
     pub fn stopped(&self) -> Vec<(NodeId, Stop)> {
         let stopped = |(id, machine): (&NodeId, &Machine)| {
             let state = machine.state();
             Some((*id, state.stopped.clone().filter(|_| !matches!(state.store, Store::Lost { .. }))?))
         };
-        self.0.nodes.iter().filter_map(stopped).collect()
+        self.0.nodes.iter().filter_map(stopped).filter(|(node, _)| !self.0.hub.state().is_removed(*node)).collect()
     }
 
     /// The options that nodes get at their next start.

@@ -332,9 +332,9 @@ pub async fn look_at_pins(cluster: &Cluster, hub: &Hub, region: RegionId) {
 /// runs without a store.
 pub async fn stray(cluster: &Cluster, hub: &Hub) -> Option<String> {
     for node in cluster.ids() {
-        if cluster.is_wiped(node) {
+        if cluster.is_wiped(node) || !cluster.members().contains(&node) {
             if cluster.is_up(node) {
-                return Some(format!("{node} runs, and its disk was wiped"));
+                return Some(format!("{node} runs, although it was wiped or removed"));
             }
             continue;
         }
@@ -364,7 +364,7 @@ pub async fn stray(cluster: &Cluster, hub: &Hub) -> Option<String> {
 fn is_replaced(cluster: &Cluster, region: RegionId, members: &BTreeMap<ReplicaId, NodeId>) -> bool {
     let dead_after = cluster.options().node_dead_ms;
     let is_free = |node: &NodeId| !cluster.is_wiped(*node) && members.values().all(|place| place != node);
-    region != RegionId::META && (1..=REPLACED_WITHIN_MS).contains(&dead_after) && cluster.ids().iter().any(is_free)
+    region != RegionId::META && (1..=REPLACED_WITHIN_MS).contains(&dead_after) && cluster.members().iter().any(is_free)
 }
 
 /// Whether every replica of `regions` runs, can read its files, has applied the same entry, knows the same leader, and knows the

@@ -51,6 +51,7 @@ pub(crate) const ACTIONS: &[Intrusion] = &[
     defining("close", &["ADMIN CLOSE", "ADMIN OPEN"], Object::Any),
     defining("check", &["ADMIN CHECK ", "WAIT FOR MATERIALIZED", "WAIT FOR INDEX"], Object::Any),
     defining("alter", &["ALTER TABLE"], Object::Table),
+    defining("reshape", &["ADMIN REBALANCE", "ADMIN REMOVE", "ADMIN KEEP", "WAIT FOR CLUSTER"], Object::Any),
     defining("drop table", &["DROP TABLE"], Object::Table),
     defining("create view", &["CREATE MATERIALIZED"], Object::Any),
     defining("drop view", &["DROP MATERIALIZED"], Object::Any),
@@ -63,8 +64,8 @@ pub(crate) const ACTIONS: &[Intrusion] = &[
     defining("drop source", &["DROP SOURCE"], Object::Source),
 ];
 
-/// The verbs that end or prepare other faults.
-const NO_INTRUSIONS: &[&str] = &["heal", "hold", "option", "restart", "resume"];
+/// The verbs that end or prepare other faults, or that change the nodes which later steps name.
+const NO_INTRUSIONS: &[&str] = &["add_node", "heal", "hold", "option", "remove_node", "restart", "resume"];
 
 /// The actions, and then the faults.
 pub(crate) fn intrusions() -> Vec<Intrusion> {
@@ -79,6 +80,7 @@ pub(crate) fn intrusions() -> Vec<Intrusion> {
 /// The name of the intrusion that a step is.
 pub(crate) fn intrusion_of(action: &Action) -> Option<&'static str> {
     match action {
+        Action::Sql(statement) if statement.sql.contains(" SET (replicas") => Some("reshape"),
         Action::Sql(statement) => {
             let words = statement.sql.split_whitespace().take(3).collect::<Vec<_>>().join(" ").to_uppercase();
             ACTIONS.iter().find(|one| one.starts.iter().any(|start| words.starts_with(start))).map(|one| one.name)

@@ -33,6 +33,7 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("pin", Walk::pin, 25, 3, true),
     ("transfer", Walk::transfer, 35, 2, true),
     ("move", Walk::move_replica, 60, 5, true),
+    ("reshape", Walk::reshape, 30, 3, false),
     ("close", Walk::close_replica, 15, 2, false),
     ("create table", Walk::create_table, 25, 1, false),
     ("alter", Walk::alter, 45, 4, false),

@@ -31,6 +31,7 @@ const SYSTEM_TABLES: &[&str] = &[
     "jobs",
     "metrics",
     "users",
+    "nodes",
 ];
 
 impl Walk {

@@ -250,9 +250,14 @@ impl Walk {
         self.aim(&topics::VIEW_FILL, &view.name);
         self.faults.created(&view);
         self.catalog.put_job(Job { is_ready: false, since: self.steps.len(), ..job });
-        self.define(
-            Statement::new(format!("REFILL MATERIALIZED VIEW {}", view.name)).or_if(view.is_fragile, VIEW_FAILED),
-        );
+        let mut statement = Statement::new(format!("REFILL MATERIALIZED VIEW {}", view.name));
+        // The regions that other steps name must remain. A view with ranges refuses a count.
+        if view.regions > 1 && self.dice.percent(50) {
+            statement.sql += &format!(" WITH (regions = {})", view.regions + self.dice.range(0, 2));
+            statement = statement.or(&["partition_rule"]);
+            self.note("view", "repartitioned");
+        }
+        self.define(statement.or_if(view.is_fragile, VIEW_FAILED));
         true
     }
 

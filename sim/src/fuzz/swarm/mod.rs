@@ -24,6 +24,7 @@ mod activities;
 mod admin;
 mod catalog;
 mod clients;
+mod cluster;
 mod cost;
 mod dice;
 mod drills;

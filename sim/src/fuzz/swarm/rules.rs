@@ -12,7 +12,7 @@ use crate::scenario::fault::{Fault, Side, StormKind};
 use crate::scenario::target::{Region, Regions, Target};
 use crate::scenario::{Rule, Trigger, WorkloadKind};
 
-const PROGRESS: &[&str] = &[
+pub(super) const PROGRESS: &[&str] = &[
     "0%",
     "first batch",
     "first batch",
@@ -36,10 +36,12 @@ impl Walk {
         // A rule's statement must succeed, so its outcome must stay known.
         let is_certain = !self.settings.forget_writes() && !self.settings.forget_results();
         if feeder.is_writable() && is_certain && self.dice.percent(20) {
-            let sql = match self.dice.range(0, 5) {
+            let sql = match self.dice.range(0, 7) {
                 0 => format!("TRUNCATE TABLE {}", feeder.name),
                 1 => format!("ALTER TABLE {} SET (memtable_rows = {})", feeder.name, self.dice.range(1, 8)),
                 2 => format!("{}; {}", self.certain_write(feeder), self.certain_write(feeder)),
+                3 => self.set_replicas(feeder),
+                4 => "ADMIN REBALANCE".to_string(),
                 _ => self.certain_write(feeder),
             };
             add_rule(self, Fault::Sql(sql));

@@ -158,6 +158,8 @@ kinds! {
     Statement::CreateView(_),
     Statement::DropView { .. },
     Statement::RefillView { .. },
+    Statement::RepartitionView { .. },
+    Statement::ChangeCluster(_),
     Statement::CreateIndex { .. },
     Statement::DropIndex { .. },
     Statement::AlterTable(_),

@@ -280,6 +280,7 @@ impl Walk {
         self.keep_a_view();
         self.last_faults();
         self.finish_source();
+        self.replace_a_node();
         if !self.leave_fills_to_a_majority() {
             self.finish_fills();
         }

@@ -311,7 +311,7 @@ impl Finale {
 
     /// The nodes that have a disk.
     fn nodes(&self) -> Vec<NodeId> {
-        self.cluster.ids().into_iter().filter(|node| !self.cluster.is_wiped(*node)).collect()
+        self.cluster.members().into_iter().filter(|node| !self.cluster.is_wiped(*node)).collect()
     }
 
     fn replicas_on(&self, node: NodeId) -> Vec<(NodeId, RegionId, ReplicaId)> {

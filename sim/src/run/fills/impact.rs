@@ -50,5 +50,5 @@ pub(super) fn is_source(region: &Region, source: &Region) -> bool {
 /// Whether it can disturb a fill. A statement, a setting and the end of a partition cannot.
 pub(super) fn disrupts(fault: &Fault) -> bool {
     let properties = fault.properties();
-    properties.role == Role::Disruption || properties.kills.is_some()
+    properties.role == Role::Disruption || properties.kills.is_some() || matches!(fault, Fault::RemoveNode(_))
 }

@@ -7,6 +7,7 @@ use super::impact::{Impact, disrupts};
 use super::record::{Fired, Record};
 use super::{Subject, snapshot};
 use crate::outcome::observed::Resumed;
+use crate::scenario::fault::Fault;
 use crate::text::printable_line;
 
 impl Record<'_> {
@@ -28,7 +29,10 @@ impl Record<'_> {
                     let since = |next: usize| self.stored_before(next).max(injected);
                     let after =
                         (at.batches..end.unwrap_or(batches.len())).filter(|next| batches[*next].time >= injected);
-                    let Some(next) = after.max_by_key(|next| batches[*next].time - since(*next)) else { continue };
+                    // A removal hands the leadership over, which may take less time than a batch does.
+                    let is_removal = matches!(rule.fault, Fault::RemoveNode(_));
+                    let is_handover = |next: &usize| is_removal && self.fill.takeovers.iter().any(|(at, _)| at == next);
+                    let Some(next) = after.max_by_key(|next| (is_handover(next), batches[*next].time - since(*next))) else { continue };
                     (next, since(next))
                 }
             };

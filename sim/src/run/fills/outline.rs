@@ -249,7 +249,9 @@ fn of_statement<'a>(sql: &str, start: Option<String>, may_fail: bool) -> Option<
 
     let table = match parse(sql).ok()? {
         Statement::CreateView(view) => return Some(Item::Fill(view.name)),
-        Statement::RefillView { name } | Statement::CreateIndex { name, .. } => return Some(Item::Fill(name)),
+        Statement::RefillView { name }
+        | Statement::RepartitionView { name, .. }
+        | Statement::CreateIndex { name, .. } => return Some(Item::Fill(name)),
         Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } => {
             return start.is_none().then_some(Item::Wait { name, may_fail });
         }

@@ -15,6 +15,7 @@ use crate::oracle::damage::Damage;
 use crate::oracle::images::Suspect;
 use crate::oracle::leaks::Leaks;
 use crate::oracle::model::Model;
+use crate::oracle::placement::Placement;
 use crate::oracle::promises::Promises;
 use crate::oracle::statements::Statements;
 use crate::oracle::{
@@ -32,6 +33,7 @@ pub(super) struct Checkers {
     pub(super) raft: RaftOracle,
     pub(super) statements: Statements,
     replicas: ReplicaOracle,
+    placement: Placement,
     damage: Damage,
     promises: Promises,
     liveness: LivenessOracle,
@@ -70,7 +72,7 @@ macro_rules! register {
 // Fields of `State`, in the order in which they receive an event. An oracle may read those before it.
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
-    checkers.damage, checkers.promises, checkers.statements, checkers.leaks
+    checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks
 }
 
 impl State {

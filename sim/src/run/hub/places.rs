@@ -6,6 +6,7 @@ use engine::catalog::TableDef;
 use engine::event::Event;
 use engine::meta::view::{View, ViewState};
 use engine::meta::{Action, Procedure, Target};
+use engine::protocol::cluster::NodeState;
 use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 
 use super::{It, State};
@@ -23,6 +24,8 @@ pub(super) struct Places {
     created: BTreeMap<ReplicaId, NodeId>,
     /// The latest term of each region, and its leader.
     pub(super) leaders: BTreeMap<RegionId, (u64, ReplicaId)>,
+    /// The machines that start outside the cluster.
+    spares: BTreeSet<NodeId>,
     /// Rows that a leader has proposed and not answered.
     pub(super) pending: BTreeMap<(RegionId, NodeId), u64>,
 }
@@ -30,7 +33,9 @@ pub(super) struct Places {
 impl Places {
     pub(super) fn new(plan: &Plan) -> Places {
         let of_meta = |node| (ReplicaId(node), (RegionId::META, NodeId(node)));
-        Places { replicas: (1..=u64::from(plan.cluster.nodes)).map(of_meta).collect(), ..Places::default() }
+        let spares = plan.spares();
+        let founders = (1..=u64::from(plan.cluster.nodes)).filter(|node| !spares.contains(&NodeId(*node)));
+        Places { replicas: founders.map(of_meta).collect(), spares, ..Places::default() }
     }
 
     pub(super) fn on_event(&mut self, node: NodeId, event: &Event) {
@@ -55,6 +60,20 @@ impl State {
     pub fn leader(&self, region: RegionId) -> Option<NodeId> {
         let (_, replica) = self.places.leaders.get(&region)?;
         self.node_of(*replica)
+    }
+
+    pub(in crate::run) fn spares(&self) -> &BTreeSet<NodeId> {
+        &self.places.spares
+    }
+
+    pub(in crate::run) fn is_removed(&self, node: NodeId) -> bool {
+        self.meta.node_state(node) == Some(NodeState::Removed)
+    }
+
+    /// The fewest replicas that the region has from now on, unless a statement changes that.
+    pub(in crate::run) fn fewest_replicas(&self, region: RegionId) -> usize {
+        let wanted = self.meta.regions().find(|def| def.id == region).map(|def| self.meta.wanted_replicas(def));
+        self.replicas_of(region).len().min(wanted.unwrap_or(usize::MAX))
     }
 
     /// Where a replica lives.
@@ -89,14 +108,18 @@ impl State {
     }
 
     /// A procedure of meta that has not ended, and where it is. One that only waits for replicas to be made or dropped
-    /// on nodes that are `lost` for good may wait for ever.
+    /// on nodes that are `lost` for good may wait for ever, and so may a change of the cluster.
     pub fn unfinished(&self, lost: &BTreeSet<NodeId>) -> Option<String> {
         let waits = |procedure: &&Procedure| {
             let asked = procedure.next(0, 0);
             let in_vain = |action: &Action| matches!(action.target, Target::Replica(_)) && lost.contains(&action.node);
             asked.is_empty() || !asked.iter().all(in_vain)
         };
-        let procedure = self.meta.procedures().find(waits)?;
+        let Some(procedure) = self.meta.procedures().find(waits) else {
+            let has_all_nodes = lost.iter().all(|node| self.meta.node_state(*node) != Some(NodeState::Active));
+            return (has_all_nodes && self.meta.is_reshaping())
+                .then(|| "a change of the cluster has not ended".to_string());
+        };
         let (kind, table, step) = (procedure.kind(), procedure.subject.name(), procedure.state.step().name());
         Some(format!("procedure {} ({kind} of {table}) has not ended: it is at {step}", procedure.id))
     }

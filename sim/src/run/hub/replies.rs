@@ -196,6 +196,10 @@ impl Asked {
             let (_variant, region): (u32, RegionId) = decoded(body);
             return Some(Asked::Write(region));
         }
+        // A beat has the kind of an append. `Request::Raft` is the first variant.
+        if decoded::<u32>(body) != 0 {
+            return None;
+        }
         let (_variant, to, _, message): (u32, ReplicaId, RaftVerb, &[u8]) = decoded(body);
         if kind == Kind::Vote {
             let (term, candidate, _): WireVote = decoded(message);

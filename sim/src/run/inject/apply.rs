@@ -26,6 +26,8 @@ impl Injector {
         match fault {
             Fault::PowerLoss(death) | Fault::Crash(death) => self.kill_nodes(injection, death).await,
             Fault::Restart(target) => self.restart_nodes(injection, target).await,
+            Fault::AddNode(target) => self.add_nodes(injection, target).await,
+            Fault::RemoveNode(target) => self.remove_nodes(injection, target).await,
             Fault::Pause(stay) => self.pause_nodes(injection, stay),
             Fault::Resume(target) => on_each(self.nodes(name, target, it), |node| {
                 self.did(label, Did::Resumes, u64::from(self.cluster.resume(node, Still::Paused)))
@@ -233,7 +235,7 @@ impl Injector {
         !nodes.is_empty()
     }
 
-    async fn send_statement(self, source: Source, label: String, sql: String) -> Result<(), Failed> {
+    pub(super) async fn send_statement(self, source: Source, label: String, sql: String) -> Result<(), Failed> {
         let sql = self.hub.with_job_id(&sql, PATIENCE).await;
         let of_source = |failed| match &source {
             Source::Rule(name) => Failed { cause: Cause::Rule(name.clone()), ..failed },

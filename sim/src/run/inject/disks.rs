@@ -138,7 +138,7 @@ impl Injector {
 
     /// Whether the others can make another replica in the place of the one on `node`: they are whole, and a majority.
     pub(super) fn can_replace(&self, region: RegionId, node: NodeId) -> bool {
-        let replicas = self.hub.state().replicas_of(region).len();
+        let replicas = self.hub.state().fewest_replicas(region);
         replicas > 2 && self.is_whole_elsewhere(region, node)
     }
 

@@ -41,6 +41,9 @@ impl Injector {
     /// A procedure that may have to wait for a certain node. A fill never has to.
     pub(in crate::run) fn open_change(&self) -> Option<String> {
         let state = self.hub.state();
+        if state.catalog().is_reshaping() {
+            return Some("a change of the cluster has not ended".to_string());
+        }
         let open = state.catalog().procedures().find(|open| !["fill_view", "create_index"].contains(&open.kind()))?;
         Some(format!("procedure {} ({}) has not ended", open.id, open.kind()))
     }
@@ -52,7 +55,7 @@ impl Injector {
         if has_statements || self.open_change().is_some() || !self.can_recover() {
             return Vec::new();
         }
-        let mut nodes = self.cluster.ids();
+        let mut nodes = self.cluster.members();
         nodes.rotate_left(first);
         nodes.retain(|node| !self.cluster.is_wiped(*node));
         nodes.sort_by_key(|node| !self.is_stopped(*node));

@@ -5,7 +5,7 @@
 //! | `schedule`, `hooks` | when a fault is injected: by a step, a rule or a storm, or at an exact point |
 //! | `images` | power losses of copies of a disk, which the cluster does not notice |
 //! | `targets` | which nodes it hits |
-//! | `apply` | what each kind does, with `processes`, `links`, `disks`, `holds` and `wipes` |
+//! | `apply` | what each kind does, with `processes`, `links`, `disks`, `holds`, `members` and `wipes` |
 //! | `accounts`, `history` | what it did, for the report |
 
 mod accounts;
@@ -19,6 +19,7 @@ mod hooks;
 mod images;
 mod links;
 mod log_end;
+mod members;
 mod messages;
 mod processes;
 mod schedule;

@@ -99,7 +99,7 @@ impl Injector {
         match target {
             Target::Node(node) => vec![NodeId(u64::from(*node))],
             Target::EveryNode => self.cluster.ids(),
-            Target::RandomNode => self.draw(name, "node", &self.cluster.ids()).into_iter().collect(),
+            Target::RandomNode => self.draw(name, "node", &self.cluster.members()).into_iter().collect(),
             Target::Leader(of) => region(of).and_then(leader).into_iter().collect(),
             Target::EveryLeader(table) => {
                 let regions = self.hub.state().regions(&Regions::OfTable(table.clone()));

@@ -32,7 +32,7 @@ impl Injector {
             while reach == Reach::Repairable && !self.can_lose(node) && !self.shared().calm {
                 madsim::time::sleep(POLL).await;
             }
-            if self.shared().calm || self.cluster.is_wiped(node) {
+            if self.shared().calm || self.cluster.is_wiped(node) || self.cluster.is_spare(node) {
                 continue;
             }
             // (Another fault may have it back at once.)

@@ -87,6 +87,10 @@ impl Connection {
                 raft_verb = Some(*verb);
                 format!(" {fields}")
             }
+            Request::Beat { .. } => {
+                subject = "beat".to_string();
+                String::new()
+            }
             _ => String::new(),
         };
         let text = format!("{subject} call={}{fields}", header.id);

@@ -4,7 +4,7 @@ use toml::{Table, Value};
 
 use super::{Decoder, Node, ONLY_IN_A_RULE, Shape, with};
 use crate::scenario::Storm;
-use crate::scenario::fault::{Fault, StormKind, check_ends};
+use crate::scenario::fault::{Fault, StormKind, check_ends, check_spare};
 use crate::scenario::period::Period;
 
 impl Decoder<'_> {
@@ -12,6 +12,11 @@ impl Decoder<'_> {
     pub(super) fn fault(&mut self, step: &Node, verb: &Node) -> Option<Fault> {
         match verb.key.name {
             "option" => _ = self.options(&verb.children),
+            "add_node" => {
+                if let Ok(Err(message)) = verb.text().parse().map(|target| check_spare(&self.cluster, &target)) {
+                    self.source.wrong(verb.span(), message);
+                }
+            }
             "broker" => self.check_broker(verb),
             "transfer_leader" if verb.text() == "it" && !self.in_rule => self.source.wrong(verb.span(), ONLY_IN_A_RULE),
             _ => {}

@@ -8,6 +8,7 @@ use datafusion::datasource::empty::EmptyTable;
 use datafusion::sql::sqlparser::ast::{self, SelectItem, SetExpr};
 use engine::catalog::{CreateTable, TableDef, columns};
 use engine::error::Invalid;
+use engine::protocol::cluster::ClusterChange;
 use engine::sql::{
     self, Budget, Change, Evaluator, Insert, JobVerb, Planner, Source, Statement, Tables, WaitFor, suggest,
 };
@@ -167,6 +168,7 @@ impl<'a> Catalog<'a> {
                 Statement::WaitFor { what: WaitFor::View(name), .. }
                 | Statement::Flush { view: Some(name), .. }
                 | Statement::RefillView { name }
+                | Statement::RepartitionView { name, .. }
                 | Statement::CheckView { name } => match self.table(name)? {
                     Some(table) if table.view.is_none() => {
                         return refuse(Invalid::UnknownTable, format!("{name} is a table, not a materialized view"));
@@ -183,6 +185,7 @@ impl<'a> Catalog<'a> {
                 },
                 Statement::TruncateTable { name } => self.writable(name).map(|_| None)?,
                 Statement::Checksum { table }
+                | Statement::ChangeCluster(ClusterChange::SetReplicas { name: table, .. })
                 | Statement::Admin { table, .. }
                 | Statement::MoveReplica { table, .. } => self.table(table).map(|_| None)?,
                 Statement::Explain(explained) if matches!(**explained, Statement::Query(_)) => {

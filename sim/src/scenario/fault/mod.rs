@@ -23,6 +23,7 @@ pub use disk::{DiskEffect, DiskFault, DiskOp, FileClass};
 pub use hold::{Activity, Hold};
 pub(super) use network::check_ends;
 pub use network::{Cutoff, Direction, FrameKind, MessageEffect, MessageFault, Side, SlowLink};
+pub(crate) use process::check_spare;
 pub use process::{Death, Stay};
 
 /// The verbs of all faults. Serde's names of a variant and its fields are the verb and its keys.
@@ -174,6 +175,10 @@ pub enum Fault {
     Broker(BrokerFault),
     /// Holds an activity of the engine open.
     Hold(Hold),
+    /// A machine that has been outside the cluster joins it.
+    AddNode(Target),
+    /// Sends `ADMIN REMOVE NODE` for these nodes.
+    RemoveNode(Target),
 }
 
 /// A word out of a closed set, read and printed by name.
@@ -330,6 +335,8 @@ impl fmt::Display for Fault {
             Fault::PowerLoss(death) => (format!("power loss of {}{}", death.target, back(&death.restart_after)), None),
             Fault::Crash(death) => (format!("crash of {}{}", death.target, back(&death.restart_after)), None),
             Fault::Restart(target) => (format!("restart of {target}"), None),
+            Fault::AddNode(target) => (format!("addition of {target}"), None),
+            Fault::RemoveNode(target) => (format!("removal of {target}"), None),
             Fault::Pause(stay) => (format!("pause of {}", stay.target), stay.lasts),
             Fault::Resume(target) => (format!("{target} goes on"), None),
             Fault::Slow { target, percent, lasts } => {

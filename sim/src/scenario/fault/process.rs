@@ -1,8 +1,9 @@
-//! Faults of processes and of leadership.
+//! Faults of processes, leadership and membership.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use crate::scenario::Cluster;
 use crate::scenario::keys::*;
 use crate::scenario::period::Period;
 use crate::scenario::raw::{Key, Shape};
@@ -29,6 +30,15 @@ pub struct Stay {
     pub lasts: Option<Period>,
 }
 
+/// Checks the target of `add_node`.
+pub(crate) fn check_spare(cluster: &Cluster, target: &Target) -> Result<(), &'static str> {
+    match target {
+        _ if cluster.store.is_some() => Err("`add_node` does not go with `store`: each node starts from its store"),
+        Target::Node(2..) => Ok(()),
+        _ => Err("`add_node` expects a node such as n4. It cannot be n1, which founds the cluster"),
+    }
+}
+
 #[rustfmt::skip]
 pub(super) fn verbs() -> Vec<Key> {
     let death = |name, help| target(name, help).beside(&["restart_after"]);
@@ -49,6 +59,8 @@ pub(super) fn verbs() -> Vec<Key> {
         target("pause", "Suspends these nodes without killing them.").beside(&["for"]),
         target("resume", "Lets these paused nodes continue."),
         target("slow", "Slows these nodes down with many short pauses.").beside(&["percent", "for"]),
+        target("add_node", "Makes this node, such as n4, join the cluster. It is one of `nodes`, and is off until then."),
+        target("remove_node", "Sends `ADMIN REMOVE NODE` for these nodes. Their replicas move in the background."),
         key("transfer_leader", Shape::Regions(is::<Regions>), json!({ "type": "string" }),
             "Asks a leader to hand over: of this region (TABLE/N, meta), or of a random one (TABLE/*, *).")
             .beside(&["to", "back_after"]),

@@ -122,6 +122,10 @@ impl Fault {
                 hits("broker", []).until(fault.lasts, Calm)
             }
             Fault::Broker(_) => hits("broker", []),
+            Fault::AddNode(target) => Properties { role: Role::Statement, ..hits("add_node", [target]) },
+            Fault::RemoveNode(target) => {
+                Properties { role: Role::Statement, ..hits("remove_node", [target]) }.causing("removal of", Uncertain)
+            }
             Fault::Option(_) => Properties { role: Role::Setting, ..hits("option", []) },
             Fault::Sql(_) => Properties { role: Role::Statement, ..hits("sql", []) },
         }

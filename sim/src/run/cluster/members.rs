@@ -1,0 +1,113 @@
+//! Which machines are members of the cluster: spares, wiped disks, joins and removals.
+
+use std::time::Duration;
+
+use engine::Error;
+use engine::error::Invalid;
+use engine::server::{Node, NodeConfig, Seams};
+use engine::types::NodeId;
+
+use super::Cluster;
+
+/// How long a node tries to join before it tries anew.
+const JOINING: Duration = Duration::from_secs(10);
+
+/// What a machine has on its disk.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Store {
+    /// Its own, from the beginning on or since it has joined again.
+    #[default]
+    There,
+    /// Nothing any more.
+    Lost {
+        /// It is going to get another disk.
+        returns: bool,
+    },
+    /// Nothing yet: its node has to join the cluster.
+    Joins,
+    /// Nothing: the machine is off, and has never been in the cluster.
+    Spare,
+}
+
+impl Cluster {
+    /// The nodes that are neither spare nor removed.
+    pub(in crate::run) fn members(&self) -> Vec<NodeId> {
+        self.ids().into_iter().filter(|node| !self.is_spare(*node) && !self.0.hub.state().is_removed(*node)).collect()
+    }
+
+    pub(in crate::run) fn is_spare(&self, node: NodeId) -> bool {
+        self.machine(node).state().store == Store::Spare
+    }
+
+    pub(in crate::run) fn is_joining(&self, node: NodeId) -> bool {
+        self.machine(node).state().store == Store::Joins
+    }
+
+    /// The configuration with which `node` founds the cluster. It lacks the spares.
+    pub(super) fn founding_config(&self, node: NodeId) -> NodeConfig {
+        let mut config = self.config(node);
+        config.nodes.retain(|node, _| !self.0.hub.state().spares().contains(node));
+        config
+    }
+
+    /// Makes the disk of a machine that has a new one the store of its node.
+    pub(super) async fn join(&self, node: NodeId, config: &NodeConfig, seams: &Seams, start: u64) {
+        while self.machine(node).state().store == Store::Joins {
+            match Node::join(config, seams, JOINING).await {
+                // (It may have joined, and lost power before that was noted here.)
+                Ok(()) | Err(Error::Invalid { code: Invalid::Mismatch, .. }) => {
+                    let mut state = self.machine(node).state();
+                    if state.start == start {
+                        state.store = Store::There;
+                    }
+                }
+                // It was removed, and stops for want of a store.
+                Err(Error::Invalid { code: Invalid::OutOfRange, .. }) => return,
+                Err(_) => madsim::time::sleep(Duration::from_millis(200)).await,
+            }
+        }
+    }
+
+    /// All that is on the disk of a node that does not run is gone. Unless it `returns`, nobody makes it a store again: started, it
+    /// stops by itself.
+    pub fn wipe(&self, node: NodeId, returns: bool) {
+        let machine = self.machine(node);
+        machine.state().store = Store::Lost { returns };
+        machine.disk.wipe();
+        self.0.hub.wiped(node);
+    }
+
+    /// Starts a machine that has lost its disk and gets another one: its node joins the cluster again. False: there is no such thing
+    /// to be done.
+    pub fn replace_disk(&self, node: NodeId) -> bool {
+        self.start_joining(node, Store::Lost { returns: true })
+    }
+
+    /// Starts a spare machine, which joins the cluster. False: it is no spare.
+    pub(in crate::run) fn add(&self, node: NodeId) -> bool {
+        self.start_joining(node, Store::Spare)
+    }
+
+    fn start_joining(&self, node: NodeId, expected: Store) -> bool {
+        let machine = self.machine(node);
+        {
+            let mut state = machine.state();
+            if state.store != expected {
+                return false;
+            }
+            state.store = Store::Joins;
+        }
+        self.boot(node);
+        true
+    }
+
+    /// Whether the node's store is lost, and it has no other one.
+    pub fn is_wiped(&self, node: NodeId) -> bool {
+        matches!(self.machine(node).state().store, Store::Lost { .. })
+    }
+
+    /// Whether that is so for good.
+    pub fn is_gone(&self, node: NodeId) -> bool {
+        self.machine(node).state().store == Store::Lost { returns: false }
+    }
+}
