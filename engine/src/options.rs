@@ -11,7 +11,7 @@ use crate::error::{Error, Invalid, Result};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// Interval between a leader's heartbeats.
+    /// Interval between a node's heartbeats. One heartbeat covers all groups that two nodes share.
     pub heartbeat_ms: u64,
     /// Lower bound of the election timeout. A follower that receives nothing from a leader for that long starts an
     /// election.
@@ -168,7 +168,8 @@ pub struct Options {
     /// Meta's leader declares a node dead when it has not responded for this long. Each of its replicas is then rebuilt
     /// on a node that has no replica of that region. 0 disables this.
     pub node_dead_ms: u64,
-    /// Maximum number of replicas of dead nodes that are rebuilt concurrently.
+    /// Maximum number of replicas of dead nodes that are rebuilt concurrently. Changes of the cluster use one less,
+    /// and at least one.
     pub node_repairs: u64,
     /// Timeout of one step of a replica move, until the new replica is a voter. After it the move is aborted. It also
     /// bounds how long the new replica may take to receive its region.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use engine::error::Result;
+use engine::error::{Error, Result};
 use engine::net::{Net, OsNet, Principal};
 use engine::server::{Node, NodeConfig};
 use engine::tls::Subject;
@@ -47,7 +47,14 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<()> {
     };
     tokio::select! {
         biased;
-        ended = running => ended.map_err(|stop| stop.0),
+        ended = running => match ended.map_err(|stop| stop.0) {
+            // A service manager must not restart it.
+            Err(Error::Invalid { message, .. }) if message.contains("was removed from the cluster") => {
+                console::note(message);
+                Ok(())
+            }
+            ended => ended,
+        },
         () = ports => unreachable!("it only asks the node to stop"),
     }
 }

@@ -35,7 +35,10 @@ impl MetaState {
         match self.known_state(from).and(self.known_state(to)) {
             Ok(NodeState::Active) => {}
             Ok(state) => {
-                return refused(Invalid::OutOfRange, format!("{to} is {}, and gets no replica of {name}", state.name()));
+                return refused(
+                    Invalid::OutOfRange,
+                    format!("{to} is {}, and gets no replica of {name}", state.name()),
+                );
             }
             Err(error) => return Started::Decided(Err(error)),
         }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod property;
+mod reshape;
 mod script;
 
 use super::{Command, Limits};

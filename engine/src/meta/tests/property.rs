@@ -381,7 +381,7 @@ fn command(entry: Entry, state: &MetaState, model: &Model) -> Option<Command> {
 }
 
 /// What a node answers that does what it is asked, or refuses.
-fn answer(procedure: &Procedure, target: Target, refused: bool) -> Result<Response> {
+pub(super) fn answer(procedure: &Procedure, target: Target, refused: bool) -> Result<Response> {
     match (&procedure.state, target) {
         (ProcedureState::View(_), _) if refused => Err(Error::invalid(Invalid::ViewFailed, "groups of it are broken")),
         (ProcedureState::View(work), Target::Region(region)) if work.doing == Doing::Filling => Ok(Response::Legs(

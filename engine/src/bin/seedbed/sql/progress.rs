@@ -22,8 +22,8 @@ pub async fn show(client: &Client, node: NodeId, what: &WaitFor) -> Infallible {
     let (kind, object) = match what {
         WaitFor::View(name) => ("materialized view", name.clone()),
         WaitFor::Index { name, table } => ("index", format!("{name} on {table}")),
-        // A source has no fill.
-        WaitFor::Source(_) => return std::future::pending().await,
+        // These have no fill.
+        WaitFor::Source(_) | WaitFor::Cluster => return std::future::pending().await,
     };
     let query = format!(
         "SELECT percent, rows_done, rows_estimate, coalesce(last_error, state) FROM sys.fills \

@@ -41,11 +41,18 @@ impl Children {
         self.0.borrow().iter().map(|(node, (child, _))| (*node, child.id())).collect()
     }
 
-    /// Reports each child that ends. Returns when fewer than `least` run, or at `stop`.
-    pub async fn until_fewer_than(&self, least: usize, stop: &Stop) {
-        while !stop.is_requested() && self.0.borrow().len() >= least {
+    /// Reports each child that ends. Returns at `stop`, or when none runs. With `needs_majority`, it also returns
+    /// when as many have failed as run. A node that was removed from the cluster has not failed.
+    pub async fn until_too_few(&self, needs_majority: bool, stop: &Stop) {
+        let mut failed = 0;
+        while !stop.is_requested() && self.0.borrow().len() > failed {
             self.0.borrow_mut().retain(|node, (child, config)| {
                 let Ok(Some(status)) = child.try_wait() else { return true };
+                if status.success() {
+                    console::note(format!("node {} has stopped", node.0));
+                    return false;
+                }
+                failed += usize::from(needs_majority);
                 let (node, config) = (node.0, shell_word(config));
                 console::note(format!("node {node} ended ({status}); `seedbed serve --config {config}` restarts it"));
                 false

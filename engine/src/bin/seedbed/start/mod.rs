@@ -65,10 +65,10 @@ async fn run_children(folder: &Folder, stop: &Stop) -> Result<()> {
     let announced = tokio::select! {
         biased;
         () = stop.requested() => Ok(()),
-        () = children.until_fewer_than(folder.configs.len() / 2 + 1, stop) => Ok(()),
+        () = children.until_too_few(true, stop) => Ok(()),
         announced = announce(folder, &running) => {
             if announced.is_ok() {
-                children.until_fewer_than(1, stop).await;
+                children.until_too_few(false, stop).await;
             }
             announced
         }
