@@ -9,7 +9,9 @@ use std::path::{Component, Path};
 use bytes::Bytes;
 use engine::disk::{Disk, Open, parent};
 use engine::types::NodeId;
+use flate2::Compression;
 use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
 use tar::EntryType;
 
 /// The unpacked size of an archive at most. Simulated disks are held in memory.
@@ -24,6 +26,14 @@ impl Archive {
     pub fn read(path: &Path) -> Result<Archive, String> {
         let unpacked = std::fs::File::open(path).and_then(Archive::unpack);
         unpacked.map_err(|err| format!("{} cannot be read as a .tar.gz: {err}", path.display()))
+    }
+
+    /// Writes the content of `folder` to a new `.tar.gz` at `path`.
+    pub(crate) fn pack(folder: &Path, path: &Path) -> io::Result<()> {
+        let mut packed = tar::Builder::new(GzEncoder::new(std::fs::File::create(path)?, Compression::fast()));
+        packed.sparse(false);
+        packed.append_dir_all(".", folder)?;
+        packed.into_inner()?.finish().map(drop)
     }
 
     fn unpack(packed: impl Read) -> io::Result<Archive> {

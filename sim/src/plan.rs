@@ -6,6 +6,7 @@
 
 mod branch;
 mod storm;
+pub mod tolerance;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -169,11 +170,8 @@ impl Plan {
             let reason = "unbounded damage cannot be repaired".to_string();
             expect.exempt.push(Exempt { oracle: LIVENESS.to_string(), reason });
         }
-        for oracle in NEED_HISTORY.iter().filter(|_| scenario.cluster.store.is_some()) {
-            if expect.exempt.iter().all(|exempt| exempt.oracle != *oracle) {
-                let reason = "it has not heard the history of the stores".to_string();
-                expect.exempt.push(Exempt { oracle: oracle.to_string(), reason });
-            }
+        if scenario.cluster.store.is_some() {
+            exempt_for_lack_of_history(&mut expect);
         }
         Plan {
             scenario: scenario.name.clone(),
@@ -324,6 +322,15 @@ impl Plan {
             }
         }
         Ok(())
+    }
+}
+
+pub(crate) fn exempt_for_lack_of_history(expect: &mut Expect) {
+    for oracle in NEED_HISTORY {
+        if expect.exempt.iter().all(|exempt| exempt.oracle != *oracle) {
+            let reason = "it has not heard the history of the stores".to_string();
+            expect.exempt.push(Exempt { oracle: oracle.to_string(), reason });
+        }
     }
 }
 

@@ -1,8 +1,10 @@
 //! `sim doctor`: the same seeds under conditions that must not matter.
 //!
 //! A seed runs twice, as in any sweep and under all other conditions at once. Only of one that was another run then each condition
-//! is tried by itself: to name what is to blame. Some seeds are also [forked](forks).
+//! is tried by itself: to name what is to blame. Some seeds are also [forked](forks). The first run is watched
+//! for [`escapes`].
 
+mod escapes;
 mod forks;
 
 use std::path::Path;
@@ -135,9 +137,10 @@ impl Doctor {
             if stop.load(Ordering::Relaxed) {
                 break;
             }
-            for ((scenario, seed), both) in cases.iter().zip(usual.into_iter().zip(at_once)) {
+            for ((scenario, seed), ((usual, calls), (at_once, _))) in cases.iter().zip(usual.into_iter().zip(at_once)) {
                 let scenario = &scenarios[*scenario];
-                let mut report = diagnose(&sweep, scenario, *seed, both, elsewhere.path(), &stop)?;
+                let report = diagnose(&sweep, scenario, *seed, (usual, at_once), elsewhere.path(), &stop)?;
+                let mut report = escapes::check(report, &calls, &sweep.replay(scenario, *seed));
                 if report.outcome == Outcome::Pass && (*seed == first_seed || seed.is_multiple_of(IS_FORKED)) {
                     let checked = forks::check(&sweep, scenario, *seed, &stop);
                     equal_forks += checked.equal;
@@ -248,22 +251,26 @@ fn is_the_same(one: &SeedReport, other: &SeedReport) -> bool {
         && other.fills == one.fills
 }
 
-/// Runs the cases under a condition: their reports, in the order of the cases; fewer if `stop` is set meanwhile.
+/// Runs the cases under a condition: their reports and escapes, in the order of the cases; fewer if `stop` is set meanwhile.
 fn run_all(
     sweep: &Sweep<'_>,
     cases: &[(usize, u64)],
     condition: Condition,
     stop: &AtomicBool,
     mut tick: impl FnMut(usize),
-) -> Vec<SeedReport> {
+) -> Vec<(SeedReport, String)> {
     let mut order: Vec<usize> = (0..cases.len()).collect();
     if condition == Condition::AtOnce {
         order.reverse();
     }
-    let mut reports: Vec<(usize, SeedReport)> = Vec::new();
+    let mut reports = Vec::new();
     let work = |at: usize| {
         let (scenario, seed) = cases[at];
-        (at, report(sweep, &sweep.scenarios[scenario], seed, condition, stop))
+        let scenario = &sweep.scenarios[scenario];
+        match condition {
+            Condition::Usual => (at, escapes::run(sweep, scenario, seed, stop)),
+            _ => (at, (report(sweep, scenario, seed, condition, stop), String::new())),
+        }
     };
     let open = order.into_iter().take_while(|_| !stop.load(Ordering::Relaxed));
     pool::each(sweep.jobs, open, work, |done| {

@@ -16,7 +16,7 @@ const SEEDS: &str =
 #[derive(Debug, Args)]
 #[command(mut_arg("scenarios", |arg| arg.hide(true)), mut_arg("pinned", |arg| arg.hide(true)))]
 #[command(mut_arg("update_snapshots", |arg| arg.hide(true)), mut_arg("deny", |arg| arg.hide(true)))]
-#[command(mut_arg("seeds", |arg| arg.help(SEEDS)))]
+#[command(mut_arg("seeds", |arg| arg.help(SEEDS)), mut_arg("real", |arg| arg.hide(true)))]
 pub(super) struct Fuzz {
     /// Print the scenario of this seed and run nothing.
     #[arg(long, value_name = "SEED", value_parser = clap::value_parser!(u64).range(..END))]
@@ -32,9 +32,9 @@ impl Fuzz {
     pub(super) fn run(self) -> Ended {
         let Fuzz { print, short, mut run } = self;
         let generator = if short { Generator::Short } else { Generator::Long };
-        if !run.scenarios.is_empty() || run.pinned || run.update_snapshots {
+        if !run.scenarios.is_empty() || run.pinned || run.update_snapshots || run.real.is_some() {
             return Err(Failure::usage(
-                "`fuzz` generates its scenarios, so it takes no names, pinned seeds or snapshots; `run` does",
+                "`fuzz` generates its scenarios, so it takes no names, pinned seeds, snapshots or server; `run` does",
             ));
         }
         if let Some(seed) = print {

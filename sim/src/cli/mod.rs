@@ -19,6 +19,7 @@ mod search;
 mod show;
 mod shrink;
 mod snapshots;
+mod upgrade;
 mod why;
 
 use std::fmt::Display;
@@ -73,6 +74,8 @@ enum Command {
     Fuzz(fuzz::Fuzz),
     /// Crash a node, cut its power and move a leader at every point of a scenario's fills.
     Explore(explore::Explore),
+    /// Begin each run with the simulator of an earlier release, and finish its fills with this one.
+    Upgrade(upgrade::Upgrade),
     /// Search for bugs for a given time with scenarios, generated runs and exploration, and shrink what fails.
     Hunt(hunt::Hunt),
     /// Describe, merge or distil the corpora that hunts have grown.
@@ -87,7 +90,7 @@ enum Command {
     Why(why::Why),
     /// Compare two runs: their faults, leaders and fill positions, and the events of one seed.
     Diff(diff::Diff),
-    /// Check that runs are deterministic: run each seed twice, under different conditions.
+    /// Check that runs are deterministic: run each seed twice, and name the calls that leave the simulation.
     Doctor(doctor::Doctor),
     /// Add up the shards of a sweep that ran on several machines.
     Merge(merge::Merge),
@@ -198,6 +201,7 @@ pub fn main() -> ExitCode {
         Command::Review(review) => review.run(),
         Command::Fuzz(fuzz) => fuzz.run(),
         Command::Explore(explore) => explore.run(),
+        Command::Upgrade(upgrade) => upgrade.run(),
         Command::Hunt(hunt) => hunt.run(),
         Command::Corpus(corpus) => corpus.run(),
         Command::Replay(replay) if replay.bisects() => return ExitCode::from(replay.bisect()),

@@ -22,7 +22,7 @@ use crate::report::directory::{LOG, PLAN, Repro, RunFile, only_seed, read_repro,
 use crate::report::summary::{Done, Summary};
 use crate::report::text::{counted, seconds};
 use crate::run::breakpoint::Breakpoint;
-use crate::run::log;
+use crate::run::{handover, log};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::data_file;
@@ -67,6 +67,9 @@ pub(super) struct Replay {
     /// Keep the files of each node, as they are at the end, in `disks` of the run directory.
     #[arg(long)]
     disks: bool,
+    /// Cut the power of all nodes at --until, and keep the run's history with the disks. `upgrade` uses this.
+    #[arg(long, requires_all = ["until", "disks"], conflicts_with_all = ["sql", "debugger"])]
+    handover: bool,
     /// List the points at which a [[branch]] of the plan can inject a fault, in `points` of the run directory.
     #[arg(long)]
     points: bool,
@@ -146,6 +149,10 @@ impl Replay {
         let recording = Recording { directory: Some(&kept), trace: self.trace.clone(), until, disks: self.disks };
         let (mut report, answers) = match moment.as_ref().zip(reference.as_ref()) {
             Some((moment, reference)) => runner.run(&recording, self.breakpoint(moment, reference, node))?,
+            None if self.handover => {
+                let asked = [(handover::ASKED.to_string(), String::new())].into();
+                (sweep.run_asking(plan.clone(), &subject.data, &recording, &asked, &stop).0, Vec::new())
+            }
             None => (sweep.run_plan(plan.clone(), &subject.data, &recording, &stop), Vec::new()),
         };
         if report.outcome == Outcome::Interrupted {
@@ -206,6 +213,9 @@ impl Replay {
     fn check_flags(&self) -> Result<(), Failure> {
         if let Some(filter) = &self.trace {
             log::parse(filter).map_err(|err| Failure::usage(format!("--trace: {err}")))?;
+        }
+        if self.handover && self.until_event().is_some() {
+            return Err(Failure::usage("--handover needs a time for --until, such as 5s"));
         }
         if self.seed.is_none() && self.work.profile != Profile::Default {
             return Err(Failure::usage("--profile needs --seed: a plan has its own profile"));
@@ -337,6 +347,12 @@ impl Replay {
     fn of_directory(&self, project: &Project, path: &Path) -> Result<Subject, Failure> {
         let directory = only_seed(path).map_err(Failure::usage)?;
         let repro = read_repro(&directory).map_err(Failure::usage)?;
+        if directory.join(crate::sweep::real::NODES).is_dir() {
+            return Err(Failure::usage(format!(
+                "a run on real processes cannot be replayed; to try it again: {}",
+                repro.command
+            )));
+        }
         repro.advice(&directory, &project.build()).iter().for_each(note);
         let plan = plan::read(&directory.join(PLAN)).map_err(Failure::usage)?;
         let found = inputs::find(project, &directory, &repro, &plan).map_err(Failure::usage)?;

@@ -3,7 +3,7 @@
 mod again;
 
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,8 @@ use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
 use crate::sweep::batch::{self, Snapshots, Sweep};
-use crate::sweep::project::Project;
+use crate::sweep::mode::Mode;
+use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds, Shard, Wanted};
 use crate::sweep::update::Destination;
 use crate::text::{command, near};
@@ -62,6 +63,11 @@ pub(super) struct Run {
     /// and agree.
     #[arg(long, conflicts_with = "shard")]
     pub(super) update_snapshots: bool,
+    /// Run the nodes as processes of this `seedbed` program, in real time. Result and fill snapshots still apply.
+    #[arg(long, value_name = "SEEDBED", conflicts_with_all = ["failed", "update_snapshots", "shrink", "profile", "deny"])]
+    pub(super) real: Option<PathBuf>,
+    #[arg(skip)]
+    pub(super) mode: Mode,
     #[command(flatten)]
     strictness: Strictness,
     #[command(flatten)]
@@ -88,7 +94,10 @@ struct Choice {
 }
 
 impl Run {
-    pub(super) fn run(self) -> Ended {
+    pub(super) fn run(mut self) -> Ended {
+        if let Some(server) = &self.real {
+            self.mode = Mode::Real(program("--real", server)?);
+        }
         if let Some(named) = self.failed.clone() {
             return self.repeat(named);
         }
@@ -97,10 +106,31 @@ impl Run {
         let scenarios = match self.generator {
             // What all of them have in common.
             Some(generator) => vec![generator.scenario(0, &project.root).map_err(Failure::harness)?],
-            None => scenarios(&project, &self.scenarios)?,
+            None => self.runnable(scenarios(&project, &self.scenarios)?)?,
         };
         let choice = self.choose(&project, &scenarios)?;
         self.sweep(project, scenarios, &choice, None)
+    }
+
+    /// Skips the scenarios that the mode refuses. It is an error if the user named one, or if none is left.
+    fn runnable(&self, scenarios: Vec<Scenario>) -> Result<Vec<Scenario>, Failure> {
+        let mut runnable = Vec::new();
+        for scenario in scenarios {
+            let is_named = self
+                .scenarios
+                .iter()
+                .any(|name| Path::new(name).file_stem().is_some_and(|stem| *stem == *scenario.name));
+            match self.mode.refusal(&scenario) {
+                Some(refusal) if is_named => return Err(Failure::usage(refusal)),
+                Some(refusal) => note(format!("skipped: {refusal}")),
+                None => runnable.push(scenario),
+            }
+        }
+        if runnable.is_empty() {
+            return Err(Failure::usage("every scenario was skipped"));
+        }
+        self.mode.caveat().inspect(|caveat| note(format!("note: {caveat}")));
+        Ok(runnable)
     }
 
     /// Repeats the failures of the `named` sweep, or of the last one.
@@ -134,8 +164,8 @@ impl Run {
             true => (Snapshots::Ignore, Destination::Reviewed),
             false => (Snapshots::Compare, Destination::Pending),
         };
-        let mut collector =
-            Collector::new(&project, if self.generator.is_some() { &[] } else { &scenarios }, destination);
+        let writes_snapshots = self.generator.is_none() && matches!(self.mode, Mode::Simulated);
+        let mut collector = Collector::new(&project, if writes_snapshots { &scenarios } else { &[] }, destination);
         collector.check().map_err(Failure::usage)?;
         let junit = report_file("--junit", self.junit.as_deref())?;
         let stop = stop_on_signals()?;
@@ -179,7 +209,7 @@ impl Run {
         let mut summary = Summary::of(&scenarios);
         let mut progress = Progress::new(total, format.is_quiet());
         let mut said = Ok(());
-        let ran = sweep.run_cases(&mut cases, &case, &goes_on, &stop, &mut |done: Done| {
+        let ran = sweep.run_cases(&mut cases, &self.mode, &case, &goes_on, &stop, &mut |done: Done| {
             // What was cut off in the middle is no seed that ran.
             if done.report.outcome == Outcome::Interrupted {
                 return;
@@ -301,9 +331,10 @@ impl Run {
 
     /// The command that runs the same seeds.
     fn command(&self, choice: &Choice) -> String {
-        let mut words = Vec::from_iter(
-            self.generator.map_or(&["run"][..], fuzz::Generator::command).iter().map(ToString::to_string),
-        );
+        let mut words = match self.generator {
+            Some(generator) => generator.command().iter().map(ToString::to_string).collect(),
+            None => self.mode.words(),
+        };
         words.extend(self.scenarios.iter().cloned());
         words.extend([choice.option.0.to_string(), choice.option.1.clone()]);
         words.extend(choice.pinned.then(|| "--pinned".to_string()));
@@ -318,4 +349,13 @@ impl Run {
         let profile = if self.failed.is_some() { Profile::Default } else { self.work.profile };
         command(&words) + &batch::argument(profile) + &self.work.self_test.clone().unwrap_or_default().argument()
     }
+}
+
+/// The absolute path of the program that `option` names. A bare name may also be on the PATH.
+pub(super) fn program(option: &str, named: &Path) -> Result<PathBuf, Failure> {
+    let path = std::env::var_os("PATH").filter(|_| named.components().count() == 1).unwrap_or_default();
+    let mut places =
+        [named.to_path_buf()].into_iter().chain(std::env::split_paths(&path).map(|folder| folder.join(named)));
+    let found = places.find(|place| place.is_file()).map(|place| absolute(&place));
+    found.ok_or_else(|| Failure::usage(format!("{option}: there is no program {}", named.display())))
 }

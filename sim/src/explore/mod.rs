@@ -10,7 +10,6 @@
 pub(crate) mod cost;
 mod points;
 pub mod queue;
-pub mod tolerance;
 pub mod trial;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -23,6 +22,7 @@ use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::injected::Point;
 use crate::outcome::report::SeedReport;
+pub use crate::plan::tolerance;
 use crate::report::search::Explored;
 use crate::report::summary::Done;
 use crate::run::fork::Fork;

@@ -35,7 +35,7 @@ use super::stored::History;
 use super::{Notice, Violation, or_nothing};
 use crate::disk::SimDisk;
 
-pub(super) const NAME: &str = "disk_images";
+pub(crate) const NAME: &str = "disk_images";
 
 /// What nodes have promised so far.
 #[derive(Default)]

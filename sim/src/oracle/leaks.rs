@@ -114,8 +114,8 @@ pub(crate) fn check_tasks(
         } else if is_in(&["log", "server/node", "server/meta_replica"]) {
             1
         } else if is_in(&["server/store"]) {
- // A store without replicas still has the task for their heartbeats.
- replicas.len().max(1)
+            // A store without replicas still has the task for their heartbeats.
+            replicas.len().max(1)
         } else {
             replicas.len()
         };

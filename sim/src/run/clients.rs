@@ -243,7 +243,7 @@ impl Clients {
 
     /// The rows of a load, as rows of the table, in batches.
     pub fn rows(&self, table: &TableDef, load: &Load) -> Result<Vec<RecordBatch>, String> {
-        data::read(&self.directory, load, table)
+        super::escapes::allowed(|| data::read(&self.directory, load, table))
     }
 
     /// The file name of the scenario; none if the scenario is generated.

@@ -5,6 +5,7 @@
 //! more when the kill returns. It is started as the product is: `Node::run` on whatever the disk holds.
 
 mod members;
+mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -17,19 +18,20 @@ use engine::clock::Clock;
 use engine::error::Invalid;
 use engine::event::{Events, Listen};
 use engine::frontend::Frontend;
+use engine::kafka::Brokers;
 use engine::net::Net;
 use engine::options::Options;
 use engine::pg;
 use engine::protocol::{Request, Response};
 use engine::rpc::Peers;
 use engine::rpc::router::Router;
-use engine::server::{Node, NodeConfig, Seams, Stop, stored_catalog, stored_cluster};
+use engine::server::{Node, NodeConfig, Seams, Stop};
 use engine::types::{NodeId, RegionId};
 use engine::{Error, Result};
 use madsim::runtime::{Handle, NodeHandle};
 
 use self::members::Store;
-use crate::archive::Archive;
+use self::restore::restore;
 use crate::clock::SimClock;
 use crate::disk::{DiskOptions, Keep, SimDisk};
 use crate::draw::Draws;
@@ -38,8 +40,8 @@ use crate::net::{NetConfig, SimNet};
 use crate::run::hub::{Hub, now};
 use crate::run::kafka::{self, Kafka};
 use crate::run::logbook::trace_network;
+use crate::run::real::Real;
 use crate::scenario;
-use crate::scenario::folders::data_file;
 use crate::trace::Trace;
 
 /// The host that clients live on: no node of the cluster has this number.
@@ -90,6 +92,8 @@ struct Shared {
     client_options: Arc<Options>,
     /// Some client uses the PostgreSQL protocol, so the nodes open that port.
     has_postgres: bool,
+    /// The processes of a run on real servers, and direct connections to them.
+    real: Option<(Arc<Real>, Arc<Peers>)>,
     _client_host: NodeHandle,
 }
 
@@ -143,12 +147,13 @@ impl Cluster {
         trace: &Trace,
         hub: &Hub,
     ) -> Result<Cluster> {
-        Cluster::start_heard_by(Arc::new(hub.clone()), directory, wanted, draws, trace, hub).await
+        Cluster::start_heard_by(Arc::new(hub.clone()), None, directory, wanted, draws, trace, hub).await
     }
 
     /// As [`Cluster::start_in`]. The engine's events go to `listener`, which must pass them on to the hub.
     pub(super) async fn start_heard_by(
         listener: Arc<dyn Listen>,
+        real: Option<Arc<Real>>,
         directory: &Path,
         wanted: &scenario::Cluster,
         draws: &Draws,
@@ -180,7 +185,7 @@ impl Cluster {
             machines.insert(*id, Machine { id: host.id(), disk, clock, state: Mutex::default() });
         }
         let name = match store {
-            Some(store) => restore(&data_file(directory, &store.file), &store.folder, &machines, hub).await?,
+            Some(store) => restore(directory, store, &machines, hub).await?,
             None => CLUSTER.to_string(),
         };
         let host = Handle::current().create_node().name("clients").build();
@@ -199,6 +204,9 @@ impl Cluster {
         });
         let (peers, clients) = made.await.map_err(|_| Error::Stopped)?;
         let kafka = kafka.as_ref().map(|wanted| Kafka::start(wanted, net.clone(), hub.clone()));
+        let direct =
+            |real| Peers::new(&name, CLIENTS, real, addresses.clone(), shared_options.clone(), Events::of(CLIENTS));
+        let real = real.map(|real| (real.clone(), direct(real as Arc<dyn Net>)));
         let cluster = Cluster(Arc::new(Shared {
             name,
             net,
@@ -214,6 +222,7 @@ impl Cluster {
             client_nets,
             client_options: shared_options,
             has_postgres: own.values().any(|client| client.protocol.is_some()),
+            real,
             _client_host: host,
         }));
         for id in ids {
@@ -320,12 +329,20 @@ impl Cluster {
 
     /// Asks a node directly: nothing of it passes the network.
     pub async fn ask(&self, node: NodeId, request: Request, within: Duration) -> Result<Response> {
+        if let Some((_, direct)) = &self.0.real {
+            return direct.call(node, request, within).await;
+        }
         let asked = self.machine(node).state().node.clone();
         let Some(asked) = asked else { return Err(Error::Stopped) };
         match madsim::time::timeout(within, self.0.hub.probe(asked.handle(NodeId(0), request, within))).await {
             Ok(answer) => answer,
             Err(_) => Err(Error::Unknown { message: format!("{node} did not answer") }),
         }
+    }
+
+    /// The processes, if the nodes are real servers. Their simulated disks then hold only what they started with.
+    pub(super) fn real(&self) -> Option<&Real> {
+        self.0.real.as_ref().map(|(real, _)| real.as_ref())
     }
 
     /// The node, once its process has started it.
@@ -369,7 +386,10 @@ impl Cluster {
         let brokers = self.kafka().map(|kafka| kafka.brokers(net.clone())).unwrap_or_default();
         let seams = Seams {
             disk: machine.disk.mount(),
-            net: self.0.hub.watch(node, &machine.disk, self.0.tap.on(net)),
+            net: match self.real() {
+                Some(_) => self.0.hub.watch_process(node, &machine.disk, self.0.tap.on(net)),
+                None => self.0.hub.watch(node, &machine.disk, self.0.tap.on(net)),
+            },
             clock: Arc::new(machine.clock.clone()),
             events: Events::heard_by(node, self.0.listener.clone()),
         };
@@ -377,22 +397,9 @@ impl Cluster {
         let host = runtime.get_node(machine.id).expect("the machine was made at the start");
         host.spawn(async move {
             cluster.join(node, &config, &seams, start).await;
-            let (started, net) = (cluster.clone(), seams.net.clone());
-            let (frontend, running) = tokio::sync::oneshot::channel();
-            let has_postgres = cluster.0.has_postgres;
-            let ended = Node::run_with_brokers(config, seams, brokers, move |handle| {
-                if has_postgres {
-                    let _ = frontend.send(handle.frontend());
-                }
-                let mut state = started.machine(node).state();
-                if state.start == start {
-                    state.node = Some(handle);
-                }
-            });
-            let ended = tokio::select! {
-                biased;
-                ended = ended => ended,
-                never = serve_postgres(node, net, running), if has_postgres => match never {},
+            let ended = match cluster.real() {
+                Some(real) => real.run(config, seams, cluster.disk(node)).await,
+                None => cluster.run_node(config, seams, brokers, start).await,
             };
             let mut state = cluster.machine(node).state();
             if state.start == start {
@@ -406,9 +413,32 @@ impl Cluster {
         true
     }
 
+    /// Runs the node and its PostgreSQL port.
+    async fn run_node(&self, config: NodeConfig, seams: Seams, brokers: Brokers, start: u64) -> Result<(), Stop> {
+        let node = config.node;
+        let (started, net) = (self.clone(), seams.net.clone());
+        let (frontend, running) = tokio::sync::oneshot::channel();
+        let has_postgres = self.0.has_postgres;
+        let ended = Node::run_with_brokers(config, seams, brokers, move |handle| {
+            if has_postgres {
+                let _ = frontend.send(handle.frontend());
+            }
+            let mut state = started.machine(node).state();
+            if state.start == start {
+                state.node = Some(handle);
+            }
+        });
+        tokio::select! {
+            biased;
+            ended = ended => ended,
+            never = serve_postgres(node, net, running), if has_postgres => match never {},
+        }
+    }
+
     /// From this moment on the process neither writes nor sends anything: [`Cluster::kill`] follows when its tasks can be ended,
     /// which none of them can do itself.
     pub fn halt(&self, node: NodeId, power: bool) {
+        self.real().inspect(|real| real.kill(node));
         if power {
             self.0.net.power_loss(node);
         } else {
@@ -442,6 +472,7 @@ impl Cluster {
             self.0.net.power_loss(node);
         }
         Handle::current().kill(machine.id);
+        self.real().inspect(|real| real.kill(node));
         let loss = if power {
             self.0.net.power_loss(node);
             loss_name.map_or_else(|| machine.disk.power_loss(), |name| machine.disk.power_loss_named(Keep::Drawn, name))
@@ -526,32 +557,6 @@ impl Machine {
     }
 }
 
-/// Copies the stores in `folder` of the archive at `path` to the disks, and tells the hub their catalog. Returns their cluster's name.
-async fn restore(path: &Path, folder: &str, machines: &BTreeMap<NodeId, Machine>, hub: &Hub) -> Result<String> {
-    let unfit = |message: String| Error::invalid(Invalid::Mismatch, message);
-    let stores =
-        Archive::read(path).and_then(|archive| archive.stores(folder, machines.len() as u32)).map_err(unfit)?;
-    let (mut name, mut catalogs) = (None, Vec::new());
-    for (node, store) in stores {
-        let disk = &machines[&node].disk;
-        let options = disk.options();
-        disk.set_options(DiskOptions { capacity: options.capacity, ..DiskOptions::instant() });
-        let mounted = disk.mount();
-        store.copy_to(mounted.as_ref()).await.map_err(|err| Error::io(&err, format!("copy the store of {node}")))?;
-        name = name.or(stored_cluster(mounted.as_ref()).await?);
-        for replica in mounted.list("replicas").await.unwrap_or_default() {
-            // A catalog that cannot be read is for its node to report.
-            catalogs.extend(stored_catalog(mounted.as_ref(), &format!("replicas/{replica}")).await.ok().flatten());
-        }
-        disk.set_options(options);
-    }
-    // Without a flushed catalog the hub hears meta's log from its first entry.
-    if let Some((last, meta)) = catalogs.into_iter().max_by_key(|(last, _)| last.index) {
-        hub.start_from(last, meta);
-    }
-    name.ok_or_else(|| unfit(format!("{} has no store", path.display())))
-}
-
 /// A client's connections to `nodes`, and a frontend on them.
 fn connect(
     cluster: &str,
@@ -585,6 +590,6 @@ fn postgres_address(node: NodeId) -> String {
     format!("{node}:5432")
 }
 
-fn address(node: NodeId) -> String {
+pub(super) fn address(node: NodeId) -> String {
     format!("{node}:7000")
 }

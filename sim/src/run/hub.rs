@@ -6,6 +6,7 @@
 
 mod endings;
 mod explain;
+mod history;
 mod jobs;
 mod oracles;
 mod places;
@@ -28,6 +29,7 @@ use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 use tokio::sync::{mpsc, watch};
 
 pub(super) use self::endings::Ending;
+use self::history::History;
 use self::oracles::Checkers;
 use self::places::Places;
 use self::rules::Rules;
@@ -35,6 +37,7 @@ pub use self::rules::{Executor, It, Strike};
 use self::verdict::Verdict;
 use super::curves::Curves;
 use super::fills::Journal;
+use super::handover::Heard;
 use super::logbook::Logbook;
 use super::marks::{Marks, Scene};
 use super::story::Story;
@@ -97,8 +100,10 @@ pub struct State {
     pub under_way: BTreeSet<String>,
     /// The catalog, built from the same entries as on the nodes.
     meta: MetaState,
-    /// The run began with empty disks. Otherwise the model stays empty, and the oracles that need it are left out.
+    /// The run began with empty disks, or was given their history. Otherwise the model stays empty, and the oracles
+    /// that need it are left out.
     knows_history: bool,
+    history: History,
     checkers: Checkers,
     places: Places,
     rules: Rules,
@@ -141,6 +146,7 @@ impl Hub {
             logbook: Logbook::default(),
             under_way: BTreeSet::new(),
             meta: MetaState::new(),
+            history: History::default(),
             checkers: Checkers::new(plan),
             places: Places::new(plan),
             rules: Rules::new(plan),
@@ -194,6 +200,7 @@ impl Hub {
 
     /// A table exists (again): its regions and replicas are known from now on.
     pub fn learn(&self, table: &TableDef) {
+        self.state().history.record(|| Heard::Learned { table: table.id.0 });
         self.state().learn(table);
     }
 
@@ -218,6 +225,17 @@ impl Hub {
     pub(crate) fn check(&self, check: impl FnOnce(&mut State) -> Result<(), Violation>) -> bool {
         let checked = check(&mut self.state());
         checked.map_err(|violation| self.fail(violation)).is_ok()
+    }
+
+    /// Returns the rules that the event fires.
+    fn receive(&self, node: NodeId, event: &Event) -> Vec<Strike> {
+        let at = now();
+        let payload = postcard::to_allocvec(event).expect("every event has an encoding");
+        let text = self.state().recorded_text(event);
+        self.0.trace.event(at, node.0, event.name(), &payload, format_args!("{text}"));
+        let mut state = self.state();
+        state.history.record(|| Heard::Event { node, event: event.clone() });
+        state.hear(at, node, event)
     }
 
     fn notify(&self, notice: Notice<'_>) {
@@ -275,6 +293,7 @@ impl Hub {
     pub fn lost(&self, node: NodeId, power: bool) {
         self.notify(Notice::Fault);
         let mut state = self.state();
+        state.history.record(|| Heard::Killed { node, power });
         let tables = state.places.tables.clone();
         let table = |id: u32| tables.get(&id).cloned();
         let led: Vec<RegionId> = state.led_by(node);
@@ -303,12 +322,7 @@ impl Hub {
 
 impl Listen for Hub {
     fn on_event(&self, node: NodeId, event: &Event) {
-        let at = now();
-        let payload = postcard::to_allocvec(event).expect("every event has an encoding");
-        let text = self.state().recorded_text(event);
-        self.0.trace.event(at, node.0, event.name(), &payload, format_args!("{text}"));
-        let strikes = self.state().hear(at, node, event);
-        for strike in strikes {
+        for strike in self.receive(node, event) {
             let executor = self.0.executor.lock().unwrap_or_else(PoisonError::into_inner).clone();
             match executor.filter(|_| strike.at_once) {
                 Some(executor) => executor(strike),

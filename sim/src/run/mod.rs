@@ -1,7 +1,7 @@
 //! One run: a plan in, a report out. Everything that happens in the simulation happens below [`run_plan`].
 //!
 //! It is called once per process, on a thread that did nothing before. It reads no environment, no clock, and no file
-//! but the plan's data.
+//! but the plan's data. A run on `real` processes is the exception.
 
 mod answers;
 pub(crate) mod blocks;
@@ -13,8 +13,10 @@ mod clients;
 pub mod cluster;
 mod curves;
 mod ending;
+pub(crate) mod escapes;
 mod fills;
 pub(crate) mod fork;
+pub(crate) mod handover;
 pub mod hub;
 mod inject;
 pub mod kafka;
@@ -26,6 +28,7 @@ mod magnitudes;
 pub mod marks;
 pub mod message;
 pub mod probes;
+pub(crate) mod real;
 mod refusal;
 mod scans;
 pub mod script;
@@ -49,6 +52,7 @@ use crate::plan::Plan;
 use crate::scenario::period::Period;
 use live::Live;
 
+pub use escapes::Escape;
 pub use self_test::SelfTest;
 
 /// What a run needs.

@@ -33,6 +33,9 @@ const LOOK: Duration = Duration::from_secs(5);
 /// Opens what a power loss could leave of the node's disk now, and compares it with the node's promises. One image keeps nothing that
 /// is unsynced. If something is, a second image keeps a drawn part of it.
 pub async fn look_at_disk(cluster: &Cluster, hub: &Hub, node: NodeId) {
+    if cluster.real().is_some() {
+        return;
+    }
     let disk = cluster.disk(node);
     let image = disk.power_failure_image();
     let drawn = (disk.unsynced() != (0, 0)).then(|| disk.copy());
@@ -345,7 +348,8 @@ pub async fn stray(cluster: &Cluster, hub: &Hub) -> Option<String> {
             let replica = file.path.strip_prefix("replicas/").and_then(|path| path.split('/').next()?.parse().ok());
             replica.is_some_and(|replica| statuses.iter().all(|status| status.replica != ReplicaId(replica)))
         };
-        if let Some(file) = cluster.disk(node).files().into_iter().find(of_another) {
+        if let Some(file) = cluster.disk(node).files().into_iter().find(of_another).filter(|_| cluster.real().is_none())
+        {
             return Some(format!("{} is on {node}, which does not run that replica", file.path));
         }
         for status in statuses {

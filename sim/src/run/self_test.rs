@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::Setup;
 use super::hub::Hub;
 use super::leak::{Before, Leak};
+use super::{Escape, Setup};
 use crate::oracle::Violation;
 use crate::outcome::Outcome;
 use crate::outcome::report::Effect;
@@ -52,6 +52,8 @@ pub enum SelfTest {
     Flaky,
     /// So it has, by a way that is taken by mistake.
     Leak(Leak),
+    /// A call leaves the simulation.
+    Escape(Escape),
 }
 
 /// A self-test on its way into the simulation.
@@ -78,6 +80,10 @@ impl SelfTest {
         ("liveness", SelfTest::Liveness),
         ("vacuous", SelfTest::Vacuous),
         ("flaky", SelfTest::Flaky),
+        ("real_file", SelfTest::Escape(Escape::File)),
+        ("real_socket", SelfTest::Escape(Escape::Socket)),
+        ("real_sleep", SelfTest::Escape(Escape::Sleep)),
+        ("real_random", SelfTest::Escape(Escape::Random)),
     ];
 
     /// All, by their names.
@@ -233,6 +239,7 @@ pub(super) async fn misbehave(trial: Trial, seed: u64, hub: Hub) {
                 "found nothing".to_string(),
             ],
         }),
+        SelfTest::Escape(escape) => escape.call(),
         SelfTest::Flaky => hub.note("flaky", &format!("process {}", std::process::id())),
         SelfTest::Leak(leak) => {
             if let Some(before) = trial.before {

@@ -19,12 +19,13 @@ use super::ending::Finale;
 use super::hub::{Hub, State, Strike, now};
 use super::inject::{History, Injector, Listener, rule_label};
 use super::live::Live;
+use super::real::Real;
 use super::refusal::Before;
 use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, check};
-use super::{fills, probes, scans, workload};
+use super::{escapes, fills, handover, probes, scans, workload};
 use crate::draw::Draws;
-use crate::oracle::{LIVENESS, ViewOracle};
+use crate::oracle::{LIVENESS, ViewOracle, images};
 use crate::outcome::Outcome;
 use crate::outcome::cause::{Cause, Part};
 use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
@@ -37,7 +38,9 @@ use crate::trace::{self, Trace};
 /// Runs it, and in the middle of it the misbehaviour of a `trial`. The caller's thread must be fresh.
 pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport {
     let plan = &setup.plan;
-    let runtime = Runtime::with_seed_and_config(plan.seed, madsim::Config::default());
+    let (real, pace) = Real::asked(live).unzip();
+    // madsim asks the kernel for zero random bytes here.
+    let runtime = escapes::allowed(|| Runtime::with_seed_and_config(plan.seed, madsim::Config::default()));
     let recorder = live.clone();
     let trace =
         Trace::heard_by(live.records().then(|| -> trace::Listener { Arc::new(move |seen| recorder.event(seen)) }));
@@ -49,6 +52,10 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
         }
         let stopped = stopped_after(setup.until, breakpoint.last_event, &trace);
         let (hub, fired, swapped) = Hub::new(plan, trace);
+        pace.map(madsim::task::spawn);
+        if live.asked(handover::ASKED).is_some() {
+            hub.keep_history();
+        }
         let branches = Branches::new(plan, hub.draws(), hub.trace(), live.trunk());
         let history = History::default();
         let records = Records { hub: hub.clone(), branches, history, first_step: Arc::default() };
@@ -58,10 +65,12 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
             madsim::task::spawn(misbehave(trial, plan.seed, hub.clone()));
         }
         let verdict = Arc::new(OnceLock::new());
-        let mut run = Run { hub: hub.clone(), records, breakpoint, parts: None, verdict: verdict.clone() };
+        let mut run =
+            Run { hub: hub.clone(), records, breakpoint, parts: None, real: real.clone(), verdict: verdict.clone() };
         let ended = tokio::select! {
             biased;
             () = failed(&hub) => Ended::Found,
+            Some(what) = async { real.as_ref()?.trouble().await } => Ended::Failed(Failed::new(Outcome::Harness, what)),
             until = stopped => Ended::Stopped(until),
             ended = run.all(plan, &setup.directory, fired, swapped) => match ended {
                 Ok(is_whole) => Ended::Finished { is_whole },
@@ -74,6 +83,7 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
                 Ended::Failed(Failed { outcome: Outcome::Liveness, cause, what })
             }
         };
+        real.inspect(|real| real.kill_all());
         // The run goes on for a moment after the trace has ended. What it finds then is not part of the prefix.
         let ended_ms = hub.state().failure().and_then(|(failure, _)| failure.at_ms).unwrap_or(now().as_millis() as u64);
         let ended = match (setup.until, ended) {
@@ -81,6 +91,9 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
             (_, ended) => ended,
         };
         let dumped = match (&setup.disks, &run.parts) {
+            (Some(folder), Some(parts)) if live.asked(handover::ASKED).is_some() => {
+                handover::write(&parts.cluster, &hub, folder)
+            }
             (Some(folder), Some(parts)) => parts.cluster.dump_disks(folder),
             _ => Ok(()),
         };
@@ -165,6 +178,7 @@ struct Run {
     records: Records,
     breakpoint: Armed,
     parts: Option<Parts>,
+    real: Option<Arc<Real>>,
     /// The report as of the start of the ending. Claims and snapshots do not count what an ending does.
     verdict: Arc<OnceLock<SeedReport>>,
 }
@@ -192,7 +206,15 @@ impl Run {
         let start = "the cluster's start".to_string();
         hub.state().under_way.insert(start.clone());
         let listener = Arc::new(Listener::new(hub.clone(), self.records.history.clone()));
-        let cluster = Cluster::start_heard_by(listener.clone(), directory, &plan.cluster, &draws, &trace, &hub);
+        let cluster = Cluster::start_heard_by(
+            listener.clone(),
+            self.real.clone(),
+            directory,
+            &plan.cluster,
+            &draws,
+            &trace,
+            &hub,
+        );
         let cluster = cluster.await.map_err(broken)?;
         self.breakpoint.watch(&cluster);
         // Nodes that start from stores run only after the rules are armed, so a rule can meet their upgrade.
@@ -308,6 +330,9 @@ impl Run {
             result.push(rows_of(clients, query).await?);
         }
         self.hub.state().tally.set_probing(true);
+        if self.hub.state().is_taken_over() {
+            return handover::check_fills(cluster, clients).await;
+        }
         // What the engine says of its own views must agree with the oracle: of one that the seed draws.
         let views = self.hub.state().ready_views();
         let is_exempt = self.hub.state().is_exempt(ViewOracle::NAME);
@@ -411,6 +436,7 @@ impl Run {
         let unproved =
             injector.map(|injector| state.tally.unproved(&regions_of, &injector.effects())).into_iter().flatten();
         let oracles = state.idle_oracles(plan.expect.may_idle).into_iter();
+        let oracles = oracles.filter(|oracle| self.real.is_none() || oracle != images::NAME);
         let oracles = oracles.map(|oracle| format!("the oracle {oracle} checked nothing"));
         if plan.expect.may_idle {
             return unproved.chain(oracles).collect();

@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use super::case::{Case, Keeper};
+use super::mode::Mode;
 use super::pool;
 use super::process::{Keep, Workers};
 use super::project::{self, Project, file_of};
@@ -18,6 +19,7 @@ use crate::plan::Plan;
 use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write_seed};
 use crate::report::summary::Done;
 use crate::report::text::seconds;
+use crate::run::message::Extras;
 use crate::run::{SelfTest, Setup};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
@@ -104,7 +106,7 @@ impl Sweep<'_> {
         mut done: impl FnMut(Done),
     ) -> Result<(), String> {
         let case = |scenario: usize, seed: u64| self.case_at(scenario, seed, snapshots);
-        self.run_cases(&mut { cases }, &case, &|_, _| true, stop, &mut done)
+        self.run_cases(&mut { cases }, &Mode::Simulated, &case, &|_, _| true, stop, &mut done)
     }
 
     /// The case of a seed of the sweep's scenario with this index.
@@ -121,6 +123,7 @@ impl Sweep<'_> {
     pub(crate) fn run_cases<'c>(
         &self,
         cases: &mut (dyn Iterator<Item = (usize, u64)> + Send),
+        mode: &Mode,
         case: &(dyn Fn(usize, u64) -> Result<Case<'c>, String> + Sync),
         goes_on: &(dyn Fn(usize, &Done) -> bool + Sync),
         stop: &AtomicBool,
@@ -137,8 +140,13 @@ impl Sweep<'_> {
                 trouble.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(message);
             };
             let case = case(index, seed).map_err(fails).ok()?;
-            let report = self.run_case(&case, &Recording::default(), stop);
-            let (done, kept) = self.conclude(&case, report, &keeper, stop);
+            let (done, kept) = match mode {
+                Mode::Simulated => {
+                    self.conclude(&case, self.run_case(&case, &Recording::default(), stop), &keeper, stop)
+                }
+                Mode::Real(program) => (self.run_real(case, program, stop).map_err(fails).ok()?, Ok(())),
+                Mode::Upgrade(old) => self.run_upgrade(case, old, &keeper, stop),
+            };
             kept.unwrap_or_else(fails);
             ended.fetch_or(!goes_on(index, &done), Ordering::Relaxed);
             Some(done)
@@ -166,16 +174,12 @@ impl Sweep<'_> {
     /// Runs one seed, as it is.
     pub fn report(&self, scenario: &Scenario, seed: u64, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
         let plan = Plan::resolve_as(scenario, seed, self.profile);
-        let work = match self.self_tests.of(seed) {
-            Some(test) => Work::SelfTest { test, seed },
-            None => self.work(plan, &scenario.directory, recording),
-        };
-        self.run_job(work, recording, stop)
+        self.run_plan(plan, &scenario.directory, recording, stop)
     }
 
     /// Runs a plan, as it is.
     pub fn run_plan(&self, plan: Plan, directory: &Path, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
-        self.run_job(self.work_of(plan, directory, recording), recording, stop)
+        self.run_asking(plan, directory, recording, &Extras::new(), stop).0
     }
 
     /// The plan as a worker gets it, or the self-test that replaces it.
@@ -245,11 +249,19 @@ impl Sweep<'_> {
         Job { work, memory_mb: self.memory_mb, wall_ms, record, trace: recording.trace.clone() }
     }
 
-    fn run_job(&self, work: Work, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
-        let job = self.job(work, recording);
+    /// As [`Sweep::run_plan`], with the extras of the job and of its report.
+    pub(crate) fn run_asking(
+        &self,
+        plan: Plan,
+        directory: &Path,
+        recording: &Recording<'_>,
+        asked: &Extras,
+        stop: &AtomicBool,
+    ) -> (SeedReport, Extras) {
+        let job = self.job(self.work_of(plan, directory, recording), recording);
         let events = recording.directory.map(|directory| directory.join(EVENTS));
         let log = recording.directory.map(|directory| directory.join(LOG));
-        self.workers.run(&job, &Keep { events: events.as_deref(), log: log.as_deref() }, stop)
+        self.workers.run_with(&job, asked, &Keep { events: events.as_deref(), log: log.as_deref() }, stop)
     }
 }
 

@@ -109,7 +109,11 @@ impl Sweep<'_> {
             Outcome::Pass | Outcome::Interrupted => Ok(()),
             outcome => self.list(&Failed::of(self.project, case, outcome, directory)),
         };
-        let done = Done {
+        (self.done(case, report, directory), kept.and(listed))
+    }
+
+    pub(super) fn done(&self, case: &Case<'_>, report: SeedReport, directory: Option<&Path>) -> Done {
+        Done {
             scenario: case.scenario.name.clone(),
             file: self.file(case, directory),
             seed: case.plan.seed,
@@ -117,8 +121,7 @@ impl Sweep<'_> {
             report,
             directory: directory.map(|path| PathBuf::from(self.project.shown(path))),
             replay: self.command(case, directory),
-        };
-        (done, kept.and(listed))
+        }
     }
 
     /// The command that runs a case again. Only its run directory has the plan of a variant; without one, the command explores again.

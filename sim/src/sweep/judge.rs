@@ -27,6 +27,18 @@ pub fn judge_own(report: SeedReport, scenario: &Scenario, seed: u64, profile: Pr
 /// Checks a worker's report. A scenario that must fail passes if it failed as declared. A snapshot that differs from its
 /// file in the folder `snapshots` is a failure. A snapshot without a file is not compared.
 pub fn judge(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Path) -> SeedReport {
+    judge_kinds(report, scenario, seed, snapshots, &Kind::ALL)
+}
+
+/// [`judge`] with some kinds of the snapshots in the scenario's own project.
+pub(super) fn judge_only(report: SeedReport, scenario: &Scenario, seed: u64, kinds: &[Kind]) -> SeedReport {
+    match Project::of(scenario) {
+        Some(project) => judge_kinds(report, scenario, seed, &project.snapshots(), kinds),
+        None => judge_alone(report, scenario.expect.outcome),
+    }
+}
+
+fn judge_kinds(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Path, kinds: &[Kind]) -> SeedReport {
     let expected = scenario.expect.outcome;
     if expected != Outcome::Pass {
         return canary(report, expected);
@@ -34,7 +46,8 @@ pub fn judge(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Pat
     if report.outcome != Outcome::Pass {
         return report;
     }
-    let produced = snapshot::of_run(snapshots, scenario, seed, &report);
+    let mut produced = snapshot::of_run(snapshots, scenario, seed, &report);
+    produced.retain(|one| kinds.contains(&one.kind));
     let (kinds, evidence): (Vec<String>, Vec<Vec<String>>) =
         produced.iter().filter_map(|one| Some((one.kind.to_string(), difference(one)?))).unzip();
     let what = match kinds.as_slice() {

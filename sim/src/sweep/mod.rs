@@ -7,12 +7,15 @@ pub(crate) mod forks;
 pub(crate) mod inputs;
 pub mod judge;
 pub mod log;
+pub(crate) mod mode;
 pub(crate) mod orphans;
 pub mod pool;
 pub mod process;
 pub mod project;
+pub(crate) mod real;
 pub mod seeds;
 pub mod update;
+pub(crate) mod upgrade;
 pub mod worker;
 
 // Former path.

@@ -252,13 +252,22 @@ fn shared_profile(pattern: &str) -> PathBuf {
 
 /// Runs a program and all that it starts for at most `time`; none: it was killed then.
 pub fn run_within(command: &mut Command, time: Duration) -> Result<Option<ExitStatus>, String> {
+    run_until(command, time, &AtomicBool::new(false))
+}
+
+/// As [`run_within`]. The program is also killed when `stop` is set.
+pub(super) fn run_until(
+    command: &mut Command,
+    time: Duration,
+    stop: &AtomicBool,
+) -> Result<Option<ExitStatus>, String> {
     let mut child = command.process_group(0).spawn().map_err(|err| format!("it cannot be started: {err}"))?;
     let deadline = Instant::now() + time;
     loop {
         if let Some(status) = child.try_wait().map_err(|err| format!("waiting for it failed: {err}"))? {
             return Ok(Some(status));
         }
-        if Instant::now() >= deadline {
+        if Instant::now() >= deadline || stop.load(Ordering::Relaxed) {
             kill(&child);
             child.wait().map_err(|err| format!("waiting for it failed: {err}"))?;
             return Ok(None);

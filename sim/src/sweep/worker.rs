@@ -22,10 +22,10 @@ use serde::{Deserialize, Serialize};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::run::live::Live;
-use crate::run::log;
 pub use crate::run::message::Message;
 use crate::run::message::{Attached, Extras};
 use crate::run::{SelfTest, Setup, run_plan, run_self_test};
+use crate::run::{escapes, log};
 pub use crate::text::without_numbers;
 
 /// The only argument of a worker.
@@ -116,10 +116,15 @@ fn work() -> Result<(), String> {
     crate::run::blocks::watch(&live);
     let heard = live.clone();
     let work = job.work;
+    let mut warnings = messages.try_clone().map_err(|err| err.to_string())?;
     // Never written to: it closes when the thread ends, however it ends.
     let (running, over) = channel();
     let thread = simulation_thread().spawn(move || {
         let _running = running;
+        if let Some(Err(err)) = live.asked(escapes::CALLS).map(|_| escapes::watch()) {
+            let warning = format!("calls that leave the simulation are not detected: seccomp was refused ({err})");
+            let _ = Message::Warning(warning).write(&mut warnings);
+        }
         work.run(&live)
     });
     let thread = thread.map_err(|err| format!("the simulation's thread cannot be started: {err}"))?;
@@ -176,6 +181,7 @@ fn send_report(report: Option<SeedReport>, heard: &Live, mut messages: &File) ->
     report.cpu_ms = crate::sweep::process::cpu_ms(&usage);
     report.peak_memory_kb = usage.max_rss().unsigned_abs() / RSS_UNITS_PER_KB;
     crate::run::blocks::attach(heard);
+    heard.asked(escapes::CALLS).inspect(|_| heard.attach(escapes::CALLS, escapes::found()));
     heard.hush();
     let attached = heard.take_attached();
     if !attached.is_empty() {
@@ -272,7 +278,8 @@ fn limit(memory_mb: u64) -> Vec<String> {
 
 fn note_panic(info: &PanicHookInfo<'_>) {
     let Panicked { place, message } = keep_panic(info);
-    let _ = writeln!(io::stderr(), "panic at {place}: {message}\n{}", std::backtrace::Backtrace::force_capture());
+    let backtrace = escapes::allowed(|| std::backtrace::Backtrace::force_capture().to_string());
+    let _ = writeln!(io::stderr(), "panic at {place}: {message}\n{backtrace}");
 }
 
 /// Describes a panic, and keeps it for the report if it is the first.

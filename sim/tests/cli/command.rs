@@ -60,6 +60,32 @@ impl Project {
         project
     }
 
+    /// With these scenarios of the repository's folder `resume`, and their snapshots.
+    pub(super) fn with_resumes(names: &[&str]) -> Project {
+        let project = Project::new();
+        let of_scenario = |name| {
+            [
+                format!("scenarios/resume/{name}.toml"),
+                format!("snapshots/resume/{name}.snap"),
+                format!("snapshots/resume/{name}.fill.snap"),
+            ]
+        };
+        for file in names.iter().flat_map(of_scenario).chain(["scenarios/data/orders.csv".to_string()]) {
+            project.write(
+                &file,
+                &std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(&file)).unwrap(),
+            );
+        }
+        project
+    }
+
+    /// Runs a wrong command, and returns its error.
+    pub(super) fn refusal(&self, arguments: &str) -> String {
+        let output = self.command(arguments).output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "sim {arguments}\n{}", all(&output));
+        all(&output)
+    }
+
     pub(super) fn path(&self, name: &str) -> std::path::PathBuf {
         self.root.path().join(name)
     }

@@ -28,3 +28,18 @@ fn a_doctor_finds_whatever_no_seed_decides_and_names_the_event() {
         assert!(elsewhere || differs.matches(" leak ").count() >= 2, "{name}\n{output}");
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_doctor_names_a_call_that_escapes_and_changes_no_event() {
+    let project = Project::new();
+    for (test, call) in [
+        ("real_file", "\"/dev/null\" (a real file)"),
+        ("real_socket", "socket (a real socket)"),
+        ("real_sleep", "nanosleep (a real sleep)"),
+        ("real_random", "getrandom (real random numbers)"),
+    ] {
+        let output = project.sim(&format!("doctor one --seeds 3..3 --self-test {test}@3"), 13);
+        assert!(output.contains("nondeterminism: escape by") && output.contains(call), "{output}");
+    }
+}

@@ -85,6 +85,9 @@ pub enum Command {
         /// Stop when standard input ends. This ties a node to the `start` that runs it.
         #[arg(long, hide = true)]
         stop_at_eof: bool,
+        /// Send each event to `sim run --real` on standard output, and wait for its answer on standard input.
+        #[arg(long, hide = true, conflicts_with = "stop_at_eof")]
+        driver: bool,
     },
     /// Form a new cluster.
     ///

@@ -6,6 +6,7 @@ mod certs;
 mod client;
 mod config;
 mod console;
+mod driven;
 mod files;
 mod http;
 mod ingest;
@@ -34,6 +35,9 @@ use crate::config::Config;
 /// Columns come and go by the thousand: a tenth of the time went into the system's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The stack that the deepest statements are tested with.
+const STACK_BYTES: usize = 16 << 20;
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("SEEDBED_ORIGIN"), ")");
 
@@ -64,13 +68,16 @@ fn main() -> ExitCode {
 }
 
 fn run(args: Args) -> Result<()> {
+    if let Command::Serve { config, driver: true, .. } = &args.command {
+        return driven::run(Config::load(config)?);
+    }
+
     // Spare workers keep raft going while others parse a long statement or encode a large result.
     let threads = 2 * std::thread::available_parallelism().map_or(1, usize::from) + 2;
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    // The stack that the deepest statements are tested with. Queries and their sorts must leave blocking threads for
-    // the disk. The simulation's builder lacks both methods.
+    // Queries and their sorts must leave blocking threads for the disk. The simulation's builder lacks both methods.
     #[cfg(not(madsim))]
-    runtime.thread_stack_size(16 << 20).max_blocking_threads(2_048);
+    runtime.thread_stack_size(STACK_BYTES).max_blocking_threads(2_048);
     let runtime =
         runtime.worker_threads(threads).enable_all().build().map_err(|err| Error::io(&err, "start the runtime"))?;
     let done = runtime.block_on(dispatch(args.command));
@@ -84,7 +91,7 @@ async fn dispatch(command: Command) -> Result<()> {
         Command::Start { folder, nodes, port } => start::run(&folder, nodes, port).await,
         Command::Init { config } => store::init(&Config::load(&config)?).await,
         Command::Join { config } => store::join(&Config::load(&config)?).await,
-        Command::Serve { config, stop_at_eof } => {
+        Command::Serve { config, stop_at_eof, .. } => {
             let stop = signals::Stop::at_signal()?;
             if stop_at_eof {
                 stop.also_at_eof();

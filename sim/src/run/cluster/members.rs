@@ -74,6 +74,7 @@ impl Cluster {
         let machine = self.machine(node);
         machine.state().store = Store::Lost { returns };
         machine.disk.wipe();
+        self.real().inspect(|real| real.wipe(node));
         self.0.hub.wiped(node);
     }
 

@@ -32,7 +32,10 @@ impl Record<'_> {
                     // A removal hands the leadership over, which may take less time than a batch does.
                     let is_removal = matches!(rule.fault, Fault::RemoveNode(_));
                     let is_handover = |next: &usize| is_removal && self.fill.takeovers.iter().any(|(at, _)| at == next);
-                    let Some(next) = after.max_by_key(|next| (is_handover(next), batches[*next].time - since(*next))) else { continue };
+                    let Some(next) = after.max_by_key(|next| (is_handover(next), batches[*next].time - since(*next)))
+                    else {
+                        continue;
+                    };
                     (next, since(next))
                 }
             };

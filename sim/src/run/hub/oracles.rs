@@ -34,7 +34,7 @@ pub(super) struct Checkers {
     pub(super) statements: Statements,
     replicas: ReplicaOracle,
     placement: Placement,
-    damage: Damage,
+    pub(super) damage: Damage,
     promises: Promises,
     liveness: LivenessOracle,
     leaks: Leaks,

@@ -17,14 +17,20 @@ use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::Hub;
+use super::{Hub, now};
 use crate::disk::SimDisk;
-use crate::oracle::{Notice, Promise};
+use crate::oracle::{Notice, Oracle, Promise};
 
 impl Hub {
     /// A process starts on `node` with `disk`. It must use the returned network in place of `net`.
     pub fn watch(&self, node: NodeId, disk: &SimDisk, net: Arc<dyn Net>) -> Arc<dyn Net> {
         self.notify(Notice::Started(node, disk));
+        Arc::new(Watched { inner: net, node, hub: self.clone() })
+    }
+
+    /// As [`Hub::watch`], for a real process. `disk` does not have its files, so its promises cannot be checked.
+    pub(in crate::run) fn watch_process(&self, node: NodeId, disk: &SimDisk, net: Arc<dyn Net>) -> Arc<dyn Net> {
+        self.check(|state| state.checkers.damage.on_notice(now(), Notice::Started(node, disk)));
         Arc::new(Watched { inner: net, node, hub: self.clone() })
     }
 }

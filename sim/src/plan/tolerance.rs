@@ -15,7 +15,7 @@ use crate::scenario::clients::STEPS;
 use crate::scenario::fault::properties::{Loss, Role};
 use crate::scenario::happened::Happened;
 use crate::scenario::period::Period;
-use crate::scenario::steps::{all_steps, each_step, fault_of};
+use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::{Action, Statement, Step, Unknown, Until};
 
 /// The time that a step without `within` has, unless it retries.
@@ -32,10 +32,7 @@ const TIMELESS: &[&str] = &["alter", "create", "delete", "drop", "insert", "sele
 
 /// Whether the plan destroys durable data. The replicas may just be able to repair that, but not after one more fault.
 pub fn damages_disks(plan: &Plan) -> bool {
-    let of_steps = all_steps(&plan.steps).into_iter().filter_map(fault_of);
-    let of_rules = plan.rules.iter().map(|rule| &rule.fault);
-    let of_storms = plan.faults.iter().map(|planned| &planned.fault);
-    of_steps.chain(of_rules).chain(of_storms).any(|fault| fault.properties().destroys == Loss::Durable)
+    plan.all_faults().any(|fault| fault.properties().destroys == Loss::Durable)
 }
 
 /// Whether a step of the plan starts a fill.

@@ -1,0 +1,84 @@
+//! Names the system calls by which a run leaves the simulation: real files, sockets, sleeps and random numbers.
+//!
+//! Such a call need not change the events, so a comparison of two runs can miss it. The kernel reports each one to a
+//! second thread (`seccomp`), and then carries it out as usual. This is a diagnosis, not a sandbox.
+
+#[cfg(target_os = "linux")]
+mod seccomp;
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+/// The extra of a job that asks for the calls, and the extra of its report with one in each line.
+pub(crate) const CALLS: &str = "escapes";
+
+/// The distinct calls so far, in order.
+static FOUND: Mutex<Vec<String>> = Mutex::new(Vec::new());
+static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
+
+/// A call that a self-test makes. It changes no event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Escape {
+    /// Opens a file.
+    File,
+    /// Creates a socket.
+    Socket,
+    /// Blocks the thread for a moment.
+    Sleep,
+    /// Asks the kernel for random bytes, bypassing the C library.
+    Random,
+}
+
+impl Escape {
+    pub(super) fn call(self) {
+        match self {
+            Escape::File => drop(std::fs::File::open("/dev/null")),
+            Escape::Socket => drop(std::os::unix::net::UnixDatagram::unbound()),
+            Escape::Sleep => std::thread::sleep(Duration::from_millis(1)),
+            Escape::Random => {
+                #[cfg(target_os = "linux")]
+                seccomp::draw_from_kernel();
+            }
+        }
+    }
+}
+
+/// Records the calls of this thread from now on.
+pub(crate) fn watch() -> io::Result<()> {
+    count_cores();
+    #[cfg(not(target_os = "linux"))]
+    return Err(io::ErrorKind::Unsupported.into());
+    #[cfg(target_os = "linux")]
+    seccomp::watch(|call| {
+        let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+        if !IS_ALLOWED.load(Ordering::SeqCst) && !found.contains(&call) {
+            found.push(call);
+        }
+    })
+}
+
+/// DataFusion and its maps count the cores once in a process, for which `std` reads cgroup files. Within a simulation the
+/// answer is 1 whatever they hold. So they count in a simulation that is not watched.
+fn count_cores() {
+    let count = async {
+        datafusion::common::utils::get_available_parallelism();
+        datafusion::execution::object_store::DefaultObjectStoreRegistry::new();
+    };
+    std::thread::spawn(|| madsim::runtime::Runtime::new().block_on(count)).join().expect("counting does not panic");
+}
+
+/// Runs I/O of the harness itself, such as reading a scenario's data.
+pub(crate) fn allowed<T>(work: impl FnOnce() -> T) -> T {
+    let before = IS_ALLOWED.swap(true, Ordering::SeqCst);
+    let done = work();
+    IS_ALLOWED.store(before, Ordering::SeqCst);
+    done
+}
+
+/// The value of [`CALLS`] in the report.
+pub(crate) fn found() -> String {
+    FOUND.lock().unwrap_or_else(PoisonError::into_inner).join("\n")
+}

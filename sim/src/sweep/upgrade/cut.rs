@@ -1,0 +1,144 @@
+//! Where a recorded run can be cut for an upgrade, and which plan remains there. Pure.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use crate::plan::tolerance::relax;
+use crate::plan::{Plan, exempt_for_lack_of_history};
+use crate::scenario::fault::Fault;
+use crate::scenario::fault::properties::Role;
+use crate::scenario::period::Period;
+use crate::scenario::progress::FillDetail;
+use crate::scenario::steps::{all_steps, retain_steps};
+use crate::scenario::{Action, Step, Store, Trigger, Until};
+
+/// Why a run has no cut.
+pub(super) const NONE: &str = "no fill stores a batch while the steps wait or sleep, and after the rules' last statement. \
+    Use more rows, or a smaller `fill_chunk_rows`";
+
+/// The end of a millisecond in which an unfinished fill has stored a batch. No statement but a wait is open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cut {
+    pub at: Period,
+    /// The index of the running step. The second half begins it again.
+    step: usize,
+}
+
+/// The cuts of a run of `plan`, from the text of its file `events`.
+pub(super) fn all(plan: &Plan, events: &str) -> Vec<Cut> {
+    let lines: Vec<Line> = events.lines().filter_map(Line::parse).collect();
+    let (mut statements, mut finished) = (BTreeSet::new(), BTreeSet::new());
+    let (mut cuts, mut step) = (Vec::new(), 0);
+    for lines in lines.chunk_by(|a, b| a.ms == b.ms) {
+        for line in lines {
+            let mut words = line.text.splitn(3, ' ');
+            let (number, client, sql) =
+                (words.next(), words.next().unwrap_or_default(), words.next().unwrap_or_default());
+            match line.kind {
+                "statement.begins" if !starts_with(sql, "wait") => {
+                    statements.insert(number);
+                    // A rule's statement changes the result, so it must not be lost.
+                    if client.starts_with("client=the_rule") {
+                        cuts.clear();
+                    }
+                }
+                "statement.ends" => _ = statements.remove(&number),
+                "step"
+                    if plan
+                        .steps
+                        .get(step)
+                        .is_some_and(|one| line.text == format!("step of line {} done", one.line)) =>
+                {
+                    step += 1
+                }
+                "LegLive" | "IndexComplete" => _ = finished.insert(line.fill()),
+                _ => {}
+            }
+        }
+        let has_batch = lines.iter().any(|line| {
+            matches!(line.kind, "BatchAcknowledged" | "IndexBackfilled") && !finished.contains(&line.fill())
+        });
+        if has_batch && statements.is_empty() && plan.steps.get(step).is_none_or(only_waits) {
+            cuts.push(Cut { at: Period::ms(lines[0].ms), step });
+        }
+    }
+    cuts
+}
+
+impl Cut {
+    /// The plan that finishes the run from the stores in `archive`.
+    pub(super) fn rest(self, whole: &Plan, archive: &Path, has_history: bool) -> Plan {
+        let mut plan = whole.clone();
+        plan.cluster.store = Some(Store { file: archive.display().to_string(), folder: String::new() });
+        plan.expect.fills.get_or_insert(FillDetail::Bounds);
+        if !has_history {
+            exempt_for_lack_of_history(&mut plan.expect);
+        }
+        // Only the history tells how far a rule has counted.
+        plan.rules.retain(|rule| {
+            has_history
+                && matches!(rule.on, Trigger::Event(_) | Trigger::Fill(_))
+                && rule.fault.properties().role != Role::Statement
+        });
+
+        let (done, open) = whole.steps.split_at(self.step);
+        let started = Vec::from_iter(all_steps(open).into_iter().filter_map(|step| match &step.action {
+            Action::Sql(statement) => statement.start.as_ref(),
+            Action::Load(load) => load.start.as_ref(),
+            _ => None,
+        }));
+        plan.steps = done.iter().filter(|step| is_setting(step)).chain(open).cloned().collect();
+        retain_steps(&mut plan.steps, &|step| match &step.action {
+            Action::Join(name) => started.contains(&name),
+            Action::Wait(wait) => match &wait.until {
+                Until::Fired(name) => plan.rules.iter().any(|rule| rule.name == *name),
+                Until::Event(_) => has_history,
+                _ => true,
+            },
+            _ => true,
+        });
+        relax(&mut plan);
+        plan
+    }
+}
+
+fn only_waits(step: &Step) -> bool {
+    match &step.action {
+        Action::Sql(statement) => starts_with(&statement.sql, "wait"),
+        other => matches!(other, Action::Wait(_) | Action::Sleep(_) | Action::Ending(_)),
+    }
+}
+
+/// Whether its effect is on no disk, so that the second half must repeat it.
+fn is_setting(step: &Step) -> bool {
+    match &step.action {
+        Action::Sql(statement) => starts_with(&statement.sql, "set"),
+        other => matches!(other, Action::Fault(Fault::Option(_))),
+    }
+}
+
+fn starts_with(sql: &str, verb: &str) -> bool {
+    sql.split_whitespace().next().is_some_and(|word| word.eq_ignore_ascii_case(verb))
+}
+
+/// `2.104212300 n2 RoundStarted 1891ef6f43edf0fb region=t1/1 view=revenue`
+struct Line<'a> {
+    ms: u64,
+    kind: &'a str,
+    text: &'a str,
+}
+
+impl<'a> Line<'a> {
+    fn parse(line: &'a str) -> Option<Line<'a>> {
+        let [time, _, kind, _, text] = line.splitn(5, ' ').collect::<Vec<_>>()[..] else { return None };
+        Some(Line { ms: time.replace('.', "").parse::<u64>().ok()? / 1_000_000, kind, text })
+    }
+
+    /// The source region, and the view or index.
+    fn fill(&self) -> Vec<&'a str> {
+        self.text
+            .split(' ')
+            .filter(|word| ["region=", "view=", "index="].iter().any(|key| word.starts_with(key)))
+            .collect()
+    }
+}

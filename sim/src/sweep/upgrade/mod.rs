@@ -1,0 +1,100 @@
+//! `sim upgrade`: another release runs a scenario to a point in a fill, and this one finishes it from those disks.
+//!
+//! The second half is an ordinary plan that starts from an archive of stores. So a failure replays without the old
+//! program.
+
+mod cut;
+mod old;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+pub(crate) use self::old::OldSim;
+use super::batch::{Recording, Snapshots, Sweep};
+use super::case::{Case, Keeper};
+use super::failed::Failed;
+use super::judge::judge_only;
+use super::mode::Mode;
+use super::project::absolute;
+use crate::draw::Draws;
+use crate::outcome::Outcome;
+use crate::outcome::report::SeedReport;
+use crate::plan::Plan;
+use crate::plan::tolerance::{damages_disks, has_fill, is_inconclusive};
+use crate::report::snapshot::Kind;
+use crate::report::summary::Done;
+
+/// The parts of a plan whose state a handover lacks.
+pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
+    let parts = [
+        (!has_fill(plan), "no fill"),
+        (!plan.workloads.is_empty(), "a workload"),
+        (plan.cluster.kafka.is_some(), "kafka"),
+        (plan.cluster.store.is_some(), "a store"),
+        (!plan.spares().is_empty(), "add_node"),
+        (damages_disks(plan), "a fault that destroys durable data"),
+        (plan.expect.outcome != Outcome::Pass, "an expected failure"),
+    ];
+    parts.into_iter().filter_map(|(has, name)| has.then_some(name)).collect()
+}
+
+impl Sweep<'_> {
+    /// The error says that the files of a failure could not be written.
+    pub(super) fn run_upgrade(
+        &self,
+        case: Case<'_>,
+        old: &OldSim,
+        keeper: &Keeper,
+        stop: &AtomicBool,
+    ) -> (Done, Result<(), String>) {
+        let replay = Mode::Upgrade(old.clone()).command(self.project.argument(&case.scenario), case.plan.seed);
+        let mut case = Case { variant: Some("upgrade".to_string()), snapshots: Snapshots::Ignore, ..case };
+        let scratch = tempfile::tempdir_in(absolute(&self.directory.path));
+        let begun = scratch.as_ref().map_err(ToString::to_string);
+        let report = match begun.and_then(|scratch| self.first_half(&case, old, scratch.path(), stop)) {
+            _ if stop.load(Ordering::Relaxed) => {
+                return (self.done(&case, SeedReport::new(Outcome::Interrupted), None), Ok(()));
+            }
+            Ok(Some(rest)) => {
+                case.plan = rest;
+                let report = check(&case, self.run_case(&case, &Recording::default(), stop));
+                let (done, kept) = self.conclude(&case, report, keeper, stop);
+                return (if done.directory.is_some() { done } else { Done { replay, ..done } }, kept);
+            }
+            Ok(None) => SeedReport::failed(Outcome::Vacuous, "vacuous: no point for an upgrade", cut::NONE),
+            Err(what) => SeedReport::failed(Outcome::Harness, "harness: the old simulator fails", what),
+        };
+        let listed = self.list(&Failed::of(self.project, &case, report.outcome, None));
+        (Done { replay, ..self.done(&case, report, None) }, listed)
+    }
+
+    /// Returns the plan of the second half, whose archive is in `scratch`. None: the run has no point for an upgrade.
+    fn first_half(
+        &self,
+        case: &Case<'_>,
+        old: &OldSim,
+        scratch: &Path,
+        stop: &AtomicBool,
+    ) -> Result<Option<Plan>, String> {
+        let run = old::Replay { old, sweep: self, case, scratch, stop };
+        let cuts = cut::all(&case.plan, &run.events()?);
+        let Some(cut) = Draws::new(case.plan.seed).pick("upgrade", &cuts).copied() else { return Ok(None) };
+        Ok(Some(cut.rest(&case.plan, &run.hand_over(cut.at)?, old.has_history)))
+    }
+}
+
+/// The upgrade is one more interruption, so only the totals of the fill snapshot apply.
+fn check(case: &Case<'_>, report: SeedReport) -> SeedReport {
+    if is_inconclusive(&case.plan, &report) && report.outcome != Outcome::Harness {
+        let what = report.failure.as_ref().map_or("", |failure| &failure.what);
+        let what = format!("a step relies on timing that the upgrade has changed: {what}");
+        return report.turned(Outcome::Vacuous, format!("vacuous: {}", case.plan.scenario), what);
+    }
+    let is_wrong =
+        |line: &String| line.starts_with("  rows skipped") && !line.starts_with("  rows skipped 0, applied twice 0,");
+    if report.outcome == Outcome::Pass && report.fills.iter().any(is_wrong) {
+        let what = format!("a fill skipped rows or applied them twice\n{}", report.fills.join("\n"));
+        return report.turned(Outcome::Snapshot, format!("snapshot: fill of {}", case.plan.scenario), what);
+    }
+    judge_only(report, &case.scenario, case.plan.seed, &[Kind::Result])
+}
