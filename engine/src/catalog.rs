@@ -2,6 +2,7 @@
 //!
 //! Not here: the state machine that keeps the catalog ([`meta`](crate::meta)).
 
+mod change;
 mod stack;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +10,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::change::ClusterChange;
 pub(crate) use self::stack::{Stack, Stage, stage_name};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{

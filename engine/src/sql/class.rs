@@ -2,7 +2,7 @@
 
 use super::{JobVerb, Statement};
 use crate::access::{Role, UserChange};
-use crate::protocol::cluster::ClusterChange;
+use crate::catalog::ClusterChange;
 
 /// The name, the required role and the effect of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -39,7 +39,7 @@ use std::time::Duration;
 use datafusion::sql::sqlparser::ast;
 
 use crate::access::{Password, UserChange};
-use crate::protocol::cluster::ClusterChange;
+use crate::catalog::ClusterChange;
 use crate::types::{NodeId, SourceControl};
 
 pub use alter::{AlterTable, Written};

@@ -4,8 +4,8 @@ use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::{expected, fold, is_word, syntax, unsupported, view, word, words, written_table};
+use crate::catalog::ClusterChange;
 use crate::error::Result;
-use crate::protocol::cluster::ClusterChange;
 use crate::sql::{AdminVerb, Statement};
 use crate::types::NodeId;
 

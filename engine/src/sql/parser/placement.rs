@@ -5,8 +5,8 @@ use datafusion::sql::sqlparser::parser::Parser;
 use super::table::{Layout, alterations, layout};
 use super::unsupported;
 use super::view::view_name;
+use crate::catalog::ClusterChange;
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::cluster::ClusterChange;
 use crate::sql::{Statement, Written};
 
 /// The statement for `changes`, if they set the number of replicas.

@@ -25,7 +25,9 @@ pub(super) fn check(mut report: SeedReport, calls: &str, replay: &str) -> SeedRe
     }
     let evidence = &mut report.failure.get_or_insert_default().evidence;
     evidence.extend(calls.lines().map(|call| format!("escape     {call}")));
-    evidence.push(format!("to find the caller, enter `catch syscall {first}` and `continue` in:"));
-    evidence.push(format!("  {replay} --until 'event 1' --debugger gdb"));
+    evidence.push(format!(
+        "to find the caller, add `--until 'event 1' --debugger gdb` to this, and `catch syscall {first}`:"
+    ));
+    evidence.push(format!("  {replay}"));
     report
 }

@@ -68,8 +68,7 @@ impl Cluster {
         }
     }
 
-    /// All that is on the disk of a node that does not run is gone. Unless it `returns`, nobody makes it a store again: started, it
-    /// stops by itself.
+    /// Erases the disk of a stopped node. Unless it `returns`, it stops by itself at each start.
     pub fn wipe(&self, node: NodeId, returns: bool) {
         let machine = self.machine(node);
         machine.state().store = Store::Lost { returns };
@@ -78,8 +77,7 @@ impl Cluster {
         self.0.hub.wiped(node);
     }
 
-    /// Starts a machine that has lost its disk and gets another one: its node joins the cluster again. False: there is no such thing
-    /// to be done.
+    /// Starts a wiped node on a new disk, with which it joins again. False: it does not wait for a disk.
     pub fn replace_disk(&self, node: NodeId) -> bool {
         self.start_joining(node, Store::Lost { returns: true })
     }

@@ -11,13 +11,17 @@ use std::os::unix::fs::FileExt;
 
 use libc::*;
 
-/// The calls of the allocator, of signals and of a thread's end. Writing needs a descriptor, whose opening is reported.
+/// The calls of the allocator, of signals and of a thread's end. A descriptor is reported when it is opened.
 #[rustfmt::skip]
 const HARMLESS: &[c_long] = &[
     SYS_brk, SYS_mmap, SYS_mremap, SYS_munmap, SYS_mprotect, SYS_madvise, SYS_prctl, SYS_getcpu, SYS_sched_yield,
     SYS_rt_sigaction, SYS_rt_sigprocmask, SYS_rt_sigreturn, SYS_sigaltstack, SYS_gettid, SYS_tgkill,
-    SYS_exit, SYS_exit_group, SYS_write, SYS_close, SYS_clock_gettime,
+    SYS_exit, SYS_exit_group, SYS_clock_gettime,
+    SYS_read, SYS_write, SYS_pread64, SYS_pwrite64, SYS_lseek, SYS_fstat, SYS_fsync, SYS_getdents64, SYS_close,
 ];
+
+/// The folders of the kernel's settings that allocators read.
+const OF_ALLOCATORS: &[&str] = &["/proc/sys/vm/", "/sys/kernel/mm/", "/sys/devices/system/node/"];
 
 macro_rules! named {
     ($($call:ident),*) => { &[$(($call, stringify!($call))),*] };
@@ -33,11 +37,7 @@ const FAMILIES: &[Family] = &[
     ),
     #[cfg(target_arch = "x86_64")]
     ("a real file", Some(0), named![SYS_open, SYS_stat, SYS_readlink, SYS_access, SYS_mkdir, SYS_unlink, SYS_rename]),
-    (
-        "a real file",
-        None,
-        named![SYS_read, SYS_pread64, SYS_pwrite64, SYS_lseek, SYS_fstat, SYS_fsync, SYS_getdents64, SYS_getcwd],
-    ),
+    ("a real file", None, named![SYS_getcwd]),
     (
         "a real socket",
         None,
@@ -103,7 +103,10 @@ fn serve(listener: &OwnedFd, report: fn(String)) {
                 _ => return,
             }
         }
-        report(describe(&call.data));
+        let described = describe(&call.data);
+        if !OF_ALLOCATORS.iter().any(|folder| described.contains(folder)) {
+            report(described);
+        }
         let mut answer =
             seccomp_notif_resp { id: call.id, val: 0, error: 0, flags: SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32 };
         // SAFETY: the request reads one `seccomp_notif_resp`.

@@ -94,7 +94,11 @@ impl Real {
         }
         let (process, mut link) = Process::start(&self.servers.program, &config, &data, seams.clock.clone())?;
         self.running().insert(node, (process, None));
-        let port = link.greet().await?;
+        let port = match link.greet().await {
+            // A fault has killed it meanwhile.
+            Err(_) if !self.running().contains_key(&node) => return Ok(()),
+            port => port?,
+        };
         self.running().entry(node).and_modify(|(_, known)| *known = Some(port));
 
         // A fault may have halted the machine meanwhile.

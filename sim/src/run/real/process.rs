@@ -41,7 +41,8 @@ impl Process {
         let (file, log) = (data.with_extension("toml"), data.with_extension("log"));
         let NodeConfig { cluster, node, nodes, options, .. } = config;
         let content = json!({
-            "cluster": cluster, "node": node, "data": node.to_string(), "listen": "127.0.0.1:0", "nodes": nodes, "options": options
+            "cluster": cluster, "node": node, "data": node.to_string(),
+            "listen": "127.0.0.1:0", "nodes": nodes, "options": options
         });
         fs::write(&file, toml::to_string(&content).map_err(io::Error::other)?)?;
 
