@@ -90,7 +90,7 @@ impl TableDef {
 
 impl CreateTable {
     /// The same view, with its rows and those of its stages hashed into `count` regions.
-    pub fn with_regions(mut self, count: u32) -> Result<CreateTable> {
+    pub(crate) fn with_regions(mut self, count: u32) -> Result<CreateTable> {
         let resize = |rule: &mut PartitionRule| match rule {
             PartitionRule::Hash { columns, .. } if *columns == [columns::PART] && count > 1 => {
                 Err("its query has one group")

@@ -251,7 +251,8 @@ fn is_the_same(one: &SeedReport, other: &SeedReport) -> bool {
         && other.fills == one.fills
 }
 
-/// Runs the cases under a condition: their reports and escapes, in the order of the cases; fewer if `stop` is set meanwhile.
+/// Runs the cases under a condition: their reports and escapes, in the order of the cases; fewer if `stop` is set
+/// meanwhile.
 fn run_all(
     sweep: &Sweep<'_>,
     cases: &[(usize, u64)],

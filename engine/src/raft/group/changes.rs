@@ -21,7 +21,8 @@ impl Group {
         self.change(change, |membership, _| members::to_learner(membership, change)).await
     }
 
-    /// As [`Group::add_learner`], but only if `is_current` confirms the request and the members do not change meanwhile.
+    /// As [`Group::add_learner`], but only if `is_current` confirms the request and the members do not change
+    /// meanwhile.
     pub(crate) async fn add_learner_if(
         &self,
         change: &Replacement,

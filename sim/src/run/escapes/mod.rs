@@ -60,8 +60,8 @@ pub(crate) fn watch() -> io::Result<()> {
     })
 }
 
-/// DataFusion and its maps count the cores once in a process, for which `std` reads cgroup files. Within a simulation the
-/// answer is 1 whatever they hold. So they count in a simulation that is not watched.
+/// DataFusion and its maps count the cores once in a process, for which `std` reads cgroup files. Within a simulation
+/// the answer is 1 whatever they hold. So they count in a simulation that is not watched.
 fn count_cores() {
     let count = async {
         datafusion::common::utils::get_available_parallelism();
