@@ -75,9 +75,12 @@ impl Contact {
         *last = sent.max(*last);
     }
 
-    /// The leader of `term` hands over. Its successor has one election timeout to win.
+    /// The leader of `term` hands over. Its successor has one election timeout to win, however often it is asked.
     pub fn record_transfer(&mut self, term: u64, now: Instant) {
-        self.resigned = self.resigned.max(Some(term));
+        if self.has_resigned(term) {
+            return;
+        }
+        self.resigned = Some(term);
         self.heard = None;
         self.accepted.clear();
         self.wakes_at = now + self.election_timeout;
@@ -125,6 +128,7 @@ mod tests {
 
         contact.record_transfer(4, at(5_100));
         contact.record_claim(4, at(5_200));
+        contact.record_transfer(4, at(5_250));
         assert!(!contact.has_leader(at(5_200)) && contact.may_elect(at(6_400)), "that claim was in flight");
         contact.record_claim(5, at(5_300));
         assert!(contact.has_leader(at(5_300)));
