@@ -386,7 +386,8 @@ impl Walk {
             term.sql = format!("{ends} - {} AS mirrored", term.sql);
         }
         let (columns, values, from) = (names(&terms), names(&values), self.row_number());
-        let run = format!("{} BETWEEN {from} AND {}", table.number(), from + 3);
+        // Episodes add rows past the end. Their mirror images may be out of the column's range.
+        let run = format!("{} BETWEEN {from} AND {}", table.number(), (from + 3).min(ends - self.data.first));
         self.send_write(
             name,
             Statement::new(format!("INSERT INTO {name} ({columns}) SELECT {values} FROM {name} WHERE {run}")),
