@@ -48,7 +48,6 @@ impl Escape {
 
 /// Records the calls of this thread from now on.
 pub(crate) fn watch() -> io::Result<()> {
-    count_cores();
     #[cfg(not(target_os = "linux"))]
     return Err(io::ErrorKind::Unsupported.into());
     #[cfg(target_os = "linux")]
@@ -58,16 +57,6 @@ pub(crate) fn watch() -> io::Result<()> {
             found.push(call);
         }
     })
-}
-
-/// DataFusion and its maps count the cores once in a process, for which `std` reads cgroup files. Within a simulation
-/// the answer is 1 whatever they hold. So they count in a simulation that is not watched.
-fn count_cores() {
-    let count = async {
-        datafusion::common::utils::get_available_parallelism();
-        datafusion::execution::object_store::DefaultObjectStoreRegistry::new();
-    };
-    std::thread::spawn(|| madsim::runtime::Runtime::new().block_on(count)).join().expect("counting does not panic");
 }
 
 /// Runs I/O of the harness itself, such as reading a scenario's data.

@@ -22,6 +22,8 @@ const HARMLESS: &[c_long] = &[
 
 /// The folders of the kernel's settings that allocators read.
 const OF_ALLOCATORS: &[&str] = &["/proc/sys/vm/", "/sys/kernel/mm/", "/sys/devices/system/node/"];
+/// `std` reads these when a library counts the cores. In a simulation the count is 1, whatever they hold.
+const OF_CORE_COUNTS: &[&str] = &["/proc/self/cgroup", "/proc/self/mountinfo", "/sys/fs/cgroup"];
 
 macro_rules! named {
     ($($call:ident),*) => { &[$(($call, stringify!($call))),*] };
@@ -103,8 +105,7 @@ fn serve(listener: &OwnedFd, report: fn(String)) {
                 _ => return,
             }
         }
-        let described = describe(&call.data);
-        if !OF_ALLOCATORS.iter().any(|folder| described.contains(folder)) {
+        if let Some(described) = describe(&call.data) {
             report(described);
         }
         let mut answer =
@@ -114,14 +115,23 @@ fn serve(listener: &OwnedFd, report: fn(String)) {
     }
 }
 
-/// `openat "/etc/hosts" (a real file)`
-fn describe(call: &seccomp_data) -> String {
+/// `openat "/etc/hosts" (a real file)`. None if the path is harmless.
+fn describe(call: &seccomp_data) -> Option<String> {
     let known = FAMILIES.iter().find_map(|(what, path, calls)| {
         let (_, name) = calls.iter().find(|(number, _)| *number == c_long::from(call.nr))?;
-        let path = path.and_then(|at| text_at(call.args[at])).map(|path| format!(" {path:?}"));
-        Some(format!("{}{} ({what})", name.trim_start_matches("SYS_"), path.unwrap_or_default()))
+        Some((name.trim_start_matches("SYS_"), path.and_then(|at| text_at(call.args[at])), what))
     });
-    known.unwrap_or_else(|| format!("{} (the number of a system call)", call.nr))
+    match known {
+        Some((_, Some(path), _)) if is_harmless(&path) => None,
+        Some((name, Some(path), what)) => Some(format!("{name} {path:?} ({what})")),
+        Some((name, None, what)) => Some(format!("{name} ({what})")),
+        None => Some(format!("{} (the number of a system call)", call.nr)),
+    }
+}
+
+/// An empty path stands for an open descriptor.
+fn is_harmless(path: &str) -> bool {
+    path.is_empty() || OF_ALLOCATORS.iter().chain(OF_CORE_COUNTS).any(|start| path.starts_with(start))
 }
 
 /// The C string at an address of this process. The address may be invalid.
