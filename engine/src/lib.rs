@@ -172,6 +172,7 @@ pub mod server;
 pub mod source;
 pub mod sql;
 pub mod storage;
+mod task;
 #[cfg(test)]
 mod testscripts;
 pub mod tls;

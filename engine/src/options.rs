@@ -1,9 +1,12 @@
 //! The tunable options of a node, as plain data.
 
+mod full;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::full::FullOptions;
 use crate::error::{Error, Invalid, Result};
 
 /// The options of a node. All nodes of a cluster use the same values. Each name ends with its unit: bytes, rows or

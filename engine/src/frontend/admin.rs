@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::deadline::Deadline;
@@ -13,6 +12,7 @@ use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::{Request, Response};
 use crate::sql::AdminVerb;
+use crate::task::join_all;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
 impl Frontend {
@@ -48,7 +48,7 @@ impl Frontend {
     async fn each_replica(
         &self,
         table: &TableDef,
-        request: impl Fn(RegionId) -> Request,
+        request: impl Fn(RegionId) -> Request + Sync,
         deadline: Deadline,
     ) -> Result<()> {
         let nodes: BTreeSet<NodeId> = table.regions.iter().flat_map(|def| def.replicas.values().copied()).collect();
@@ -86,7 +86,7 @@ impl Frontend {
     async fn each_region(
         &self,
         table: &TableDef,
-        request: impl Fn(RegionId) -> Request,
+        request: impl Fn(RegionId) -> Request + Sync,
         deadline: Deadline,
     ) -> Result<()> {
         let asked = table.regions.iter().map(|def| {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, UInt64Array};
-use futures::future::join_all;
 
 use super::deadline::Deadline;
 use super::system::{batch, texts};
@@ -12,6 +11,7 @@ use super::{Frontend, Output};
 use crate::catalog::RegionDef;
 use crate::error::Result;
 use crate::protocol::region::{Checksum, Moment};
+use crate::task::join_all;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
 /// What a replica says, or why it does not.

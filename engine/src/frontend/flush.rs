@@ -8,8 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::try_join_all;
-
 use super::deadline::Deadline;
 use super::route::mismatch;
 use super::{Frontend, Output};
@@ -18,6 +16,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::protocol::meta::ViewStatus;
 use crate::protocol::region::LegStatus;
 use crate::protocol::{Request, Response};
+use crate::task::try_join_all;
 use crate::types::TableId;
 
 impl Frontend {

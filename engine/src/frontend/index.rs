@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, UInt64Array};
 use arrow::datatypes::SchemaRef;
-use futures::future::{join_all, try_join_all};
 
 use super::deadline::Deadline;
 use super::jobs::Job;
@@ -17,6 +16,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::protocol::meta::MetaRequest;
 use crate::protocol::region::{IndexCheck, IndexStatus};
 use crate::protocol::{Request, Response};
+use crate::task::{join_all, try_join_all};
 use crate::types::{Alteration, ColumnId, Condition, IndexDef, Predicate, Schema};
 
 impl Session {

@@ -20,7 +20,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, SendableRecordBatchStream,
 };
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 
 use super::Frontend;
@@ -34,6 +34,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::protocol::region::{ScanAnswer, ScanRequest};
 use crate::protocol::{Request, Response};
 use crate::sql::to_value;
+use crate::task::try_join_all;
 use crate::types::{
     Column, ColumnType, Condition, IndexId, Key, Predicate, ReadOrder, Value, decode_batch, decode_key, encode_keys,
 };

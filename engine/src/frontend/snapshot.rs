@@ -10,12 +10,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use futures::future::try_join_all;
-
 use super::deadline::Deadline;
 use super::route::Routes;
 use crate::catalog::RegionDef;
 use crate::error::Result;
+use crate::task::try_join_all;
 use crate::types::{RegionId, Sequence, TableId, Timestamp};
 
 /// See the module.

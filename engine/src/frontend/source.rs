@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use arrow::datatypes::SchemaRef;
-use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::deadline::Deadline;
@@ -19,6 +18,7 @@ use crate::protocol::meta::MetaRequest;
 use crate::protocol::source::{Ends, Progress, SourceStatus};
 use crate::protocol::{Request, Response};
 use crate::sql::{Statement, suggest};
+use crate::task::join_all;
 use crate::types::{Alteration, SourceControl, SourceDef, StartAt};
 
 /// A row of `sys.sources`.

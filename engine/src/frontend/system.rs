@@ -9,7 +9,6 @@ use arrow::array::{
 };
 use arrow::datatypes::{DataType, Field, Schema as ArrowSchema, SchemaRef};
 use datafusion::datasource::{MemTable, TableProvider};
-use futures::future::join_all;
 
 use super::deadline::Deadline;
 use super::{Frontend, Output};
@@ -20,6 +19,7 @@ use crate::protocol::meta::ProcedureStatus;
 use crate::protocol::region::{PinStatus, ReplicaStatus, SstStatus};
 use crate::sql::partition::show_rule;
 use crate::sql::{invalid, suggest};
+use crate::task::join_all;
 use crate::types::{IndexId, NodeId, ROW_ID, RegionId, ReplicaId};
 
 const TABLES: [&str; 14] = [

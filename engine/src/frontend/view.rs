@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, TimestampMillisecondArray, UInt32Array, UInt64Array};
 use arrow::datatypes::SchemaRef;
-use futures::future::{join, join_all};
+use futures::future::join;
 
 use super::deadline::Deadline;
 use super::jobs::Job;
@@ -21,6 +21,7 @@ use crate::protocol::Request;
 use crate::protocol::meta::{Control, MetaAnswer, MetaRequest, ViewStatus};
 use crate::protocol::region::{LegStatus, PositionStatus};
 use crate::sql::{CreateView, JobVerb, redefine_view};
+use crate::task::join_all;
 use crate::types::{ProcedureId, RegionId, TableId};
 
 impl Session {

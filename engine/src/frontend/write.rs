@@ -7,7 +7,6 @@ use arrow::array::{ArrayRef, RecordBatch, UInt64Array, new_null_array};
 use arrow::compute::{take, take_record_batch};
 use bytes::Bytes;
 use datafusion::common::utils::normalize_float_zero;
-use futures::future::join_all;
 
 use super::Frontend;
 use super::deadline::Deadline;
@@ -21,6 +20,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::protocol::region::{WriteAnswer, WriteRequest};
 use crate::protocol::{Request, Response};
 use crate::sql::to_column;
+use crate::task::join_all;
 use crate::types::{
     Column, Key, Op, ROW_BYTES, RegionId, Sequence, Value, encode_batch, encode_keys, row_bytes, with_one_nan,
 };

@@ -40,6 +40,7 @@ use crate::disk::{Disk, File, read_sound};
 use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events};
 use crate::options::Options;
+use crate::task::spawn;
 use crate::types::{LogId, ReplicaId, Vote};
 use index::Slot;
 use record::{Change, HEADER, Header, Place, Record, record_len};
@@ -134,7 +135,7 @@ impl Log {
             }
         }
         let (wake, woken) = mpsc::channel(1);
-        tokio::spawn(writer::run(shared.clone(), woken));
+        spawn(writer::run(shared.clone(), woken));
         Ok(Arc::new(Log { shared, wake }))
     }
 

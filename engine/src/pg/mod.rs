@@ -54,6 +54,7 @@ use self::cancel::Cancels;
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::Frontend;
 use crate::net::{Listener, Net};
+use crate::task::spawn;
 
 /// Where the port listens, and how clients log in. Its limits are [`Options`](crate::options::Options).
 #[derive(Clone, Debug, Default)]
@@ -140,7 +141,7 @@ impl Port {
                 match listener.accept().await {
                     Ok((stream, peer)) => {
                         tasks.retain(|task| !task.0.is_finished());
-                        tasks.push(Task(tokio::spawn(connection::serve(shared.clone(), stream, peer))));
+                        tasks.push(Task(spawn(connection::serve(shared.clone(), stream, peer))));
                     }
                     Err(err) => {
                         tracing::warn!(%err, "cannot accept a PostgreSQL connection");

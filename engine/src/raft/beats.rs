@@ -5,7 +5,7 @@
 //!
 //! | openraft needs heartbeats for | instead |
 //! |---|---|
-//! | the election timer | A follower starts that timer when the claims have stopped. |
+//! | the election timer | A follower stands when the claims have stopped for an election timeout. |
 //! | refusing candidates while the leader lives | [`Contact::has_leader`] refuses them. |
 //! | new terms, commit indexes, and logs that lost their end | A reply other than `InSync` triggers a real heartbeat. |
 //! | the lease without which a leader refuses writes | The first write after a rest renews it, in one round trip. |
@@ -18,8 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 #[cfg(doc)]
 use super::contact::Contact;
@@ -33,7 +34,7 @@ use crate::types::{NodeId, ReplicaId};
 /// The most claims in one message. At their largest they fit the smallest `rpc_frame_bytes`.
 const CLAIMS_PER_BEAT: usize = 800;
 
-/// Sends the beats of a node and switches the election timers of its `groups`.
+/// Sends the beats of a node and starts the elections of its `groups`.
 pub(crate) async fn send_beats(groups: impl Fn() -> Vec<Arc<Group>>, around: &Surroundings) -> Infallible {
     let interval = Duration::from_millis(around.options.heartbeat_ms);
     let mut in_flight = FuturesUnordered::new();
@@ -41,10 +42,14 @@ pub(crate) async fn send_beats(groups: impl Fn() -> Vec<Arc<Group>>, around: &Su
         let now = Instant::now();
         let mut beats: BTreeMap<NodeId, Vec<(Arc<Group>, Claim)>> = BTreeMap::new();
         for group in groups() {
-            group.tick(now, |node, claim| beats.entry(node).or_default().push((group.clone(), claim)));
+            // Timeouts that were rounded to the interval would often split the vote.
+            if let Some(due) = group.election_due(now).filter(|due| *due < now + interval) {
+                in_flight.push(stand_at(due, group.clone()).boxed());
+            }
+            group.claim(|node, claim| beats.entry(node).or_default().push((group.clone(), claim)));
         }
         for (node, claims) in beats {
-            in_flight.extend(claims.chunks(CLAIMS_PER_BEAT).map(|claims| send(node, claims.to_vec(), around)));
+            in_flight.extend(claims.chunks(CLAIMS_PER_BEAT).map(|claims| send(node, claims.to_vec(), around).boxed()));
         }
 
         // A silent peer must not delay the next round.
@@ -54,6 +59,11 @@ pub(crate) async fn send_beats(groups: impl Fn() -> Vec<Arc<Group>>, around: &Su
         };
         let _ = timeout(interval, replies).await;
     }
+}
+
+async fn stand_at(due: Instant, group: Arc<Group>) {
+    sleep_until(due).await;
+    group.stand_if_due().await;
 }
 
 async fn send(node: NodeId, claims: Vec<(Arc<Group>, Claim)>, around: &Surroundings) {

@@ -32,13 +32,17 @@ pub enum Reply {
 
 /// The timers of one replica.
 pub struct Contact {
-    /// For this long after a heartbeat, openraft refuses candidates. Its election timeout begins afterwards.
-    lease: Duration,
+    /// For this long after a claim, the replica refuses candidates.
+    election_min: Duration,
+    election_max: Duration,
+    /// Random, between the two.
     election_timeout: Duration,
-    /// The last claim that this replica accepted.
+    /// The last claim or append that this replica accepted.
     heard: Option<Instant>,
-    /// openraft's election timer runs from this time on.
-    wakes_at: Instant,
+    /// The start of the election timeout.
+    waits_since: Instant,
+    /// The last vote that is known to be durable.
+    vote: Option<Vote>,
     /// By follower: when the last claim that it accepted was sent.
     accepted: BTreeMap<ReplicaId, Instant>,
     /// The leader of this term has handed over. Its claims must stop, or a failed transfer would never end.
@@ -48,25 +52,37 @@ pub struct Contact {
 impl Contact {
     /// `jitter` is a random number from 0 to 1.
     pub fn new(options: &Options, jitter: f64, now: Instant) -> Contact {
-        // The timer is switched up to one interval late. In a busy group openraft's own random timeout must pass too,
-        // so this one is in the lower half of the range.
-        let shortest = Duration::from_millis(options.election_min_ms.saturating_sub(options.heartbeat_ms));
-        let range = Duration::from_millis(options.election_max_ms.saturating_sub(options.election_min_ms));
-        let election_timeout = shortest + range.mul_f64(jitter / 2.0);
-        Contact {
-            lease: Duration::from_millis(options.election_max_ms),
-            election_timeout,
+        let mut contact = Contact {
+            election_min: Duration::from_millis(options.election_min_ms),
+            election_max: Duration::from_millis(options.election_max_ms),
+            election_timeout: Duration::ZERO,
             heard: None,
-            wakes_at: now + election_timeout,
+            waits_since: now,
+            vote: None,
             accepted: BTreeMap::new(),
             resigned: None,
-        }
+        };
+        contact.restart_timer(jitter, now);
+        contact
+    }
+
+    /// Starts a new timeout, of another length.
+    pub fn restart_timer(&mut self, jitter: f64, now: Instant) {
+        self.election_timeout = self.election_min + self.election_max.saturating_sub(self.election_min).mul_f64(jitter);
+        self.waits_since = now;
     }
 
     pub fn record_claim(&mut self, term: u64, now: Instant) {
         if !self.has_resigned(term) {
             self.heard = Some(now);
-            self.wakes_at = now + self.lease + self.election_timeout;
+            self.waits_since = now;
+        }
+    }
+
+    /// A candidate gets a whole timeout from the fsync of a vote for it.
+    pub fn record_vote(&mut self, vote: Vote, now: Instant) {
+        if self.vote.replace(vote).is_some_and(|before| before != vote) && !vote.committed {
+            self.waits_since = now;
         }
     }
 
@@ -83,25 +99,26 @@ impl Contact {
         self.resigned = Some(term);
         self.heard = None;
         self.accepted.clear();
-        self.wakes_at = now + self.election_timeout;
+        self.waits_since = now;
     }
 
     pub fn has_resigned(&self, term: u64) -> bool {
         self.resigned >= Some(term)
     }
 
-    pub fn may_elect(&self, now: Instant) -> bool {
-        now >= self.wakes_at
+    pub fn election_due(&self) -> Instant {
+        self.waits_since + self.election_timeout
     }
 
-    /// Whether a leader's claim has arrived within the lease.
+    /// Whether a leader's claim has arrived within the shortest election timeout.
     pub fn has_leader(&self, now: Instant) -> bool {
-        self.heard.is_some_and(|heard| now < heard + self.lease)
+        self.heard.is_some_and(|heard| now < heard + self.election_min)
     }
 
-    /// Whether a majority of each set of `voters` has accepted a claim of `leader` within the lease.
+    /// Whether a majority of each set of `voters` has accepted a recent claim of `leader`.
     pub fn has_quorum(&self, leader: ReplicaId, voters: &[BTreeSet<ReplicaId>], now: Instant) -> bool {
-        let follows = |id: &&ReplicaId| **id == leader || self.silence(**id, now).is_some_and(|time| time < self.lease);
+        let follows =
+            |id: &&ReplicaId| **id == leader || self.silence(**id, now).is_some_and(|time| time < self.election_max);
         voters.iter().all(|set| set.iter().filter(follows).count() * 2 > set.len())
     }
 
@@ -119,17 +136,17 @@ mod tests {
     async fn claims_hold_elections_back_until_they_stop_or_the_leader_hands_over() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut contact = Contact::new(&Options::default(), 1.0, start);
-        assert_eq!([1_299, 1_300].map(|ms| contact.may_elect(at(ms))), [false, true]);
+        let mut contact = Contact::new(&Options::default(), 0.5, start);
+        assert_eq!(contact.election_due(), at(1_500));
 
         contact.record_claim(4, at(5_000));
-        assert_eq!([6_999, 7_000].map(|ms| contact.has_leader(at(ms))), [true, false]);
-        assert_eq!([8_299, 8_300].map(|ms| contact.may_elect(at(ms))), [false, true]);
+        assert_eq!([5_999, 6_000].map(|ms| contact.has_leader(at(ms))), [true, false]);
+        assert_eq!(contact.election_due(), at(6_500));
 
         contact.record_transfer(4, at(5_100));
         contact.record_claim(4, at(5_200));
         contact.record_transfer(4, at(5_250));
-        assert!(!contact.has_leader(at(5_200)) && contact.may_elect(at(6_400)), "that claim was in flight");
+        assert!(!contact.has_leader(at(5_200)) && contact.election_due() == at(6_600), "that claim was in flight");
         contact.record_claim(5, at(5_300));
         assert!(contact.has_leader(at(5_300)));
     }

@@ -1,10 +1,10 @@
 //! Raft's messages in words, for an observer of the network.
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
 
 use super::network::{Piece, Progress, decode};
-use super::types::{RaftLogId, Types, log_id, vote};
+use super::types::{Appended, RaftLogId, Types, log_id, vote};
 use crate::error::Result;
 use crate::protocol::RaftVerb;
 
@@ -39,11 +39,10 @@ pub fn describe_request(verb: RaftVerb, message: &Bytes) -> Result<(u64, String)
 /// The result that a response reports.
 pub fn describe_response(verb: RaftVerb, message: &Bytes) -> Result<String> {
     Ok(match verb {
-        RaftVerb::Append => match decode::<AppendEntriesResponse<Types>>(message)? {
-            AppendEntriesResponse::Success => "ok".to_string(),
-            AppendEntriesResponse::PartialSuccess(last) => format!("ok upto={}", entry(last.as_ref())),
-            AppendEntriesResponse::HigherVote(higher) => format!("refused vote={}", vote(&higher)),
-            AppendEntriesResponse::Conflict => "conflict".to_string(),
+        RaftVerb::Append => match decode(message)? {
+            Appended::Upto(_) => "ok".to_string(),
+            Appended::HigherVote(higher) => format!("refused vote={}", vote(&higher)),
+            Appended::Conflict(..) => "conflict".to_string(),
         },
         RaftVerb::Vote | RaftVerb::PreVote => match decode::<VoteResponse<Types>>(message)? {
             response if response.vote_granted => "granted".to_string(),

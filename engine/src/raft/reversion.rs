@@ -40,7 +40,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::join;
 use openraft::RaftMetrics;
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver as _;
@@ -54,6 +54,7 @@ use super::types::{Membership, Types, log_id, membership, raft_vote, vote};
 use crate::event::{Event, Events};
 use crate::log::ReplicaLog;
 use crate::protocol::{RaftVerb, Request, Response};
+use crate::task::{join_all, spawn};
 use crate::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
 /// The voter with the most up-to-date log has this many times `election_max_ms` to win.
@@ -137,7 +138,7 @@ impl VoteGuard {
             return;
         }
         let guard = self.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             // Raft's first report has the membership.
             while guard.log.state().last.is_some() && metrics.borrow_watched().membership_config.log_id().is_none() {
                 if metrics.changed().await.is_err() {

@@ -49,7 +49,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tokio::spawn(future)
+        crate::task::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -96,6 +96,14 @@ pub struct Moment(tokio::time::Instant);
 impl Instant for Moment {
     fn now() -> Self {
         Moment(tokio::time::Instant::now())
+    }
+
+    fn checked_add(&self, by: Duration) -> Option<Self> {
+        self.0.checked_add(by).map(Moment)
+    }
+
+    fn checked_sub(&self, by: Duration) -> Option<Self> {
+        self.0.checked_sub(by).map(Moment)
     }
 }
 

@@ -4,7 +4,6 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt as _;
 use openraft::entry::RaftEntry as _;
@@ -19,6 +18,7 @@ use super::types::{
 };
 use crate::event::{Event, Events};
 use crate::log::{Entry, ReplicaLog};
+use crate::task::spawn;
 use crate::types::{RegionId, ReplicaId};
 
 /// The log of one replica. Clones are readers.
@@ -32,15 +32,13 @@ pub struct Store {
     read_bytes: u64,
     stall: Arc<Stall>,
     refusal: Refusal,
-    /// No vote was saved since the replica was opened.
-    is_reborn: Arc<AtomicBool>,
 }
 
 impl Store {
     pub fn new(log: ReplicaLog, region: RegionId, around: &Surroundings, stall: Arc<Stall>, refusal: Refusal) -> Store {
         let (events, read_bytes) = (around.events.clone(), around.options.rpc_frame_bytes / 4);
-        let (replica, is_reborn) = (log.replica(), Arc::new(AtomicBool::new(true)));
-        Store { log, region, replica, events, read_bytes, stall, refusal, is_reborn }
+        let replica = log.replica();
+        Store { log, region, replica, events, read_bytes, stall, refusal }
     }
 
     async fn read(&self, from: u64, to: u64, max_bytes: u64) -> io::Result<Vec<RaftEntry>> {
@@ -99,18 +97,8 @@ impl RaftLogReader<Types> for Store {
         self.read(start, end, self.read_bytes).await
     }
 
-    /// Keeps a restarted leader from resuming its term, which openraft would allow. It may have lost entries that it
-    /// had already sent, and would reuse their ids for others. So its own vote reads as uncommitted, and it must win a
-    /// new term.
     async fn read_vote(&mut self) -> io::Result<Option<RaftVote>> {
-        let mut vote = self.log.state().vote;
-        if let Some(vote) = &mut vote
-            && vote.voted_for == self.replica
-            && self.is_reborn.load(Ordering::Relaxed)
-        {
-            vote.committed = false;
-        }
-        Ok(vote.map(raft_vote))
+        Ok(self.log.state().vote.map(raft_vote))
     }
 }
 
@@ -133,9 +121,7 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn save_vote(&mut self, new: &RaftVote) -> io::Result<()> {
-        self.log.save_vote(vote(new)).await.map_err(io::Error::other)?;
-        self.is_reborn.store(false, Ordering::Relaxed);
-        Ok(())
+        self.log.save_vote(vote(new)).await.map_err(io::Error::other)
     }
 
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> io::Result<()> {
@@ -162,7 +148,7 @@ impl RaftLogStorage<Types> for Store {
         let flushed = self.log.append(stored);
         // The entries are readable now. Raft continues, and the callback reports when they are durable.
         let stall = self.stall.clone();
-        tokio::spawn(async move { callback.io_completed(stall.follow(flushed).await.map_err(io::Error::other)) });
+        spawn(async move { callback.io_completed(stall.follow(flushed).await.map_err(io::Error::other)) });
         Ok(())
     }
 

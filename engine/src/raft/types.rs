@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use openraft::raft::{AppendError, AppendResult, ConflictHint};
 use openraft::vote::RaftLeaderId as _;
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +56,36 @@ pub type RaftVote = openraft::alias::VoteOf<Types>;
 pub type RaftEntry = openraft::alias::EntryOf<Types>;
 pub type RaftMembership = openraft::alias::StoredMembershipOf<Types>;
 pub type Payload = openraft::alias::EntryPayloadOf<Types>;
+
+/// openraft's answer to an append, in a form that has an encoding.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Appended {
+    /// The follower's log is durable up to this entry.
+    Upto(Option<RaftLogId>),
+    /// The follower lacks this entry. The hint samples its log.
+    Conflict(RaftLogId, Option<Vec<RaftLogId>>),
+    HigherVote(RaftVote),
+}
+
+impl Appended {
+    pub fn of(result: AppendResult<Types>) -> Appended {
+        match result {
+            Ok(last) => Appended::Upto(last),
+            Err(AppendError::Conflict { log_id, hint }) => Appended::Conflict(log_id, hint.map(|hint| hint.log_ids)),
+            Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote),
+        }
+    }
+
+    pub fn into_result(self) -> AppendResult<Types> {
+        match self {
+            Appended::Upto(last) => Ok(last),
+            Appended::Conflict(log_id, hint) => {
+                Err(AppendError::Conflict { log_id, hint: hint.map(ConflictHint::new) })
+            }
+            Appended::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        }
+    }
+}
 
 pub type Term = openraft::alias::CommittedLeaderIdOf<Types>;
 

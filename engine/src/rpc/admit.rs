@@ -1,8 +1,8 @@
 //! The start of a connection at the server: who the peer is, and whether it may send requests.
 //!
 //! 1. The network's [`Guard`], if it has one, authenticates the peer.
-//! 2. The peer's `Hello` must name this node and its cluster. A node must have this node's store format, or one of
-//!    them could commit an entry that the other cannot apply.
+//! 2. The peer's `Hello` must name this node and its cluster. A node must have this node's [`Release`], or one of
+//!    them could misread a vote, or commit an entry that the other cannot apply.
 //! 3. A client takes one of [`CLIENTS`] places.
 //!
 //! Steps 1 and 2 each have `rpc_timeout_ms`. No request is read before step 3 has ended.
@@ -16,9 +16,8 @@ use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::frame::{Broken, Frame, FrameReader, Malformed, REFUSAL, encode};
+use super::frame::{Broken, Frame, FrameReader, Malformed, REFUSAL, Release, encode};
 use crate::error::Error;
-use crate::format::STORE_FORMAT;
 use crate::net::{Guard, Principal, Stream};
 use crate::options::Options;
 use crate::protocol::{Kind, Response};
@@ -68,8 +67,8 @@ impl Door {
         };
         let (read, mut write) = tokio::io::split(stream);
         let mut frames = FrameReader::new(read, HELLO_BYTES);
-        let (cluster, node, to, lane, format) = match timeout(within, frames.next()).await.map_err(late)?? {
-            Some(Frame::Hello { cluster, node, to, lane, format }) => (cluster, node, to, lane, format),
+        let (cluster, node, to, lane, release) = match timeout(within, frames.next()).await.map_err(late)?? {
+            Some(Frame::Hello { cluster, node, to, lane, release }) => (cluster, node, to, lane, release),
             Some(frame) => return Err(Malformed::unexpected(&frame, "a handshake").into()),
             None => return Ok(None),
         };
@@ -80,12 +79,17 @@ impl Door {
         };
         let is_client = !matches!(caller, Caller::Node(node) if node != NodeId::default());
         let (reply, why) = if (&cluster, to) != (&self.cluster, self.node) {
-            let reply = Frame::Hello { cluster: self.cluster.clone(), node: self.node, to: node, lane, format: None };
+            let reply = Frame::Hello { cluster: self.cluster.clone(), node: self.node, to: node, lane, release: None };
             (reply, format!("{node} of cluster {cluster:?} expected {to} of that cluster at this address"))
-        } else if !is_client && format != Some(STORE_FORMAT) {
-            let theirs = format.map_or("3 or lower".to_string(), |format| format.to_string());
+        } else if !is_client && release != Some(Release::THIS) {
+            let Release { format, raft } = Release::THIS;
+            let (theirs, own) = match release {
+                Some(theirs) if theirs.format == format => (format!("raft protocol {}", theirs.raft), raft),
+                Some(theirs) => (format!("store format {}", theirs.format), format),
+                None => ("store format 3 or lower".to_string(), format),
+            };
             refusal(format!(
-                "node {node} has store format {theirs}, and node {} has {STORE_FORMAT}: run the same release on all nodes",
+                "node {node} has {theirs}, and node {} has {own}: run the same release on all nodes",
                 self.node
             ))
         } else if let Ok(place) = is_client.then(|| self.clients.clone().try_acquire_owned()).transpose() {

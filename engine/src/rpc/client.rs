@@ -18,13 +18,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Lane;
 use super::dial::dial;
-use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, REFUSAL, TLS_ALERT, decode, encode};
+use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, REFUSAL, Release, TLS_ALERT, decode, encode};
 use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events};
-use crate::format::STORE_FORMAT;
 use crate::net::{Net, Stream};
 use crate::options::Options;
 use crate::protocol::{Kind, Request, Response};
+use crate::task::spawn;
 use crate::types::NodeId;
 
 /// Requests that are written together are marked as sent together. The limit is small, so that a call that only waits
@@ -190,7 +190,7 @@ impl Link {
         state.calls.insert(id, Call { kind, deadline, unsent: Some(body), bulk_sent: None, answer });
         state.queue.push_back(id);
         if state.driver.is_none() {
-            state.driver = Some(tokio::spawn(self.clone().drive()));
+            state.driver = Some(spawn(self.clone().drive()));
         }
         self.queued.notify_one();
         (Ticket { link: self, id }, receiver)
@@ -325,8 +325,8 @@ impl Link {
     async fn write_requests(&self, mut stream: impl AsyncWrite + Unpin) -> Broken {
         let mut buffer = BytesMut::new();
         let (cluster, node, to, lane) = (self.cluster.clone(), self.node, self.peer, self.lane);
-        let format = (node != NodeId::default()).then_some(STORE_FORMAT);
-        Frame::Hello { cluster, node, to, lane, format }.put(&mut buffer);
+        let release = (node != NodeId::default()).then_some(Release::THIS);
+        Frame::Hello { cluster, node, to, lane, release }.put(&mut buffer);
         loop {
             self.take_requests(&mut buffer);
             if buffer.is_empty() {

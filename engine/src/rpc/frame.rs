@@ -11,7 +11,7 @@
 //! 20  crc       u32   of the body
 //! 24  crc       u32   of the 24 bytes before
 //! 28  body            postcard of `Request`, or of `Result<Response, Error>`; in a hello of the cluster's name, the intended node
-//!                     and, from a node, its store format
+//!                     and, from a node, its store format and the version of its raft messages
 //! ```
 //!
 //! Numbers are little-endian. The first frame of a connection is a handshake (`Hello`) from the node that opened it. A node
@@ -31,6 +31,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::Lane;
 use crate::error::{Error, Invalid, Result};
+use crate::format::STORE_FORMAT;
 use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
@@ -89,6 +90,20 @@ pub fn peek_response(frame: &[u8]) -> Option<Result<Response>> {
     decode(frame.get(HEADER_BYTES..)?).ok()
 }
 
+/// What two nodes must have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Release {
+    /// The store format.
+    pub format: u32,
+    /// The version of raft's messages. Version 0 is not sent.
+    pub raft: u32,
+}
+
+impl Release {
+    /// Raise `raft` when a message between replicas changes, as it may with each release of openraft.
+    pub const THIS: Release = Release { format: STORE_FORMAT, raft: 1 };
+}
+
 /// The unit that is sent on a connection.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Frame {
@@ -102,9 +117,9 @@ pub(super) enum Frame {
         to: NodeId,
         /// The lane of the connection.
         lane: Lane,
-        /// The store format of a node. Clients send none, and neither do nodes before format 4. Those nodes refuse a hello
-        /// that has one, because bytes are left over.
-        format: Option<u32>,
+        /// The release of a node. Clients send none, and neither do nodes before format 4. A node refuses a hello that has
+        /// more fields than it knows, because bytes are left over.
+        release: Option<Release>,
     },
     /// A request.
     Request {
@@ -238,9 +253,10 @@ impl Frame {
     pub(super) fn put(&self, to: &mut BytesMut) {
         let hello;
         let (flags, kind, lane, id, within, body) = match self {
-            Frame::Hello { cluster, node, to, lane, format } => {
-                let body = match format {
-                    Some(format) => postcard::to_stdvec(&(cluster, to, format)),
+            Frame::Hello { cluster, node, to, lane, release } => {
+                let body = match release {
+                    Some(Release { format, raft: 0 }) => postcard::to_stdvec(&(cluster, to, format)),
+                    Some(Release { format, raft }) => postcard::to_stdvec(&(cluster, to, format, raft)),
                     None => postcard::to_stdvec(&(cluster, to)),
                 };
                 hello = body.expect("plain data has an encoding").into();
@@ -295,11 +311,12 @@ impl Frame {
                 Frame::Request { kind, id, within: Duration::from_millis(header.within_ms.into()), body }
             }
             (None, Some(lane)) => {
-                let ((cluster, to), format) = match decode(&body) {
-                    Ok((names, format)) => (names, Some(format)),
+                let of_node = decode(&body).or_else(|_| decode(&body).map(|(names, format)| (names, format, 0)));
+                let ((cluster, to), release) = match of_node {
+                    Ok((names, format, raft)) => (names, Some(Release { format, raft })),
                     Err(_) => (decode(&body)?, None),
                 };
-                Frame::Hello { cluster, node: NodeId(id), to, lane, format }
+                Frame::Hello { cluster, node: NodeId(id), to, lane, release }
             }
             (kind, lane) => {
                 let (kind, lane) = (kind.map_or(0, |kind| kind as u8), lane.map_or(0, |lane| lane as u8));
@@ -467,7 +484,13 @@ mod tests {
         let body = encode(&Request::Status { region: Some(RegionId(7)) }, LIMIT).unwrap();
         let answer = encode(&Err::<Response, _>(Error::Stopped), LIMIT).unwrap();
         vec![
-            Frame::Hello { cluster: "some".into(), node: NodeId(3), to: NodeId(1), lane: Lane::Bulk, format: Some(4) },
+            Frame::Hello {
+                cluster: "some".into(),
+                node: NodeId(3),
+                to: NodeId(1),
+                lane: Lane::Bulk,
+                release: Some(Release::THIS),
+            },
             Frame::Request { kind: Kind::Status, id: u64::MAX, within: Duration::from_millis(250), body },
             Frame::Answer { kind: Kind::Status, id: 0, body: answer },
         ]

@@ -27,6 +27,7 @@ use crate::event::Events;
 use crate::net::{Guard, Listener, Stream};
 use crate::options::Options;
 use crate::protocol::{Kind, Request, Response};
+use crate::task::spawn;
 
 /// Answers that are ready are written together, up to this size.
 const WRITE_BYTES: usize = 64 << 10;
@@ -70,7 +71,7 @@ pub async fn serve_guarded(
                 }
                 let session = Session::new(door.clone(), handler.clone());
                 let is_admitted = session.is_admitted.clone();
-                connections.push(Connection { task: tokio::spawn(session.run(stream, peer)), is_admitted });
+                connections.push(Connection { task: spawn(session.run(stream, peer)), is_admitted });
             }
             // The system lacks a resource such as file descriptors, or the peer disconnected before it was accepted.
             Err(err) => {
@@ -201,7 +202,7 @@ impl Session {
             // The window is never closed.
             let Ok(place) = self.window.clone().acquire_owned().await else { return Ok(()) };
             let work = Work { handler: self.handler.clone(), caller: caller.clone(), kind, id, request, deadline };
-            tokio::spawn(work.run(self.options.rpc_frame_bytes, answers.clone(), place));
+            spawn(work.run(self.options.rpc_frame_bytes, answers.clone(), place));
         }
     }
 

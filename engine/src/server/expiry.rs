@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
-use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::node::Shared;
@@ -18,6 +17,7 @@ use super::store::Store;
 use crate::protocol::{Request, Response};
 use crate::region::command::Command;
 use crate::region::expire::Expiry;
+use crate::task::join_all;
 use crate::types::{NodeId, RegionId, Timestamp};
 
 /// Looks again and again, for as long as the node is there.

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::node::Shared;
 use super::store::{Replica, State};
 use crate::fill;
+use crate::task::spawn;
 use crate::types::ReplicaId;
 
 /// What a leader reads.
@@ -50,7 +51,7 @@ pub(super) async fn work(node: Weak<Shared>) {
                 .retain(|(_, of), reading| *of != input || is_there(&reading.replica) && !reading.task.is_finished());
             for replica in &replicas {
                 readers.entry((replica.group.replica(), input)).or_insert_with(|| {
-                    let task = tokio::spawn(read_whenever_leading(node.clone(), replica.clone(), input));
+                    let task = spawn(read_whenever_leading(node.clone(), replica.clone(), input));
                     Reading { replica: replica.clone(), task }
                 });
             }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::node::Shared;
@@ -11,6 +10,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::frontend::Frontend;
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::protocol::{ProcedureRef, Request};
+use crate::task::join_all;
 use crate::types::{NodeId, RegionId};
 
 impl Shared {

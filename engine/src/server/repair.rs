@@ -25,6 +25,7 @@ use crate::protocol::{Request, Response};
 use crate::raft::{Group, Snapshot, Surroundings};
 use crate::region::{Region, Repair, Want};
 use crate::rpc::Pace;
+use crate::task::spawn;
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
 /// The snapshots that are currently leased to peers.
@@ -148,7 +149,7 @@ impl Store {
         let number = self.leases.grant(region, snapshot, Pace::of_files(&self.context.options));
         // Leased files cannot be deleted, so an idle lease must expire.
         let (leases, timeout) = (self.leases.clone(), lease_timeout(&self.context));
-        tokio::spawn(async move {
+        spawn(async move {
             while leases.has(number) {
                 sleep(timeout).await;
                 leases.end(timeout);

@@ -4,7 +4,6 @@ mod position;
 
 use std::time::Duration;
 
-use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::chunk::{Chunk, Rows};
@@ -18,6 +17,7 @@ use crate::event::Event;
 use crate::kafka::{Connection, Fetched, Led, Messages};
 use crate::options::Pauses;
 use crate::protocol::source::{Epoch, Feed, Progress, Stopped};
+use crate::task::try_join_all;
 use crate::types::OnError;
 
 /// The consumer of one connection.

@@ -5,6 +5,7 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::{AbortHandle, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep, timeout};
@@ -138,7 +139,7 @@ impl Reader<'_> {
                 };
                 running.entry(address.clone()).or_insert_with(|| {
                     let (consumer, handle) = abortable(consume(self, address, led.clone()));
-                    consumers.push(consumer);
+                    consumers.push(consumer.boxed());
                     (led, handle)
                 });
             }

@@ -29,6 +29,8 @@ const UNITS: &[Unit] = &[
     unit("format", &["error"]),
     unit("metrics", &["types", "event"]),
     unit("log_filter", &[]),
+    // Every unit may use it.
+    unit("task", &[]),
     // The seams.
     unit("clock", &[]),
     unit("disk", &[]),
@@ -141,8 +143,8 @@ const UNITS: &[Unit] = &[
 
 /// Libraries that only some units may name, and why.
 const LIBRARIES: &[(&str, &[&str], &str)] = &[
-    ("openraft", &["raft"], "its API is alpha, so only one module depends on it"),
-    ("openraft_rt", &["raft"], "its API is alpha, so only one module depends on it"),
+    ("openraft", &["raft"], "its API changes often, so only one module depends on it"),
+    ("openraft_rt", &["raft"], "its API changes often, so only one module depends on it"),
     ("kafka_protocol", &["kafka"], "a source sees messages, not the protocol"),
     ("rand", &["raft", "pg", "server"], "only elections, tickets and the secrets of connections need randomness"),
     ("datafusion", &["sql", "view", "frontend", "pg"], "regions answer scans and do not plan queries"),
@@ -151,7 +153,7 @@ const LIBRARIES: &[(&str, &[&str], &str)] = &[
         "tokio",
         &[
             "disk", "net", "tls", "log", "rpc", "raft", "region", "meta", "frontend", "pg", "fill", "kafka", "source",
-            "server", "storage", "sql",
+            "server", "storage", "sql", "task",
         ],
         "the other modules are pure; storage only waits for the disk and yields; sql only has a task-local meter",
     ),
@@ -182,7 +184,7 @@ fn modules_use_only_what_the_map_allows() {
             };
             if own.may_use.contains(&used.path) {
                 taken.insert((own.path, used.path));
-            } else if used.path != own.path {
+            } else if used.path != own.path && used.path != "task" {
                 wrong.push(format!("{at}: {} uses {path}, it may use {:?}", own.path, own.may_use));
             }
         }

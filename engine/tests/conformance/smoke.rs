@@ -308,42 +308,63 @@ fn a_store_of_format_1_is_upgraded_and_a_newer_one_is_refused() {
     assert_eq!(std::fs::read(data.join("incarnation")).unwrap(), incarnation);
 }
 
-/// `expected-*.txt` is a transcript: each statement follows `> `, and its rows follow it. The logins at its end need psql.
 #[test]
 fn the_store_and_the_backup_of_8754fc7_give_their_answers() {
+    check_release("store-8754fc7", 7751, &[("half", 800)]);
+}
+
+#[test]
+fn the_store_and_the_backup_of_ddec2ae_give_their_answers() {
+    check_release("store-ddec2ae", 7651, &[("half", 400), ("deferred", 400)]);
+}
+
+/// `expected-*.txt` is a transcript: each statement follows `> `, and its rows follow it. The logins at its end need psql.
+/// `paused` names the paused fills, and the rows that each has at least.
+fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
     let mut stored = Cluster { folder: tempfile::tempdir().unwrap(), nodes: vec![None, None, None] };
     let folder = stored.folder.path().to_path_buf();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/data/store-8754fc7.tar.gz");
-    for part in [["--strip-components=1", "--exclude=three"], ["--strip-components=2", "store-8754fc7/three"]] {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../scenarios/data/{name}.tar.gz"));
+    for part in [["--strip-components=1", "--exclude=three"], ["--strip-components=2", &format!("{name}/three")]] {
         done(&Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(&folder).args(part).output().unwrap());
     }
 
     let addresses = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|port| port.local_addr().unwrap());
     for node in 1..=3 {
         let mut config = std::fs::read_to_string(stored.config(node)).unwrap();
-        for (port, address) in (7751..).zip(addresses) {
+        for (port, address) in (first_port..).zip(addresses) {
             config = config.replace(&format!("127.0.0.1:{port}"), &address.to_string());
         }
         // The unoptimized program would spend most of the test on heartbeats.
         std::fs::write(stored.config(node), config + "heartbeat_ms = 600\nelection_min_ms = 1500\n").unwrap();
         stored.serve(node);
     }
-    stored.sql(1, "SELECT 1 / count(*) FROM sys.fills WHERE object = 'half' AND rows_done >= 800");
+    for (fill, rows) in paused {
+        stored.sql(1, &format!("SELECT 1 / count(*) FROM sys.fills WHERE object = '{fill}' AND rows_done >= {rows}"));
+    }
 
     let restored = Cluster::start(1);
     done(&seedbed(&["restore", "--config"], &restored.config(1), &[folder.join("backup").to_str().unwrap()]));
 
     for (cluster, transcript) in [(stored, "expected-store.txt"), (restored, "expected-backup.txt")].iter() {
+        let run = |sql: &str| seedbed(&["sql", "--format", "csv", "--config"], &cluster.config(1), &[sql]);
         let csv = |sql: &str| {
-            let output = seedbed(&["sql", "--format", "csv", "--config"], &cluster.config(1), &[sql]);
+            let output = run(sql);
             done(&output);
             String::from_utf8(output.stdout).unwrap()
         };
-        let job = csv("SELECT job_id FROM sys.fills WHERE object = 'half'").replace("job_id", "");
-        let transcript = std::fs::read_to_string(folder.join(transcript)).unwrap();
+        let mut transcript = std::fs::read_to_string(folder.join(transcript)).unwrap();
+        for (fill, _) in paused {
+            let job = csv(&format!("SELECT job_id FROM sys.fills WHERE object = '{fill}'")).replace("job_id", "");
+            transcript = transcript.replace(&format!("@{fill}"), job.trim());
+        }
         for step in transcript[2..].split("\n> ").take_while(|step| !step.starts_with("as ")) {
             let (sql, expected) = step.split_once('\n').unwrap_or((step, ""));
-            let found = csv(&sql.replace("@half", job.trim()));
+            if let Some(code) = expected.strip_prefix("FAILED\n") {
+                let output = run(sql);
+                assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(code), "{sql}");
+                continue;
+            }
+            let found = csv(sql);
             // A region is named without its table's id, which a restore changes.
             let found: Vec<&str> = found.lines().filter_map(|line| line.rsplit('/').next()).collect();
             assert_eq!(found.join("\n"), expected, "{sql}");

@@ -22,10 +22,10 @@ pub fn check_out(root: &Path, commit: &str, tree: &Path) -> Result<()> {
     // With the times of the commit, Cargo would take another tree's build for that of this one.
     files::output(Command::new("tar").arg("-xmf").arg(&archive).current_dir(tree))?;
     fs::remove_file(archive)?;
-    keep_times(&root.join("sim/vendor"), &tree.join("sim/vendor"))
+    keep_times(&root.join("sim/foldhash"), &tree.join("sim/foldhash"))
 }
 
-/// Gives unchanged files the times of their originals. A newer vendored crate would rebuild DataFusion.
+/// Gives unchanged files the times of their originals. A newer stand-in would rebuild DataFusion.
 fn keep_times(original: &Path, copy: &Path) -> Result<()> {
     if copy.is_dir() {
         for entry in fs::read_dir(copy)? {

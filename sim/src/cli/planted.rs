@@ -245,10 +245,9 @@ impl Tree {
                 let _ = fs::remove_dir_all(&tree.build);
             }
         }
-        // The crates that replace published ones are as old as they were when they were built; were they as new as
-        // their checkout, cargo would build them anew, and all that depends on them.
-        let vendor = Path::new("sim").join("vendor");
-        same_age(&project.root.join(&vendor), &tree.path.join(&vendor)).map_err(|err| err.to_string())?;
+        // If the stand-in were as new as its checkout, Cargo would rebuild it and all that depends on it.
+        let stand_in = Path::new("sim").join("foldhash");
+        same_age(&project.root.join(&stand_in), &tree.path.join(&stand_in)).map_err(|err| err.to_string())?;
         // Git is to know that nothing else of them has changed, else the next checkout writes them again.
         Project { root: tree.path.clone() }.git(&["update-index", "--refresh"])?;
         Ok(tree)
@@ -274,7 +273,7 @@ impl Tree {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.args(arguments).current_dir(&self.path).env("CARGO_TARGET_DIR", &self.build);
         // Each patch changes a few lines, so incremental builds pay even where CI has turned them off.
-        // Setting the variable to 1 would make sim/vendor incremental too, and rebuild all that depends on it.
+        // Setting the variable to 1 would make sim/foldhash incremental too, and rebuild all that depends on it.
         command.env_remove("CARGO_INCREMENTAL");
         // The environment of the `cargo run` that we are in is not for the copy.
         for (name, _) in std::env::vars_os() {

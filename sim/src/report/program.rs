@@ -15,7 +15,7 @@ use crate::hash::Hash128;
 use crate::text::quoted;
 
 /// The flags that an installation needs, because `cargo install --git` ignores `.cargo/config.toml`.
-pub(crate) const RUSTFLAGS: &str = "--cfg madsim -Crelro-level=partial";
+pub(crate) const RUSTFLAGS: &str = "--cfg madsim";
 
 const PROFILE: &str = env!("SIM_PROFILE");
 

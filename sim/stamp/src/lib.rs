@@ -22,7 +22,7 @@ const SOURCES: [&str; 11] = [
     "engine/src",
     "sim/Cargo.toml",
     "sim/src",
-    "sim/vendor",
+    "sim/foldhash",
     "sim/world/Cargo.toml",
     "sim/world/src",
 ];

@@ -82,7 +82,7 @@ fn the_workflow_pins_the_program_and_works_in_a_subfolder() {
         "SEEDBED_GIT: \"https://example.org/a/b\"",
         "working-directory: \"./db/tests\"",
         " ./db/tests/target/sim\n",
-        "RUSTFLAGS: --cfg madsim -Crelro-level=partial",
+        "RUSTFLAGS: --cfg madsim",
     ] {
         assert!(workflow.contains(part) && !workflow.contains("__"), "{part}\n{workflow}");
     }

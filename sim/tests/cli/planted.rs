@@ -73,7 +73,7 @@ fn a_refresh_carries_a_patch_over_moved_code_and_names_one_that_it_cannot() {
     let patch = format!("{header}--- a/old.rs\n+++ b/old.rs\n@@ -1,3 +1,2 @@\n write();\n-sync();\n answer();\n");
     project.write("sim/planted/moved.patch", &patch);
     project.write("sim/planted/gone.patch", &patch.replace("sync();", "flush();"));
-    project.write("sim/vendor/README.md", "");
+    project.write("sim/foldhash/README.md", "");
     project.write("log/new.rs", "fn append() {\n    write();\n    sync();\n    answer();\n}\n");
     git(&["init", "--quiet"]);
     git(&["add", "."]);

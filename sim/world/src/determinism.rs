@@ -4,7 +4,7 @@
 //! from addresses or from the system:
 //!
 //! - ahash gets fixed seeds from [`settle`], which must run before the first map is created.
-//! - foldhash, the default of hashbrown, has no such switch. The workspace replaces it with the copies in `sim/vendor`.
+//! - foldhash, the default of hashbrown, has no such switch. The workspace replaces it with a stand-in from `sim/foldhash`.
 //! - madsim seeds the hasher of `std` on the simulation's thread. That hasher counts the maps created on a thread, so
 //!   the order of a map may depend on how many were created before it.
 

@@ -69,7 +69,7 @@ async fn serve(config: &Config) -> Result<()> {
             driver.send(&None::<Event>);
         }
     });
-    Node::run(node, seams, drop).await.map_err(|stop| stop.0)
+    Node::run_full(node, config.options.clone(), seams, Default::default(), drop).await.map_err(|stop| stop.0)
 }
 
 #[derive(Debug, Default)]

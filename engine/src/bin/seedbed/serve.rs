@@ -31,7 +31,7 @@ pub async fn run(config: &Config, stop: &Stop) -> Result<()> {
     #[cfg(target_os = "linux")]
     refuse_huge_pages();
     let (id, (started, handle)) = (node.node, tokio::sync::oneshot::channel());
-    let running = Node::run_with_brokers(node, seams, brokers, |node| {
+    let running = Node::run_full(node, config.options.clone(), seams, brokers, |node| {
         let _ = started.send(node);
     });
     let ports = async {

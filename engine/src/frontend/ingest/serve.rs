@@ -7,7 +7,6 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::datatypes::{Field, Schema as ArrowSchema};
-use futures::future::try_join_all;
 
 use super::ParquetFile;
 use super::rows::Source;
@@ -24,6 +23,7 @@ use crate::frontend::write::another_table;
 use crate::options::Options;
 use crate::protocol::load::{FileProgress, LoadAnswer, LoadRequest, Piece, WholeFile};
 use crate::protocol::{Request, Response};
+use crate::task::try_join_all;
 use crate::types::{TableId, decode_batch};
 
 /// The most bytes of a piece. A larger log entry would delay the other writes of its region.

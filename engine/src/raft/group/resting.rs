@@ -1,6 +1,6 @@
 //! A group's part in the node's beats (`beats`): it makes and answers claims, and wakes openraft when that is needed.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,42 +15,66 @@ use crate::options::Options;
 use crate::raft::contact::{Claim, Contact, Reply};
 use crate::raft::runtime::Runtime;
 use crate::raft::types::{log_id, vote};
+use crate::task::spawn;
 use crate::types::{NodeId, ReplicaId};
 
 pub(super) struct Resting {
     contact: Mutex<Contact>,
-    is_ticking: AtomicBool,
     /// The reads that wait for a real heartbeat. openraft does not resend a lost one.
     confirming: AtomicUsize,
-    /// A write renews a lease of this age, so that it does not expire in openraft's queue.
-    renew_after: Duration,
+    /// The length of openraft's lease.
+    lease: Duration,
+    /// Real heartbeats keep the lease until then, because renewing it was slow. A write that has timed out behind a
+    /// renewal would otherwise do so at each retry.
+    keeps_lease_until: Mutex<Instant>,
 }
 
 impl Resting {
     pub fn new(options: &Options) -> Resting {
         Resting {
             contact: Mutex::new(Contact::new(options, Runtime::thread_rng().random(), Instant::now())),
-            is_ticking: AtomicBool::new(false),
             confirming: AtomicUsize::new(0),
-            renew_after: Duration::from_millis(options.election_max_ms) / 2,
+            lease: Duration::from_millis(options.election_min_ms),
+            keeps_lease_until: Mutex::new(Instant::now()),
         }
     }
 }
 
 impl Group {
-    /// Starts or stops the election timer. A leader gives `send` a claim for each follower.
-    pub(in crate::raft) fn tick(&self, now: Instant, mut send: impl FnMut(NodeId, Claim)) {
+    /// When this replica stands for election, unless a leader reaches it before.
+    pub(in crate::raft) fn election_due(&self, now: Instant) -> Option<Instant> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let members = metrics.membership_config.membership();
+        let (is_leader, durable) = (metrics.state.is_leader(), vote(&metrics.vote));
+        self.contact().record_vote(durable, now);
+        let due = self.contact().election_due();
+
+        // openraft's timer elects a sole voter at once. Only that timer can end a transfer that has failed.
+        let is_alone = !is_leader && members.voter_ids().eq([self.replica.0]);
+        let has_no_successor = is_leader && self.contact().has_resigned(durable.term) && now >= due;
+        let may_stand = self.elect(|stands| stands.has_timer = is_alone || has_no_successor);
+
+        let is_formed = metrics.membership_config.log_id().is_some();
+        let is_saving_vote = self.knows_term_after(durable.term);
+        (may_stand && is_formed && !is_leader && !is_alone && !is_saving_vote).then_some(due)
+    }
+
+    /// Starts a pre-vote if the election timeout has passed.
+    pub(in crate::raft) async fn stand_if_due(&self) {
+        let now = Instant::now();
+        if self.election_due(now).is_some_and(|due| due <= now) {
+            self.contact().restart_timer(Runtime::thread_rng().random(), now);
+            let _ = self.raft.trigger().elect(true).await;
+        }
+    }
+
+    /// A leader gives `send` a claim for each follower.
+    pub(in crate::raft) fn claim(&self, mut send: impl FnMut(NodeId, Claim)) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();
         let is_leader = metrics.state.is_leader();
-
-        let is_alone = || members.voter_ids().eq([self.replica.0]);
-        let is_formed = metrics.membership_config.log_id().is_some();
-        let must_tick = !is_leader && is_formed && (self.contact().may_elect(now) || is_alone());
-        if self.resting.is_ticking.swap(must_tick, Ordering::Relaxed) != must_tick {
-            self.raft.runtime_config().tick(must_tick);
-        }
 
         // The metrics are stale while openraft waits for a vote's fsync.
         let leader = vote(&metrics.vote);
@@ -64,7 +88,7 @@ impl Group {
             let matched = matched.as_ref().map(log_id);
             send(NodeId(*node), Claim { to: ReplicaId(*follower), leader, matched, committed: committed.min(matched) });
         }
-        if self.resting.confirming.load(Ordering::Relaxed) > 0 {
+        if self.resting.confirming.load(Ordering::Relaxed) > 0 || Instant::now() < *self.keeps_lease_until() {
             self.send_heartbeat();
         }
     }
@@ -72,16 +96,14 @@ impl Group {
     pub(in crate::raft) fn answer_claim(&self, claim: &Claim, now: Instant) -> Reply {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        if metrics.running_state.is_err() || self.knows_term_after(claim.leader.term) {
+        if metrics.running_state.is_err() || !self.record_leader(claim.leader.term, now) {
             return Reply::Refused;
         }
-        self.contact().record_claim(claim.leader.term, now);
+        let log = self.log.state();
+        let follows = log.vote == Some(claim.leader) && metrics.last_leader_contact.is_some();
+        let has_entries = log.last.max(log.purged) >= claim.matched;
         let has_commit = metrics.local_committed.as_ref().map(log_id) >= claim.committed;
-        if has_commit && self.heartbeats.can_answer(claim.leader, claim.matched) {
-            Reply::InSync
-        } else {
-            Reply::Behind
-        }
+        if follows && has_entries && has_commit { Reply::InSync } else { Reply::Behind }
     }
 
     pub(in crate::raft) fn record_reply(&self, claim: &Claim, reply: Reply, sent: Instant) {
@@ -91,6 +113,15 @@ impl Group {
         if reply != Reply::InSync {
             self.send_heartbeat();
         }
+    }
+
+    /// A message from the leader of `term` postpones the election. Returns false if that leader is deposed.
+    pub(super) fn record_leader(&self, term: u64, now: Instant) -> bool {
+        let is_current = !self.knows_term_after(term);
+        if is_current {
+            self.contact().record_claim(term, now);
+        }
+        is_current
     }
 
     /// The leader of `term` hands over. A late copy of that message changes nothing.
@@ -117,10 +148,18 @@ impl Group {
     /// the write is refused at once.
     pub(super) async fn renew_lease(&self, since: Instant) {
         let age = self.raft.metrics().borrow_watched().last_quorum_acked.as_ref().map(|at| at.elapsed());
-        let renew_after = self.resting.renew_after;
-        if age.is_none_or(|age| age >= renew_after) && self.raft.is_leader() && self.has_live_leader() {
-            let _ = timeout(renew_after.saturating_sub(since.elapsed()), self.committed()).await;
+        let lease = self.resting.lease;
+        // The last quarter is for the time in openraft's queue.
+        if age.is_none_or(|age| age >= lease * 3 / 4) && self.raft.is_leader() && self.has_live_leader() {
+            let _ = timeout(lease.saturating_sub(since.elapsed()), self.committed()).await;
+            if since.elapsed() > lease / 8 {
+                *self.keeps_lease_until() = Instant::now() + lease * 10;
+            }
         }
+    }
+
+    fn keeps_lease_until(&self) -> MutexGuard<'_, Instant> {
+        self.resting.keeps_lease_until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends real heartbeats until `read` is done.
@@ -134,13 +173,13 @@ impl Group {
         self.resting.contact.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn knows_term_after(&self, term: u64) -> bool {
+    pub(super) fn knows_term_after(&self, term: u64) -> bool {
         self.log.state().vote.is_some_and(|own| own.term > term)
     }
 
     fn send_heartbeat(&self) {
         // The other groups' beats must not wait for room in this one's queue.
         let raft = self.raft.clone();
-        tokio::spawn(async move { raft.trigger().heartbeat().await });
+        spawn(async move { raft.trigger().heartbeat().await });
     }
 }

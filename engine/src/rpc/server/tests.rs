@@ -11,8 +11,8 @@ use proptest::test_runner::TestRunner;
 use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 
 use super::*;
-use crate::format::STORE_FORMAT;
 use crate::net::{Net, Principal};
+use crate::rpc::frame::Release;
 use crate::rpc::{Lane, Peers};
 use crate::types::NodeId;
 
@@ -109,8 +109,8 @@ fn session() -> Session {
 }
 
 fn hello(node: NodeId) -> Frame {
-    let format = (node != CLIENT).then_some(STORE_FORMAT);
-    Frame::Hello { cluster: "c".into(), node, to: NODE, lane: Lane::Raft, format }
+    let release = (node != CLIENT).then_some(Release::THIS);
+    Frame::Hello { cluster: "c".into(), node, to: NODE, lane: Lane::Raft, release }
 }
 
 fn sql(text: &str) -> Request {
@@ -179,14 +179,19 @@ async fn a_client_past_the_limit_is_told_so_and_nodes_still_connect() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_store_format_is_refused_with_both_numbers() {
+async fn a_node_of_another_release_is_refused_with_both_numbers() {
     let (port, _) = Port::serve(None, Options::default());
-    for (format, named) in [(None, "3 or lower"), (Some(99), "99")] {
-        let hello = Frame::Hello { cluster: "c".into(), node: NodeId(2), to: NODE, lane: Lane::Raft, format };
+    let Release { format, raft } = Release::THIS;
+    for (release, theirs, own) in [
+        (None, "store format 3 or lower", format),
+        (Some(Release { format: 99, raft }), "store format 99", format),
+        (Some(Release { format, raft: 0 }), "raft protocol 0", raft),
+    ] {
+        let hello = Frame::Hello { cluster: "c".into(), node: NodeId(2), to: NODE, lane: Lane::Raft, release };
         let mut reply = Vec::new();
         port.open(&bytes_of(&hello)).await.read_to_end(&mut reply).await.unwrap();
         let reply = String::from_utf8_lossy(&reply);
-        assert!(reply.contains(&format!("n2 has store format {named}, and node n1 has {STORE_FORMAT}")), "{reply}");
+        assert!(reply.contains(&format!("n2 has {theirs}, and node n1 has {own}")), "{reply}");
     }
 }
 
@@ -208,7 +213,7 @@ async fn silent_connections_make_room_for_new_ones_and_are_closed_in_time() {
 #[tokio::test]
 async fn a_large_first_frame_is_refused_at_its_header() {
     let (port, _) = Port::serve(None, Options::default());
-    let large = Frame::Hello { cluster: "c".repeat(1 << 20), node: CLIENT, to: NODE, lane: Lane::Raft, format: None };
+    let large = Frame::Hello { cluster: "c".repeat(1 << 20), node: CLIENT, to: NODE, lane: Lane::Raft, release: None };
     assert!(is_closed(&mut port.open(&bytes_of(&large)[..100]).await).await);
 }
 

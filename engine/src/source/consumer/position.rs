@@ -1,7 +1,6 @@
 //! Where a consumer reads: the first offsets, restarts after a gap, and the checks that the stored offsets still name
 //! the same messages.
 
-use futures::future::try_join_all;
 use tokio::time::Instant;
 
 use super::{Consumer, Interrupted};
@@ -10,6 +9,7 @@ use crate::kafka::{Bound, Led};
 use crate::protocol::source::{Epoch, Feed, Progress, Seek, Stopped};
 use crate::source::loss::{Loss, Losses, find_losses};
 use crate::source::reports::busy;
+use crate::task::try_join_all;
 use crate::types::StartAt;
 
 impl Consumer<'_> {

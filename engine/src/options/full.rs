@@ -1,0 +1,84 @@
+//! The successor of [`Options`], whose fields are frozen.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+use serde::de::{Deserializer, Error as _};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::Options;
+
+/// All options of a node. A new option is a field here. In a file, its key stands among those of `base`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FullOptions {
+    /// The options that programs build by literal.
+    #[serde(flatten)]
+    pub base: Options,
+}
+
+impl From<Options> for FullOptions {
+    fn from(base: Options) -> FullOptions {
+        FullOptions { base }
+    }
+}
+
+impl Deref for FullOptions {
+    type Target = Options;
+
+    fn deref(&self) -> &Options {
+        &self.base
+    }
+}
+
+impl FullOptions {
+    /// Reads the options of a file, for `#[serde(deserialize_with)]`. It refuses unknown keys, and an error has its
+    /// position in the file. `flatten` alone does neither.
+    pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<FullOptions, D::Error> {
+        let mut all = defaults();
+        for (Name(name), value) in BTreeMap::<Name, u64>::deserialize(deserializer)? {
+            all.insert(name, value.into());
+        }
+        FullOptions::deserialize(Value::Object(all)).map_err(D::Error::custom)
+    }
+}
+
+/// The name of an option that exists.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(try_from = "String")]
+struct Name(String);
+
+impl TryFrom<String> for Name {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Name, String> {
+        let known = defaults();
+        if known.contains_key(&name) {
+            return Ok(Name(name));
+        }
+        let known: Vec<&str> = known.keys().map(String::as_str).collect();
+        Err(format!("unknown field `{name}`, expected one of `{}`", known.join("`, `")))
+    }
+}
+
+fn defaults() -> Map<String, Value> {
+    match serde_json::to_value(FullOptions::default()) {
+        Ok(Value::Object(defaults)) => defaults,
+        _ => unreachable!("a struct of numbers is a JSON object"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_flat_and_a_mistake_has_its_position() {
+        let read = |text| FullOptions::read(toml::Deserializer::parse(text).unwrap());
+        assert_eq!(read("fill_window = 9"), Ok(Options { fill_window: 9, ..Options::default() }.into()));
+        for (text, wrong) in [("fill_window = 9\nwindow = 1", "window"), ("rpc_window = 9\nfill_window = -1", "-1")] {
+            assert_eq!(&text[read(text).unwrap_err().span().unwrap()], wrong);
+        }
+    }
+}
