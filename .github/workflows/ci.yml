@@ -17,6 +17,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 permissions:
+  actions: read
   contents: read
 
 env:
@@ -32,6 +33,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: check
+          build: .ci/clippy
       - run: .ci/run
       - uses: actions/upload-artifact@v7
         if: failure()
@@ -54,11 +56,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: dev
-      - uses: actions/cache/restore@v6
-        with:
-          path: target/corpus
-          key: corpus-${{ github.run_id }}
-          restore-keys: corpus-
+      - uses: ./.github/actions/corpus
       - run: cargo sim hunt --diff HEAD^1 --for 5m --seed git --corpus target/corpus --format github --out hunt
       - uses: actions/upload-artifact@v7
         if: failure()
@@ -67,8 +65,26 @@ jobs:
           path: hunt
           if-no-files-found: ignore
 
-  # Builds both programs, and replays a seed twice: the second replay fails if its fingerprint differs.
+  # Records a run for `macos`. On main it also writes the cache that pull requests start from.
+  record:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: dev
+      - run: cargo sim replay fill_resumes_after_leader_power_loss --seed 1 --out from-linux
+      - uses: actions/upload-artifact@v7
+        with:
+          name: from-linux
+          path: from-linux
+          include-hidden-files: true
+
+  # Builds both programs on ARM. A replay of its own run fails if the fingerprint differs. A replay of the run from x86-64
+  # must pass with the same snapshots, and the job's summary says whether the fingerprint is the same too.
   macos:
+    needs: record
     runs-on: macos-latest
     timeout-minutes: 60
     steps:
@@ -76,9 +92,28 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: macos
-      - run: cargo build --workspace --locked
+          build: cargo build --workspace --locked
       - run: cargo sim replay fill_resumes_after_leader_power_loss --seed 1 --out kept
       - run: cargo sim replay kept
+      - uses: actions/download-artifact@v8
+        with:
+          name: from-linux
+          path: from-linux
+      - run: cargo sim replay from-linux --out replayed
+      - run: jq -r '"- \(.target) \(.report.fingerprint)"' {from-linux,replayed}/*/repro.json >> "$GITHUB_STEP_SUMMARY"
+
+  # The `rust-version` of Cargo.toml.
+  oldest-rust:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: oldest
+          rust: "1.94.0"
+          build: cargo check --workspace --all-targets --locked
 
   # Known vulnerabilities, licences and sources of all dependencies: .deny.toml.
   dependencies:
@@ -102,6 +137,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: sweep
+          build: cargo sim-fast --version
       - name: Sweep
         env:
           SEEDS: ${{ inputs.seeds || '1000' }}
@@ -156,11 +192,8 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: sweep
-      - uses: actions/cache/restore@v6
-        with:
-          path: target/corpus
-          key: corpus-${{ github.run_id }}
-          restore-keys: corpus-
+          build: cargo sim-fast --version
+      - uses: ./.github/actions/corpus
       - run: |
           cargo sim-fast hunt --for 2h --seed "$GITHUB_RUN_NUMBER" --shard ${{ matrix.shard }}/2 --shrink-for 15m \
             --corpus target/corpus --format github --junit hunt/report.xml --out hunt
@@ -194,6 +227,12 @@ jobs:
         with:
           path: target/corpus
           key: corpus-${{ github.run_id }}-${{ github.run_attempt }}
+      - uses: actions/upload-artifact@v7
+        with:
+          name: corpus
+          path: target/corpus
+          overwrite: true
+          if-no-files-found: ignore
 
   # Damage that is more than replicas can repair: much is refused then, and nothing may be wrong.
   unbounded:
@@ -205,6 +244,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: sweep
+          build: cargo sim-fast --version
       - run: cargo sim-fast fuzz --profile unbounded --for 1h --allow vacuous --shrink --format github --out part
       - uses: actions/upload-artifact@v7
         if: failure()

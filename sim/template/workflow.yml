@@ -11,6 +11,7 @@ on:
   workflow_dispatch:
 
 permissions:
+  actions: read
   contents: read
 
 # A seed repeats only in the same program. To upgrade, copy the commit and the Rust version from `sim --version`.
@@ -83,6 +84,18 @@ jobs:
           path: ~/corpus
           key: corpus/__NAME__/${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: corpus/__NAME__/
+      # GitHub evicts a cache after seven idle days, or when the quota is full.
+      - name: Fall back on the last uploaded corpus
+        if: steps.corpus.outputs.cache-matched-key == ''
+        continue-on-error: true
+        env:
+          GH_TOKEN: ${{ github.token }}
+          ARTIFACT: corpus-__NAME__
+        run: |
+          echo "::warning::The cache has no corpus. Looking for the last uploaded one."
+          run=$(gh api --method GET "repos/$GITHUB_REPOSITORY/actions/artifacts" --raw-field "name=$ARTIFACT" --jq \
+            '[.artifacts[] | select(.expired | not) | .workflow_run | select(.head_repository_id == .repository_id) | .id] | max // empty')
+          [ -z "$run" ] || gh run download "$run" --name "$ARTIFACT" --dir ~/corpus
       - name: Hunt in the changes
         if: github.event_name == 'pull_request'
         run: sim hunt --diff HEAD^1 --for 2m --seed git --corpus ~/corpus --format github
@@ -95,6 +108,13 @@ jobs:
         with:
           path: ~/corpus
           key: ${{ steps.corpus.outputs.cache-primary-key }}
+      - uses: actions/upload-artifact@v7
+        if: ${{ !cancelled() && steps.nightly.outcome != 'skipped' }}
+        with:
+          name: corpus-__NAME__
+          path: ~/corpus
+          overwrite: true
+          if-no-files-found: ignore
       - uses: actions/upload-artifact@v7
         if: failure()
         with:

@@ -1,38 +1,49 @@
 name: setup
-description: Installs Rust and restores the build of the dependencies.
+description: Installs Rust, and builds from the cached dependencies.
 
 inputs:
   cache:
     description: Jobs that build with the same settings share a name.
     required: true
+  build:
+    description: The command that builds what the cache holds.
+    default: cargo sim --version
+  rust:
+    description: The version is pinned, because each release of clippy has new lints.
+    default: "1.95.0"
 
 runs:
   using: composite
   steps:
     - id: rust
       shell: bash
+      env:
+        RUST: ${{ inputs.rust }}
       run: |
-        rustup toolchain install stable --profile minimal --component rustfmt,clippy
-        rustup default stable
-        echo "version=$(rustc --version | cut -d ' ' -f 2)" >> "$GITHUB_OUTPUT"
+        rustup toolchain install "$RUST" --profile minimal --component rustfmt,clippy
+        rustup default "$RUST"
         echo "CARGO_INCREMENTAL=0" >> "$GITHUB_ENV"
-    # Not a Rust cache action: those drop path dependencies such as sim/vendor, and Arrow and DataFusion depend on it.
-    - uses: actions/cache@v6
+        {
+          echo 'paths<<END'
+          printf '%s\n' '~/.cargo/registry/'{index,cache} target/{debug,sweep,real/debug}/{.fingerprint,build,deps}
+          echo END
+        } >> "$GITHUB_OUTPUT"
+    # Not a Rust cache action: those drop path dependencies such as sim/foldhash, and Arrow and DataFusion depend on it.
+    - uses: actions/cache/restore@v6
+      id: cache
       with:
-        path: |
-          ~/.cargo/registry/index
-          ~/.cargo/registry/cache
-          target/debug/.fingerprint
-          target/debug/build
-          target/debug/deps
-          target/sweep/.fingerprint
-          target/sweep/build
-          target/sweep/deps
-          target/real/debug/.fingerprint
-          target/real/debug/build
-          target/real/debug/deps
-        key: ${{ inputs.cache }}-${{ runner.os }}-${{ runner.arch }}-${{ steps.rust.outputs.version }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '*/Cargo.toml', '.cargo/*', 'sim/vendor/**') }}
+        path: ${{ steps.rust.outputs.paths }}
+        key: ${{ inputs.cache }}-${{ runner.os }}-${{ runner.arch }}-${{ inputs.rust }}-${{ hashFiles('sim/foldhash/**') }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', '*/Cargo.toml', '.cargo/*') }}
+        restore-keys: ${{ inputs.cache }}-${{ runner.os }}-${{ runner.arch }}-${{ inputs.rust }}-${{ hashFiles('sim/foldhash/**') }}-
     # Cargo rebuilds a path dependency whose files are newer than its build, and a checkout makes all files new.
-    # The cache key covers their content, so an old date hides no change.
+    # Both keys cover their content, so an old date hides no change.
     - shell: bash
-      run: find sim/vendor -type f -exec touch -t 200001010000 {} +
+      run: find sim/foldhash -type f -exec touch -t 200001010000 {} +
+    - shell: bash
+      run: ${{ inputs.build }}
+    # Saved here and not at the end of the job, so that a failing test does not cost another build.
+    - uses: actions/cache/save@v6
+      if: steps.cache.outputs.cache-hit != 'true'
+      with:
+        path: ${{ steps.rust.outputs.paths }}
+        key: ${{ steps.cache.outputs.cache-primary-key }}

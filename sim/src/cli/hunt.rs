@@ -212,7 +212,11 @@ impl Hunt {
         }
 
         if let Some(folder) = &self.corpus {
+            let is_missing = !folder.exists();
             corpus::prepare("--corpus", folder)?;
+            if is_missing {
+                note(format!("warning: --corpus: {} did not exist, so no grown corpus is used", folder.display()));
+            }
         }
         // The entries of scenarios that do not take part stay in the corpus.
         let all = Library::of_files(project, &project.files().unwrap_or_default());

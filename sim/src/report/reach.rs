@@ -5,6 +5,9 @@ use serde_json::{Value, json};
 use super::annotations;
 use crate::text::counted;
 
+/// GitHub shows this many warnings of a step.
+const WARNINGS_MAX: usize = 10;
+
 /// A file and the number of a line.
 pub(crate) type Line = (String, usize);
 
@@ -45,9 +48,16 @@ impl Reach {
     }
 
     pub fn annotations(&self) -> Vec<String> {
-        let warning =
-            |(file, first, last)| annotations::at_lines(file, first, last, "No run of the hunt reached this change.");
-        ranges(&self.unreached).into_iter().map(warning).collect()
+        let ranges = ranges(&self.unreached);
+        let mut warnings = Vec::new();
+        for (number, (file, first, last)) in (1..=WARNINGS_MAX).zip(&ranges) {
+            let mut message = "No run of the hunt reached this change.".to_string();
+            if number == WARNINGS_MAX && ranges.len() > number {
+                message += &format!(" The log lists {} more.", ranges.len() - number);
+            }
+            warnings.push(annotations::at_lines(file, *first, *last, &message));
+        }
+        warnings
     }
 }
 
@@ -55,4 +65,18 @@ impl Reach {
 fn ranges(lines: &[Line]) -> Vec<(&str, usize, usize)> {
     let sequences = lines.chunk_by(|one, next| one.0 == next.0 && one.1 + 1 == next.1);
     sequences.map(|lines| (lines[0].0.as_str(), lines[0].1, lines[lines.len() - 1].1)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tenth_warning_counts_the_rest() {
+        let warnings = |ranges: usize| {
+            let unreached = (1..=ranges).map(|range| ("a.rs".to_string(), range * 2)).collect();
+            Reach { unreached, ..Reach::default() }.annotations()
+        };
+        assert_eq!(warnings(13)[9..], [warnings(10)[9].clone() + " The log lists 3 more."]);
+    }
 }
