@@ -52,6 +52,20 @@ const FAMILIES: &[Family] = &[
 
 /// Gives `report` a description of each other call of this thread. The thread waits meanwhile.
 pub(super) fn watch(report: fn(String)) -> io::Result<()> {
+    // Linux 5.0 to 5.4 has listeners, but cannot continue a call. A filter cannot be removed, so another thread tries it.
+    let trial = std::thread::Builder::new().spawn(|| {
+        listen(drop)?;
+        // SAFETY: the call has no argument.
+        if unsafe { syscall(SYS_getpid) } < 0 {
+            return Err(io::Error::other("the kernel cannot continue a reported call, which needs Linux 5.5"));
+        }
+        Ok(())
+    })?;
+    trial.join().map_err(|_| io::Error::other("the trial of the filter panicked"))??;
+    listen(report)
+}
+
+fn listen(report: fn(String)) -> io::Result<()> {
     // The second thread comes first, or it would inherit the filter.
     let (send, listener) = std::sync::mpsc::channel();
     std::thread::Builder::new().spawn(move || listener.recv().map(|listener| serve(&listener, report)))?;
@@ -93,17 +107,17 @@ fn filter() -> Vec<sock_filter> {
     filter
 }
 
-/// Returns when the watched thread has ended.
+/// Returns when the watched thread has ended, or the kernel refuses. Its calls then fail with ENOSYS, and do not hang.
 fn serve(listener: &OwnedFd, report: fn(String)) {
-    loop {
+    while has_call(listener) {
         let data = seccomp_data { nr: 0, arch: 0, instruction_pointer: 0, args: [0; 6] };
         let mut call = seccomp_notif { id: 0, pid: 0, flags: 0, data };
         // SAFETY: the request writes one `seccomp_notif`.
         if unsafe { ioctl(listener.as_raw_fd(), SECCOMP_IOCTL_NOTIF_RECV, &raw mut call) } < 0 {
-            match io::Error::last_os_error().kind() {
-                io::ErrorKind::Interrupted => continue,
-                _ => return,
+            if was_interrupted() {
+                continue;
             }
+            return;
         }
         if let Some(described) = describe(&call.data) {
             report(described);
@@ -111,8 +125,27 @@ fn serve(listener: &OwnedFd, report: fn(String)) {
         let mut answer =
             seccomp_notif_resp { id: call.id, val: 0, error: 0, flags: SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32 };
         // SAFETY: the request reads one `seccomp_notif_resp`.
-        unsafe { ioctl(listener.as_raw_fd(), SECCOMP_IOCTL_NOTIF_SEND, &raw mut answer) };
+        while unsafe { ioctl(listener.as_raw_fd(), SECCOMP_IOCTL_NOTIF_SEND, &raw mut answer) } < 0 {
+            match io::Error::last_os_error().raw_os_error() {
+                Some(EINTR) => {}
+                Some(ENOENT) => break,
+                _ => return,
+            }
+        }
     }
+}
+
+/// Waits for a call. Returns false when the watched thread has ended.
+fn has_call(listener: &OwnedFd) -> bool {
+    let mut waited = pollfd { fd: listener.as_raw_fd(), events: POLLIN, revents: 0 };
+    // SAFETY: the call writes one `pollfd`.
+    while unsafe { poll(&raw mut waited, 1, -1) } < 0 && was_interrupted() {}
+    waited.revents & POLLHUP == 0
+}
+
+/// Whether a signal has interrupted this thread's last call (EINTR), or that of the watched thread (ENOENT).
+fn was_interrupted() -> bool {
+    matches!(io::Error::last_os_error().raw_os_error(), Some(EINTR | ENOENT))
 }
 
 /// `openat "/etc/hosts" (a real file)`. None if the path is harmless.
