@@ -2,21 +2,30 @@
 //! must pass, and its snapshots must equal the reviewed files. `sim::report::snapshot` lists the kinds and their files.
 //!
 //! `cargo sim review` or `cargo insta review` shows what changed.
-//! Three more tests show that the files record the product and not the scheduler:
+//!
+//! The ignored tests repeat runs, and `.ci/run` includes them. They show that the files record the product and not the scheduler:
 //! every story and fill again under another schedule, one scenario with 20 seeds and three sets of options against its snapshots,
 //! and one of which every answer to every client is the same under nineteen unusual sets of options (a test each).
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use libtest_mimic::{Arguments, Failed, Trial};
+use sim::outcome::Outcome;
 use sim::outcome::report::SeedReport;
+use sim::plan::Plan;
 use sim::report::directory::read_repro;
 use sim::report::snapshot::{self, Kind, Snapshot};
+use sim::run::Setup;
 use sim::scenario::Scenario;
+use sim::sweep::judge::judge_alone;
+use sim::sweep::process::{Keep, Workers};
 use sim::sweep::project::Project;
+use sim::sweep::worker::{Job, Work};
 use tempfile::TempDir;
 
 fn main() {
@@ -46,7 +55,7 @@ fn tests(project: &Project, scenarios: Vec<Scenario>) -> Vec<Trial> {
             if has_story || has_fill(project, &scenario, seed) {
                 let (project, scenario) = (project.clone(), scenario.clone());
                 let name = format!("{name}_scheduled_otherwise");
-                tests.push(Trial::test(name, move || stirred(&project, &scenario, seed)));
+                tests.push(Trial::test(name, move || stirred(&project, &scenario, seed)).with_ignored_flag(true));
             }
             let (project, scenario) = (project.clone(), scenario.clone());
             tests.push(Trial::test(name, move || test(&project, &scenario, seed)));
@@ -55,7 +64,8 @@ fn tests(project: &Project, scenarios: Vec<Scenario>) -> Vec<Trial> {
     tests.extend(same_answers(project));
     let project = project.clone();
     let name = "the_result_is_one_for_every_seed_and_every_set_of_options";
-    tests.push(Trial::test(name, move || one_result(&project, "leader_power_loss_during_load")));
+    tests
+        .push(Trial::test(name, move || one_result(&project, "leader_power_loss_during_load")).with_ignored_flag(true));
     tests
 }
 
@@ -210,7 +220,7 @@ fn same_answers(project: &Project) -> Vec<Trial> {
             first_difference(&usual, &other).map_or(Ok(()), |difference| Err(difference.into()))
         })
     };
-    UNUSUAL.iter().map(trial).collect()
+    UNUSUAL.iter().map(|unusual| trial(unusual).with_ignored_flag(true)).collect()
 }
 
 /// What the clients are told with these options.
@@ -238,23 +248,27 @@ fn first_difference(one: &History, other: &History) -> Option<String> {
 }
 
 fn test(project: &Project, scenario: &Scenario, seed: u64) -> Result<(), Failed> {
-    let out = run_directory(project)?;
-    let (at, directory) = (seed.to_string(), out.path().to_string_lossy());
-    let lines = sim(&project.root, &["replay", &scenario.name, "--seed", &at, "--out", &directory])?;
-    let line = &lines[0];
-    // What differs from the reviewed files is insta's to say.
-    if line["outcome"] != "pass" && line["outcome"] != "snapshot" {
-        let screen =
-            Command::new(env!("CARGO_BIN_EXE_sim")).arg("show").arg(out.keep()).current_dir(&project.root).output()?;
-        return Err(String::from_utf8_lossy(&screen.stdout).into_owned().into());
+    let report = judge_alone(run(scenario, seed), scenario.expect.outcome);
+    if report.outcome != Outcome::Pass {
+        // Only a failure is worth the recording of its events.
+        let mut replay = Command::new(env!("CARGO_BIN_EXE_sim"));
+        replay.args(["replay", &scenario.name, "--seed", &seed.to_string()]).current_dir(&project.root);
+        return Err(format!("{}\n{}", report.signature, String::from_utf8_lossy(&replay.output()?.stdout)).into());
     }
-    let report = read_repro(&out.path().join(format!("{}@{seed}", scenario.name)))?.report;
     // Each one is asserted, so that one review shows all that changed.
     let asserted: Vec<_> = snapshot::of_run(&project.snapshots(), scenario, seed, &report)
         .iter()
         .map(|one| assert_snapshot(one, &report))
         .collect();
     asserted.into_iter().collect()
+}
+
+fn run(scenario: &Scenario, seed: u64) -> SeedReport {
+    let setup =
+        Setup { plan: Plan::resolve(scenario, seed), directory: scenario.directory.clone(), until: None, disks: None };
+    let job = Job { work: Work::Run(Box::new(setup)), memory_mb: 4_096, wall_ms: 300_000, record: false, trace: None };
+    let workers = Workers::new(env!("CARGO_BIN_EXE_sim").into(), Duration::from_millis(job.wall_ms));
+    workers.run(&job, &Keep::default(), &AtomicBool::new(false))
 }
 
 /// One at a time: two seeds of a scenario have one result, and would both write the file of a new one.
