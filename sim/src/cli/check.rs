@@ -30,7 +30,7 @@ impl Check {
     pub(super) fn run(self) -> Ended {
         let project = project_for(&self.scenarios)?;
         let files = project.select(&self.scenarios).map_err(Failure::usage)?;
-        let scenarios = project.read(&files).map_err(Failure::usage)?;
+        let scenarios = project.read_full(&files).map_err(Failure::usage)?;
         let cells = |scenario: &Scenario| (1..=scenario.cells.len().max(1) as u64).collect::<Vec<_>>();
         for (scenario, seed) in scenarios.iter().flat_map(|one| cells(one).into_iter().map(move |seed| (one, seed))) {
             // A plan that cannot be printed and read again could not be replayed.
@@ -46,7 +46,10 @@ impl Check {
                 )));
             }
         }
-        super::snapshots::remarks(&project, &Vec::from_iter(&scenarios)).iter().for_each(say);
+        scenarios.iter().flat_map(|scenario| scenario.picked_options()).for_each(say);
+        super::snapshots::remarks(&project, &Vec::from_iter(scenarios.iter().map(|full| &full.base)))
+            .iter()
+            .for_each(say);
         let are = if scenarios.len() == 1 { "is" } else { "are" };
         say(format!("{} {are} well-formed", counted(scenarios.len() as u64, "scenario")));
         Ok(Outcome::Pass)

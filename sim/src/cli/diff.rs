@@ -10,6 +10,7 @@ use clap::Args;
 
 use self::course::Course;
 use super::{Failure, here, project, say, show};
+use crate::outcome::full::FullReport;
 use crate::report::diff::{bounded, diff};
 use crate::report::directory::{EVENTS, Repro, only_seed, read_repro};
 use crate::report::program;
@@ -99,9 +100,8 @@ fn same_build(a: &Path, b: &Path, was: &Repro, is: &Repro) -> Result<bool, Failu
 fn two_builds(was: &Repro, is: &Repro) -> bool {
     say(format!("two builds ({} and {}): outcomes and snapshots are compared, not events", was.build, is.build));
     let decisions = |repro: &Repro| {
-        let decided =
-            repro.report.decisions.iter().filter(|one| !one.name.starts_with(crate::outcome::observed::PREFIX));
-        decided.map(|one| format!("{} = {}\n", one.name, one.value)).collect::<String>()
+        let report = FullReport::from(repro.report.clone());
+        report.decisions.iter().map(|one| format!("{} = {}\n", one.name, one.value)).collect::<String>()
     };
     let has_fill = !was.report.fills.is_empty() || !is.report.fills.is_empty();
     let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || has_fill);

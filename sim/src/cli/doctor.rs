@@ -75,7 +75,8 @@ const IS_FORKED: u64 = 32;
 impl Doctor {
     pub(super) fn run(self) -> Ended {
         let project = project_for(&self.scenarios)?;
-        let scenarios = scenarios(&project, &self.scenarios)?;
+        let scenarios: Vec<Scenario> =
+            scenarios(&project, &self.scenarios)?.into_iter().map(|full| full.base).collect();
         let range = match &self.seeds {
             Wanted::Fresh(count) => seeds::fresh(*count),
             Wanted::Range(from, to) => *from..=*to,
@@ -158,7 +159,7 @@ impl Doctor {
                     directory: None,
                     replay: again(&[project.argument(scenario)], *seed, *seed),
                 };
-                format.seed(&done)?;
+                format.seed(&done.clone().convert())?;
                 summary.add(done);
             }
         }
@@ -259,7 +260,7 @@ fn run_all(
     condition: Condition,
     stop: &AtomicBool,
     mut tick: impl FnMut(usize),
-) -> Vec<(SeedReport, String)> {
+) -> Vec<(SeedReport, Vec<String>)> {
     let mut order: Vec<usize> = (0..cases.len()).collect();
     if condition == Condition::AtOnce {
         order.reverse();
@@ -270,7 +271,7 @@ fn run_all(
         let scenario = &sweep.scenarios[scenario];
         match condition {
             Condition::Usual => (at, escapes::run(sweep, scenario, seed, stop)),
-            _ => (at, (report(sweep, scenario, seed, condition, stop), String::new())),
+            _ => (at, (report(sweep, scenario, seed, condition, stop), Vec::new())),
         }
     };
     let open = order.into_iter().take_while(|_| !stop.load(Ordering::Relaxed));

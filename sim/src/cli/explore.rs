@@ -86,7 +86,8 @@ impl Explore {
         let generator = Generator::named(&self.scenario);
         let project = project_for(std::slice::from_ref(&self.scenario));
         let project = project.or_else(|none| if generator.is_some() { here() } else { Err(none) })?;
-        let scenarios = if generator.is_some() { Vec::new() } else { vec![super::scenario(&project, &self.scenario)?] };
+        let scenarios =
+            if generator.is_some() { Vec::new() } else { vec![super::scenario(&project, &self.scenario)?.base] };
         if let Some(canary) = scenarios.iter().find(|scenario| scenario.expect.outcome != Outcome::Pass) {
             let (name, expected) = (&canary.name, canary.expect.outcome);
             return Err(Failure::usage(format!(

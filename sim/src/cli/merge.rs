@@ -84,7 +84,7 @@ impl Merge {
         };
         if self.format == Format::Json {
             for (done, _) in summary.failures.values() {
-                self.format.seed(done)?;
+                self.format.seed(&done.clone().convert())?;
             }
             summary.gaps.iter().for_each(|gap| note(format!("missing: {gap}")));
         }

@@ -34,12 +34,14 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::report::annotations;
 use crate::report::directory::{RunDirectory, RunFile, SumFile};
 use crate::report::index::{self, INDEX};
 use crate::report::policy::Policy;
 use crate::report::summary::{Done, Summary};
 use crate::report::{junit, markdown};
+use crate::scenario::FullScenario;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
@@ -318,7 +320,7 @@ fn project_for(named: &[String]) -> Result<Project, Failure> {
 }
 
 /// The one scenario that `name` means.
-fn scenario(project: &Project, name: &str) -> Result<Scenario, Failure> {
+fn scenario(project: &Project, name: &str) -> Result<FullScenario, Failure> {
     let mut found = scenarios(project, &[name.to_string()])?;
     match found.len() {
         1 => Ok(found.remove(0)),
@@ -328,9 +330,9 @@ fn scenario(project: &Project, name: &str) -> Result<Scenario, Failure> {
     }
 }
 
-fn scenarios(project: &Project, named: &[String]) -> Result<Vec<Scenario>, Failure> {
+fn scenarios(project: &Project, named: &[String]) -> Result<Vec<FullScenario>, Failure> {
     let files = project.select(named).map_err(Failure::usage)?;
-    let scenarios = project.read(&files).map_err(Failure::usage)?;
+    let scenarios = project.read_full(&files).map_err(Failure::usage)?;
     if scenarios.is_empty() {
         return Err(Failure::usage(format!("there is no scenario in {}", project.root.join("scenarios").display())));
     }
@@ -435,9 +437,9 @@ impl<'a> Detail<'a> {
 
 impl Format {
     /// A seed is over.
-    fn seed(self, done: &Done) -> Result<(), Failure> {
+    fn seed(self, done: &Done<FullReport>) -> Result<(), Failure> {
         if self == Format::Json {
-            say(done.json().map_err(Failure::harness)?);
+            say(done.json_full().map_err(Failure::harness)?);
         }
         Ok(())
     }

@@ -16,20 +16,21 @@ use self::until::{Found, Until};
 use super::{Ended, Failure, Format, Work, note, project_for, say, show, stop_on_signals};
 use crate::fuzz;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::{self, Plan};
 use crate::report::directory::{LOG, PLAN, Repro, RunFile, only_seed, read_repro, write};
 use crate::report::summary::{Done, Summary};
 use crate::report::text::{counted, seconds};
 use crate::run::breakpoint::Breakpoint;
-use crate::run::{handover, log};
+use crate::run::{Requests, log};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::data_file;
 use crate::scenario::target::Target;
 use crate::sweep::batch::{Recording, argument, compared};
 use crate::sweep::inputs;
-use crate::sweep::judge::{judge_alone, judge_own};
+use crate::sweep::judge::{judge_alone, judge_full};
 use crate::sweep::log::node_file;
 use crate::sweep::project::{Project, absolute};
 use crate::text::{command, near, quoted};
@@ -107,7 +108,6 @@ impl Replay {
         let mut subject = self.subject(&project)?;
         subject.check_data()?;
         let node = self.node(&subject.plan)?;
-        subject.scenario.iter().flat_map(|scenario| scenario.picked_options()).for_each(note);
         if let Some(stir) = self.stir {
             subject.plan.stir = stir;
             subject.command.push_str(&format!(" --stir {stir}"));
@@ -149,11 +149,10 @@ impl Replay {
         let recording = Recording { directory: Some(&kept), trace: self.trace.clone(), until, disks: self.disks };
         let (mut report, answers) = match moment.as_ref().zip(reference.as_ref()) {
             Some((moment, reference)) => runner.run(&recording, self.breakpoint(moment, reference, node))?,
-            None if self.handover => {
-                let asked = [(handover::ASKED.to_string(), String::new())].into();
-                (sweep.run_asking(plan.clone(), &subject.data, &recording, &asked, &stop).0, Vec::new())
+            None => {
+                let requests = Requests { handover: self.handover, ..Requests::default() };
+                (sweep.run_full(plan.clone(), &subject.data, &recording, &requests, &stop), Vec::new())
             }
-            None => (sweep.run_plan(plan.clone(), &subject.data, &recording, &stop), Vec::new()),
         };
         if report.outcome == Outcome::Interrupted {
             return interrupted();
@@ -167,9 +166,9 @@ impl Replay {
         // Check it, and keep it.
         let mut report = subject.check(report, is_same_build);
         if let Some(reference) = &reference {
-            report = reference.check(&kept, report)?;
+            report.base = reference.check(&kept, report.base)?;
         }
-        sweep.write(&kept, &subject.source, &subject.command, &subject.plan, &report).map_err(Failure::harness)?;
+        sweep.write_full(&kept, &subject.source, &subject.command, &subject.plan, &report).map_err(Failure::harness)?;
         if self.trace.is_some() && self.work.format != Format::Json {
             self.tell_log(&project, &kept.join(LOG), node)?;
         }
@@ -199,7 +198,7 @@ impl Replay {
             summary: None,
         };
         let mut summary = Summary::default();
-        summary.add(done);
+        summary.add(done.convert());
         self.work.close(&summary, &run, &directory, None)?;
         answered?;
 
@@ -250,7 +249,7 @@ impl Replay {
     }
 
     /// Prints how the run ended.
-    fn tell(&self, done: &Done, files: &str, moment: Option<&Found>) -> Result<(), Failure> {
+    fn tell(&self, done: &Done<FullReport>, files: &str, moment: Option<&Found>) -> Result<(), Failure> {
         self.work.format.seed(done)?;
         if self.work.format == Format::Json {
             return Ok(());
@@ -270,7 +269,7 @@ impl Replay {
             seconds(report.virtual_ms),
             report.fingerprint,
         ));
-        report.resumes().iter().for_each(|resumed| say(format!("  {}", resumed.line())));
+        report.observed.resumes.iter().for_each(|resumed| say(format!("  {}", resumed.line())));
         say(format!("files: {files}"));
         if let Some(Found { number, line }) = moment {
             say(format!("event {number}: {line}"));
@@ -327,9 +326,10 @@ impl Replay {
     fn of_scenario(&self, project: &Project, seed: u64) -> Result<Subject, Failure> {
         let generator = fuzz::Generator::named(&self.what);
         let scenario = match generator {
-            Some(generator) => generator.scenario(seed, &project.root).map_err(Failure::harness)?,
+            Some(generator) => generator.scenario(seed, &project.root).map_err(Failure::harness)?.into(),
             None => super::scenario(project, &self.what)?,
         };
+        scenario.picked_options().iter().for_each(note);
         let name = if generator.is_some() { scenario.name.clone() } else { project.argument(&scenario) };
         Ok(Subject {
             plan: Plan::resolve_as(&scenario, seed, self.work.profile),
@@ -339,7 +339,7 @@ impl Replay {
             command: command(&["replay", &name, "--seed", &seed.to_string()])
                 + &argument(self.work.profile)
                 + &self.self_test(),
-            scenario: Some(scenario),
+            scenario: Some(scenario.base),
             before: None,
         })
     }
@@ -416,13 +416,17 @@ fn interrupted() -> Ended {
 
 impl Subject {
     /// Checks a run against the snapshots, and against the recorded run if this build made it.
-    fn check(&self, report: SeedReport, is_same_build: bool) -> SeedReport {
+    fn check(&self, report: FullReport, is_same_build: bool) -> FullReport {
         let report = match &self.scenario {
             // A run that was cut short has no end to review.
             _ if report.stopped => report,
-            Some(scenario) => judge_own(report, scenario, self.plan.seed, self.plan.profile),
-            None => judge_alone(report, self.plan.expect.outcome),
+            Some(scenario) => judge_full(report, scenario, self.plan.seed, self.plan.profile),
+            None => report.map(|report| judge_alone(report, self.plan.expect.outcome)),
         };
+        report.map(|report| self.compare(report, is_same_build))
+    }
+
+    fn compare(&self, report: SeedReport, is_same_build: bool) -> SeedReport {
         let Some((_, before)) = &self.before else { return report };
         if is_same_build {
             return if report.stopped {

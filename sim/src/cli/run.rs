@@ -17,13 +17,14 @@ use super::{
 };
 use crate::fuzz;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::report::directory::RunFile;
 use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
 use crate::report::text::counted;
-use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
+use crate::scenario::{FullScenario, Scenario};
 use crate::sweep::batch::{self, Snapshots, Sweep};
 use crate::sweep::mode::Mode;
 use crate::sweep::project::{Project, absolute};
@@ -105,7 +106,7 @@ impl Run {
             project_for(&self.scenarios).or_else(|none| if self.generator.is_some() { here() } else { Err(none) })?;
         let scenarios = match self.generator {
             // What all of them have in common.
-            Some(generator) => vec![generator.scenario(0, &project.root).map_err(Failure::harness)?],
+            Some(generator) => vec![generator.scenario(0, &project.root).map_err(Failure::harness)?.into()],
             None => self.runnable(scenarios(&project, &self.scenarios)?)?,
         };
         let choice = self.choose(&project, &scenarios)?;
@@ -113,7 +114,7 @@ impl Run {
     }
 
     /// Skips the scenarios that the mode refuses. It is an error if the user named one, or if none is left.
-    fn runnable(&self, scenarios: Vec<Scenario>) -> Result<Vec<Scenario>, Failure> {
+    fn runnable(&self, scenarios: Vec<FullScenario>) -> Result<Vec<FullScenario>, Failure> {
         let mut runnable = Vec::new();
         for scenario in scenarios {
             let is_named = self
@@ -149,14 +150,16 @@ impl Run {
 
         self.generator = None;
         self.work.profile = again.failures.first().map_or(Profile::Default, |(failed, _)| failed.profile);
-        let scenarios = project.read(&again.files()).map_err(Failure::usage)?;
+        let scenarios = project.read_full(&again.files()).map_err(Failure::usage)?;
         let seeds = again.failures.iter().map(|(failed, _)| Seeds::List(vec![failed.seed])).collect();
         let choice = Choice { seeds, option: ("--failed", sweep), pinned: false, endless: false };
         self.sweep(project, scenarios, &choice, Some(&again))
     }
 
     /// Runs the seeds of `choice`. It has an entry for each failure of `again`, or else for each scenario.
-    fn sweep(&self, project: Project, scenarios: Vec<Scenario>, choice: &Choice, again: Option<&Again>) -> Ended {
+    fn sweep(&self, project: Project, scenarios: Vec<FullScenario>, choice: &Choice, again: Option<&Again>) -> Ended {
+        let picked: Vec<String> = scenarios.iter().flat_map(FullScenario::picked_options).collect();
+        let scenarios: Vec<Scenario> = scenarios.into_iter().map(|full| full.base).collect();
         if self.update_snapshots && self.work.profile != Profile::Default {
             return Err(Failure::usage("--update-snapshots goes with the default profile: snapshots must hold for it"));
         }
@@ -201,7 +204,7 @@ impl Run {
             None => sweep.case_at(index, seed, snapshots),
         };
         let has_run: Vec<AtomicBool> = choice.seeds.iter().map(|_| AtomicBool::new(false)).collect();
-        let goes_on = |index: usize, done: &Done| {
+        let goes_on = |index: usize, done: &Done<FullReport>| {
             has_run[index].store(done.report.outcome != Outcome::Interrupted, Ordering::Relaxed);
             !self.fail_fast || !self.fails(done, &scenarios)
         };
@@ -209,7 +212,7 @@ impl Run {
         let mut summary = Summary::of(&scenarios);
         let mut progress = Progress::new(total, format.is_quiet());
         let mut said = Ok(());
-        let ran = sweep.run_cases(&mut cases, &self.mode, &case, &goes_on, &stop, &mut |done: Done| {
+        let ran = sweep.run_cases(&mut cases, &self.mode, &case, &goes_on, &stop, &mut |done: Done<FullReport>| {
             // What was cut off in the middle is no seed that ran.
             if done.report.outcome == Outcome::Interrupted {
                 return;
@@ -218,7 +221,7 @@ impl Run {
             if said.is_ok() {
                 said = format.seed(&done);
             }
-            summary.add(done);
+            summary.add(done.convert());
             progress.tick(summary.seeds, summary.failed());
         });
         progress.finish();
@@ -237,7 +240,7 @@ impl Run {
         let policy = self.strictness.policy();
         let may_write = !run.interrupted && ran.is_ok() && self.work.profile == Profile::Default;
         let mut files = collector.finish(&mut summary, policy, may_write);
-        files.lines = [collector.remarks(self.work.verbose), files.lines].concat();
+        files.lines = [picked, collector.remarks(self.work.verbose), files.lines].concat();
         summary.apply(policy);
         if format == Format::Json {
             files.lines.iter().for_each(note);
@@ -265,7 +268,7 @@ impl Run {
     }
 
     /// Whether this seed alone fails the sweep.
-    fn fails(&self, done: &Done, scenarios: &[Scenario]) -> bool {
+    fn fails(&self, done: &Done<FullReport>, scenarios: &[Scenario]) -> bool {
         let pins = |scenario: &Scenario| scenario.name == done.scenario && scenario.seeds.contains(&done.seed);
         match done.report.outcome {
             Outcome::Pass => false,
@@ -274,7 +277,7 @@ impl Run {
         }
     }
 
-    fn choose(&self, project: &Project, scenarios: &[Scenario]) -> Result<Choice, Failure> {
+    fn choose(&self, project: &Project, scenarios: &[FullScenario]) -> Result<Choice, Failure> {
         if self.shard.is_some() && !matches!(self.seeds, Some(Wanted::Range(..) | Wanted::Git)) {
             return Err(Failure::usage(
                 "--shard goes with --seeds a..b or --seeds git: each machine would draw other fresh seeds",

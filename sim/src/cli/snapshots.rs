@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::outcome::full::FullReport;
 use crate::report::policy::{Policy, unreviewed};
 use crate::report::resumes::Resumes;
 use crate::report::summary::{Done, OfScenario, Summary};
@@ -53,21 +54,21 @@ impl<'a> Collector<'a> {
     }
 
     /// Adds a seed. In an update, a seed fails if it disagrees with an earlier one.
-    pub(super) fn add(&mut self, done: Done) -> Done {
+    pub(super) fn add(&mut self, done: Done<FullReport>) -> Done<FullReport> {
         let produced = self.scenarios.get_mut(done.scenario.as_str());
         if produced.is_some() {
             let cell = done.cell.as_ref().map(|cell| format!(" ({cell})")).unwrap_or_default();
             self.resumes.add(&format!("{}{cell}", done.scenario), &done.report);
         }
-        match produced.and_then(|produced| produced.add(done.seed, &done.report)) {
+        match produced.and_then(|produced| produced.add_full(done.seed, &done.report)) {
             Some(disagreement) if self.destination == Destination::Reviewed => {
-                Done { report: disagreement.fail(&done.scenario, done.report), ..done }
+                Done { report: done.report.map(|report| disagreement.fail(&done.scenario, report)), ..done }
             }
             _ => done,
         }
     }
 
-    /// The ranges of the resumes, the options that the simulator picked, and the snapshots without a scenario.
+    /// The ranges of the resumes, and the snapshots without a scenario.
     pub(super) fn remarks(&self, verbose: bool) -> Vec<String> {
         let mut lines = self.resumes.lines();
         if !verbose && self.scenarios.len() > 1 && lines.len() > LISTED_RESUMES {
@@ -167,13 +168,9 @@ impl<'a> Collector<'a> {
     }
 }
 
-/// The options that the simulator picked for these scenarios, and the project's snapshots without a scenario.
+/// The project's snapshots without a scenario.
 pub(super) fn remarks(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
-    let mut lines: Vec<String> = scenarios.iter().flat_map(|scenario| scenario.picked_options()).collect();
-    if !scenarios.is_empty() {
-        lines.extend(orphans::warnings(project, scenarios));
-    }
-    lines
+    if scenarios.is_empty() { Vec::new() } else { orphans::warnings(project, scenarios) }
 }
 
 fn outside(produced: &Produced<'_>) -> String {

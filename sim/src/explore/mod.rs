@@ -141,7 +141,7 @@ impl<'a> Exploration<'a> {
         let list_points = trial.depth() < self.depth;
         let fork = Fork { list_points, ..self.explorer.fork(trial) };
         let forked = forks.map_or(Err(Lost::default()), |forks| forks.run(&fork, stop));
-        match forked.map(|report| sweep.checked(case, report)) {
+        match forked.map(|report| SeedReport::from(sweep.checked(case, report.into()))) {
             Ok(report) if !self.explorer.has_failed(&report) => report,
             forked => {
                 let mut fresh = case.clone();

@@ -15,12 +15,12 @@ use crate::draw::Draws;
 use crate::explore::trial::{self, Explorer, Trial, Verdict};
 use crate::fuzz::{Generator, swarm};
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::report::directory::write;
 use crate::report::search::Hunted;
 use crate::report::summary::Done;
-use crate::run::blocks::BLOCKS;
-use crate::run::message::Extras;
+use crate::run::Requests;
 use crate::scenario::fault::Profile;
 use crate::sweep::batch::{Recording, SelfTests};
 use crate::sweep::case::Case;
@@ -192,18 +192,19 @@ impl Hunt<'_> {
     }
 
     /// Returns the report, and the blocks that the run reached.
-    fn execute(&self, attempt: &Attempt, limit: Duration) -> (SeedReport, Option<Bits>) {
+    fn execute(&self, attempt: &Attempt, limit: Duration) -> (FullReport, Option<Bits>) {
         let mut names = attempt.order.iter().flat_map(|order| &order.watch);
         let watched = names.find_map(|name| self.code()?.blocks(name)).unwrap_or_default();
-        let asked = Extras::from([(BLOCKS.to_string(), watched.encode())]);
+        let requests = Requests { blocks: Some(watched), ..Requests::default() };
 
         let mut plan = attempt.case.plan.clone();
         plan.list_points = attempt.lists_points;
         let sweep = self.sweep.with_wall(limit);
         let recording = Recording::default();
         let job = sweep.job(sweep.work_of(plan, &attempt.case.scenario.directory, &recording), &recording);
-        let (report, extras) = sweep.workers.run_with(&job, &asked, &Keep::default(), self.stop);
-        (sweep.checked(&attempt.case, report), extras.get(BLOCKS).and_then(|text| Bits::decode(text)))
+        let mut report = sweep.workers.run_full(&job, &requests, &Keep::default(), self.stop);
+        let blocks = report.observed.blocks.take();
+        (sweep.checked(&attempt.case, report), blocks)
     }
 
     /// Takes the points out of the report. Returns the number of features that are new to the corpus.
@@ -243,14 +244,14 @@ impl Hunt<'_> {
         state.guide.learn(order.as_ref(), Lesson { run, is_measured: code.is_some(), trail })
     }
 
-    fn conclude(&self, mut attempt: Attempt, report: SeedReport) -> Done {
+    fn conclude(&self, mut attempt: Attempt, report: FullReport) -> Done {
         let placed = if report.outcome == Outcome::Pass { Ok(()) } else { self.place(&mut attempt) };
         let keeper = if attempt.case.variant.is_some() { &self.keeper_of_variants } else { &self.keeper };
-        let (done, kept) = self.sweep.conclude(&attempt.case, report, keeper, self.stop);
+        let (done, kept) = self.sweep.conclude_full(&attempt.case, report, keeper, self.stop);
         if let Err(message) = placed.and(kept) {
             self.state().trouble.get_or_insert(message);
         }
-        done
+        done.convert()
     }
 
     /// Writes a scenario that neither a file nor a generator gives into its run directory.
@@ -262,7 +263,7 @@ impl Hunt<'_> {
     }
 
     /// The command that repeats a run that was cut off. A variant needs a run directory for that.
-    fn replay_of_cut(&self, mut attempt: Attempt, mut report: SeedReport) -> String {
+    fn replay_of_cut(&self, mut attempt: Attempt, mut report: FullReport) -> String {
         if attempt.case.variant.is_none() {
             return self.sweep.command(&attempt.case, None);
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod cause;
 pub mod curve;
+pub(crate) mod full;
 pub mod injected;
 pub(crate) mod observed;
 pub mod report;

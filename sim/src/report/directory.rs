@@ -11,6 +11,7 @@ use super::snapshot::Kind;
 use super::summary::Summary;
 use super::text::{columns, story_text};
 use super::timeline;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 
@@ -52,7 +53,7 @@ pub struct SumFile {
 
 /// What a kept seed was: `repro.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Repro {
+pub struct Repro<R = SeedReport> {
     /// Version of this form.
     pub v: u32,
     /// Name of the scenario.
@@ -82,7 +83,7 @@ pub struct Repro {
     /// Runs it again.
     pub command: String,
     /// What came of it.
-    pub report: SeedReport,
+    pub report: R,
 }
 
 /// A file's fields, and the program that writes it.
@@ -97,6 +98,16 @@ struct Stamped<'a, T> {
 pub const COMPILER: &str = env!("SIM_COMPILER");
 /// The target triple of this program.
 pub const TARGET: &str = env!("SIM_TARGET");
+
+impl<R> Repro<R> {
+    /// Converts between the released report and its successor.
+    fn convert<T: From<R>>(self) -> Repro<T> {
+        let Repro { v, scenario, source, project, plan, seed, cell, build, commit, compiler, target, command, .. } =
+            self;
+        let report = self.report.into();
+        Repro { v, scenario, source, project, plan, seed, cell, build, commit, compiler, target, command, report }
+    }
+}
 
 impl Repro {
     /// How the program that ran the seed differs from this one, whose build is `build`. Empty if they are the same.
@@ -229,6 +240,10 @@ pub fn read_sum(directory: &Path) -> Result<SumFile, String> {
 
 /// Writes what is known of a seed into its directory, and the pictures; events and log are there already.
 pub fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result<(), String> {
+    write_seed_full(directory, &repro.clone().convert(), plan)
+}
+
+pub(crate) fn write_seed_full(directory: &Path, repro: &Repro<FullReport>, plan: &Plan) -> Result<(), String> {
     let around = repro.report.failure.as_ref().map(|failure| failure.around.as_slice()).unwrap_or_default();
     let faults = faults::lines(&repro.report, usize::MAX).join("\n");
     let events = columns(around, usize::MAX).join("\n");
@@ -236,9 +251,9 @@ pub fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result<(), St
     write(&directory.join(PLAN), &plan.to_toml()?)?;
     write(&directory.join(STORY), &story)?;
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Fill || !repro.report.fills.is_empty()) {
-        write(&directory.join(kind.kept_as()), &kind.text(&repro.report))?;
+        write(&directory.join(kind.kept_as()), &kind.text_full(&repro.report))?;
     }
-    timeline::draw(directory, repro)?;
+    timeline::draw(directory, &repro.clone().convert())?;
     write_json(&directory.join(REPRO), &Stamped { seedbed: Program::this(), file: repro })
 }
 
@@ -246,7 +261,8 @@ pub fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result<(), St
 pub fn read_repro(directory: &Path) -> Result<Repro, String> {
     let path = directory.join(REPRO);
     let text = fs::read_to_string(&path).map_err(|err| format!("{} cannot be read: {err}", path.display()))?;
-    serde_json::from_str(&text).map_err(|err| format!("{}: {err}", path.display()))
+    let repro: Repro<FullReport> = serde_json::from_str(&text).map_err(|err| format!("{}: {err}", path.display()))?;
+    Ok(repro.convert())
 }
 
 /// The directories of kept seeds at `path`: itself, or those in it, sorted.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::outcome::report::SeedReport;
+use crate::outcome::full::FullReport;
 use crate::text::{counted, seconds};
 
 /// By fill and fault, and by round.
@@ -22,8 +22,8 @@ struct Range(Option<(u64, u64)>);
 
 impl Resumes {
     /// Adds a run of the scenario or cell `name`.
-    pub(crate) fn add(&mut self, name: &str, report: &SeedReport) {
-        for resumed in report.resumes() {
+    pub(crate) fn add(&mut self, name: &str, report: &FullReport) {
+        for resumed in &report.observed.resumes {
             let ranges = self.0.entry((format!("{name}: {}", resumed.subject()), resumed.round)).or_default();
             ranges.count += 1;
             ranges.row.add(resumed.row);

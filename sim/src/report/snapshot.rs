@@ -22,6 +22,7 @@ use super::diff::is_same;
 use super::text::{result_text, story_text};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::{Scenario, Trigger};
@@ -75,19 +76,23 @@ impl Kind {
 
     /// A run's text of this kind.
     pub fn text(self, report: &SeedReport) -> String {
+        self.text_full(&report.clone().into())
+    }
+
+    pub(crate) fn text_full(self, report: &FullReport) -> String {
         match self {
             Kind::Fill => story_text(&report.fills),
-            Kind::Result => result_text(&report.quoted_result()),
+            Kind::Result => result_text(report.observed.quoted_result.as_ref().unwrap_or(&report.result)),
             Kind::Story => story_text(&report.story),
         }
     }
 
     /// The same in format 1.
-    fn former_text(self, report: &SeedReport) -> String {
+    fn former_text(self, report: &FullReport) -> String {
         match self {
-            Kind::Fill => story_text(&report.former_fills()),
+            Kind::Fill => story_text(report.observed.former_fills.as_ref().unwrap_or(&report.fills)),
             Kind::Result => result_text(&report.result),
-            Kind::Story => self.text(report),
+            Kind::Story => self.text_full(report),
         }
     }
 
@@ -150,6 +155,10 @@ impl fmt::Display for Kind {
 /// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs. A snapshot
 /// that agrees with its file of format 1 has that file's text.
 pub fn of_run(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedReport) -> Vec<Snapshot> {
+    to_compare(snapshots, scenario, seed, &report.clone().into())
+}
+
+pub(crate) fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
     let mut all = to_record(snapshots, scenario, seed, report);
     for snapshot in &mut all {
         let former = snapshot.kind.former_text(report);
@@ -165,7 +174,7 @@ pub fn of_run(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedRep
 }
 
 /// As [`of_run`], always in the current format.
-pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedReport) -> Vec<Snapshot> {
+pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
     if scenario.expect.outcome != Outcome::Pass {
         return Vec::new();
     }
@@ -177,7 +186,7 @@ pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report
             Kind::Fill | Kind::Result => format!("run {name}"),
             Kind::Story => format!("replay {name} --seed {seed}"),
         };
-        Some(Snapshot { kind, file, text: kind.text(report), arguments })
+        Some(Snapshot { kind, file, text: kind.text_full(report), arguments })
     };
     Kind::ALL.into_iter().filter_map(of_kind).collect()
 }

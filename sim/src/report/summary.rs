@@ -11,13 +11,14 @@ use super::search::{self, Explored, Hunted};
 use super::text::FailureScreen;
 use crate::fuzz;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::observed::Resumed;
 use crate::outcome::report::SeedReport;
 use crate::scenario::Scenario;
 
 /// One seed that is over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Done {
+pub struct Done<R = SeedReport> {
     /// Name of the scenario.
     pub scenario: String,
     /// Its file, as people read it.
@@ -27,7 +28,7 @@ pub struct Done {
     /// The cell of the scenario's matrix, if it has one.
     pub cell: Option<String>,
     /// What came of it, judged.
-    pub report: SeedReport,
+    pub report: R,
     /// Where its files are, if they were kept.
     pub directory: Option<PathBuf>,
     /// The command that runs it again.
@@ -192,6 +193,14 @@ struct SummaryLine<'a> {
     hunted: &'a BTreeMap<String, Hunted>,
 }
 
+impl<R> Done<R> {
+    /// Converts between the released report and its successor.
+    pub(crate) fn convert<T: From<R>>(self) -> Done<T> {
+        let Done { scenario, file, seed, cell, report, directory, replay } = self;
+        Done { scenario, file, seed, cell, report: report.into(), directory, replay }
+    }
+}
+
 impl Done {
     /// The screen of a failure, of which there were `alike`.
     pub fn screen(&self, alike: u64) -> FailureScreen<'_> {
@@ -208,6 +217,12 @@ impl Done {
 
     /// The line of `--format json`.
     pub fn json(&self) -> Result<String, serde_json::Error> {
+        self.clone().convert::<FullReport>().json_full()
+    }
+}
+
+impl Done<FullReport> {
+    pub(crate) fn json_full(&self) -> Result<String, serde_json::Error> {
         let report = &self.report;
         let failure = (report.outcome != Outcome::Pass).then(|| FailureFields {
             signature: &report.signature,
@@ -228,7 +243,7 @@ impl Done {
             ops: report.ops,
             oracles: &report.oracles,
             effects: &report.effects,
-            resumes: report.resumes(),
+            resumes: report.observed.resumes.clone(),
             failure,
         })
     }

@@ -1,15 +1,11 @@
-//! The counters of the engine's basic blocks, which `.cargo/rustc-wrapper` adds. Reading them does not change a run.
+//! The counters of the engine's basic blocks, which `.cargo/rustc` adds. Reading them does not change a run.
 //!
 //! A counter has 8 bits, so a block that ran a multiple of 256 times looks unreached in that run.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use super::live::Live;
 use crate::bits::Bits;
-
-/// The name of two extras: a job's blocks to watch, and a report's reached blocks. Both are [`Bits`].
-pub(crate) const BLOCKS: &str = "blocks";
 
 /// Each time that the number of a run's hits doubles, this many more of them are listed.
 const HITS_PER_DOUBLING: u64 = 16;
@@ -29,8 +25,7 @@ pub(crate) fn count() -> usize {
 }
 
 /// Starts to watch the blocks that the job names.
-pub(crate) fn watch(live: &Live) {
-    let Some(blocks) = live.asked(BLOCKS).and_then(Bits::decode) else { return };
+pub(crate) fn watch(blocks: &Bits) {
     let mut watch = Watch::default();
     blocks.each(|block| watch.counters.extend(counters().get(block).map(|counter| (counter, 0))));
     WATCH.get_or_init(|| Mutex::new(watch));
@@ -55,10 +50,10 @@ pub(super) fn select_point() -> bool {
     is_hit && watch.hits.is_multiple_of(watch.hits.next_power_of_two().div_ceil(2 * HITS_PER_DOUBLING))
 }
 
-/// Attaches the blocks that this process has reached, if the job asks for them.
-pub(crate) fn attach(live: &Live) {
+/// The blocks that this process has reached, if the job asks for them.
+pub(crate) fn reached() -> Option<Bits> {
     if !are_watched() {
-        return;
+        return None;
     }
     let mut reached = Bits::default();
     for (block, counter) in counters().iter().enumerate() {
@@ -66,7 +61,7 @@ pub(crate) fn attach(live: &Live) {
             reached.insert(block);
         }
     }
-    live.attach(BLOCKS, reached.encode());
+    Some(reached)
 }
 
 #[cfg(target_os = "linux")]

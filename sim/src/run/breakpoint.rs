@@ -17,17 +17,13 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::query::{Answer, Read};
 use super::cluster::Cluster;
-use super::live::Live;
 use crate::trace::Trace;
-
-/// The name of the job's extra that holds a [`Breakpoint`] as JSON.
-pub(crate) const BREAKPOINT: &str = "breakpoint";
 
 /// The stack of the queries' thread. Unoptimized DataFusion needs more than the default.
 const STACK_BYTES: usize = 32 << 20;
 
 /// What to do after an event.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Breakpoint {
     /// The event's number, from 1.
     pub event: u64,
@@ -52,9 +48,8 @@ pub(super) struct Armed {
 
 impl Armed {
     /// Arms the job's breakpoint. Call it outside the runtime, because madsim refuses to start threads.
-    pub fn new(live: &Live, trace: &Trace) -> Armed {
-        let Some(asked) = live.asked(BREAKPOINT) else { return Armed::default() };
-        let breakpoint: Breakpoint = serde_json::from_str(asked).expect("this program has written it");
+    pub fn new(breakpoint: Option<Breakpoint>, trace: &Trace) -> Armed {
+        let Some(breakpoint) = breakpoint else { return Armed::default() };
         if breakpoint.traps {
             let traced = trace.clone();
             trace.after_event(breakpoint.event, move || trap(&traced));

@@ -18,9 +18,6 @@ use super::steps::{Failed, check, failed};
 use crate::archive::Archive;
 use crate::outcome::Outcome;
 
-/// The extra of a job that asks for a handover.
-pub(crate) const ASKED: &str = "handover";
-
 const FILE: &str = "handover.json";
 const VERSION: u32 = 1;
 

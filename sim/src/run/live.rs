@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::{Mutex, PoisonError};
 
 use super::fork::Trunk;
-use super::message::{Extras, Message};
+use super::message::Message;
 use crate::outcome::report::SeedReport;
 use crate::trace::Seen;
 
@@ -17,15 +17,13 @@ pub struct Live {
     record: Option<Mutex<Box<dyn Write + Send>>>,
     known: Mutex<Option<Known>>,
     trunk: Option<Trunk>,
-    asked: Extras,
-    attached: Mutex<Extras>,
 }
 
 impl Live {
     /// Records events to `record`, if there is one.
     pub fn new(record: Option<Box<dyn Write + Send>>) -> Live {
         let record = record.map(Mutex::new);
-        Live { record, known: Mutex::new(None), trunk: None, asked: Extras::new(), attached: Mutex::default() }
+        Live { record, known: Mutex::new(None), trunk: None }
     }
 
     /// Makes the run a trunk.
@@ -36,26 +34,6 @@ impl Live {
     /// The trunk, if the run is one.
     pub(crate) fn trunk(&self) -> Option<Trunk> {
         self.trunk.clone()
-    }
-
-    /// Adds the extras of the job.
-    pub(crate) fn asking(self, asked: Extras) -> Live {
-        Live { asked, ..self }
-    }
-
-    /// The job's extra of this name.
-    pub(crate) fn asked(&self, name: &str) -> Option<&str> {
-        self.asked.get(name).map(String::as_str)
-    }
-
-    /// Sets an extra of the report.
-    pub(crate) fn attach(&self, name: &str, text: String) {
-        self.attached.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_string(), text);
-    }
-
-    /// Removes and returns the extras of the report.
-    pub(crate) fn take_attached(&self) -> Extras {
-        std::mem::take(&mut *self.attached.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Whether events are recorded: else a line need not be made.

@@ -1,10 +1,10 @@
 //! The lines that a worker writes to the process that started it.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use serde::{Deserialize, Serialize};
 
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 
 /// What a worker says.
@@ -26,16 +26,18 @@ impl Message {
     }
 }
 
-/// Named texts that travel with a job or with its report. The module that defines a name defines its text.
-pub(crate) type Extras = BTreeMap<String, String>;
-
-/// The line that carries the extras of a report.
+/// The successor of [`Message`]. The lines that both have are the same.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Attached {
-    pub(crate) attached: Extras,
+#[serde(rename_all = "snake_case")]
+pub(crate) enum FullMessage {
+    Event(String),
+    Report(Box<FullReport>),
+    Warning(String),
+    /// The CPU time of a trunk and of all its forks so far.
+    TotalCpuMs(u64),
 }
 
-impl Attached {
+impl FullMessage {
     /// Writes it as one line.
     pub(crate) fn write(&self, to: &mut dyn Write) -> io::Result<()> {
         write_line(serde_json::to_vec(self)?, to)

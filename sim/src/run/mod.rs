@@ -47,6 +47,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::bits::Bits;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::scenario::period::Period;
@@ -68,14 +70,43 @@ pub struct Setup {
     pub disks: Option<PathBuf>,
 }
 
+/// The successor of [`Setup`], whose fields are frozen.
+pub(crate) struct FullSetup {
+    pub base: Setup,
+    pub requests: Requests,
+}
+
+/// The part of a setup that may grow.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Requests {
+    /// Report the blocks that the run reaches, and list the points that follow these blocks.
+    pub blocks: Option<Bits>,
+    pub breakpoint: Option<breakpoint::Breakpoint>,
+    /// Report the system calls that leave the simulation.
+    pub escapes: bool,
+    /// Write the history beside the disks, for a later release.
+    pub handover: bool,
+    /// Run on real processes.
+    pub servers: Option<real::Servers>,
+}
+
 /// Runs `setup`. The caller's thread must be fresh; `live` hears events (if they are recorded) and keeps what is known
 /// if the run panics.
 pub fn run_plan(setup: Setup, live: &Arc<Live>) -> SeedReport {
-    simulate::run(&setup, live, None)
+    run_full(FullSetup { base: setup, requests: Requests::default() }, live).into()
+}
+
+pub(crate) fn run_full(setup: FullSetup, live: &Arc<Live>) -> FullReport {
+    simulate::run(setup, live, None)
 }
 
 /// Runs a trial of the harness itself: a small run in which something misbehaves.
 pub fn run_self_test(test: SelfTest, seed: u64, live: &Arc<Live>) -> SeedReport {
-    let setup = self_test::setup(test, seed);
-    simulate::run(&setup, live, Some(self_test::Trial::of(test)))
+    run_self_test_full(test, seed, Requests::default(), live).into()
+}
+
+pub(crate) fn run_self_test_full(test: SelfTest, seed: u64, requests: Requests, live: &Arc<Live>) -> FullReport {
+    let setup = FullSetup { base: self_test::setup(test, seed), requests };
+    simulate::run(setup, live, Some(self_test::Trial::of(test)))
 }

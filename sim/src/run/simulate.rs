@@ -1,6 +1,7 @@
 //! One run of a plan: the cluster, its clients and its faults; then calm, convergence, and the verdict.
 
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use engine::types::{NodeId, RegionId};
 use madsim::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
-use super::Setup;
+use super::FullSetup;
 use super::branch::Branches;
 use super::breakpoint::Armed;
 use super::calm::{self, late};
@@ -28,6 +29,7 @@ use crate::draw::Draws;
 use crate::oracle::{LIVENESS, ViewOracle, images};
 use crate::outcome::Outcome;
 use crate::outcome::cause::{Cause, Part};
+use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
 use crate::plan::Plan;
 use crate::run::cluster::Cluster;
@@ -36,15 +38,16 @@ use crate::scenario::{Held, ending};
 use crate::trace::{self, Trace};
 
 /// Runs it, and in the middle of it the misbehaviour of a `trial`. The caller's thread must be fresh.
-pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport {
+pub fn run(setup: FullSetup, live: &Arc<Live>, trial: Option<Trial>) -> FullReport {
+    let FullSetup { base: setup, requests } = setup;
     let plan = &setup.plan;
-    let (real, pace) = Real::asked(live).unzip();
+    let (real, pace) = requests.servers.map(Real::start_pacing).unzip();
     // madsim asks the kernel for zero random bytes here.
     let runtime = escapes::allowed(|| Runtime::with_seed_and_config(plan.seed, madsim::Config::default()));
     let recorder = live.clone();
     let trace =
         Trace::heard_by(live.records().then(|| -> trace::Listener { Arc::new(move |seen| recorder.event(seen)) }));
-    let breakpoint = Armed::new(live, &trace);
+    let breakpoint = Armed::new(requests.breakpoint, &trace);
     runtime.block_on(async {
         for _ in 0..plan.stir {
             let _: u64 = madsim::rand::random();
@@ -53,7 +56,7 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
         let stopped = stopped_after(setup.until, breakpoint.last_event, &trace);
         let (hub, fired, swapped) = Hub::new(plan, trace);
         pace.map(madsim::task::spawn);
-        if live.asked(handover::ASKED).is_some() {
+        if requests.handover {
             hub.keep_history();
         }
         let branches = Branches::new(plan, hub.draws(), hub.trace(), live.trunk());
@@ -83,7 +86,9 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
                 Ended::Failed(Failed { outcome: Outcome::Liveness, cause, what })
             }
         };
-        real.inspect(|real| real.kill_all());
+        if let Some(real) = &real {
+            real.kill_all();
+        }
         // The run goes on for a moment after the trace has ended. What it finds then is not part of the prefix.
         let ended_ms = hub.state().failure().and_then(|(failure, _)| failure.at_ms).unwrap_or(now().as_millis() as u64);
         let ended = match (setup.until, ended) {
@@ -91,17 +96,16 @@ pub fn run(setup: &Setup, live: &Arc<Live>, trial: Option<Trial>) -> SeedReport 
             (_, ended) => ended,
         };
         let dumped = match (&setup.disks, &run.parts) {
-            (Some(folder), Some(parts)) if live.asked(handover::ASKED).is_some() => {
-                handover::write(&parts.cluster, &hub, folder)
-            }
+            (Some(folder), Some(parts)) if requests.handover => handover::write(&parts.cluster, &hub, folder),
             (Some(folder), Some(parts)) => parts.cluster.dump_disks(folder),
             _ => Ok(()),
         };
         let mut report = run.report(plan, ended).await;
         if let Err(err) = dumped {
-            report = report.turned(Outcome::Harness, "harness: the disks cannot be kept", err.to_string());
+            report.base = report.base.turned(Outcome::Harness, "harness: the disks cannot be kept", err.to_string());
         }
         hub.state().explain(&mut report);
+        report.observed.stall_ms = real.map(|real| real.stall_ms.load(Ordering::Relaxed));
         report
     })
 }
@@ -122,7 +126,7 @@ enum Ended {
 }
 
 /// Ready when the budget is used up, unless the ending has begun. Its steps have their own timeouts.
-async fn out_of_budget(plan: &Plan, verdict: &OnceLock<SeedReport>) {
+async fn out_of_budget(plan: &Plan, verdict: &OnceLock<FullReport>) {
     sleep_in_a_task(plan.budget.duration()).await;
     if verdict.get().is_some() {
         std::future::pending::<()>().await;
@@ -180,7 +184,7 @@ struct Run {
     parts: Option<Parts>,
     real: Option<Arc<Real>>,
     /// The report as of the start of the ending. Claims and snapshots do not count what an ending does.
-    verdict: Arc<OnceLock<SeedReport>>,
+    verdict: Arc<OnceLock<FullReport>>,
 }
 
 struct Parts {
@@ -342,7 +346,7 @@ impl Run {
         Ok(())
     }
 
-    async fn report(&self, plan: &Plan, ended: Ended) -> SeedReport {
+    async fn report(&self, plan: &Plan, ended: Ended) -> FullReport {
         let mut report = SeedReport::new(Outcome::Pass);
         let mut quoted_result: Vec<ResultRows> = Vec::new();
         if let Some(parts) = &self.parts {
@@ -355,7 +359,7 @@ impl Run {
         if let Ended::Stopped(until) = ended {
             let mut report = SeedReport { stopped: true, virtual_ms: until.ms, ..summary(&self.records, report) };
             report.faults.retain(|fault| fault.at_us / 1_000 <= until.ms);
-            return report;
+            return report.into();
         }
         let refused = {
             let state = &mut *self.hub.state();
@@ -370,11 +374,28 @@ impl Run {
         }
         let mut report = summary(&self.records, report);
         let fills = fills::snapshot(&mut self.hub.state(), plan, &report.faults, is_whole);
-        report.set_fills(fills.lines, &fills.former, &fills.resumes);
-        report.set_quoted_result(&quoted_result);
-        if let Some(verdict) = self.verdict.get() {
-            report.keep_observations(verdict);
-        }
+        report.fills = fills.lines;
+        let observed = match self.verdict.get() {
+            Some(verdict) => verdict.observed.clone(),
+            None => Observed {
+                resumes: fills.resumes,
+                former_fills: Some(fills.former).filter(|former| *former != report.fills),
+                quoted_result: Some(quoted_result).filter(|quoted| *quoted != report.result),
+                ..Observed::default()
+            },
+        };
+        FullReport { base: self.decide(plan, report, ended, is_whole, fills.too_late), observed }
+    }
+
+    /// Gives the report its outcome. `too_late` names the rules that fired after their fill had ended.
+    fn decide(
+        &self,
+        plan: &Plan,
+        mut report: SeedReport,
+        ended: Ended,
+        is_whole: bool,
+        too_late: Vec<String>,
+    ) -> SeedReport {
         let state = self.hub.state();
         if let Some((failure, signature)) = state.failure() {
             report.outcome = Outcome::Safety;
@@ -395,7 +416,8 @@ impl Run {
             }
             Ended::Finished { .. } | Ended::Found | Ended::Stopped(_) | Ended::Failed(_) => {}
         }
-        if let Some(SeedReport { outcome, signature, failure, story, fills, .. }) = self.verdict.get().cloned() {
+        if let Some(verdict) = self.verdict.get() {
+            let SeedReport { outcome, signature, failure, story, fills, .. } = verdict.base.clone();
             return SeedReport { outcome, signature, failure, story, fills, ..report };
         }
         // What is refused, missing or late is what unbounded damage does; what is wrong an oracle has found.
@@ -412,7 +434,7 @@ impl Run {
             );
         }
         let mut vacuous = self.idle(plan, &state);
-        vacuous.extend(fills.too_late.into_iter().filter(|_| !plan.expect.may_idle));
+        vacuous.extend(too_late.into_iter().filter(|_| !plan.expect.may_idle));
         vacuous.extend(self.records.branches.unreached(report.events));
         let reads = !plan.expect.result.is_empty() || !plan.expect.holds.is_empty();
         if reads && !is_whole {

@@ -4,6 +4,7 @@
 //! vacuous and names the option.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use engine::sql::{Partition, Source, Statement, parse};
 
@@ -12,9 +13,6 @@ use super::rule_sql::words;
 use super::steps::all_steps;
 use super::{Action, Rule, Scenario, Step, Trigger, WorkloadKind, data};
 use crate::outcome::Outcome;
-
-/// Begins the line of a scenario's goal that records the choice.
-const PICKED: &str = "the simulator picked ";
 
 /// Windows of batches that should be left when a leader dies. One may be in flight.
 const WINDOWS_AFTER_A_DEATH: u64 = 3;
@@ -26,38 +24,40 @@ const DERIVED: u64 = 8;
 const ROW_BYTES: u64 = 64;
 
 /// Sets the options that the rules need. `is_set` tells whether the file has an option.
-pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) {
+pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) -> Option<Picked> {
     let rules = || scenario.rules.iter().map(|drawn| &drawn.rule);
     let must_fire = !scenario.expect.may_idle && scenario.expect.outcome == Outcome::Pass;
     let has_size = is_set("fill_chunk_rows") || is_set("fill_chunk_bytes");
     if has_size || !must_fire || !rules().any(|rule| matches!(rule.on, Trigger::Fill(_))) {
-        return;
+        return None;
     }
 
     let estimate = Estimate::of(scenario);
-    let Some(rows) = rules().filter_map(|rule| estimate.batch_for(rule)).min() else { return };
+    let rows = rules().filter_map(|rule| estimate.batch_for(rule)).min()?;
     let is_later = |rule: &Rule| matches!(&rule.on, Trigger::Fill(place) if place.progress.round() > Some(1));
     let needs_rounds = !is_set("fill_live_rows") && rules().any(is_later);
 
     let options = &mut scenario.cluster.options;
     options.fill_chunk_rows = rows;
-    let mut picked = format!("fill_chunk_rows = {rows}");
-    if needs_rounds {
-        options.fill_live_rows = 1;
-        picked += " and fill_live_rows = 1";
-    }
-    scenario.goal += &format!("\n{PICKED}{picked}, so that each `progress` rule can interrupt its fill");
+    let fill_live_rows = needs_rounds.then_some(1);
+    options.fill_live_rows = fill_live_rows.unwrap_or(options.fill_live_rows);
+    Some(Picked { fill_chunk_rows: rows, fill_live_rows })
 }
 
-impl Scenario {
-    /// A line for each choice of options that the simulator made for this scenario or its cells.
-    pub(crate) fn picked_options(&self) -> Vec<String> {
-        let all = self.cells.iter().map(|(_, cell)| cell).chain([self]);
-        let picked = all.filter_map(|one| one.goal.lines().last()).filter(|line| line.starts_with(PICKED));
-        let mut lines: Vec<String> = picked.map(|line| format!("{}: {line}", self.name)).collect();
-        lines.sort();
-        lines.dedup();
-        lines
+/// The options that [`pick`] has set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Picked {
+    fill_chunk_rows: u64,
+    fill_live_rows: Option<u64>,
+}
+
+impl fmt::Display for Picked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the simulator picked fill_chunk_rows = {}", self.fill_chunk_rows)?;
+        if let Some(rows) = self.fill_live_rows {
+            write!(f, " and fill_live_rows = {rows}")?;
+        }
+        f.write_str(", so that each `progress` rule can interrupt its fill")
     }
 }
 

@@ -29,7 +29,7 @@ use super::matrix::Cell;
 use super::position::{Problems, Source, fatal_problem, one_of};
 use super::raw::{self, Node, Shape};
 use super::target::Target;
-use super::{Cluster, Scenario, Store};
+use super::{Cluster, FullScenario, Scenario, Store};
 use crate::archive::Archive;
 
 const ONLY_IN_A_RULE: &str = "\"it\" can be used only in a rule";
@@ -41,7 +41,7 @@ pub(super) fn scenario(
     name: &str,
     directory: &Path,
     dry_run: Option<&mut DryRun>,
-) -> Result<Scenario, Problems> {
+) -> Result<FullScenario, Problems> {
     let mut decoder = Decoder {
         source: Source::new(shown, text, &cell.edits),
         directory,
@@ -99,7 +99,7 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn scenario(&mut self, raw: &Node, goal: String, name: &str) -> Option<Scenario> {
+    fn scenario(&mut self, raw: &Node, goal: String, name: &str) -> Option<FullScenario> {
         raw.child("cluster").into_iter().for_each(|cluster| self.cluster(cluster));
         self.check_targets(raw, false);
         let seeds = self.seeds(raw.items("seeds"));
@@ -130,8 +130,9 @@ impl Decoder<'_> {
             cells: Vec::new(),
         };
         let options = raw.child("cluster").map(|cluster| cluster.items("options")).unwrap_or_default();
-        super::batch_size::pick(&mut scenario, &|name| options.iter().any(|option| option.name.get_ref() == name));
-        Some(scenario)
+        let picked =
+            super::batch_size::pick(&mut scenario, &|name| options.iter().any(|option| option.name.get_ref() == name));
+        Some(FullScenario { base: scenario, picked: picked.into_iter().collect() })
     }
 
     fn seeds(&mut self, raw: &[Node]) -> Vec<u64> {

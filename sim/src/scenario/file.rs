@@ -1,6 +1,6 @@
 //! From a file to a [`Scenario`]: the limit on its size, its encoding, and the cells of its matrix.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use toml_parser::lexer::TokenKind;
 use super::data::encoding;
 use super::dry_run::DryRun;
 use super::position::{Problem, Problems, Source};
-use super::{Scenario, decode, matrix};
+use super::{FullScenario, Scenario, decode, matrix};
 
 /// The size of a scenario file at most. The TOML parser needs up to a hundred times as much memory.
 pub const SCENARIO_BYTES_MAX: usize = 4 << 20;
@@ -20,22 +20,23 @@ const BRACES_AND_DOTS_MAX: usize = 500_000;
 
 /// Reads the scenario at `path`, and checks its SQL and its data files as [`dry_run`] does. Messages name the file `shown`.
 pub fn read(path: &Path, shown: &str) -> Result<Scenario, Problems> {
-    read_with(path, shown, dry_run)
+    read_full(path, shown).map(|full| full.base)
+}
+
+pub(crate) fn read_full(path: &Path, shown: &str) -> Result<FullScenario, Problems> {
+    read_with(path, shown, |directory| Some(DryRun::new(directory)))
 }
 
 /// Reads the scenario at `path` as [`parse`] does, which is enough to list it.
 pub fn read_quickly(path: &Path, shown: &str) -> Result<Scenario, Problems> {
-    read_with(path, shown, parse)
+    read_with(path, shown, |_| None).map(|full| full.base)
 }
 
-fn read_with(
-    path: &Path,
-    shown: &str,
-    decode: fn(&str, &str, &str, &Path) -> Result<Scenario, Problems>,
-) -> Result<Scenario, Problems> {
+fn read_with(path: &Path, shown: &str, dry_run: fn(&Path) -> Option<DryRun>) -> Result<FullScenario, Problems> {
     let text = read_text(path, shown, "scenario", SCENARIO_BYTES_MAX)?;
     let name = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-    decode(&text, shown, name, path.parent().unwrap_or(Path::new(".")))
+    let directory = path.parent().unwrap_or(Path::new("."));
+    of_cells(&text, shown, name, directory, dry_run(directory))
 }
 
 /// The text of a file of at most `limit` bytes. `what` names the kind of file.
@@ -66,12 +67,12 @@ pub(crate) fn within_limit(bytes: usize, shown: &str, what: &str, limit: usize) 
 
 /// Makes a scenario of `text`, or says what is wrong with it. Its SQL is only parsed. Looks for the data files in `directory`.
 pub fn parse(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
-    of_cells(text, shown, name, directory, None)
+    of_cells(text, shown, name, directory, None).map(|full| full.base)
 }
 
 /// As [`parse`], and also refuses the statements that the engine is certain to refuse, and data that does not fit its table.
 pub fn dry_run(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
-    of_cells(text, shown, name, directory, Some(DryRun::new(directory)))
+    of_cells(text, shown, name, directory, Some(DryRun::new(directory))).map(|full| full.base)
 }
 
 fn of_cells(
@@ -80,16 +81,20 @@ fn of_cells(
     name: &str,
     directory: &Path,
     mut dry_run: Option<DryRun>,
-) -> Result<Scenario, Problems> {
+) -> Result<FullScenario, Problems> {
     within_limit(text.len(), shown, "scenario", SCENARIO_BYTES_MAX)?;
     let text = &text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     check_tokens(text, shown)?;
     let cells = matrix::cells(text, shown)?;
     let mut scenarios = Vec::new();
+    let mut picked = BTreeSet::new();
     let mut problems: BTreeMap<(usize, usize, String), Vec<&str>> = BTreeMap::new();
     for cell in &cells {
         match decode::scenario(text, cell, shown, name, directory, dry_run.as_mut()) {
-            Ok(scenario) => scenarios.push((cell.name.clone(), scenario)),
+            Ok(scenario) => {
+                picked.extend(scenario.picked);
+                scenarios.push((cell.name.clone(), scenario.base));
+            }
             Err(Problems(found)) => found.into_iter().for_each(|Problem { line, column, message, .. }| {
                 problems.entry((line, column, message)).or_default().push(&cell.name);
             }),
@@ -103,7 +108,8 @@ fn of_cells(
         };
         return Err(Problems(problems.into_iter().map(with_cell).collect()));
     }
-    combined(scenarios).map_err(|message| Problems(vec![Problem::of_file(shown, message)]))
+    let base = combined(scenarios).map_err(|message| Problems(vec![Problem::of_file(shown, message)]))?;
+    Ok(FullScenario { base, picked })
 }
 
 /// Refuses a text that would exhaust the parser's memory before its tables can be counted.

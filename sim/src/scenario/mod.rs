@@ -16,6 +16,7 @@ pub mod ending;
 pub mod fault;
 mod file;
 pub(crate) mod folders;
+mod full;
 pub mod happened;
 pub mod job;
 pub mod kafka;
@@ -56,7 +57,8 @@ use sql_type::SqlType;
 use target::{Regions, Target};
 
 pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX, dry_run, parse, read, read_quickly};
-pub(crate) use file::{read_text, within_limit};
+pub(crate) use file::{read_full, read_text, within_limit};
+pub(crate) use full::FullScenario;
 #[cfg(test)]
 pub(crate) use language::WORKLOADS;
 
@@ -67,7 +69,7 @@ pub struct Scenario {
     pub name: String,
     /// Where the file is: paths of data are relative to it.
     pub directory: PathBuf,
-    /// The first comment: goal and method. If the simulator picked options, a last line names them.
+    /// The first comment: goal and method.
     pub goal: String,
     /// One line.
     pub title: String,

@@ -14,13 +14,13 @@ use super::process::{Keep, Workers};
 use super::project::{self, Project, file_of};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
-use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write_seed};
+use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write_seed_full};
 use crate::report::summary::Done;
 use crate::report::text::seconds;
-use crate::run::message::Extras;
-use crate::run::{SelfTest, Setup};
+use crate::run::{Requests, SelfTest, Setup};
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
@@ -106,7 +106,7 @@ impl Sweep<'_> {
         mut done: impl FnMut(Done),
     ) -> Result<(), String> {
         let case = |scenario: usize, seed: u64| self.case_at(scenario, seed, snapshots);
-        self.run_cases(&mut { cases }, &Mode::Simulated, &case, &|_, _| true, stop, &mut done)
+        self.run_cases(&mut { cases }, &Mode::Simulated, &case, &|_, _| true, stop, &mut |one| done(one.convert()))
     }
 
     /// The case of a seed of the sweep's scenario with this index.
@@ -125,9 +125,9 @@ impl Sweep<'_> {
         cases: &mut (dyn Iterator<Item = (usize, u64)> + Send),
         mode: &Mode,
         case: &(dyn Fn(usize, u64) -> Result<Case<'c>, String> + Sync),
-        goes_on: &(dyn Fn(usize, &Done) -> bool + Sync),
+        goes_on: &(dyn Fn(usize, &Done<FullReport>) -> bool + Sync),
         stop: &AtomicBool,
-        mut done: &mut dyn FnMut(Done),
+        mut done: &mut dyn FnMut(Done<FullReport>),
     ) -> Result<(), String> {
         let keeper = Keeper::new(KEPT, KEPT);
         let trouble = Mutex::new(None);
@@ -142,7 +142,7 @@ impl Sweep<'_> {
             let case = case(index, seed).map_err(fails).ok()?;
             let (done, kept) = match mode {
                 Mode::Simulated => {
-                    self.conclude(&case, self.run_case(&case, &Recording::default(), stop), &keeper, stop)
+                    self.conclude_full(&case, self.run_case_full(&case, &Recording::default(), stop), &keeper, stop)
                 }
                 Mode::Real(program) => (self.run_real(case, program, stop).map_err(fails).ok()?, Ok(())),
                 Mode::Upgrade(old) => self.run_upgrade(case, old, &keeper, stop),
@@ -179,7 +179,7 @@ impl Sweep<'_> {
 
     /// Runs a plan, as it is.
     pub fn run_plan(&self, plan: Plan, directory: &Path, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
-        self.run_asking(plan, directory, recording, &Extras::new(), stop).0
+        self.run_full(plan, directory, recording, &Requests::default(), stop).into()
     }
 
     /// The plan as a worker gets it, or the self-test that replaces it.
@@ -198,6 +198,17 @@ impl Sweep<'_> {
         command: &str,
         plan: &Plan,
         report: &SeedReport,
+    ) -> Result<(), String> {
+        self.write_full(directory, source, command, plan, &report.clone().into())
+    }
+
+    pub(crate) fn write_full(
+        &self,
+        directory: &Path,
+        source: &str,
+        command: &str,
+        plan: &Plan,
+        report: &FullReport,
     ) -> Result<(), String> {
         // Callers give the source as it is shown, which may be relative to the working directory.
         let in_project = self.project.root.join(source);
@@ -221,7 +232,7 @@ impl Sweep<'_> {
             command: command.to_string(),
             report: report.clone(),
         };
-        write_seed(directory, &repro, plan)
+        write_seed_full(directory, &repro, plan)
     }
 
     /// The command that runs a seed again.
@@ -249,19 +260,19 @@ impl Sweep<'_> {
         Job { work, memory_mb: self.memory_mb, wall_ms, record, trace: recording.trace.clone() }
     }
 
-    /// As [`Sweep::run_plan`], with the extras of the job and of its report.
-    pub(crate) fn run_asking(
+    /// As [`Sweep::run_plan`], with the successors of its setup and report.
+    pub(crate) fn run_full(
         &self,
         plan: Plan,
         directory: &Path,
         recording: &Recording<'_>,
-        asked: &Extras,
+        requests: &Requests,
         stop: &AtomicBool,
-    ) -> (SeedReport, Extras) {
+    ) -> FullReport {
         let job = self.job(self.work_of(plan, directory, recording), recording);
         let events = recording.directory.map(|directory| directory.join(EVENTS));
         let log = recording.directory.map(|directory| directory.join(LOG));
-        self.workers.run_with(&job, asked, &Keep { events: events.as_deref(), log: log.as_deref() }, stop)
+        self.workers.run_full(&job, requests, &Keep { events: events.as_deref(), log: log.as_deref() }, stop)
     }
 }
 

@@ -10,14 +10,16 @@ use std::time::SystemTime;
 use super::batch::{Recording, Snapshots, Sweep, TRACE, argument, compared};
 use super::failed::Failed;
 use super::inputs;
-use super::judge::{judge_alone, judge_own};
+use super::judge::{judge_alone, judge_full};
 use super::process::NO_WORKER;
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::report::directory::write;
 use crate::report::summary::{Done, SIGNATURES};
+use crate::run::Requests;
 use crate::scenario::Scenario;
 use crate::text::command;
 
@@ -81,17 +83,22 @@ impl Sweep<'_> {
 
     /// Runs a case, and checks it against its expected outcome and its snapshots.
     pub fn run_case(&self, case: &Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
-        self.checked(case, self.run_plan(case.plan.clone(), &case.scenario.directory, recording, stop))
+        self.run_case_full(case, recording, stop).into()
+    }
+
+    pub(crate) fn run_case_full(&self, case: &Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> FullReport {
+        let report = self.run_full(case.plan.clone(), &case.scenario.directory, recording, &Requests::default(), stop);
+        self.checked(case, report)
     }
 
     /// Checks a worker's report of a case against its expected outcome and its snapshots.
-    pub(crate) fn checked(&self, case: &Case<'_>, mut report: SeedReport) -> SeedReport {
+    pub(crate) fn checked(&self, case: &Case<'_>, mut report: FullReport) -> FullReport {
         // The run itself reports the faults that really hit.
         let drawn = case.generator.into_iter().flat_map(|generator| generator.features(case.plan.seed));
         report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
         match case.snapshots {
-            Snapshots::Compare => judge_own(report, &case.scenario, case.plan.seed, self.profile),
-            Snapshots::Ignore => judge_alone(report, case.scenario.expect.outcome),
+            Snapshots::Compare => judge_full(report, &case.scenario, case.plan.seed, self.profile),
+            Snapshots::Ignore => report.map(|report| judge_alone(report, case.scenario.expect.outcome)),
         }
     }
 
@@ -99,10 +106,21 @@ impl Sweep<'_> {
     pub fn conclude(
         &self,
         case: &Case<'_>,
-        mut report: SeedReport,
+        report: SeedReport,
         keeper: &Keeper,
         stop: &AtomicBool,
     ) -> (Done, Result<(), String>) {
+        let (done, kept) = self.conclude_full(case, report.into(), keeper, stop);
+        (done.convert(), kept)
+    }
+
+    pub(crate) fn conclude_full(
+        &self,
+        case: &Case<'_>,
+        mut report: FullReport,
+        keeper: &Keeper,
+        stop: &AtomicBool,
+    ) -> (Done<FullReport>, Result<(), String>) {
         let kept = self.keep(case, &mut report, keeper, stop);
         let directory = kept.as_ref().ok().and_then(Option::as_deref);
         let listed = match report.outcome {
@@ -112,7 +130,7 @@ impl Sweep<'_> {
         (self.done(case, report, directory), kept.and(listed))
     }
 
-    pub(super) fn done(&self, case: &Case<'_>, report: SeedReport, directory: Option<&Path>) -> Done {
+    pub(super) fn done(&self, case: &Case<'_>, report: FullReport, directory: Option<&Path>) -> Done<FullReport> {
         Done {
             scenario: case.scenario.name.clone(),
             file: self.file(case, directory),
@@ -144,7 +162,7 @@ impl Sweep<'_> {
     pub(crate) fn keep(
         &self,
         case: &Case<'_>,
-        report: &mut SeedReport,
+        report: &mut FullReport,
         keeper: &Keeper,
         stop: &AtomicBool,
     ) -> Result<Option<PathBuf>, String> {
@@ -167,21 +185,25 @@ impl Sweep<'_> {
         if runs_again && report.outcome != Outcome::Harness {
             let recording =
                 Recording { directory: Some(&directory), trace: Some(TRACE.to_string()), ..Recording::default() };
-            let again = self.run_case(case, &recording, stop);
+            let again = self.run_case_full(case, &recording, stop).base;
             if again.signature == NO_WORKER {
                 let what = again.failure.map(|failure| failure.what).unwrap_or_default();
                 return Err(format!("{}: {what}", directory.display()));
             }
             // A run that was killed this time cannot be compared.
             if !matches!(again.outcome, Outcome::Interrupted | Outcome::Harness) {
-                *report =
-                    inputs::unless_data_changed(compared(report.clone(), &again), &case.plan, data, keeper.started);
+                report.base = inputs::unless_data_changed(
+                    compared(report.base.clone(), &again),
+                    &case.plan,
+                    data,
+                    keeper.started,
+                );
                 // Only a recorded run has them.
                 report.curves = again.curves;
             }
         }
         let (source, command) = (self.file(case, Some(&directory)), self.command(case, Some(&directory)));
-        self.write(&directory, &source, &command, &case.plan, report)?;
+        self.write_full(&directory, &source, &command, &case.plan, report)?;
         Ok(Some(directory))
     }
 

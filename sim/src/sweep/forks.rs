@@ -15,13 +15,14 @@ use nix::sys::signal::Signal;
 use super::batch::{SelfTests, Sweep, compared};
 use super::case::Case;
 use super::process::{GLANCE, Heard, Workers, hear, signal, warn};
-use super::worker::trunk::{HEADER, TOTAL_CPU_MS};
-use super::worker::{Job, Message, Work};
+use super::worker::trunk::HEADER;
+use super::worker::{Job, Work};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::plan::At;
 use crate::run::Setup;
 use crate::run::fork::Fork;
+use crate::run::message::FullMessage;
 
 /// The time that a trunk has to reap its fork before both are killed.
 const REAPING: Duration = Duration::from_secs(1);
@@ -129,12 +130,9 @@ impl Process {
         let mut report: Option<SeedReport> = None;
         while !stop.load(Ordering::Relaxed) && started.elapsed() < wall {
             match self.heard.recv_timeout(GLANCE) {
-                Ok(Heard::Message(Message::Report(sent))) => report = Some(*sent),
-                Ok(Heard::Message(Message::Warning(warning))) => warn(warning),
-                Ok(Heard::Attached(extras)) => {
-                    let Some(total_ms) = extras.get(TOTAL_CPU_MS).and_then(|ms| ms.parse::<u64>().ok()) else {
-                        continue;
-                    };
+                Ok(Heard::Message(FullMessage::Report(sent))) => report = Some((*sent).into()),
+                Ok(Heard::Message(FullMessage::Warning(warning))) => warn(warning),
+                Ok(Heard::Message(FullMessage::TotalCpuMs(total_ms))) => {
                     let cpu_ms = total_ms.saturating_sub(std::mem::replace(&mut self.charged_ms, total_ms));
                     return report.map(|report| SeedReport { cpu_ms, ..report }).ok_or(Lost { cpu_ms });
                 }

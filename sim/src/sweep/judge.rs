@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::project::Project;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
@@ -18,35 +19,36 @@ pub const EVIDENCE_LINES: usize = 200;
 ///
 /// Nothing is compared if it has no project, or under the unbounded profile, where a run need not reach its end.
 pub fn judge_own(report: SeedReport, scenario: &Scenario, seed: u64, profile: Profile) -> SeedReport {
-    match Project::of(scenario).filter(|_| profile != Profile::Unbounded) {
-        Some(project) => judge(report, scenario, seed, &project.snapshots()),
-        None => judge_alone(report, scenario.expect.outcome),
-    }
+    judge_full(report.into(), scenario, seed, profile).into()
+}
+
+pub(crate) fn judge_full(report: FullReport, scenario: &Scenario, seed: u64, profile: Profile) -> FullReport {
+    judge_only(report, scenario, seed, if profile == Profile::Unbounded { &[] } else { &Kind::ALL })
 }
 
 /// Checks a worker's report. A scenario that must fail passes if it failed as declared. A snapshot that differs from its
 /// file in the folder `snapshots` is a failure. A snapshot without a file is not compared.
 pub fn judge(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Path) -> SeedReport {
-    judge_kinds(report, scenario, seed, snapshots, &Kind::ALL)
+    judge_kinds(report.into(), scenario, seed, snapshots, &Kind::ALL).into()
 }
 
 /// [`judge`] with some kinds of the snapshots in the scenario's own project.
-pub(super) fn judge_only(report: SeedReport, scenario: &Scenario, seed: u64, kinds: &[Kind]) -> SeedReport {
+pub(super) fn judge_only(report: FullReport, scenario: &Scenario, seed: u64, kinds: &[Kind]) -> FullReport {
     match Project::of(scenario) {
         Some(project) => judge_kinds(report, scenario, seed, &project.snapshots(), kinds),
-        None => judge_alone(report, scenario.expect.outcome),
+        None => report.map(|report| judge_alone(report, scenario.expect.outcome)),
     }
 }
 
-fn judge_kinds(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Path, kinds: &[Kind]) -> SeedReport {
+fn judge_kinds(report: FullReport, scenario: &Scenario, seed: u64, snapshots: &Path, kinds: &[Kind]) -> FullReport {
     let expected = scenario.expect.outcome;
     if expected != Outcome::Pass {
-        return canary(report, expected);
+        return report.map(|report| canary(report, expected));
     }
     if report.outcome != Outcome::Pass {
         return report;
     }
-    let mut produced = snapshot::of_run(snapshots, scenario, seed, &report);
+    let mut produced = snapshot::to_compare(snapshots, scenario, seed, &report);
     produced.retain(|one| kinds.contains(&one.kind));
     let (kinds, evidence): (Vec<String>, Vec<Vec<String>>) =
         produced.iter().filter_map(|one| Some((one.kind.to_string(), difference(one)?))).unzip();
@@ -55,7 +57,8 @@ fn judge_kinds(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &P
         [kind] => format!("the {kind} differs from its reviewed snapshot"),
         [others @ .., last] => format!("the {} and the {last} differ from their snapshots", others.join(", the ")),
     };
-    let mut report = report.turned(Outcome::Snapshot, format!("snapshot: {} of {}", kinds[0], scenario.name), what);
+    let signature = format!("snapshot: {} of {}", kinds[0], scenario.name);
+    let mut report = report.map(|report| report.turned(Outcome::Snapshot, signature, what));
     report.failure.get_or_insert_default().evidence = evidence.concat();
     report
 }

@@ -19,9 +19,11 @@ use nix::unistd::Pid;
 
 use super::log::LogFiles;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::run::message::{Attached, Extras};
-use crate::sweep::worker::{self, ARGUMENT, Job, Message, WALL_LIMIT};
+use crate::run::Requests;
+use crate::run::message::FullMessage;
+use crate::sweep::worker::{self, ARGUMENT, Job, WALL_LIMIT};
 
 /// How workers are started. The same for all of a sweep; only `doctor` varies it, to show that nothing depends on it.
 #[derive(Clone, Debug)]
@@ -60,8 +62,7 @@ pub(super) const GLANCE: Duration = Duration::from_millis(50);
 
 /// A line from a worker.
 pub(super) enum Heard {
-    Message(Message),
-    Attached(Extras),
+    Message(FullMessage),
     /// Not a message: the worker (or something in it) wrote to the pipe.
     Noise(String),
     Closed,
@@ -77,8 +78,7 @@ enum Death {
 struct Attended {
     death: Death,
     status: ExitStatus,
-    report: Option<SeedReport>,
-    attached: Extras,
+    report: Option<FullReport>,
     noise: Option<String>,
 }
 
@@ -90,22 +90,15 @@ impl Workers {
 
     /// Runs one job to its end, or until `stop` is set. Whatever happens to the worker is in the report.
     pub fn run(&self, job: &Job, keep: &Keep<'_>, stop: &AtomicBool) -> SeedReport {
-        self.run_with(job, &Extras::new(), keep, stop).0
+        self.run_full(job, &Requests::default(), keep, stop).into()
     }
 
-    /// As [`Workers::run`], with the extras of the job and of its report.
-    pub(crate) fn run_with(
-        &self,
-        job: &Job,
-        asked: &Extras,
-        keep: &Keep<'_>,
-        stop: &AtomicBool,
-    ) -> (SeedReport, Extras) {
-        let ran = worker::input(job, asked).and_then(|input| self.try_run(input, keep, stop));
-        ran.unwrap_or_else(|message| (SeedReport::failed(Outcome::Harness, NO_WORKER, message), Extras::new()))
+    pub(crate) fn run_full(&self, job: &Job, requests: &Requests, keep: &Keep<'_>, stop: &AtomicBool) -> FullReport {
+        let ran = worker::input(job, requests).and_then(|input| self.try_run(input, keep, stop));
+        ran.unwrap_or_else(|message| SeedReport::failed(Outcome::Harness, NO_WORKER, message).into())
     }
 
-    fn try_run(&self, job: Vec<u8>, keep: &Keep<'_>, stop: &AtomicBool) -> Result<(SeedReport, Extras), String> {
+    fn try_run(&self, job: Vec<u8>, keep: &Keep<'_>, stop: &AtomicBool) -> Result<FullReport, String> {
         let mut events = keep.events.map(create).transpose()?;
         let mut log = keep.log.map(LogFiles::create).transpose()?;
         let mut child = self.start(Stdio::piped())?;
@@ -129,7 +122,8 @@ impl Workers {
             let tail = tail.join().unwrap_or_default();
             heard.map(|heard| (heard, tail))
         });
-        let (Attended { death, status, report, attached, noise }, tail) = died?;
+        let (Attended { death, status, report, noise }, tail) = died?;
+        let (report, observed) = report.map(|report| (report.base, report.observed)).unzip();
         let gave_up = report.as_ref().is_some_and(|report| report.signature == WALL_LIMIT);
         let report = match (death, report) {
             (Death::Stopped, _) => SeedReport::failed(Outcome::Interrupted, "interrupted", "stopped by the user"),
@@ -144,7 +138,7 @@ impl Workers {
             }
             (Death::ByItself, report) => after_death(status, report, noise, &tail),
         };
-        Ok((report, attached))
+        Ok(FullReport { base: report, observed: observed.unwrap_or_default() })
     }
 
     /// Hears a worker until it is gone, and sees to it that it goes.
@@ -157,19 +151,18 @@ impl Workers {
     ) -> Result<Attended, String> {
         let deadline = Instant::now() + self.wall + GRACE;
         let mut report = None;
-        let mut attached = Extras::new();
         let mut noise = None;
         let mut death = Death::ByItself;
         loop {
             match messages.recv_timeout(GLANCE) {
-                Ok(Heard::Message(Message::Event(line))) => {
+                Ok(Heard::Message(FullMessage::Event(line))) => {
                     if let Some(file) = &mut events {
                         writeln!(file, "{line}").map_err(|err| format!("the events cannot be written: {err}"))?;
                     }
                 }
-                Ok(Heard::Message(Message::Report(known))) => report = Some(*known),
-                Ok(Heard::Message(Message::Warning(warning))) => warn(warning),
-                Ok(Heard::Attached(extras)) => attached.extend(extras),
+                Ok(Heard::Message(FullMessage::Report(known))) => report = Some(*known),
+                Ok(Heard::Message(FullMessage::Warning(warning))) => warn(warning),
+                Ok(Heard::Message(FullMessage::TotalCpuMs(_))) => {}
                 Ok(Heard::Noise(line)) => noise = Some(line),
                 Ok(Heard::Closed) | Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -193,7 +186,7 @@ impl Workers {
             }
             std::thread::sleep(Duration::from_millis(1));
         };
-        Ok(Attended { death, status, report, attached, noise })
+        Ok(Attended { death, status, report, noise })
     }
 
     fn must_die(&self, deadline: Instant, stop: &AtomicBool) -> Option<Death> {
@@ -340,10 +333,7 @@ pub(super) fn hear(pipe: impl Read, to: &SyncSender<Heard>) {
             Ok(0) | Err(_) => Heard::Closed,
             Ok(_) => match serde_json::from_slice(&line) {
                 Ok(message) => Heard::Message(message),
-                Err(_) => match serde_json::from_slice(&line) {
-                    Ok(Attached { attached }) => Heard::Attached(attached),
-                    Err(_) => Heard::Noise(String::from_utf8_lossy(&line).chars().take(200).collect()),
-                },
+                Err(_) => Heard::Noise(String::from_utf8_lossy(&line).chars().take(200).collect()),
             },
         };
         let closed = matches!(heard, Heard::Closed);

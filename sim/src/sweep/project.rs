@@ -10,7 +10,7 @@ use crate::report::program;
 pub use crate::scenario::folders::REGRESSIONS;
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::position::{Problems, beside, one_of};
-use crate::scenario::{Scenario, read};
+use crate::scenario::{FullScenario, Scenario, read_full};
 use crate::text::near;
 
 /// A directory with `scenarios/`.
@@ -172,10 +172,14 @@ impl Project {
 
     /// Reads scenario files; all problems of all of them.
     pub fn read(&self, files: &[PathBuf]) -> Result<Vec<Scenario>, Problems> {
+        Ok(self.read_full(files)?.into_iter().map(|full| full.base).collect())
+    }
+
+    pub(crate) fn read_full(&self, files: &[PathBuf]) -> Result<Vec<FullScenario>, Problems> {
         let mut scenarios = Vec::new();
         let mut problems = Vec::new();
         for file in files {
-            match read(file, &self.shown(file)) {
+            match read_full(file, &self.shown(file)) {
                 Ok(scenario) => scenarios.push(scenario),
                 Err(Problems(found)) => problems.extend(found),
             }

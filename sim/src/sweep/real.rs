@@ -11,11 +11,13 @@ use super::judge::judge_only;
 use super::mode::Mode;
 use super::project::absolute;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::Effect;
 use crate::plan::Plan;
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
-use crate::run::real::{ASKED, STALL, Servers};
+use crate::run::Requests;
+use crate::run::real::Servers;
 use crate::scenario::fault::Fault;
 use crate::scenario::happened::Claim;
 use crate::scenario::steps::retain_steps;
@@ -54,7 +56,12 @@ fn adapt(plan: &mut Plan) {
 
 impl Sweep<'_> {
     /// A run cannot be repeated, so each one is recorded. Only a failure keeps its files.
-    pub(super) fn run_real(&self, mut case: Case<'_>, program: &Path, stop: &AtomicBool) -> Result<Done, String> {
+    pub(super) fn run_real(
+        &self,
+        mut case: Case<'_>,
+        program: &Path,
+        stop: &AtomicBool,
+    ) -> Result<Done<FullReport>, String> {
         adapt(&mut case.plan);
         case.variant = Some("real".to_string());
         let Case { scenario, plan, variant, .. } = &case;
@@ -63,16 +70,16 @@ impl Sweep<'_> {
         // A runner that was killed leaves its stores behind.
         let _ = fs::remove_dir_all(&servers.folder);
 
-        let asked = [(ASKED.to_string(), serde_json::to_string(&servers).map_err(|err| err.to_string())?)].into();
+        let requests = Requests { servers: Some(servers.clone()), ..Requests::default() };
         let recording = Recording { directory: Some(&directory), ..Recording::default() };
-        let (report, attached) = self.run_asking(plan.clone(), &scenario.directory, &recording, &asked, stop);
+        let report = self.run_full(plan.clone(), &scenario.directory, &recording, &requests, stop);
         let is_result_right = judge_only(report.clone(), scenario, plan.seed, &[Kind::Result]).outcome == Outcome::Pass;
         let mut report = judge_only(report, scenario, plan.seed, &[Kind::Fill, Kind::Result]);
-        let stall_ms = attached.get(STALL).and_then(|ms| ms.parse().ok()).unwrap_or(0);
+        let stall_ms = report.observed.stall_ms.unwrap_or(0);
         if report.outcome == Outcome::Snapshot && is_result_right && stall_ms >= plan.cluster.options.election_min_ms {
             let what =
                 format!("the fill differs, but the machine stalled for {stall_ms} ms, which can cause an election");
-            report = report.turned(Outcome::Vacuous, "vacuous: the machine stalled", what);
+            report.base = report.base.turned(Outcome::Vacuous, "vacuous: the machine stalled", what);
         }
 
         let replay = Mode::Real(servers.program).command(self.project.argument(scenario), plan.seed);
@@ -81,7 +88,7 @@ impl Sweep<'_> {
                 .map_err(|err| format!("{} cannot be removed: {err}", directory.display()))?;
             return Ok(Done { replay, ..self.done(&case, report, None) });
         }
-        self.write(&directory, &self.source(scenario), &replay, plan, &report)?;
+        self.write_full(&directory, &self.source(scenario), &replay, plan, &report)?;
         self.list(&Failed::of(self.project, &case, report.outcome, None))?;
         Ok(Done { replay, ..self.done(&case, report, Some(&directory)) })
     }

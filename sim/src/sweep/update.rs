@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use super::judge::EVIDENCE_LINES;
 use super::project::{Project, file_of};
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::policy::Policy;
@@ -78,13 +79,17 @@ impl<'a> Produced<'a> {
 
     /// Adds the snapshots of a seed, if its run passed every other check.
     pub fn add(&mut self, seed: u64, report: &SeedReport) -> Option<Disagreement> {
+        self.add_full(seed, &report.clone().into())
+    }
+
+    pub(crate) fn add_full(&mut self, seed: u64, report: &FullReport) -> Option<Disagreement> {
         if !matches!(report.outcome, Outcome::Pass | Outcome::Snapshot) {
             return None;
         }
         let folder = self.folder();
         self.covered.extend(Kind::ALL.into_iter().filter_map(|kind| kind.file(&folder, self.scenario, seed)));
         let mut found = None;
-        let of_run = if self.upgrades { snapshot::to_record } else { snapshot::of_run };
+        let of_run = if self.upgrades { snapshot::to_record } else { snapshot::to_compare };
         for new in of_run(&folder, self.scenario, seed, report) {
             let (other, first) = self.first.entry(new.file.clone()).or_insert_with(|| (seed, new.clone()));
             if found.is_none() && !is_same(&first.text, &new.text) {

@@ -20,11 +20,12 @@ use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use serde::{Deserialize, Serialize};
 
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::run::live::Live;
+use crate::run::message::FullMessage;
 pub use crate::run::message::Message;
-use crate::run::message::{Attached, Extras};
-use crate::run::{SelfTest, Setup, run_plan, run_self_test};
+use crate::run::{FullSetup, Requests, SelfTest, Setup, run_full, run_self_test_full};
 use crate::run::{escapes, log};
 pub use crate::text::without_numbers;
 
@@ -98,7 +99,7 @@ fn work() -> Result<(), String> {
         warnings.push(format!("workers may outlive a killed runner: the death signal was refused ({err})"));
     }
     let (job, is_trunk) = read_job().map_err(|err| format!("the job cannot be read: {err}"))?;
-    let (job, asked) = decode(&job).map_err(|err| format!("the job cannot be decoded: {err}"))?;
+    let (job, requests) = decode(&job).map_err(|err| format!("the job cannot be decoded: {err}"))?;
     warnings.extend(limit(job.memory_mb));
     for warning in warnings {
         Message::Warning(warning).write(&mut messages).map_err(|err| format!("a warning cannot be sent: {err}"))?;
@@ -112,8 +113,10 @@ fn work() -> Result<(), String> {
     }
 
     let record = if job.record { Some(messages.try_clone().map_err(|err| err.to_string())?) } else { None };
-    let live = Arc::new(Live::new(record.map(|file| Box::new(file) as Box<dyn Write + Send>)).asking(asked));
-    crate::run::blocks::watch(&live);
+    let live = Arc::new(Live::new(record.map(|file| Box::new(file) as Box<dyn Write + Send>)));
+    if let Some(blocks) = &requests.blocks {
+        crate::run::blocks::watch(blocks);
+    }
     let heard = live.clone();
     let work = job.work;
     let mut warnings = messages.try_clone().map_err(|err| err.to_string())?;
@@ -121,25 +124,27 @@ fn work() -> Result<(), String> {
     let (running, over) = channel();
     let thread = simulation_thread().spawn(move || {
         let _running = running;
-        if let Some(Err(err)) = live.asked(escapes::CALLS).map(|_| escapes::watch()) {
+        if requests.escapes
+            && let Err(err) = escapes::watch()
+        {
             let warning = format!("calls that leave the simulation are not detected: seccomp was refused ({err})");
             let _ = Message::Warning(warning).write(&mut warnings);
         }
-        work.run(&live)
+        work.run(requests, &live)
     });
     let thread = thread.map_err(|err| format!("the simulation's thread cannot be started: {err}"))?;
     let report = match endless(&over, &heard, Duration::from_millis(job.wall_ms)) {
-        Some(report) => Some(report),
-        None => thread.join().ok().or_else(|| heard.known()),
+        Some(report) => Some(report.into()),
+        None => thread.join().ok(),
     };
     send_report(report, &heard, &messages)
 }
 
 impl Work {
-    fn run(self, live: &Arc<Live>) -> SeedReport {
+    fn run(self, requests: Requests, live: &Arc<Live>) -> FullReport {
         match self {
-            Work::Run(setup) => run_plan(*setup, live),
-            Work::SelfTest { test, seed } => run_self_test(test, seed, live),
+            Work::Run(setup) => run_full(FullSetup { base: *setup, requests }, live),
+            Work::SelfTest { test, seed } => run_self_test_full(test, seed, requests, live),
         }
     }
 }
@@ -170,41 +175,37 @@ fn simulation_thread() -> std::thread::Builder {
 }
 
 /// Adds the first panic and the cost to the report, and sends it.
-fn send_report(report: Option<SeedReport>, heard: &Live, mut messages: &File) -> Result<(), String> {
+fn send_report(report: Option<FullReport>, heard: &Live, mut messages: &File) -> Result<(), String> {
     let panicked = PANIC.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let mut report = report.unwrap_or_else(|| SeedReport::new(Outcome::Panic));
+    let mut report = report.unwrap_or_else(|| heard.known().unwrap_or_else(|| SeedReport::new(Outcome::Panic)).into());
     if let Some(panicked) = panicked {
         let what = format!("panic at {}: {}", panicked.place, panicked.message);
-        report = report.turned(Outcome::Panic, panicked.signature(), what);
+        report.base = report.base.turned(Outcome::Panic, panicked.signature(), what);
     }
     let usage = getrusage(UsageWho::RUSAGE_SELF).map_err(|err| format!("the resource usage cannot be read: {err}"))?;
     report.cpu_ms = crate::sweep::process::cpu_ms(&usage);
     report.peak_memory_kb = usage.max_rss().unsigned_abs() / RSS_UNITS_PER_KB;
-    crate::run::blocks::attach(heard);
-    heard.asked(escapes::CALLS).inspect(|_| heard.attach(escapes::CALLS, escapes::found()));
+    report.observed.blocks = crate::run::blocks::reached();
+    report.observed.escapes = escapes::found();
     heard.hush();
-    let attached = heard.take_attached();
-    if !attached.is_empty() {
-        Attached { attached }.write(&mut messages).map_err(|err| format!("the report cannot be sent: {err}"))?;
-    }
-    Message::Report(Box::new(report)).write(&mut messages).map_err(|err| format!("the report cannot be sent: {err}"))
+    FullMessage::Report(Box::new(report))
+        .write(&mut messages)
+        .map_err(|err| format!("the report cannot be sent: {err}"))
 }
 
-/// The standard input of a worker: the job, then its extras if it has any.
-pub(crate) fn input(job: &Job, asked: &Extras) -> Result<Vec<u8>, String> {
+/// The standard input of a worker: the job, then its requests.
+pub(crate) fn input(job: &Job, requests: &Requests) -> Result<Vec<u8>, String> {
     let failed = |err: serde_json::Error| format!("the job cannot be written: {err}");
     let mut input = serde_json::to_vec(job).map_err(failed)?;
-    if !asked.is_empty() {
-        serde_json::to_writer(&mut input, asked).map_err(failed)?;
-    }
+    serde_json::to_writer(&mut input, requests).map_err(failed)?;
     Ok(input)
 }
 
-fn decode(input: &str) -> serde_json::Result<(Job, Extras)> {
+fn decode(input: &str) -> serde_json::Result<(Job, Requests)> {
     let mut values = serde_json::Deserializer::from_str(input);
     let job = Job::deserialize(&mut values)?;
-    let asked = values.into_iter::<Extras>().next().transpose()?;
-    Ok((job, asked.unwrap_or_default()))
+    let requests = values.into_iter::<Requests>().next().transpose()?;
+    Ok((job, requests.unwrap_or_default()))
 }
 
 /// Waits until the simulation is over. Of one that is not within `wall` it tells how far it got; nothing that is decided by

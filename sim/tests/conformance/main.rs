@@ -3,6 +3,7 @@
 mod directions;
 #[path = "../../../engine/tests/conformance/disk.rs"]
 mod disk;
+mod frozen;
 #[path = "../../../engine/tests/conformance/imports.rs"]
 mod imports;
 #[path = "../../../engine/tests/conformance/net.rs"]

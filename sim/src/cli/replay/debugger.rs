@@ -6,8 +6,9 @@ use std::path::Path;
 use std::process::Command;
 use std::str::FromStr;
 
-use super::prefix::{Runner, extras};
+use super::prefix::Runner;
 use crate::cli::Failure;
+use crate::run::Requests;
 use crate::run::breakpoint::Breakpoint;
 use crate::sweep::batch::Recording;
 use crate::sweep::worker::{self, ARGUMENT, Job};
@@ -31,8 +32,9 @@ impl Debugger {
     /// Replaces this process with the debugger, which then owns the terminal and Ctrl-C.
     pub fn exec(&self, runner: &Runner<'_>, event: u64, kept: &Path) -> Result<Infallible, Failure> {
         let job = runner.job(&Recording::default());
-        let asked = extras(&Breakpoint { event, traps: true, ..Breakpoint::default() })?;
-        let input = worker::input(&Job { wall_ms: WALL_MS, ..job }, &asked).map_err(Failure::harness)?;
+        let breakpoint = Some(Breakpoint { event, traps: true, ..Breakpoint::default() });
+        let requests = Requests { breakpoint, ..Requests::default() };
+        let input = worker::input(&Job { wall_ms: WALL_MS, ..job }, &requests).map_err(Failure::harness)?;
         let file = std::path::absolute(kept.join(JOB)).map_err(Failure::harness)?;
         std::fs::write(&file, input).map_err(|err| Failure::harness(format!("{}: {err}", file.display())))?;
 

@@ -9,11 +9,12 @@ use super::until::{Found, Until};
 use crate::cli::diff::first_event;
 use crate::cli::{Failure, note};
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::report::directory::{EVENTS, LOG};
-use crate::run::breakpoint::{Answer, BREAKPOINT, Breakpoint};
-use crate::run::message::Extras;
+use crate::run::Requests;
+use crate::run::breakpoint::{Answer, Breakpoint};
 use crate::sweep::batch::{Recording, Sweep, where_they_part};
 use crate::sweep::process::Keep;
 use crate::sweep::worker::Job;
@@ -97,14 +98,15 @@ impl Runner<'_> {
     }
 
     /// Runs the plan with a breakpoint. There are no answers if the run did not reach it.
-    pub fn run(&self, recording: &Recording<'_>, breakpoint: Breakpoint) -> Result<(SeedReport, Vec<Answer>), Failure> {
+    pub fn run(&self, recording: &Recording<'_>, breakpoint: Breakpoint) -> Result<(FullReport, Vec<Answer>), Failure> {
         let answers = tempfile::NamedTempFile::new().map_err(Failure::harness)?;
         let breakpoint = Breakpoint { answers: answers.path().to_path_buf(), ..breakpoint };
         let job = self.job(recording);
         let events = recording.directory.map(|kept| kept.join(EVENTS));
         let log = recording.directory.map(|kept| kept.join(LOG));
         let keep = Keep { events: events.as_deref(), log: log.as_deref() };
-        let (mut report, _) = self.sweep.workers.run_with(&job, &extras(&breakpoint)?, &keep, self.stop);
+        let requests = Requests { breakpoint: Some(breakpoint.clone()), ..Requests::default() };
+        let mut report = self.sweep.workers.run_full(&job, &requests, &keep, self.stop);
 
         // The run goes on for a moment after its last event. A failure in that moment is reported, but it is a prefix too.
         if breakpoint.ends_run && report.events == breakpoint.event {
@@ -114,11 +116,6 @@ impl Runner<'_> {
         let answers = std::fs::read(answers.path()).map_err(Failure::harness)?;
         Ok((report, serde_json::from_slice(&answers).unwrap_or_default()))
     }
-}
-
-/// The extras of a job with this breakpoint.
-pub(super) fn extras(breakpoint: &Breakpoint) -> Result<Extras, Failure> {
-    Ok(Extras::from([(BREAKPOINT.to_string(), serde_json::to_string(breakpoint).map_err(Failure::harness)?)]))
 }
 
 /// Checks a prefix against the checkpoints of the whole run, which every run directory has.

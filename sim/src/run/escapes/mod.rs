@@ -11,9 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// The extra of a job that asks for the calls, and the extra of its report with one in each line.
-pub(crate) const CALLS: &str = "escapes";
-
 /// The distinct calls so far, in order.
 static FOUND: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
@@ -67,7 +64,7 @@ pub(crate) fn allowed<T>(work: impl FnOnce() -> T) -> T {
     done
 }
 
-/// The value of [`CALLS`] in the report.
-pub(crate) fn found() -> String {
-    FOUND.lock().unwrap_or_else(PoisonError::into_inner).join("\n")
+/// The distinct calls so far, in order.
+pub(crate) fn found() -> Vec<String> {
+    FOUND.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }

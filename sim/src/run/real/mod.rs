@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -26,20 +27,13 @@ use serde::{Deserialize, Serialize};
 use self::process::{Link, Process};
 use super::cluster::address;
 use super::hub::now;
-use super::live::Live;
 use crate::disk::SimDisk;
-
-/// The extra of a job that holds its [`Servers`].
-pub(crate) const ASKED: &str = "real";
-
-/// The extra of a report: the most milliseconds by which the run fell behind real time.
-pub(crate) const STALL: &str = "stall_ms";
 
 /// The interval at which sockets are polled. madsim has no shorter sleep.
 const TICK: Duration = Duration::from_millis(1);
 
 /// Both paths are absolute.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Servers {
     pub program: PathBuf,
     /// It gets each node's store, configuration and log.
@@ -51,15 +45,16 @@ pub(crate) struct Servers {
 pub(super) struct Real {
     servers: Servers,
     running: Mutex<BTreeMap<NodeId, (Process, Option<SocketAddr>)>>,
+    /// The most by which the run fell behind real time.
+    pub(super) stall_ms: Arc<AtomicU64>,
     /// Why a server could not be run.
     trouble: tokio::sync::watch::Sender<Option<String>>,
 }
 
 impl Real {
-    /// None unless the job asks for processes. The future paces the simulation. This starts a thread, so it must be
+    /// The future paces the simulation. This starts a thread, so it must be
     /// called before the runtime.
-    pub(super) fn asked(live: &Arc<Live>) -> Option<(Arc<Real>, impl Future<Output = ()> + use<>)> {
-        let servers = serde_json::from_str(live.asked(ASKED)?).expect("the runner has encoded it");
+    pub(super) fn start_pacing(servers: Servers) -> (Arc<Real>, impl Future<Output = ()> + use<>) {
         // The simulation's thread cannot read the real clock.
         let (tick, ticks) = channel();
         std::thread::spawn(move || {
@@ -68,8 +63,9 @@ impl Real {
                 std::thread::sleep(TICK);
             }
         });
-        let real = Real { servers, running: Mutex::default(), trouble: Default::default() };
-        Some((Arc::new(real), pace(ticks, live.clone())))
+        let stall_ms = Arc::<AtomicU64>::default();
+        let real = Real { servers, running: Mutex::default(), stall_ms: stall_ms.clone(), trouble: Default::default() };
+        (Arc::new(real), pace(ticks, stall_ms))
     }
 
     /// Stands in for `Node::run`. A node that has no folder yet gets the files of `disk`.
@@ -164,17 +160,14 @@ async fn pass_events(link: &mut Link, events: &Events) {
 }
 
 /// Blocks the simulation whenever its clock is ahead of the real one.
-async fn pace(ticks: Receiver<Duration>, live: Arc<Live>) {
-    let (mut real, mut stall) = (Duration::ZERO, Duration::ZERO);
+async fn pace(ticks: Receiver<Duration>, stall_ms: Arc<AtomicU64>) {
+    let mut real = Duration::ZERO;
     loop {
         real = ticks.try_iter().last().unwrap_or(real);
         while real < now() {
             real = ticks.recv().expect("the thread ticks as long as this listens");
         }
-        if real - now() > stall {
-            stall = real - now();
-            live.attach(STALL, stall.as_millis().to_string());
-        }
+        stall_ms.fetch_max((real - now()).as_millis() as u64, Ordering::Relaxed);
         madsim::time::sleep(TICK).await;
     }
 }

@@ -18,6 +18,7 @@ use super::mode::Mode;
 use super::project::absolute;
 use crate::draw::Draws;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::plan::tolerance::{damages_disks, has_fill, is_inconclusive};
@@ -46,26 +47,26 @@ impl Sweep<'_> {
         old: &OldSim,
         keeper: &Keeper,
         stop: &AtomicBool,
-    ) -> (Done, Result<(), String>) {
+    ) -> (Done<FullReport>, Result<(), String>) {
         let replay = Mode::Upgrade(old.clone()).command(self.project.argument(&case.scenario), case.plan.seed);
         let mut case = Case { variant: Some("upgrade".to_string()), snapshots: Snapshots::Ignore, ..case };
         let scratch = tempfile::tempdir_in(absolute(&self.directory.path));
         let begun = scratch.as_ref().map_err(ToString::to_string);
         let report = match begun.and_then(|scratch| self.first_half(&case, old, scratch.path(), stop)) {
             _ if stop.load(Ordering::Relaxed) => {
-                return (self.done(&case, SeedReport::new(Outcome::Interrupted), None), Ok(()));
+                return (self.done(&case, SeedReport::new(Outcome::Interrupted).into(), None), Ok(()));
             }
             Ok(Some(rest)) => {
                 case.plan = rest;
-                let report = check(&case, self.run_case(&case, &Recording::default(), stop));
-                let (done, kept) = self.conclude(&case, report, keeper, stop);
+                let report = check(&case, self.run_case_full(&case, &Recording::default(), stop));
+                let (done, kept) = self.conclude_full(&case, report, keeper, stop);
                 return (if done.directory.is_some() { done } else { Done { replay, ..done } }, kept);
             }
             Ok(None) => SeedReport::failed(Outcome::Vacuous, "vacuous: no point for an upgrade", cut::NONE),
             Err(what) => SeedReport::failed(Outcome::Harness, "harness: the old simulator fails", what),
         };
         let listed = self.list(&Failed::of(self.project, &case, report.outcome, None));
-        (Done { replay, ..self.done(&case, report, None) }, listed)
+        (Done { replay, ..self.done(&case, report.into(), None) }, listed)
     }
 
     /// Returns the plan of the second half, whose archive is in `scratch`. None: the run has no point for an upgrade.
@@ -84,17 +85,18 @@ impl Sweep<'_> {
 }
 
 /// The upgrade is one more interruption, so only the totals of the fill snapshot apply.
-fn check(case: &Case<'_>, report: SeedReport) -> SeedReport {
+fn check(case: &Case<'_>, report: FullReport) -> FullReport {
     if is_inconclusive(&case.plan, &report) && report.outcome != Outcome::Harness {
         let what = report.failure.as_ref().map_or("", |failure| &failure.what);
         let what = format!("a step relies on timing that the upgrade has changed: {what}");
-        return report.turned(Outcome::Vacuous, format!("vacuous: {}", case.plan.scenario), what);
+        return report.map(|report| report.turned(Outcome::Vacuous, format!("vacuous: {}", case.plan.scenario), what));
     }
     let is_wrong =
         |line: &String| line.starts_with("  rows skipped") && !line.starts_with("  rows skipped 0, applied twice 0,");
     if report.outcome == Outcome::Pass && report.fills.iter().any(is_wrong) {
         let what = format!("a fill skipped rows or applied them twice\n{}", report.fills.join("\n"));
-        return report.turned(Outcome::Snapshot, format!("snapshot: fill of {}", case.plan.scenario), what);
+        return report
+            .map(|report| report.turned(Outcome::Snapshot, format!("snapshot: fill of {}", case.plan.scenario), what));
     }
     judge_only(report, &case.scenario, case.plan.seed, &[Kind::Result])
 }

@@ -19,16 +19,14 @@ use nix::unistd::{ForkResult, Pid, getpid, getppid};
 
 use super::{Work, die_with_parent, keep_panic, send_report, simulation_thread};
 use crate::plan::At;
+use crate::run::Requests;
 use crate::run::fork::{Fork, Resume, Trunk};
 use crate::run::live::Live;
-use crate::run::message::{Attached, Extras};
+use crate::run::message::FullMessage;
 use crate::sweep::process::{cpu_ms, cpu_ms_of_children};
 
 /// The first line of a trunk's input.
 pub(crate) const HEADER: &str = "trunk\n";
-
-/// The extra with the CPU time of the trunk and of all its forks so far.
-pub(crate) const TOTAL_CPU_MS: &str = "total_cpu_ms";
 
 struct Server {
     /// The trunk's process.
@@ -53,11 +51,11 @@ pub(super) fn serve(work: Work, messages: File) -> Result<(), String> {
     defer_termination(true);
     let thread = simulation_thread().spawn(move || {
         defer_termination(false);
-        let report = catch_unwind(AssertUnwindSafe(|| work.run(&live))).ok();
+        let report = catch_unwind(AssertUnwindSafe(|| work.run(Requests::default(), &live))).ok();
         if getpid() == server.pid {
             return server.send_total();
         }
-        let sent = send_report(report.or_else(|| live.known()), &live, &server.messages);
+        let sent = send_report(report, &live, &server.messages);
         std::process::exit(i32::from(sent.is_err()));
     });
     let thread = thread.map_err(|err| format!("the simulation's thread cannot be started: {err}"))?;
@@ -109,9 +107,8 @@ impl Server {
 
     fn send_total(&self) {
         let own_ms = getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| cpu_ms(&usage));
-        let attached = Extras::from([(TOTAL_CPU_MS.to_string(), (own_ms + cpu_ms_of_children()).to_string())]);
         // If the runner is gone, the input has ended too.
-        let _ = Attached { attached }.write(&mut &self.messages);
+        let _ = FullMessage::TotalCpuMs(own_ms + cpu_ms_of_children()).write(&mut &self.messages);
     }
 }
 

@@ -1,0 +1,136 @@
+//! The successor of [`SeedReport`], whose fields are frozen.
+
+use std::ops::{Deref, DerefMut};
+
+use serde::de::{DeserializeOwned, Deserializer, Error as _};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::observed::Resumed;
+use super::report::{ResultRows, SeedReport};
+use crate::bits::Bits;
+use crate::draw::Decision;
+
+/// All that a run reports. In JSON, the keys of both parts stand side by side.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct FullReport {
+    #[serde(flatten)]
+    pub base: SeedReport,
+    #[serde(flatten)]
+    pub observed: Observed,
+}
+
+/// The part of a report that may grow.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Observed {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub resumes: Vec<Resumed>,
+    /// The fill snapshot as the files of format 1 have it, if that differs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_fills: Option<Vec<String>>,
+    /// The result with quotes around each cell that could be mistaken for another, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quoted_result: Option<Vec<ResultRows>>,
+    /// The engine's blocks that the run reached, on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocks: Option<Bits>,
+    /// The system calls that left the simulation, on request.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub escapes: Vec<String>,
+    /// The most by which a run on real processes fell behind real time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stall_ms: Option<u64>,
+}
+
+impl FullReport {
+    /// Applies a function of the released report.
+    pub fn map(self, change: impl FnOnce(SeedReport) -> SeedReport) -> FullReport {
+        FullReport { base: change(self.base), ..self }
+    }
+}
+
+impl Deref for FullReport {
+    type Target = SeedReport;
+
+    fn deref(&self) -> &SeedReport {
+        &self.base
+    }
+}
+
+impl DerefMut for FullReport {
+    fn deref_mut(&mut self) -> &mut SeedReport {
+        &mut self.base
+    }
+}
+
+/// `flatten` cannot read a map whose keys are numbers, so each part reads the whole text.
+impl<'de> Deserialize<'de> for FullReport {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<FullReport, D::Error> {
+        let text = Box::<RawValue>::deserialize(deserializer)?;
+        let base = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
+        let observed = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
+        Ok(unpack(base, observed))
+    }
+}
+
+// Released reports and their files have three observations among their decisions, as JSON. A program that passes such a
+// report from one released function to another needs them for its snapshots. This list does not grow.
+const RESUMES: &str = "observed/resumes";
+const FORMER_FILLS: &str = "observed/fills in format 1";
+const QUOTED_RESULT: &str = "observed/quoted result";
+
+impl From<SeedReport> for FullReport {
+    fn from(base: SeedReport) -> FullReport {
+        unpack(base, Observed::default())
+    }
+}
+
+impl From<FullReport> for SeedReport {
+    fn from(FullReport { mut base, observed }: FullReport) -> SeedReport {
+        put(&mut base, FORMER_FILLS, observed.former_fills);
+        put(&mut base, RESUMES, Some(observed.resumes).filter(|resumes| !resumes.is_empty()));
+        put(&mut base, QUOTED_RESULT, observed.quoted_result);
+        base
+    }
+}
+
+fn unpack(mut base: SeedReport, mut observed: Observed) -> FullReport {
+    observed.resumes = take(&mut base, RESUMES).unwrap_or(observed.resumes);
+    observed.former_fills = take(&mut base, FORMER_FILLS).or(observed.former_fills);
+    observed.quoted_result = take(&mut base, QUOTED_RESULT).or(observed.quoted_result);
+    FullReport { base, observed }
+}
+
+fn put(report: &mut SeedReport, name: &str, value: Option<impl Serialize>) {
+    if let Some(value) = value {
+        let value = serde_json::to_string(&value).expect("plain data has a JSON form");
+        report.decisions.push(Decision { name: name.to_string(), value });
+    }
+}
+
+fn take<T: DeserializeOwned>(report: &mut SeedReport, name: &str) -> Option<T> {
+    let found = report.decisions.extract_if(.., |decision| decision.name == name).last()?;
+    serde_json::from_str(&found.value).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outcome::Outcome;
+
+    #[test]
+    fn a_released_file_is_read_and_written_with_flat_keys() {
+        let value = r#"[{"fill":"v <- t/0","rule":null,"round":1,"row":9,"rows_resent":4,"took_ms":70}]"#.to_string();
+        let decisions = vec![Decision { name: "observed/resumes".into(), value }];
+        let released = SeedReport { decisions, tables: [(1, "t".into())].into(), ..SeedReport::new(Outcome::Pass) };
+
+        let read: FullReport = serde_json::from_str(&serde_json::to_string(&released).unwrap()).unwrap();
+        let written = serde_json::to_value(&read).unwrap();
+        assert_eq!(written["resumes"][0]["row"], 9);
+        assert_eq!(written["decisions"], serde_json::json!([]));
+
+        let again: FullReport = serde_json::from_str(&written.to_string()).unwrap();
+        assert_eq!(SeedReport::from(again), released);
+    }
+}
