@@ -19,7 +19,7 @@ use crate::draw::Draws;
 use crate::oracle::{LIVENESS, NEED_HISTORY};
 use crate::scenario::PLAN_BYTES_MAX;
 use crate::scenario::condition::Condition;
-use crate::scenario::fault::{Fault, Profile, check_spare};
+use crate::scenario::fault::{Fault, Profile, check_spare, properties::End};
 use crate::scenario::period::Period;
 use crate::scenario::position::{Problem, Problems, toml_problems};
 use crate::scenario::steps::{all_steps, fault_of};
@@ -134,6 +134,16 @@ impl PlannedFault {
 }
 
 impl Plan {
+    /// The first fault of a branch that stays on one node's disk or links, and that node.
+    pub(crate) fn lasting_fault(&self) -> Option<(engine::types::NodeId, &Fault)> {
+        self.branches.iter().filter_map(|branch| branch.fault.as_ref()).find_map(|fault| {
+            let properties = fault.properties();
+            let Target::Node(node) = properties.targets.first()? else { return None };
+            let lasts = matches!(properties.awaits, Some(End::Heal | End::Calm));
+            lasts.then_some((engine::types::NodeId(u64::from(*node)), fault))
+        })
+    }
+
     /// Makes every choice of `scenario` for `seed`, within what replicas can repair.
     pub fn resolve(scenario: &Scenario, seed: u64) -> Plan {
         Plan::resolve_as(scenario, seed, Profile::Default)

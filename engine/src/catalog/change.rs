@@ -1,8 +1,10 @@
 //! An operator's change to the placement of replicas.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use crate::types::NodeId;
+use crate::types::{NodeId, RegionId, ReplicaId};
 
 /// A new goal for the placement of replicas. Meta logs it, and then moves replicas in the background.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,4 +25,22 @@ pub enum ClusterChange {
     KeepNode(NodeId),
     /// `ADMIN REBALANCE`
     Rebalance,
+    /// `ADMIN RECOVER WITHOUT NODES n, .. [ACCEPT DATA LOSS]`. The frontend carries it out, and meta refuses it.
+    #[non_exhaustive]
+    Recover {
+        /// The nodes whose replicas are lost.
+        without: BTreeSet<NodeId>,
+        /// False: the statement only reports.
+        accepts_loss: bool,
+    },
+    /// One result of `ADMIN RECOVER`.
+    #[non_exhaustive]
+    Recovered {
+        /// The region.
+        region: RegionId,
+        /// Its only member from now on.
+        survivor: ReplicaId,
+        /// The schema that it has applied.
+        schema_version: u64,
+    },
 }

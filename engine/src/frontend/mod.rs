@@ -39,6 +39,7 @@ mod memory;
 mod parquet_file;
 mod partition;
 mod query;
+mod recover;
 mod route;
 mod row_id;
 mod running;

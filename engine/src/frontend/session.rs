@@ -15,6 +15,7 @@ use super::deadline::Deadline;
 use super::route::mismatch;
 use super::users::Login;
 use super::{Frontend, Output};
+use crate::catalog::ClusterChange;
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::sql::{self, Setting, Statement};
@@ -166,6 +167,9 @@ impl Session {
             Statement::CreateView(view) => self.create_view(view, deadline).await,
             Statement::RefillView { name } => self.refill_view(name, deadline).await,
             Statement::RepartitionView { name, regions } => self.repartition_view(name, *regions, deadline).await,
+            Statement::ChangeCluster(ClusterChange::Recover { without, accepts_loss }) => {
+                Box::pin(self.recover(without, *accepts_loss, deadline)).await
+            }
             Statement::ChangeCluster(change) => self.change_cluster(change, deadline).await,
             Statement::ShowJobs => self.frontend.show_jobs(deadline).await,
             Statement::Job { id, verb } => self.control_job(*id, *verb, deadline).await,

@@ -74,4 +74,9 @@ pub trait Group: Send + Sync + 'static {
 pub trait Nodes: Send + Sync + 'static {
     /// Sends `request` to `to`, with the timeout `within`.
     async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response>;
+
+    /// The nodes that work should not rely on. By default none is known.
+    fn sickness(&self) -> crate::rpc::Sickness {
+        crate::rpc::Sickness::default()
+    }
 }

@@ -11,7 +11,7 @@
 //!              \         \____________\__> Retracting -> Withdrawing -> (ended: failed)
 //!               \_________________________________________^
 //! add      as a move, without Leaving
-//! remove   Switching -> Leaving -> (ended: done)
+//! remove   as a move, from Switching
 //! ```
 //!
 //! A statement is *decided* when its result is fixed. The client then gets its reply, and the rest runs in the
@@ -655,10 +655,9 @@ impl ProcedureState {
         }
     }
 
-    /// Whether a timeout may abort this step. A removal has no step that could be undone.
+    /// Whether a timeout may abort this step.
     pub fn can_be_given_up(&self) -> bool {
         matches!(self, ProcedureState::Making(_) | ProcedureState::Joining(_) | ProcedureState::Switching(_))
-            && self.moves().is_some_and(|of| of.change.joining().is_some())
     }
 
     /// Why the procedure was aborted, if it was.
@@ -716,6 +715,7 @@ impl ProcedureState {
             | ProcedureState::Indexing { open, .. } => open.len(),
             ProcedureState::View(work) => work.open.len(),
             ProcedureState::Leaving(of) if of.change.leaving().is_none() => 0,
+            ProcedureState::Withdrawing { of, .. } if of.change.joining().is_none() => 0,
             ProcedureState::Making(_)
             | ProcedureState::Joining(_)
             | ProcedureState::Switching(_)

@@ -29,10 +29,24 @@ enum Wait {
     Balance,
 }
 
+/// What meta's leader has found of the nodes and their replicas.
+#[derive(Clone, Debug, Default)]
+pub struct Health {
+    /// The nodes that do not answer, or have a sick disk.
+    pub away: BTreeSet<NodeId>,
+    /// The nodes that a rebalancing does not wait for any longer.
+    pub excluded: BTreeSet<NodeId>,
+    /// The nodes with a slow disk, or with worse links than others.
+    pub yielding: BTreeSet<NodeId>,
+    /// The replicas that are closed or damaged.
+    pub unfit: BTreeSet<ReplicaId>,
+    /// The procedures whose node is too slow to delete a replica's files. Its removal does not wait for them.
+    pub overdue: BTreeSet<ProcedureId>,
+}
+
 pub struct Planner<'a> {
     state: &'a MetaState,
-    /// The nodes that did not answer the last ping.
-    away: &'a BTreeSet<NodeId>,
+    health: &'a Health,
     in_vain: &'a InVain,
     load: BTreeMap<NodeId, Load>,
 }
@@ -52,8 +66,8 @@ impl MetaState {
 }
 
 impl<'a> Planner<'a> {
-    pub fn new(state: &'a MetaState, away: &'a BTreeSet<NodeId>, in_vain: &'a InVain) -> Planner<'a> {
-        Planner { state, away, in_vain, load: state.load() }
+    pub fn new(state: &'a MetaState, health: &'a Health, in_vain: &'a InVain) -> Planner<'a> {
+        Planner { state, health, in_vain, load: state.load() }
     }
 
     /// The next step, unless `most` replicas are changing.
@@ -62,7 +76,7 @@ impl<'a> Planner<'a> {
         let can_finish = |procedure: &&Procedure| {
             procedure.state.moves().is_some_and(|of| {
                 let def = procedure.subject.regions().iter().find(|def| def.id == of.region);
-                !self.away.contains(&of.change.joins.1) && def.is_some_and(|def| self.has_majority(def, None))
+                !self.health.away.contains(&of.change.joins.1) && def.is_some_and(|def| self.has_majority(def, None))
             })
         };
         let has_room = (self.changing().filter(can_finish).count() as u64) < most;
@@ -105,11 +119,12 @@ impl<'a> Planner<'a> {
             return Err(Wait::Procedure(other.id));
         }
 
-        // Replicas on draining nodes leave first, then unreachable ones, then those on full nodes. The lowest id
-        // often leads, so it stays.
+        // Replicas on draining nodes leave first, then unreachable ones, then those on slow or full nodes. The lowest
+        // id often leads, so it stays.
         let rank = |replica: &(&ReplicaId, &NodeId)| {
             let replicas = self.load.get(replica.1).map(|load| load.replicas);
-            (!self.state.is_active(*replica.1), !self.is_reachable(*replica), replicas, *replica.0)
+            let is_slow = self.health.yielding.contains(replica.1);
+            (!self.state.is_active(*replica.1), !self.is_reachable(*replica), is_slow, replicas, *replica.0)
         };
         let from = def.replicas.iter().max_by_key(rank).map(|(_, node)| *node);
         let shrinks = def.replicas.len() > self.state.wanted_replicas(def);
@@ -121,8 +136,11 @@ impl<'a> Planner<'a> {
         }
 
         let failures = |node: &NodeId| self.in_vain.get(&region).into_iter().flatten().filter(|at| *at == node).count();
-        let free = self.load.iter().filter(|(node, _)| !self.away.contains(node) && def.replica_on(**node).is_none());
-        let (to, _) = free.min_by_key(|(node, load)| (failures(node), **load)).ok_or(Wait::Target(region))?;
+        let free =
+            self.load.iter().filter(|(node, _)| !self.health.away.contains(node) && def.replica_on(**node).is_none());
+        let (to, _) = free
+            .min_by_key(|(node, load)| (failures(node), self.health.yielding.contains(node), **load))
+            .ok_or(Wait::Target(region))?;
         Ok(Reshape::Replica { region, from: from.filter(|node| !self.state.is_active(*node)), to: Some(*to) })
     }
 
@@ -133,9 +151,12 @@ impl<'a> Planner<'a> {
         // A live node deletes its files before it leaves.
         let drops_there = |procedure: &&Procedure| {
             let actions = procedure.next(0, 0);
-            actions.iter().any(|action| action.node == node && matches!(action.request, Request::DropReplica { .. }))
+            !self.health.overdue.contains(&procedure.id)
+                && actions
+                    .iter()
+                    .any(|action| action.node == node && matches!(action.request, Request::DropReplica { .. }))
         };
-        let dropping = || self.state.procedures().filter(|_| !self.away.contains(&node)).find(drops_there);
+        let dropping = || self.state.procedures().filter(|_| !self.health.away.contains(&node)).find(drops_there);
         match self.state.arriving_on(node).or_else(dropping) {
             Some(procedure) => Err(Wait::Procedure(procedure.id)),
             None => Ok(Reshape::Retire(node)),
@@ -152,12 +173,13 @@ impl<'a> Planner<'a> {
             let emptier = self.load.iter().filter(|(_, load)| load.replicas + 2 <= full.replicas);
             gaps.extend(emptier.map(|(to, load)| (Reverse(full.replicas - load.replicas), *from, *to)));
         }
+        gaps.retain(|(_, from, to)| !self.health.excluded.contains(from) && !self.health.excluded.contains(to));
         if gaps.is_empty() {
             return Ok(Reshape::Balanced);
         }
 
         gaps.sort_unstable();
-        let step = gaps.into_iter().filter(|(_, _, to)| !self.away.contains(to)).find_map(|(_, from, to)| {
+        let step = gaps.into_iter().filter(|(_, _, to)| !self.health.away.contains(to)).find_map(|(_, from, to)| {
             let can_move = |def: &&RegionDef| {
                 def.id != RegionId::META && def.replica_on(to).is_none() && self.has_majority(def, None)
             };
@@ -202,6 +224,6 @@ impl<'a> Planner<'a> {
     }
 
     fn is_reachable(&self, replica: (&ReplicaId, &NodeId)) -> bool {
-        !self.away.contains(replica.1) && !self.state.is_lost(replica)
+        !self.health.away.contains(replica.1) && !self.health.unfit.contains(replica.0) && !self.state.is_lost(replica)
     }
 }

@@ -15,6 +15,7 @@
 #[cfg(test)]
 mod check;
 mod members;
+mod recover;
 mod sections;
 mod shape;
 mod stages;

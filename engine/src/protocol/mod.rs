@@ -6,6 +6,7 @@
 //! Not here: framing and connections ([`rpc`](crate::rpc)), and the handlers ([`server`](crate::server)).
 
 pub mod cluster;
+pub(crate) mod full;
 pub mod load;
 pub mod meta;
 pub mod region;

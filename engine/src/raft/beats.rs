@@ -10,6 +10,8 @@
 //! | new terms, commit indexes, and logs that lost their end | A reply other than `InSync` triggers a real heartbeat. |
 //! | the lease without which a leader refuses writes | The first write after a rest renews it, in one round trip. |
 //!
+//! Each beat also samples a link, and its answer reports the health of the peer (`rpc::vitals`).
+//!
 //! Safety does not depend on beats. They commit no entry and confirm no read.
 
 use std::collections::BTreeMap;
@@ -28,25 +30,42 @@ use super::contact::{Claim, Reply};
 use super::group::{Group, Surroundings};
 use super::network::{decode, encode};
 use crate::error::Result;
-use crate::protocol::{Request, Response};
+use crate::protocol::Response;
+use crate::protocol::full::FullRequest;
+use crate::rpc::vitals::{DiskState, Report};
 use crate::types::{NodeId, ReplicaId};
 
 /// The most claims in one message. At their largest they fit the smallest `rpc_frame_bytes`.
 const CLAIMS_PER_BEAT: usize = 800;
 
 /// Sends the beats of a node and starts the elections of its `groups`.
-pub(crate) async fn send_beats(groups: impl Fn() -> Vec<Arc<Group>>, around: &Surroundings) -> Infallible {
+pub(crate) async fn send_beats(
+    groups: impl Fn() -> Vec<Arc<Group>>,
+    disk: impl Fn() -> DiskState,
+    around: &Surroundings,
+) -> Infallible {
     let interval = Duration::from_millis(around.options.heartbeat_ms);
+    let own = around.router.node().unwrap_or_default();
     let mut in_flight = FuturesUnordered::new();
     loop {
         let now = Instant::now();
+        around.router.vitals().assess(own, disk(), now, &around.options);
         let mut beats: BTreeMap<NodeId, Vec<(Arc<Group>, Claim)>> = BTreeMap::new();
         for group in groups() {
             // Timeouts that were rounded to the interval would often split the vote.
             if let Some(due) = group.election_due(now).filter(|due| *due < now + interval) {
                 in_flight.push(stand_at(due, group.clone()).boxed());
             }
-            group.claim(|node, claim| beats.entry(node).or_default().push((group.clone(), claim)));
+            if let Some(successor) = group.better_leader(now) {
+                let group = group.clone();
+                in_flight.push(async move { _ = group.transfer(successor).await }.boxed());
+            }
+            group.claim(now, |node, claim| beats.entry(node).or_default().push((group.clone(), claim)));
+        }
+        for node in around.nodes.iter().filter(|node| **node != own && !beats.contains_key(node)) {
+            if around.router.vitals().needs_sample(*node, now, &around.options) {
+                in_flight.push(send(*node, Vec::new(), around).boxed());
+            }
         }
         for (node, claims) in beats {
             in_flight.extend(claims.chunks(CLAIMS_PER_BEAT).map(|claims| send(node, claims.to_vec(), around).boxed()));
@@ -70,15 +89,27 @@ async fn send(node: NodeId, claims: Vec<(Arc<Group>, Claim)>, around: &Surroundi
     let sent = Instant::now();
     let message = encode(&claims.iter().map(|(_, claim)| claim).collect::<Vec<_>>());
     let within = Duration::from_millis(around.options.election_min_ms);
-    let Ok(Response::Raft(replies)) = around.router.call(node, Request::Beat { message }, within).await else { return };
-    for ((group, claim), reply) in claims.iter().zip(decode::<Vec<Reply>>(&replies).unwrap_or_default()) {
+    let answer = match around.router.call(node, FullRequest::Beat(message).into(), within).await {
+        Ok(Response::Raft(answer)) => decode::<(Vec<Reply>, Report)>(&answer).ok(),
+        _ => None,
+    };
+    let (replies, report) = answer.unzip();
+    if Some(node) != around.router.node() {
+        around.router.vitals().record(node, report, sent, Instant::now(), &around.options);
+    }
+    for ((group, claim), reply) in claims.iter().zip(replies.unwrap_or_default()) {
         group.record_reply(claim, reply, sent);
     }
 }
 
 /// Answers a peer's beat without I/O. `group` finds an open replica.
-pub(crate) fn answer_beat(message: &Bytes, group: impl Fn(ReplicaId) -> Option<Arc<Group>>) -> Result<Bytes> {
+pub(crate) fn answer_beat(
+    message: &Bytes,
+    group: impl Fn(ReplicaId) -> Option<Arc<Group>>,
+    around: &Surroundings,
+) -> Result<Bytes> {
     let now = Instant::now();
     let reply = |claim: &Claim| group(claim.to).map_or(Reply::Refused, |group| group.answer_claim(claim, now));
-    Ok(encode(&decode::<Vec<Claim>>(message)?.iter().map(reply).collect::<Vec<_>>()))
+    let replies: Vec<Reply> = decode::<Vec<Claim>>(message)?.iter().map(reply).collect();
+    Ok(encode(&(replies, around.router.vitals().report())))
 }

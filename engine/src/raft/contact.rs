@@ -18,6 +18,8 @@ pub struct Claim {
     pub matched: Option<LogId>,
     /// The last of its entries that is committed.
     pub committed: Option<LogId>,
+    /// False: the leader has lost its majority. The claim then postpones no election.
+    pub has_quorum: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,12 +43,19 @@ pub struct Contact {
     heard: Option<Instant>,
     /// The start of the election timeout.
     waits_since: Instant,
+    has_stood: bool,
     /// The last vote that is known to be durable.
     vote: Option<Vote>,
     /// By follower: when the last claim that it accepted was sent.
     accepted: BTreeMap<ReplicaId, Instant>,
     /// The leader of this term has handed over. Its claims must stop, or a failed transfer would never end.
     resigned: Option<u64>,
+    /// The last term in which this replica led, and since when.
+    led: Option<(u64, Instant)>,
+    /// It leads without a majority.
+    has_let_go: bool,
+    /// The replicas that refused their last claim.
+    refusing: BTreeSet<ReplicaId>,
 }
 
 impl Contact {
@@ -58,16 +67,20 @@ impl Contact {
             election_timeout: Duration::ZERO,
             heard: None,
             waits_since: now,
+            has_stood: false,
             vote: None,
             accepted: BTreeMap::new(),
             resigned: None,
+            led: None,
+            has_let_go: false,
+            refusing: BTreeSet::new(),
         };
         contact.restart_timer(jitter, now);
         contact
     }
 
     /// Starts a new timeout, of another length.
-    pub fn restart_timer(&mut self, jitter: f64, now: Instant) {
+    fn restart_timer(&mut self, jitter: f64, now: Instant) {
         self.election_timeout = self.election_min + self.election_max.saturating_sub(self.election_min).mul_f64(jitter);
         self.waits_since = now;
     }
@@ -89,6 +102,11 @@ impl Contact {
     pub fn record_accepted(&mut self, follower: ReplicaId, sent: Instant) {
         let last = self.accepted.entry(follower).or_insert(sent);
         *last = sent.max(*last);
+        self.refusing.remove(&follower);
+    }
+
+    pub fn record_refused(&mut self, follower: ReplicaId) {
+        self.refusing.insert(follower);
     }
 
     /// The leader of `term` hands over. Its successor has one election timeout to win, however often it is asked.
@@ -120,6 +138,44 @@ impl Contact {
         let follows =
             |id: &&ReplicaId| **id == leader || self.silence(**id, now).is_some_and(|time| time < self.election_max);
         voters.iter().all(|set| set.iter().filter(follows).count() * 2 > set.len())
+    }
+
+    /// For how long this replica has led in `term`, counted from the first call.
+    pub fn led_for(&mut self, term: u64, now: Instant) -> Duration {
+        self.led.take_if(|(known, _)| *known != term);
+        now - self.led.get_or_insert((term, now)).1
+    }
+
+    /// Lets go if no majority has answered for the longest election timeout. Returns whether the leader keeps its claim.
+    /// `acknowledged` is the age of the last append that a majority has answered.
+    pub fn check_quorum(
+        &mut self,
+        leader: Vote,
+        voters: &[BTreeSet<ReplicaId>],
+        acknowledged: Option<Duration>,
+        now: Instant,
+    ) -> bool {
+        let is_new = self.led_for(leader.term, now) < self.election_max;
+        let has_lease = acknowledged.is_some_and(|age| age < self.election_min);
+        self.has_let_go = !is_new && !has_lease && !self.has_quorum(leader.voted_for, voters, now);
+        !self.has_let_go
+    }
+
+    /// Whether the leader of `term` must send no append to `follower`, who would then refuse the candidates of a majority.
+    /// A replica that refuses claims still gets appends, because its answer may name a later term.
+    pub fn must_spare(&self, follower: ReplicaId, term: u64) -> bool {
+        self.has_let_go && self.led.is_some_and(|(led, _)| led == term) && !self.refusing.contains(&follower)
+    }
+
+    /// Whether no claim has arrived and no election was tried since the replica was opened.
+    pub fn is_fresh(&self) -> bool {
+        self.heard.is_none() && !self.has_stood
+    }
+
+    /// The replica stands for election.
+    pub fn record_candidacy(&mut self, jitter: f64, now: Instant) {
+        self.has_stood = true;
+        self.restart_timer(jitter, now);
     }
 
     /// The age of the last claim that `follower` accepted.

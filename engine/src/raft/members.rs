@@ -10,7 +10,8 @@
 //! up. Otherwise the loss of one more voter would stall the group.
 //!
 //! A late request does not fit, because a replica that has left never returns. An addition is the exception: its voters
-//! return when the new replica is removed again. So the leader asks meta before it adds such a learner.
+//! return when the new replica is removed again. So the leader asks meta before it adds such a learner. It also asks before a
+//! removal, which meta may have aborted.
 
 use std::collections::BTreeSet;
 
@@ -99,6 +100,8 @@ pub fn to_nothing(membership: &Membership, change: &Replacement) -> Step {
     match place(membership, change) {
         Place::Joint | Place::Switched => Step::Votes,
         Place::Elsewhere if membership.voters.iter().any(|set| set.contains(&joins)) => Step::Refused,
+        // This removes nothing. Its entry fences the requests of an aborted removal that are still in flight.
+        Place::Outside if change.joining().is_none() => Step::Remove,
         _ if membership.replicas.contains_key(&joins) => Step::Remove,
         _ => Step::Done,
     }
@@ -118,7 +121,7 @@ pub fn is_close(matched: Option<LogId>, last: Option<u64>, added: Option<LogId>,
 }
 
 /// The voters before and after.
-fn sets(change: &Replacement) -> (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) {
+pub fn sets(change: &Replacement) -> (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) {
     let (mut old, mut new) = (change.stay.clone(), change.stay.clone());
     old.extend(change.leaving().map(|(replica, _)| replica));
     new.extend(change.joining().map(|(replica, _)| replica));

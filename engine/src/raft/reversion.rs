@@ -23,6 +23,7 @@
 //!    was due.
 //!
 //! The lost entries may have named the voters, even all of them. So the replica also asks every other node whether it hosts a voter.
+//! A replica that finds itself the only voter asks for no vote. It asks the nodes before each election, and that floor never expires.
 //!
 //! Thus no committed entry is lost if the leader reaches the replica before the next election, or if a voter that has the entry answers
 //! the replica and stands for election.
@@ -169,6 +170,35 @@ impl VoteGuard {
         }
         let floor = self.floor().await;
         floor.filter(|_| request.last_log_id.as_ref().map(log_id) < floor && self.log.state().last < floor)
+    }
+
+    /// Whether a replica that is the only voter of its own membership has lost no later one.
+    pub async fn may_elect_itself(&self) -> bool {
+        if !lock(&self.told).is_complete {
+            self.until_most_nodes_serve().await;
+            let longest = self.longest_log().await;
+            let mut told = lock(&self.told);
+            told.longest_at_open = told.longest_at_open.max(longest);
+        }
+        let (told, log) = (*lock(&self.told), self.log.state());
+        log.last.max(log.purged) >= told.committed.max(told.longest_at_open)
+    }
+
+    /// After a power loss of all nodes, the others may still be opening their stores. Waits for an election timeout at most.
+    async fn until_most_nodes_serve(&self) {
+        let Surroundings { nodes, router, options, .. } = &self.around;
+        let serving = async {
+            let mut backoff = options.pauses();
+            loop {
+                let answers =
+                    join_all(nodes.iter().map(|node| router.call(*node, Request::Ping, self.query_timeout()))).await;
+                if 2 * answers.iter().flatten().count() > nodes.len() {
+                    return;
+                }
+                tokio::time::sleep(backoff.next_pause()).await;
+            }
+        };
+        let _ = timeout(Duration::from_millis(options.election_min_ms), serving).await;
     }
 
     async fn floor(&self) -> Option<LogId> {

@@ -26,6 +26,7 @@ mod frame;
 mod pace;
 pub mod router;
 mod server;
+pub(crate) mod vitals;
 
 use std::time::Duration;
 
@@ -41,6 +42,7 @@ pub(crate) use departure::{client_left, watch_client};
 pub use frame::{HEADER_BYTES, Peek, peek, peek_request, peek_response};
 pub(crate) use pace::Pace;
 pub use server::{serve, serve_guarded};
+pub use vitals::Sickness;
 
 /// Handles the requests that a node receives.
 #[async_trait]

@@ -1,11 +1,12 @@
 //! Routes a request to any node: directly to this one, and over the network to the others.
 
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
 
+use super::vitals::Vitals;
 use super::{Handler, Peers};
 use crate::error::{Error, Result};
 use crate::protocol::{Request, Response};
@@ -31,17 +32,23 @@ pub struct Router {
     node: NodeId,
     local: Option<Weak<dyn Handler>>,
     remote: Arc<dyn Remote>,
+    vitals: Mutex<Vitals>,
 }
 
 impl Router {
     /// The router of `node`, whose own requests go to `local`. The reference is weak because the node holds the router.
     pub fn new(node: NodeId, local: Weak<dyn Handler>, remote: Arc<dyn Remote>) -> Router {
-        Router { node, local: Some(local), remote }
+        Router { node, local: Some(local), remote, vitals: Mutex::default() }
     }
 
     /// The router of a client.
     pub fn of_client(remote: Arc<dyn Remote>) -> Router {
-        Router { node: NodeId::default(), local: None, remote }
+        Router { node: NodeId::default(), local: None, remote, vitals: Mutex::default() }
+    }
+
+    /// The health of the nodes, as the local node's beats have found it. A client knows nothing.
+    pub(crate) fn vitals(&self) -> MutexGuard<'_, Vitals> {
+        self.vitals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The local node. None for a client.

@@ -44,11 +44,16 @@ impl Shared {
     }
 }
 
-/// Fails unless the procedure still waits for its learner.
-pub(super) async fn check_joining(frontend: &Frontend, by: ProcedureRef, within: Duration) -> Result<()> {
-    let joining = crate::meta::Step::Joining.name();
+/// Fails unless the procedure is still at `step`.
+pub(super) async fn check_step(
+    frontend: &Frontend,
+    by: ProcedureRef,
+    step: crate::meta::Step,
+    within: Duration,
+) -> Result<()> {
+    let step = step.name();
     match frontend.ask_meta(MetaRequest::Procedures, within).await? {
-        MetaAnswer::Procedures(all) if all.iter().any(|one| one.id == by.procedure && one.step == joining) => Ok(()),
-        _ => Err(Error::invalid(Invalid::Request, format!("procedure {} no longer adds a learner", by.procedure))),
+        MetaAnswer::Procedures(all) if all.iter().any(|one| one.id == by.procedure && one.step == step) => Ok(()),
+        _ => Err(Error::invalid(Invalid::Request, format!("procedure {} has left the step {step}", by.procedure))),
     }
 }

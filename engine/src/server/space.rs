@@ -4,6 +4,9 @@
 //! node therefore refuses new rows while it still has a reserve. A refused write was never proposed. The reserve is for
 //! votes, flushes and the statements that free space.
 //!
+//! The versions behind a pin are freed only by a compaction, which writes before it deletes. So the reserve grows while
+//! there is a pin.
+//!
 //! Followers refuse such requests too, which tells a frontend whether another leader would help. Raft's own messages
 //! are never refused.
 
@@ -19,6 +22,9 @@ use crate::types::NodeId;
 /// A new session needs only this much room, because DROP TABLE needs a session.
 const SESSION_BYTES: u64 = 8 << 10;
 
+/// The most that a pin adds to the reserve.
+const COMPACTION_BYTES_MAX: u64 = 2 << 30;
+
 /// Counts the bytes of a node's admitted writes, which the disk may not show yet.
 #[derive(Default)]
 pub(super) struct DiskAdmission {
@@ -33,11 +39,22 @@ pub(super) struct Admitted<'a> {
 
 impl DiskAdmission {
     /// Fails with `storage_full` if `request` adds data and the disk of `node` has no room for it.
-    pub fn admit(&self, request: &Request, disk: &dyn Disk, node: NodeId) -> Result<Option<Admitted<'_>>> {
+    /// `largest_pinned` gives the size of the largest file of a pinned region.
+    pub fn admit(
+        &self,
+        request: &Request,
+        disk: &dyn Disk,
+        node: NodeId,
+        largest_pinned: impl FnOnce() -> u64,
+    ) -> Result<Option<Admitted<'_>>> {
         let Some(bytes) = added_bytes(request) else { return Ok(None) };
         let Some(space) = disk.space() else { return Ok(None) };
+        let for_compaction = (space.total_bytes / 4).min(COMPACTION_BYTES_MAX);
         let reserve = match request {
             Request::Meta(MetaRequest::OpenSession) => SESSION_BYTES,
+            _ if space.free_bytes < 2 * for_compaction + bytes as u64 => {
+                reserve_of(space.total_bytes) + (2 * largest_pinned()).min(for_compaction)
+            }
             _ => reserve_of(space.total_bytes),
         };
 

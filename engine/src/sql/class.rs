@@ -78,9 +78,10 @@ impl Statement {
             Statement::Job { verb: JobVerb::Resume, .. } => ("RESUME JOB", ReadWrite, Defines),
             Statement::Job { verb: JobVerb::Cancel, .. } => ("CANCEL JOB", ReadWrite, Defines),
             Statement::Job { verb: JobVerb::RateLimit(_), .. } => ("ALTER JOB", ReadWrite, Defines),
-            Statement::CheckView { .. } | Statement::CheckIndex { .. } | Statement::Checksum { .. } => {
-                ("ADMIN", Admin, Checks)
-            }
+            Statement::CheckView { .. }
+            | Statement::CheckIndex { .. }
+            | Statement::Checksum { .. }
+            | Statement::ChangeCluster(ClusterChange::Recover { accepts_loss: false, .. }) => ("ADMIN", Admin, Checks),
             Statement::ChangeCluster(ClusterChange::SetReplicas { is_view, .. }) => {
                 (if *is_view { "ALTER MATERIALIZED VIEW" } else { "ALTER TABLE" }, ReadWrite, Defines)
             }

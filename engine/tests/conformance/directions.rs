@@ -75,7 +75,19 @@ const UNITS: &[Unit] = &[
     // The state machine of the catalog, and its procedures. It reaches its group and the nodes through its own traits.
     unit(
         "meta",
-        &["types", "error", "format", "event", "options", "clock", "access", "catalog", "protocol", "testscripts"],
+        &[
+            "types",
+            "error",
+            "format",
+            "event",
+            "options",
+            "clock",
+            "access",
+            "catalog",
+            "protocol",
+            "rpc",
+            "testscripts",
+        ],
     ),
     // Runs statements by sending messages. It does not know what handles them.
     unit(

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::search::{Reporter, outcome};
 use super::shrink::AfterSweep;
 use super::{Ended, Failure, Work, here, note, project_for, report_file, stop_on_signals};
-use crate::explore::trial::{Explorer, Kind, Settings};
+use crate::explore::trial::{Explorer, FullKind, Kind, Settings};
 use crate::explore::{Exploration, cost, run_listing, tolerance};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
@@ -39,9 +39,9 @@ pub(super) struct Explore {
     /// The faults in one run. With 2, each point of the recovery from a fault gets a second one.
     #[arg(long, value_name = "1 | 2", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
     depth: u8,
-    /// The faults that each point gets, separated by commas [default: all].
+    /// The faults that each point gets, separated by commas [default: power_loss,crash,transfer_leader].
     #[arg(long, value_enum, value_name = "FAULT", value_delimiter = ',')]
-    faults: Vec<Kind>,
+    faults: Vec<FullKind>,
     /// How long a node stays down [default: 300ms or two election timeouts, drawn for each run].
     #[arg(long, value_name = "TIME")]
     restart_after: Option<Period>,
@@ -81,6 +81,19 @@ impl ValueEnum for Kind {
     }
 }
 
+impl ValueEnum for FullKind {
+    fn value_variants<'a>() -> &'a [FullKind] {
+        &FullKind::ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        match self {
+            FullKind::Base(kind) => kind.to_possible_value(),
+            _ => Some(PossibleValue::new(self.verb())),
+        }
+    }
+}
+
 impl Explore {
     pub(super) fn run(self) -> Ended {
         let generator = Generator::named(&self.scenario);
@@ -112,7 +125,7 @@ impl Explore {
         let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit)?;
 
         let started = Instant::now();
-        let explorer = Explorer::new(base, self.settings());
+        let explorer = Explorer::new(base, self.settings()).with_kinds(&self.faults);
         let base = explorer.case(None);
         let (report, points) = run_listing(&sweep, &base, &stop);
         let ran = match report.outcome {
@@ -161,7 +174,7 @@ impl Explore {
     }
 
     fn settings(&self) -> Settings {
-        let kinds = Kind::ALL.into_iter().filter(|kind| self.faults.is_empty() || self.faults.contains(kind)).collect();
+        let kinds = Kind::ALL.to_vec();
         Settings { kinds, restart_after: self.restart_after, whole_run: self.whole_run, shard: self.shard }
     }
 

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use self::queue::{Queue, Taken};
-use self::trial::{Explorer, Found, Kind, Trial, Verdict};
+use self::trial::{Explorer, Found, FullKind, Trial, Verdict};
 use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::injected::Point;
@@ -70,7 +70,7 @@ struct Agenda {
 #[derive(Debug, Default)]
 struct Level {
     queue: Queue<Trial>,
-    tried: BTreeSet<(Option<(u64, Kind)>, u64)>,
+    tried: BTreeSet<(Option<(u64, FullKind)>, u64)>,
     totals: Explored,
 }
 
@@ -227,7 +227,7 @@ impl Level {
 
     fn count(&mut self, trial: &Trial, verdict: Verdict) {
         self.totals.runs += 1;
-        self.totals.points_tried += u64::from(self.tried.insert(trial.point()));
+        self.totals.points_tried += u64::from(self.tried.insert(trial.point_full()));
         self.totals.inconclusive += u64::from(verdict == Verdict::Inconclusive);
         self.totals.without_effect += u64::from(verdict == Verdict::WithoutEffect);
     }

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use super::{points, tolerance};
 use crate::draw::Draws;
 use crate::outcome::Outcome;
+use crate::outcome::cause::Cause;
 use crate::outcome::injected::{Point, Source};
 use crate::outcome::report::SeedReport;
 use crate::plan::{At, Branch};
 use crate::run::fork::Fork;
-use crate::scenario::fault::{Death, Fault};
+use crate::scenario::build;
+use crate::scenario::fault::{Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, SlowLink};
 use crate::scenario::period::Period;
 use crate::scenario::target::{Regions, Target};
 use crate::sweep::batch::Snapshots;
@@ -29,6 +31,18 @@ pub enum Kind {
     Crash,
     /// A leader hands its region over.
     TransferLeader,
+}
+
+/// The successor of [`Kind`], whose variants are frozen. Its further faults stay to the end of the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FullKind {
+    Base(Kind),
+    /// Every call to the node's disk hangs.
+    HungDisk,
+    /// The node's round trips take most of an election timeout.
+    SlowLink,
+    /// The link to one other node is cut.
+    CutLink,
 }
 
 /// What is explored.
@@ -53,7 +67,7 @@ pub struct Trial {
 
 #[derive(Clone, Debug)]
 struct Injection {
-    kind: Kind,
+    kind: FullKind,
     place: Arc<Place>,
 }
 
@@ -94,6 +108,7 @@ pub enum Verdict {
 pub struct Explorer<'a> {
     base: Case<'a>,
     settings: Settings,
+    kinds: Vec<FullKind>,
 }
 
 impl Kind {
@@ -107,6 +122,26 @@ impl Kind {
             Kind::Crash => "crash",
             Kind::TransferLeader => "transfer_leader",
         }
+    }
+}
+
+impl FullKind {
+    pub const ALL: [FullKind; 6] = {
+        use FullKind::*;
+        [Base(Kind::PowerLoss), Base(Kind::Crash), Base(Kind::TransferLeader), HungDisk, SlowLink, CutLink]
+    };
+
+    pub fn verb(self) -> &'static str {
+        match self {
+            FullKind::Base(kind) => kind.verb(),
+            FullKind::HungDisk => "hung_disk",
+            FullKind::SlowLink => "slow_link",
+            FullKind::CutLink => "cut_link",
+        }
+    }
+
+    fn base(self) -> Option<Kind> {
+        if let FullKind::Base(kind) = self { Some(kind) } else { None }
     }
 }
 
@@ -124,6 +159,11 @@ impl Trial {
 
     /// Identifies the point of its last fault. The numbers of points are those of the run with the first fault.
     pub fn point(&self) -> (Option<(u64, Kind)>, u64) {
+        let (first, last) = self.point_full();
+        (first.and_then(|(number, kind)| Some((number, kind.base()?))), last)
+    }
+
+    pub(crate) fn point_full(&self) -> (Option<(u64, FullKind)>, u64) {
         (self.first.as_ref().map(|first| (first.place.number, first.kind)), self.last.place.number)
     }
 
@@ -153,7 +193,15 @@ impl<'a> Explorer<'a> {
             base.variant = Some("base".to_string());
         }
         base.snapshots = Snapshots::Ignore;
-        Explorer { base, settings }
+        Explorer { base, kinds: settings.kinds.iter().copied().map(FullKind::Base).collect(), settings }
+    }
+
+    /// Replaces the kinds of its settings, unless `kinds` is empty.
+    pub(crate) fn with_kinds(mut self, kinds: &[FullKind]) -> Explorer<'a> {
+        if !kinds.is_empty() {
+            self.kinds = FullKind::ALL.into_iter().filter(|kind| kinds.contains(kind)).collect();
+        }
+        self
     }
 
     /// The case of a trial, or without one the case that has no further fault.
@@ -188,14 +236,18 @@ impl<'a> Explorer<'a> {
     /// The trials with a second fault, from the points of the run of `trial`.
     pub fn second_trials(&self, trial: &Trial, points: &[Point]) -> Found {
         let Injection { kind, place } = &trial.last;
-        let victim = (*kind != Kind::TransferLeader).then_some(place.node);
+        let victim = (kind.base() != Some(Kind::TransferLeader)).then_some(place.node);
         let points: Vec<&Point> = points::recovery(points, place.number, victim).iter().collect();
         self.trials(&points, Some(&trial.last), None)
     }
 
     /// Makes the report of a run that is vacuous or inconclusive a pass, and names the points in that of a failure.
     pub fn assess(&self, trial: Option<&Trial>, report: &mut SeedReport) -> Verdict {
-        let is_inconclusive = self.is_inconclusive(report);
+        // A step may need the sick node. The oracle `availability` has checked the work that does not.
+        let is_sick = trial.is_some_and(|trial| trial.injections().any(|one| one.kind.base().is_none()));
+        let is_late = report.outcome == Outcome::Liveness
+            && !matches!(Cause::of(&report.signature), Cause::Oracle(..) | Cause::Convergence(_));
+        let is_inconclusive = self.is_inconclusive(report) || is_sick && is_late;
         if is_inconclusive || report.outcome == Outcome::Vacuous {
             report.excuse();
         }
@@ -227,8 +279,14 @@ impl<'a> Explorer<'a> {
             let region =
                 in_turn.filter(|_| is_distinct).find(|region| moved.insert((point.at_us / 1000, region.as_str())));
             let region: Option<Regions> = region.and_then(|region| region.parse().ok());
-            let applies = |kind: &Kind| is_distinct && (*kind != Kind::TransferLeader || region.is_some());
-            let kinds: Vec<Kind> = self.settings.kinds.iter().copied().filter(applies).collect();
+            // Two faults that stay could take the majority.
+            let is_sick = first.is_some_and(|first| first.kind.base().is_none());
+            let applies = |kind: &FullKind| {
+                is_distinct
+                    && (kind.base().is_some() || !is_sick)
+                    && (kind.base() != Some(Kind::TransferLeader) || region.is_some())
+            };
+            let kinds: Vec<FullKind> = self.kinds.iter().copied().filter(applies).collect();
             // Pruned points are dealt out to the shards too, so that their counts add up.
             let turn = &mut turns[usize::from(kinds.is_empty())];
             *turn += 1;
@@ -259,9 +317,23 @@ impl<'a> Explorer<'a> {
         let restart_after = Some(self.settings.restart_after.unwrap_or(drawn));
         let death = Death { target: Target::Node(place.node as u32), restart_after };
         let fault = match kind {
-            Kind::PowerLoss => Some(Fault::PowerLoss(death)),
-            Kind::Crash => Some(Fault::Crash(death)),
-            Kind::TransferLeader => {
+            FullKind::HungDisk => {
+                let stall = build::disk(death.target, FileClass::Any, DiskOp::Any, DiskEffect::Stall);
+                Some(Fault::Disk(DiskFault { times: None, ..stall }))
+            }
+            FullKind::SlowLink => {
+                let latency = build::millis(plan.cluster.options.election_min_ms * 2 / 5);
+                Some(Fault::Link(SlowLink { latency, ..build::link(death.target, Direction::Both, None) }))
+            }
+            FullKind::CutLink => {
+                let others: Vec<u32> = (1..=plan.cluster.nodes).filter(|node| u64::from(*node) != place.node).collect();
+                let other = Draws::new(plan.seed).pick(format_args!("explore/cut/{}", place.number), &others);
+                let (from, direction) = (vec![death.target], Direction::Both);
+                other.map(|other| Fault::Partition { from, to: vec![Target::Node(*other)], direction, lasts: None })
+            }
+            FullKind::Base(Kind::PowerLoss) => Some(Fault::PowerLoss(death)),
+            FullKind::Base(Kind::Crash) => Some(Fault::Crash(death)),
+            FullKind::Base(Kind::TransferLeader) => {
                 place.region.clone().map(|region| Fault::TransferLeader { region, to: None, back_after: None })
             }
         };

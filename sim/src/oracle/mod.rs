@@ -11,6 +11,7 @@
 //! Each module lists what it does not check. *At calm* means after all faults are lifted. [`engine::fill`] defines the
 //! terms of fills.
 
+pub(crate) mod availability;
 mod clients;
 pub(crate) mod damage;
 pub mod evidence;
@@ -62,6 +63,7 @@ pub(crate) use views::{is_shown, rows_routed_to};
 
 /// The names of all oracles in reports, exemptions and planted bugs.
 pub const NAMES: &[&str] = &[
+    availability::NAME,
     clients::NAME,
     images::NAME,
     fills::NAME,

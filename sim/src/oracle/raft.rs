@@ -14,7 +14,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use engine::catalog::ClusterChange;
 use engine::event::Event;
+use engine::meta::Command;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId, Vote};
 
 use super::evidence::{list, vote_text};
@@ -132,6 +134,17 @@ impl Oracle for RaftOracle {
         match notice {
             Notice::ReplicaWiped(node, replica) => self.release(node, replica),
             Notice::LogEndLost(node, replica, last) => self.log_end_lost(node, replica, last),
+            // The operator has given up the other voters.
+            Notice::MetaApplied(
+                Command::ChangeCluster { change: ClusterChange::Recovered { region, .. }, .. },
+                _,
+                meta,
+            ) => {
+                let moves = meta.procedures().filter_map(|procedure| procedure.state.moves());
+                moves
+                    .filter(|of| of.region == *region)
+                    .for_each(|of| self.release(of.change.leaves.1, of.change.leaves.0));
+            }
             Notice::MetaApplied(.., meta) => self.stand(meta.tables().map(|table| table.id).collect()),
             _ => {}
         }

@@ -121,6 +121,8 @@ struct Record {
     is_named: bool,
     /// Some of its effects may not have been recognized.
     is_blurred: bool,
+    /// `ADMIN RECOVER` sends meta one request for each region.
+    is_recovery: bool,
     told: Told,
     writes: Vec<Write>,
     /// The keys that it has changed on condition.
@@ -223,6 +225,14 @@ impl Oracle for Statements {
     }
 
     fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::MetaApplied(
+            meta::Command::ChangeCluster { change: ClusterChange::Recovered { .. }, request },
+            ..,
+        ) = notice
+            && let Some(Some(ticket)) = self.owners.get(request).copied()
+        {
+            self.record(ticket).is_recovery = true;
+        }
         match notice {
             Notice::Acknowledged(node, region, answer) => self.check_acknowledgement(node, region, answer),
             Notice::MetaApplied(command, outcome, meta) => self.on_meta(at, meta, Ddl::of(command), outcome),
@@ -278,6 +288,7 @@ impl Statements {
             is_file: false,
             is_named: false,
             is_blurred: false,
+            is_recovery: false,
             told: Told::Nothing,
             writes: Vec::new(),
             changed: BTreeSet::new(),
@@ -486,7 +497,9 @@ impl Record {
                 ("an acknowledged DDL statement was not applied", "meta has not decided it".to_string())
             }
             _ if self.given.is_some_and(|given| rows > given) => ("a write was applied again", wrote()),
-            _ if applied > 1 => ("a DDL statement was applied twice", format!("meta applied it {applied} times")),
+            _ if applied > 1 && !self.is_recovery => {
+                ("a DDL statement was applied twice", format!("meta applied it {applied} times"))
+            }
             _ => return Ok(()),
         };
         Err(self.violation(signature, what))

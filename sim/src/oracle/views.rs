@@ -58,7 +58,8 @@ const STRIDE: u64 = 64;
 /// A view whose sources have more keys is not compared with the plain plan.
 const PLAIN_KEYS: usize = 5_000;
 /// Parts of the valid reasons for a view to fail: a row or group that cannot be computed, lag, or an oversized row.
-const CAUSES: [&str; 4] = [" cannot be computed ", " of group ", "stale: ", "does not fit in a frame"];
+const CAUSES: [&str; 5] =
+    [" was recovered ", " cannot be computed ", " of group ", "stale: ", "does not fit in a frame"];
 /// The signature of a region with a wrong row.
 const WRONG: &str = "a region of a view is not what its query gives";
 /// The relative difference up to which floats count as equal.

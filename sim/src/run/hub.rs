@@ -495,8 +495,9 @@ mod tests {
         let one = hub("exempt = [{ oracle = \"raft\", reason = \"on purpose\" }]");
         let idle = || one.state().idle_oracles(false);
         let where_there_is_one = [FillOracle::NAME, IndexOracle::NAME, ViewOracle::NAME];
-        let always =
-            |oracle: &&str| !where_there_is_one.contains(oracle) && !["leaks", "raft", "sources"].contains(oracle);
+        let always = |oracle: &&str| {
+            !where_there_is_one.contains(oracle) && !["availability", "leaks", "raft", "sources"].contains(oracle)
+        };
         assert_eq!(idle(), NAMES.iter().copied().filter(always).collect::<Vec<_>>());
         one.state().asks_for_convergence();
         assert!(!idle().contains(&LIVENESS.to_string()));

@@ -280,16 +280,20 @@ impl Run {
             Ok::<bool, Failed>(is_whole)
         };
         let mut to_the_end = pin!(to_the_end);
-        let is_whole = loop {
+        let ended = loop {
             tokio::select! {
                 biased;
-                ended = &mut to_the_end => break ended?,
-                Some(failed) = failures.recv() => excused(Err(failed)).map(drop)?,
+                ended = &mut to_the_end => break ended,
+                Some(failed) = failures.recv() => if let Err(failed) = excused(Err(failed)) {
+                    break Err(failed);
+                },
             }
         };
+        let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone());
+        finale.beside_lasting_fault(plan).await?;
+        let is_whole = ended?;
 
         let has_ending = is_whole && !ending::of(&plan.steps).is_empty();
-        let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone());
         if has_ending {
             finale.before_calm(plan).await?;
         }
@@ -408,7 +412,11 @@ impl Run {
                 if outcome != Outcome::Liveness || !report.exempted.contains_key(LIVENESS) =>
             {
                 let at_ms = Some(report.virtual_ms);
-                let oracle = if outcome == Outcome::Liveness { LIVENESS } else { "" };
+                let oracle = match &cause {
+                    Cause::Oracle(name, _) => name,
+                    _ if outcome == Outcome::Liveness => LIVENESS,
+                    _ => "",
+                };
                 report.failure = Some(Failure { oracle: oracle.to_string(), what, at_ms, ..Failure::default() });
                 report.outcome = outcome;
                 report.signature = cause.signature(outcome, &plan.scenario);

@@ -149,6 +149,9 @@ impl Decoder<'_> {
 
     fn cluster(&mut self, raw: &Node) {
         self.cluster.nodes = raw.get("nodes").unwrap_or(self.cluster.nodes);
+        if raw.get("server_defaults") == Some(true) {
+            self.cluster.options = Options::default();
+        }
         self.options(raw.items("options")).into_iter().for_each(|options| self.cluster.options = options);
         self.cluster.kafka = raw.child("kafka").and_then(|kafka| self.kafka(kafka));
         self.cluster.store = raw.child("store").and_then(|store| self.store(store));

@@ -34,16 +34,22 @@ words! {
         Retract = "retract",
         /// Every table, source and view is dropped.
         Drop = "drop",
+        /// A minority gets any fault that can last. The others must read, write, fill, and change tables and the cluster.
+        SickMinority = "sick_minority",
+        /// All nodes but one lose their disks. `ADMIN RECOVER` must bring back every row.
+        LoseMajority = "lose_majority",
     }
 }
 
 /// The steps that [`draw`] chooses from, with their chances. Each one reads what those before it have stored.
 const DRAWN: &[(Ending, f64)] = &[
-    (Ending::LoseMinority, 0.08),
+    (Ending::LoseMinority, 0.02),
     (Ending::Compact, 0.4),
     (Ending::Restart, 0.3),
     (Ending::Rebuild, 0.1),
     (Ending::Lead, 0.3),
+    (Ending::SickMinority, 0.3),
+    (Ending::LoseMajority, 0.06),
     (Ending::Retract, 0.3),
     (Ending::Compact, 0.1),
     (Ending::Drop, 0.25),

@@ -164,7 +164,7 @@ impl MetaState {
     }
 
     /// The table's definition. Meta is not in the catalog, and gets a synthetic one.
-    fn whole(&self, table: TableId) -> TableDef {
+    pub(super) fn whole(&self, table: TableId) -> TableDef {
         match (self.tables.get(&table), &self.cluster) {
             (None, Some(Cluster { meta, .. })) if meta.id.table() == table => TableDef::of_meta(meta.clone()),
             (found, _) => found.expect("one of its regions was found").clone(),

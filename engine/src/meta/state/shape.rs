@@ -35,7 +35,8 @@ pub(super) fn subject(change: &ClusterChange) -> String {
     match change {
         ClusterChange::SetReplicas { name, .. } => name.clone(),
         ClusterChange::RemoveNode(node) | ClusterChange::KeepNode(node) => node.to_string(),
-        ClusterChange::Rebalance => String::new(),
+        ClusterChange::Recovered { region, .. } => region.to_string(),
+        ClusterChange::Rebalance | ClusterChange::Recover { .. } => String::new(),
     }
 }
 
@@ -89,6 +90,12 @@ impl MetaState {
             },
             ClusterChange::RemoveNode(node) => self.drain(node),
             ClusterChange::KeepNode(node) => self.keep(node),
+            ClusterChange::Recovered { region, survivor, schema_version } => {
+                self.recover(region, survivor, schema_version)
+            }
+            ClusterChange::Recover { .. } => {
+                Err(Error::invalid(Invalid::Request, "a frontend carries out ADMIN RECOVER"))
+            }
             ClusterChange::Rebalance => {
                 self.shape.is_rebalancing = true;
                 Ok(())

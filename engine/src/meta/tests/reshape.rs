@@ -46,7 +46,7 @@ impl Meta {
     }
 
     fn plan(&self) -> Option<Reshape> {
-        Planner::new(&self.state, &BTreeSet::new(), &InVain::new()).next(3)
+        Planner::new(&self.state, &Default::default(), &InVain::new()).next(3)
     }
 
     /// Takes one step of each procedure.

@@ -1,5 +1,8 @@
 //! Changes a group's members. `members` decides each step.
 
+use std::sync::PoisonError;
+
+use futures::future::BoxFuture;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::error::{ClientWriteError, RaftError};
@@ -9,10 +12,22 @@ use tokio::time::Instant;
 use super::Group;
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::Replacement;
-use crate::raft::members::{self, Step};
+use crate::raft::members::{self, Place, Step};
 use crate::raft::stall::heir;
 use crate::raft::types::{Membership, log_id, raft_log_id};
-use crate::types::{LogId, ReplicaId};
+use crate::types::{LogId, ProcedureId, ReplicaId};
+
+/// The voters that stay have this many election timeouts to store an entry.
+const PROOF_TIMEOUTS: u32 = 2;
+
+/// A removal that waits for the voters that stay.
+#[derive(Clone, Copy)]
+pub(super) struct Removal {
+    by: ProcedureId,
+    /// They must store a later membership than this one.
+    stale: Option<LogId>,
+    since: Instant,
+}
 
 impl Group {
     /// Adds the joining replica as a learner. Returns when the change is committed and applied here. It is idempotent,
@@ -43,6 +58,62 @@ impl Group {
     /// follower.
     pub async fn change_members(&self, change: &Replacement) -> Result<()> {
         self.change(change, |membership, is_close| members::to_voter(membership, change, is_close)).await
+    }
+
+    /// As [`Group::change_members`], for a removal. It takes effect when it is appended, and every commit then needs a
+    /// majority of the voters that stay. So that majority first stores a fresh entry: a heartbeat needs no disk.
+    /// Fails with `Mismatch` if it cannot.
+    pub(crate) async fn remove_voter_if(
+        &self,
+        change: &Replacement,
+        by: ProcedureId,
+        is_intact: BoxFuture<'_, Result<()>>,
+        is_current: BoxFuture<'_, Result<()>>,
+    ) -> Result<()> {
+        self.read_index().await?;
+        let seen = self.standing().membership;
+        if members::place(&seen, change) != Place::Outside {
+            return self.change_members(change).await;
+        }
+        let what = format!("region {}: too few of the replicas that stay can store an entry", self.region);
+        if !self.has_working_majority(change, &seen, None) {
+            return Err(Error::invalid(Invalid::Mismatch, what));
+        }
+        is_intact.await?;
+
+        let removal = {
+            let mut known = self.removal.lock().unwrap_or_else(PoisonError::into_inner);
+            known.take_if(|known| known.by != by);
+            *known.get_or_insert(Removal { by, stale: seen.log_id, since: Instant::now() })
+        };
+        if seen.log_id == removal.stale {
+            // The entry repeats the members.
+            self.remove_learner(change).await?;
+        }
+        let fresh = self.standing().membership;
+        if !self.has_working_majority(change, &fresh, fresh.log_id) {
+            let is_late = removal.since.elapsed() > self.stall.patience() * PROOF_TIMEOUTS;
+            return Err(if is_late { Error::invalid(Invalid::Mismatch, what) } else { Error::Busy { what } });
+        }
+
+        is_current.await?;
+        let decide = |membership: &Membership, _| match membership.log_id == fresh.log_id {
+            true => members::to_voter(membership, change, true),
+            false => Step::Behind,
+        };
+        self.change(change, decide).await
+    }
+
+    /// Whether a majority of the voters after `change` has stored `entry`, and is not known to be sick or closed.
+    fn has_working_majority(&self, change: &Replacement, members: &Membership, entry: Option<LogId>) -> bool {
+        let (_, voters) = members::sets(change);
+        let followers = self.followers();
+        let works = |id: &&ReplicaId| {
+            let silence = followers.iter().find(|one| one.replica == **id).and_then(|one| one.silent);
+            let is_well = members.replicas.get(id).is_some_and(|node| !self.router.vitals().is_sick(*node));
+            is_well && silence < Some(self.stall.patience()) && self.matched(**id) >= entry
+        };
+        2 * voters.iter().filter(works).count() > voters.len()
     }
 
     /// Removes the joining learner. Fails on a follower. If the learner is a voter by now, it fails with `Request`, or
@@ -78,7 +149,8 @@ impl Group {
         let seen = &standing.membership;
         let busy = |what: String| Err(Error::Busy { what: format!("region {}: {what}", self.region) });
         let (joins, node) = change.joins;
-        let changes = match decide(seen, self.is_close(joins, seen.log_id)) {
+        let is_ready = self.is_close(joins, seen.log_id) && self.has_working_majority(change, seen, seen.log_id);
+        let changes = match decide(seen, is_ready) {
             // The change is in this log, but it counts only when it is committed.
             Step::Done if standing.applied < seen.log_id => return busy("a membership change is in progress".into()),
             Step::Done => return Ok(()),
@@ -125,10 +197,13 @@ impl Group {
     }
 
     /// Whether `replica` has the entry `added` and has nearly caught up.
-    fn is_close(&self, replica: ReplicaId, added: Option<LogId>) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let matched = metrics.replication.as_ref().and_then(|matched| matched.get(&replica.0)?.as_ref().map(log_id));
-        members::is_close(matched, metrics.last_log_index, added, self.batch)
+    pub(super) fn is_close(&self, replica: ReplicaId, added: Option<LogId>) -> bool {
+        let last = self.raft.metrics().borrow_watched().last_log_index;
+        members::is_close(self.matched(replica), last, added, self.batch)
+    }
+
+    /// The last entry that is durable on `replica`, if this one leads.
+    pub(super) fn matched(&self, replica: ReplicaId) -> Option<LogId> {
+        self.raft.metrics().borrow_watched().replication.as_ref()?.get(&replica.0)?.as_ref().map(log_id)
     }
 }

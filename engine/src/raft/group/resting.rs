@@ -1,7 +1,7 @@
 //! A group's part in the node's beats (`beats`): it makes and answers claims, and wakes openraft when that is needed.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -14,12 +14,13 @@ use super::Group;
 use crate::options::Options;
 use crate::raft::contact::{Claim, Contact, Reply};
 use crate::raft::runtime::Runtime;
-use crate::raft::types::{log_id, vote};
+use crate::raft::stall::heir;
+use crate::raft::types::{log_id, membership, vote};
 use crate::task::spawn;
 use crate::types::{NodeId, ReplicaId};
 
 pub(super) struct Resting {
-    contact: Mutex<Contact>,
+    pub contact: Arc<Mutex<Contact>>,
     /// The reads that wait for a real heartbeat. openraft does not resend a lost one.
     confirming: AtomicUsize,
     /// The length of openraft's lease.
@@ -32,7 +33,7 @@ pub(super) struct Resting {
 impl Resting {
     pub fn new(options: &Options) -> Resting {
         Resting {
-            contact: Mutex::new(Contact::new(options, Runtime::thread_rng().random(), Instant::now())),
+            contact: Arc::new(Mutex::new(Contact::new(options, Runtime::thread_rng().random(), Instant::now()))),
             confirming: AtomicUsize::new(0),
             lease: Duration::from_millis(options.election_min_ms),
             keeps_lease_until: Mutex::new(Instant::now()),
@@ -50,27 +51,46 @@ impl Group {
         self.contact().record_vote(durable, now);
         let due = self.contact().election_due();
 
-        // openraft's timer elects a sole voter at once. Only that timer can end a transfer that has failed.
-        let is_alone = !is_leader && members.voter_ids().eq([self.replica.0]);
+        // Only openraft's timer can end a transfer that has failed.
         let has_no_successor = is_leader && self.contact().has_resigned(durable.term) && now >= due;
-        let may_stand = self.elect(|stands| stands.has_timer = is_alone || has_no_successor);
+        let may_stand = self.elect(|stands| stands.has_timer = has_no_successor);
 
         let is_formed = metrics.membership_config.log_id().is_some();
         let is_saving_vote = self.knows_term_after(durable.term);
-        (may_stand && is_formed && !is_leader && !is_alone && !is_saving_vote).then_some(due)
+        let has_no_rival = self.contact().is_fresh() && members.voter_ids().eq([self.replica.0]) && durable.term > 0;
+        (may_stand && is_formed && !is_leader && !is_saving_vote).then_some(if has_no_rival { now } else { due })
     }
 
     /// Starts a pre-vote if the election timeout has passed.
     pub(in crate::raft) async fn stand_if_due(&self) {
         let now = Instant::now();
         if self.election_due(now).is_some_and(|due| due <= now) {
-            self.contact().restart_timer(Runtime::thread_rng().random(), now);
-            let _ = self.raft.trigger().elect(true).await;
+            self.contact().record_candidacy(Runtime::thread_rng().random(), now);
+            let is_alone = self.standing().membership.voters.iter().all(|set| set.iter().eq([&self.replica]));
+            if !is_alone || self.guard.may_elect_itself().await {
+                let _ = self.raft.trigger().elect(true).await;
+            }
         }
     }
 
+    /// A follower that can do this leader's job better.
+    pub(in crate::raft) fn better_leader(&self, now: Instant) -> Option<ReplicaId> {
+        if self.router.vitals().successors(Duration::MAX, now).is_empty() {
+            return None;
+        }
+        let raft = self.standing();
+        if !raft.is_leader || self.contact().has_resigned(raft.term) || self.knows_term_after(raft.term) {
+            return None;
+        }
+        let led = self.contact().led_for(raft.term, now);
+        let better = self.router.vitals().successors(led, now);
+        let mut followers = self.followers();
+        followers.retain(|one| raft.membership.replicas.get(&one.replica).is_some_and(|node| better.contains(node)));
+        heir(&followers, self.stall.patience()).filter(|heir| self.is_close(*heir, None))
+    }
+
     /// A leader gives `send` a claim for each follower.
-    pub(in crate::raft) fn claim(&self, mut send: impl FnMut(NodeId, Claim)) {
+    pub(in crate::raft) fn claim(&self, now: Instant, mut send: impl FnMut(NodeId, Claim)) {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();
@@ -82,11 +102,17 @@ impl Group {
         if !leads || self.contact().has_resigned(leader.term) {
             return;
         }
+        let acknowledged = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
+        let voters = membership(&metrics.membership_config).voters;
+        let has_quorum = self.contact().check_quorum(leader, &voters, acknowledged, now);
         let committed = metrics.local_committed.as_ref().map(log_id);
         for (follower, matched) in metrics.replication.iter().flatten().filter(|(id, _)| **id != self.replica.0) {
             let Some(node) = members.get_node(follower) else { continue };
             let matched = matched.as_ref().map(log_id);
-            send(NodeId(*node), Claim { to: ReplicaId(*follower), leader, matched, committed: committed.min(matched) });
+            send(
+                NodeId(*node),
+                Claim { to: ReplicaId(*follower), leader, matched, committed: committed.min(matched), has_quorum },
+            );
         }
         if self.resting.confirming.load(Ordering::Relaxed) > 0 || Instant::now() < *self.keeps_lease_until() {
             self.send_heartbeat();
@@ -96,8 +122,11 @@ impl Group {
     pub(in crate::raft) fn answer_claim(&self, claim: &Claim, now: Instant) -> Reply {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        if metrics.running_state.is_err() || !self.record_leader(claim.leader.term, now) {
+        if metrics.running_state.is_err() || self.knows_term_after(claim.leader.term) {
             return Reply::Refused;
+        }
+        if claim.has_quorum {
+            self.record_leader(claim.leader.term, now);
         }
         let log = self.log.state();
         let follows = log.vote == Some(claim.leader) && metrics.last_leader_contact.is_some();
@@ -107,21 +136,20 @@ impl Group {
     }
 
     pub(in crate::raft) fn record_reply(&self, claim: &Claim, reply: Reply, sent: Instant) {
-        if reply != Reply::Refused {
-            self.contact().record_accepted(claim.to, sent);
+        match reply {
+            Reply::Refused => self.contact().record_refused(claim.to),
+            Reply::InSync | Reply::Behind => self.contact().record_accepted(claim.to, sent),
         }
         if reply != Reply::InSync {
             self.send_heartbeat();
         }
     }
 
-    /// A message from the leader of `term` postpones the election. Returns false if that leader is deposed.
-    pub(super) fn record_leader(&self, term: u64, now: Instant) -> bool {
-        let is_current = !self.knows_term_after(term);
-        if is_current {
+    /// A message from the leader of `term` postpones the election, unless that leader is deposed.
+    pub(super) fn record_leader(&self, term: u64, now: Instant) {
+        if !self.knows_term_after(term) {
             self.contact().record_claim(term, now);
         }
-        is_current
     }
 
     /// The leader of `term` hands over. A late copy of that message changes nothing.

@@ -348,6 +348,7 @@ impl Store {
             meta.serve(group.clone(), self.context.router.clone(), self.clock.clone());
         }
         let hosted = Arc::new(Replica {
+            verification: Default::default(),
             group,
             state,
             follower: Follower::default(),

@@ -9,6 +9,8 @@
 //! entries cannot be purged and are rewritten at the end of the log: uncommitted entries of a group without a majority,
 //! and entries that a follower needs after a snapshot in transfer.
 //!
+//! A disk that is nearly full keeps no closed segment. That makes room for the compactions that free more.
+//!
 //! Not here: replicas that are closed or await repair. They keep their entries.
 
 use std::convert::Infallible;
@@ -19,11 +21,15 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::{State, Store};
+use crate::disk::reserve_of;
 use crate::error::{Error, Result};
 use crate::types::ReplicaId;
 
 /// Interval between retries for entries that could not be released.
 const AGAIN: Duration = Duration::from_secs(30);
+
+/// Interval between checks of the free space.
+const SPACE_CHECK: Duration = Duration::from_secs(5);
 
 impl Store {
     /// Trims whenever the log has a new segment. Failures are retried later.
@@ -33,7 +39,8 @@ impl Store {
         let jobs = usize::try_from(options.open_jobs).unwrap_or(usize::MAX);
         let one_at_a_time = Mutex::new(());
         loop {
-            let holders = self.log.holders(options.log_segments);
+            let is_short = self.is_short_of_space();
+            let holders = self.log.holders(if is_short { 1 } else { options.log_segments });
             let letting_go = stream::iter(holders).map(async |(replica, upto)| {
                 let kept = self.let_go(replica, upto, &one_at_a_time).await;
                 if let Err(err) = &kept {
@@ -47,12 +54,33 @@ impl Store {
             // Entries that are needed now may be released later.
             let changed = match kept.contains(&true) {
                 true => timeout(AGAIN, segments.changed()).await.unwrap_or(Ok(())),
-                false => segments.changed().await,
+                false => loop {
+                    match timeout(SPACE_CHECK, segments.changed()).await {
+                        Ok(changed) => break changed,
+                        Err(_) if self.is_short_of_space() != is_short => break Ok(()),
+                        Err(_) => {}
+                    }
+                },
             };
             if changed.is_err() {
                 return std::future::pending().await;
             }
         }
+    }
+
+    /// The size of the largest file of a region that a pin or a paused view keeps from compacting.
+    pub(in crate::server) fn largest_pinned_file(&self) -> u64 {
+        let mut regions = self.table_regions();
+        regions.retain(|region| !region.pins().is_empty() || region.legs().iter().any(|(_, leg)| leg.is_paused));
+        regions
+            .iter()
+            .filter_map(|region| region.version().files().map(|file| file.meta().bytes).max())
+            .max()
+            .unwrap_or(0)
+    }
+
+    fn is_short_of_space(&self) -> bool {
+        self.context.disk.space().is_some_and(|space| space.free_bytes < 2 * reserve_of(space.total_bytes))
     }
 
     async fn let_go(&self, id: ReplicaId, upto: u64, one_at_a_time: &Mutex<()>) -> Result<()> {

@@ -12,13 +12,14 @@ use crate::types::NodeId;
 /// Behind ADMIN: `FLUSH TABLE name`, `COMPACT TABLE name [STRICT WINDOW]`, `PIN TABLE name AS name`, `UNPIN TABLE name AS name`,
 /// `TRANSFER LEADER OF TABLE name REGION n TO NODE n`, `MOVE REPLICA OF TABLE name REGION n FROM NODE n TO NODE n`,
 /// `CLOSE REPLICA OF TABLE name [REGION n] ON NODE n [WITH FLUSH]`, `OPEN REPLICA OF TABLE name [REGION n] ON NODE n`,
-/// `CHECK MATERIALIZED VIEW name`, `CHECK INDEX name ON name`, `CHECKSUM TABLE name`, `REMOVE NODE n`, `KEEP NODE n` or
-/// `REBALANCE`.
+/// `CHECK MATERIALIZED VIEW name`, `CHECK INDEX name ON name`, `CHECKSUM TABLE name`, `REMOVE NODE n`, `KEEP NODE n`,
+/// `REBALANCE` or `RECOVER ..`.
 pub(super) fn admin(parser: &mut Parser) -> Result<Statement> {
     let verb = parser.next_token();
     let written = verb.token.to_string().to_uppercase();
     match written.as_str() {
         "CHECK" => return view::check(parser),
+        "RECOVER" => return recover(parser),
         "REBALANCE" => return Ok(Statement::ChangeCluster(ClusterChange::Rebalance)),
         "REMOVE" | "KEEP" => {
             word(parser, "NODE")?;
@@ -99,4 +100,20 @@ fn region(parser: &mut Parser) -> Result<u32> {
 fn node(parser: &mut Parser, preposition: &str) -> Result<NodeId> {
     words(parser, &[preposition, "NODE"])?;
     parser.parse_literal_uint().map(NodeId).map_err(syntax)
+}
+
+/// After RECOVER: `WITHOUT NODES n, .. [ACCEPT DATA LOSS]`.
+fn recover(parser: &mut Parser) -> Result<Statement> {
+    let is_next = |parser: &Parser, word: &str| parser.peek_token().token.to_string().eq_ignore_ascii_case(word);
+    word(parser, "WITHOUT")?;
+    word(parser, if is_next(parser, "NODE") { "NODE" } else { "NODES" })?;
+    let nodes = parser.parse_comma_separated(Parser::parse_literal_uint).map_err(syntax)?;
+    let accepts_loss = is_next(parser, "ACCEPT");
+    if accepts_loss {
+        words(parser, &["ACCEPT", "DATA", "LOSS"])?;
+    }
+    Ok(Statement::ChangeCluster(ClusterChange::Recover {
+        without: nodes.into_iter().map(NodeId).collect(),
+        accepts_loss,
+    }))
 }

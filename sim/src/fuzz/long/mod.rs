@@ -24,7 +24,7 @@ pub(super) fn draw(seed: u64) -> Scenario {
     let dice = Dice(Draws::new(seed));
     let nodes = *dice.pick("nodes", &[1, 2, 3, 3, 3, 3, 4, 5]);
     let mut scenario = Scenario { budget: Period::ms(3_600_000), ..Scenario::blank(nodes as u32) };
-    scenario.cluster.options = options::draw(&dice);
+    scenario.cluster.options = if seed % 4 == 3 { Default::default() } else { options::draw(&dice) };
 
     // A region that loses a node for good needs a majority without it.
     let replicas = (if faults::wiping(&dice, nodes).is_some() { 3 } else { 1 }, nodes);

@@ -28,6 +28,10 @@ impl Walk {
         if self.is_large() {
             parts = vec![self.dice.pick(&parts)];
         }
+        // Most runs have too few nodes for it.
+        if self.nodes >= 3 && !self.is_large() && !parts.contains(&Ending::SickMinority) && self.dice.percent(60) {
+            parts.insert(0, Ending::SickMinority);
+        }
         self.steps.extend(parts.into_iter().map(Action::Ending));
     }
 }

@@ -151,7 +151,7 @@ pub(super) struct Settings {
 impl Settings {
     /// `has_expiry`: rows expire while the run works on them.
     pub(super) fn draw(dice: &Dice, focus: &Focus, has_expiry: bool) -> Settings {
-        let (certain, are_server_defaults) = (focus.groups, dice.percent(4));
+        let (certain, are_server_defaults) = (focus.groups, dice.percent(25));
         // Tiny batches never reach the code for large ones.
         let has_large_batches = dice.percent(if focus.is_view_logic() { 55 } else { 5 });
         let mut first = if are_server_defaults {

@@ -5,6 +5,8 @@
 //! other replicas are damaged already. The features of the report say which steps ran.
 
 mod leftovers;
+mod sick;
+mod sickness;
 mod statements;
 
 use std::cell::Cell;
@@ -23,6 +25,7 @@ use super::probes::{self, Versions};
 use super::steps::Failed;
 use super::{calm, script};
 use crate::outcome::Outcome;
+use crate::outcome::cause::Cause;
 use crate::plan::Plan;
 use crate::scenario::ending::{self, Ending};
 
@@ -46,11 +49,20 @@ pub(super) struct Finale {
     hub: Hub,
     /// The running step and the number of its draws. They name the next draw, so no step changes those of another.
     turn: Cell<(Ending, u64)>,
+    /// Replaces the usual timeout while a minority is sick.
+    bound: Cell<Option<Duration>>,
 }
 
 impl Finale {
     pub(super) fn new(cluster: Cluster, clients: Clients, injector: Injector) -> Finale {
-        Finale { hub: clients.hub().clone(), cluster, clients, injector, turn: Cell::new((Ending::Idle, 0)) }
+        Finale {
+            hub: clients.hub().clone(),
+            cluster,
+            clients,
+            injector,
+            turn: Cell::new((Ending::Idle, 0)),
+            bound: Cell::new(None),
+        }
     }
 
     /// Runs [`Ending::FaultsStay`], if the plan has it. The calm follows.
@@ -83,10 +95,18 @@ impl Finale {
         for (line, part) in steps {
             self.begin(line, part);
             // These steps destroy the evidence: wrong rows, or what a process has leaked.
-            if !is_checked && matches!(part, Ending::Rebuild | Ending::Retract | Ending::Drop) {
+            if !is_checked && matches!(part, Ending::LoseMajority | Ending::Rebuild | Ending::Retract | Ending::Drop) {
                 calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
             }
-            if matches!(part, Ending::LoseMinority | Ending::Restart | Ending::Rebuild | Ending::Drop) {
+            if matches!(
+                part,
+                Ending::LoseMinority
+                    | Ending::SickMinority
+                    | Ending::LoseMajority
+                    | Ending::Restart
+                    | Ending::Rebuild
+                    | Ending::Drop
+            ) {
                 self.check_leaks().await;
             }
             let ended = self.step(part).await;
@@ -106,6 +126,8 @@ impl Finale {
         let is_done = match part {
             Ending::FaultsStay | Ending::Idle => return Ok(true),
             Ending::LoseMinority => self.lose_minority().await?,
+            Ending::SickMinority => self.sick_minority().await?,
+            Ending::LoseMajority => self.lose_majority().await?,
             Ending::Compact => self.compact().await.map(|()| true)?,
             Ending::Restart => self.injector.restart_all(self.draw(3) > 0).await,
             Ending::Rebuild => self.rebuild().await?,
@@ -120,11 +142,29 @@ impl Finale {
         if self.injector.minority(0).is_empty() {
             return Ok(false);
         }
-        self.start_fills().await?;
+        self.start_fills("").await?;
         self.until(&|| self.injector.open_change()).await?;
         let is_done = self.outlast(true).await?;
         self.injector.calm();
         Ok(is_done)
+    }
+
+    /// The replicas have converged, so the survivor has every entry, and all oracles still apply.
+    async fn lose_majority(&self) -> Result<bool, Failed> {
+        let Some(survivor) = self.injector.spare_one(self.draw(self.nodes().len())).await else { return Ok(false) };
+        let lost: Vec<NodeId> = self.cluster.ids().into_iter().filter(|node| *node != survivor).collect();
+        let numbers: Vec<String> = lost.iter().map(|node| node.0.to_string()).collect();
+        for consent in ["", " ACCEPT DATA LOSS"] {
+            self.execute(&format!("ADMIN RECOVER WITHOUT NODES {}{consent}", numbers.join(", "))).await?;
+        }
+        self.injector.calm();
+        self.converge().await?;
+        for view in
+            self.relations().iter().filter(|one| one.view.as_ref().is_some_and(|view| view.rate_limit.is_none()))
+        {
+            self.execute(&format!("REFILL MATERIALIZED VIEW {}", quoted(&view.name))).await?;
+        }
+        self.write().await.map(|()| true)
     }
 
     /// Heals all but a minority, and waits until the others serve each region and have finished the fills.
@@ -272,14 +312,24 @@ impl Finale {
         self.turn.set((part, 0));
         self.hub.note("step", &format!("the ending {part} of line {line} begins"));
         // Other rows may make a group overflow or divide by zero, and an outage may make a view lag.
-        if matches!(part, Ending::FaultsStay | Ending::LoseMinority | Ending::Lead | Ending::Retract) {
+        if matches!(
+            part,
+            Ending::FaultsStay
+                | Ending::LoseMinority
+                | Ending::SickMinority
+                | Ending::LoseMajority
+                | Ending::Lead
+                | Ending::Retract
+        ) {
             self.hub.state().views.allow_failures();
         }
     }
 
     fn end(&self, line: u32, part: Ending, ended: Result<bool, Failed>) -> Result<(), Failed> {
-        let named = |failed: Failed| format!("the ending {part} does not finish: {}", failed.what);
-        let is_done = ended.map_err(|failed| Failed::new(failed.outcome, named(failed)))?;
+        let is_done = ended.map_err(|failed| match failed.cause {
+            Cause::Oracle(..) => failed,
+            _ => Failed::new(failed.outcome, format!("the ending {part} does not finish: {}", failed.what)),
+        })?;
         self.note(&if is_done { part.to_string() } else { format!("{part} skipped") });
         script::done(line);
         Ok(())
@@ -306,7 +356,7 @@ impl Finale {
     }
 
     fn timeout(&self) -> Duration {
-        calm::recovery_time(&self.cluster)
+        self.bound.get().unwrap_or_else(|| calm::recovery_time(&self.cluster))
     }
 
     /// The nodes that have a disk.

@@ -45,8 +45,8 @@ impl Finale {
         Ok(())
     }
 
-    /// Starts a view and an index on one table. Their fills take a few batches.
-    pub(super) async fn start_fills(&self) -> Result<(), Failed> {
+    /// Starts a view and an index on one table. Their fills take a few batches. `options` follow those of the view.
+    pub(super) async fn start_fills(&self, options: &str) -> Result<(), Failed> {
         let tables = self.tables();
         let Some(table) = tables.get(self.draw(tables.len())) else { return Ok(()) };
         let rows = self.hub.state().model.rows(table).len() / table.regions.len().max(1);
@@ -59,7 +59,7 @@ impl Finale {
         // A run from stored data does not know its rows, so a limit could make the fill take any time.
         let limit = if rows > 0 { format!(", fill_rate_limit = {}", rows / 2 + 1) } else { String::new() };
         let query = format!("SELECT count(*) AS n FROM {name}");
-        let create = format!("CREATE MATERIALIZED VIEW ending_{number} WITH (regions = 1{limit}) AS {query}");
+        let create = format!("CREATE MATERIALIZED VIEW ending_{number} WITH (regions = 1{limit}{options}) AS {query}");
         self.execute(&create).await.map(drop)
     }
 
@@ -127,7 +127,7 @@ impl Finale {
     }
 
     /// The tables and sources in the catalog.
-    fn tables(&self) -> Vec<TableDef> {
+    pub(super) fn tables(&self) -> Vec<TableDef> {
         self.hub.state().catalog().tables().filter(|table| table.view.is_none()).cloned().collect()
     }
 }

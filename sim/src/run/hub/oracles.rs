@@ -11,6 +11,7 @@ use engine::protocol::region::LegStatus;
 use engine::types::{NodeId, RegionId, Sequence};
 
 use super::{State, now};
+use crate::oracle::availability::Availability;
 use crate::oracle::damage::Damage;
 use crate::oracle::images::Suspect;
 use crate::oracle::leaks::Leaks;
@@ -38,6 +39,7 @@ pub(super) struct Checkers {
     promises: Promises,
     liveness: LivenessOracle,
     leaks: Leaks,
+    availability: Availability,
     /// What the ending did and skipped.
     ending_features: BTreeSet<String>,
     /// The time of the first check that views are up to date, and the sequences that their feeders had then.
@@ -72,7 +74,7 @@ macro_rules! register {
 // Fields of `State`, in the order in which they receive an event. An oracle may read those before it.
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
-    checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks
+    checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability
 }
 
 impl State {
@@ -135,6 +137,10 @@ impl State {
 
     pub(in crate::run) fn count_leak_check(&mut self) {
         self.checkers.leaks.evaluations += 1;
+    }
+
+    pub(in crate::run) fn availability(&mut self) -> &mut Availability {
+        &mut self.checkers.availability
     }
 
     pub(in crate::run) fn ending_features(&mut self) -> &mut BTreeSet<String> {

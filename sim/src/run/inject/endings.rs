@@ -2,10 +2,10 @@
 
 use engine::types::{NodeId, RegionId};
 
-use super::Injector;
+use super::{Injection, Injector, It, Reach, Source};
 use crate::oracle::LIVENESS;
 use crate::run::cluster::Still;
-use crate::scenario::fault::Direction;
+use crate::scenario::fault::{Direction, Fault};
 
 /// How a node of a minority is broken.
 #[derive(Clone, Copy, Debug)]
@@ -106,6 +106,13 @@ impl Injector {
         broken
     }
 
+    /// Injects a fault after the calm. It stays until the next one.
+    pub(in crate::run) async fn sicken(&self, fault: &Fault) {
+        let injection = Injection::new(Source::Step(0), "ending", "the ending".to_string(), fault, It::default());
+        self.hub.note("fault", &format!("fault ending: {fault}"));
+        self.apply(&Injection { reach: Reach::Repairable, ..injection }).await;
+    }
+
     /// Kills all nodes and starts them again. False: the cluster might not recover.
     pub(in crate::run) async fn restart_all(&self, power: bool) -> bool {
         if !self.can_recover() {
@@ -120,6 +127,44 @@ impl Injector {
         true
     }
 
+    /// Erases the disks of all nodes but one that has a whole replica of each group, and returns that one.
+    pub(in crate::run) async fn spare_one(&self, first: usize) -> Option<NodeId> {
+        let mut nodes = self.cluster.members();
+        nodes.rotate_left(first);
+        let regions: Vec<RegionId> = self.hub.state().standing();
+        let has_all = |node: &NodeId| {
+            regions.iter().all(|region| {
+                let replicas = self.hub.state().replicas_of(*region);
+                replicas.iter().any(|replica| replica.0 == *node && self.is_whole(replica))
+            })
+        };
+        let is_intact = self.damaged_nodes().is_empty() && !nodes.iter().any(|node| self.cluster.is_wiped(*node));
+        let survivor = nodes.iter().copied().find(has_all).filter(|_| nodes.len() > 1 && is_intact)?;
+        self.hub.note("fault", &format!("fault ending: every node but {survivor} loses its disk"));
+        // A background entry may be in flight. It is either lost before its commit, or the survivor gets it.
+        nodes.retain(|node| *node != survivor);
+        self.keep(
+            "the ending",
+            nodes
+                .iter()
+                .map(|node| {
+                    self.obstruct(
+                        &[*node],
+                        &Vec::from_iter(nodes.iter().copied().filter(|other| other != node)),
+                        Direction::Both,
+                    )
+                })
+                .collect(),
+        );
+        madsim::time::sleep(std::time::Duration::from_millis(500)).await;
+        for node in nodes {
+            self.keep_down(node, true);
+            self.kill(node, true).await;
+            self.cluster.wipe(node, true);
+        }
+        Some(survivor)
+    }
+
     /// Gives the node an empty disk, with which it joins again. False: the cluster cannot do without it.
     pub(in crate::run) async fn replace_disk(&self, node: NodeId) -> bool {
         if !self.can_lose(node) || !self.has_majorities_without(&[node]) {
@@ -132,7 +177,7 @@ impl Injector {
         self.cluster.replace_disk(node)
     }
 
-    fn has_majorities_without(&self, minority: &[NodeId]) -> bool {
+    pub(in crate::run) fn has_majorities_without(&self, minority: &[NodeId]) -> bool {
         let damaged = self.damaged_nodes();
         let regions: Vec<RegionId> = self.hub.state().standing();
         regions.into_iter().all(|region| {

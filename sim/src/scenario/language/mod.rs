@@ -60,6 +60,7 @@ pub(super) static SCENARIO: LazyLock<Key> = LazyLock::new(|| {
 fn cluster() -> Key {
     table("cluster", "The nodes and their disks.", vec![
         count("nodes", 1, 99, "The number of nodes, at most 99.").or(Scenario::USUAL_NODES),
+        flag("server_defaults", "Starts from the real server's timers and sizes, and not from the simulator's smaller ones."),
         table("options", "The engine's options, for every node.", Vec::new()).open(),
         table("disks", "The size and the speed of each node's disk.", vec![
             count("capacity", 1 << 20, 1 << 40, "The size in bytes. Default: 8 GiB."),

@@ -1,0 +1,149 @@
+//! `ADMIN RECOVER`: gives each region that has lost its majority to its best surviving replica.
+//!
+//! The plan comes from the nodes' own reports, because meta may be one of those regions. Meta is recovered first. For
+//! each other region, meta fails the views before the survivor serves, so no view is read that has lost rows.
+//! The statement can be repeated after any failure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use arrow::array::UInt64Array;
+
+use super::deadline::Deadline;
+use super::route::{Routes, mismatch};
+use super::system::{batch, texts};
+use super::{Output, Session};
+use crate::catalog::{ClusterChange, TableDef};
+use crate::error::{Error, Invalid, Result};
+use crate::protocol::Response;
+use crate::protocol::full::FullRequest;
+use crate::protocol::region::ReplicaStatus;
+use crate::task::join_all;
+use crate::types::{LogId, NodeId, RegionId};
+
+/// The intact voter of a region that has the newest log.
+struct Survivor {
+    status: ReplicaStatus,
+    last: LogId,
+    /// Whether its voters still have a majority.
+    has_majority: bool,
+}
+
+impl Session {
+    pub(super) async fn recover(
+        &self,
+        without: &BTreeSet<NodeId>,
+        accepts_loss: bool,
+        deadline: Deadline,
+    ) -> Result<Output> {
+        let routes = self.frontend().routes();
+        let survivors = survivors(routes, without, deadline).await?;
+        let Some(meta) = survivors.get(&RegionId::META) else {
+            return Err(Error::invalid(Invalid::OutOfRange, "no replica of meta survives: restore a backup"));
+        };
+        if !accepts_loss {
+            let tables = if meta.has_majority { routes.tables(deadline).await? } else { Vec::new() };
+            return report(&survivors, &tables);
+        }
+
+        if !meta.has_majority {
+            meta.take_over(routes, deadline).await?;
+        }
+        // An earlier attempt may have ended between these two steps.
+        if !meta.has_majority || meta.status.members.len() == 1 {
+            self.change_cluster(&meta.record(), deadline).await?;
+        }
+        for table in routes.tables(deadline).await? {
+            for survivor in
+                table.regions.iter().filter_map(|def| survivors.get(&def.id)).filter(|one| !one.has_majority)
+            {
+                self.change_cluster(&survivor.record(), deadline).await?;
+                survivor.take_over(routes, deadline).await?;
+            }
+        }
+        routes.forget_tables();
+        Ok(Output::Done)
+    }
+}
+
+impl Survivor {
+    fn record(&self) -> ClusterChange {
+        let ReplicaStatus { region, replica: survivor, schema_version, .. } = self.status;
+        ClusterChange::Recovered { region, survivor, schema_version }
+    }
+
+    async fn take_over(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
+        let ReplicaStatus { region, replica, node, .. } = self.status;
+        routes.replica(region, node, FullRequest::Recover(replica).into(), deadline).await
+    }
+}
+
+/// A replica counts as lost only if its node is in `without`, and does not report it. All other nodes must answer.
+async fn survivors(
+    routes: &Routes,
+    without: &BTreeSet<NodeId>,
+    deadline: Deadline,
+) -> Result<BTreeMap<RegionId, Survivor>> {
+    let nodes = routes.meta_nodes();
+    if let Some(unknown) = without.iter().find(|node| !nodes.contains(node)) {
+        return Err(Error::invalid(Invalid::OutOfRange, format!("{unknown} is not a node of the cluster")));
+    }
+    let mut regions: BTreeMap<RegionId, Vec<ReplicaStatus>> = BTreeMap::new();
+    for (node, answer) in nodes.iter().zip(join_all(nodes.iter().map(|node| routes.status(*node, deadline))).await) {
+        match answer {
+            Ok(replicas) => replicas.into_iter().for_each(|one| regions.entry(one.region).or_default().push(one)),
+            Err(_) if without.contains(node) => {}
+            Err(err) => {
+                return Err(Error::Busy {
+                    what: format!("{node} does not answer. Start it, or name it as lost: {err}"),
+                });
+            }
+        }
+    }
+
+    let mut survivors = BTreeMap::new();
+    for (region, replicas) in regions {
+        let mut candidates = Vec::new();
+        for status in replicas.iter().filter(|one| one.voters.iter().any(|set| set.contains(&one.replica))) {
+            let is_lost = |id: &&_| {
+                status.members.get(id).is_some_and(|node| without.contains(node))
+                    && replicas.iter().all(|one| one.replica != **id)
+            };
+            let has_majority = status.voters.iter().all(|set| 2 * set.iter().filter(is_lost).count() < set.len());
+            let request = FullRequest::LastEntry(status.replica).into();
+            match routes.node(format!("region {region}"), status.node, request, deadline).await? {
+                Response::ReadIndex(last) => candidates.push(Survivor { status: status.clone(), last, has_majority }),
+                other => return Err(mismatch(&other)),
+            }
+        }
+        let best = candidates.into_iter().max_by_key(|one| (one.status.damaged.is_none(), one.last));
+        survivors.extend(best.map(|best| (region, best)));
+    }
+    Ok(survivors)
+}
+
+/// A row for each region without a majority. `tables` is empty if the catalog cannot be read.
+fn report(survivors: &BTreeMap<RegionId, Survivor>, tables: &[TableDef]) -> Result<Output> {
+    let mut rows: BTreeMap<RegionId, Option<&Survivor>> =
+        tables.iter().flat_map(|table| &table.regions).map(|def| (def.id, None)).collect();
+    rows.extend(survivors.iter().map(|(region, survivor)| (*region, Some(survivor))));
+    rows.retain(|_, survivor| survivor.is_none_or(|one| !one.has_majority));
+
+    let name = |region: &RegionId| match tables.iter().find(|table| table.id == region.table()) {
+        Some(table) => Some(table.name.clone()),
+        None => (*region == RegionId::META).then(|| "meta".to_string()),
+    };
+    let loss = |(region, survivor): (&RegionId, &Option<&Survivor>)| match survivor {
+        None => "all rows: no open replica survives, and the region stays unavailable".to_string(),
+        Some(one) if *region == RegionId::META => format!("changes of the catalog after entry {}", one.last),
+        Some(one) => format!("writes after entry {}; its views need a REFILL", one.last),
+    };
+    let nodes = UInt64Array::from_iter(rows.values().map(|survivor| survivor.map(|one| one.status.node.0)));
+    let (schema, rows) = batch(vec![
+        ("region", false, texts(rows.keys().map(|region| Some(region.to_string())))),
+        ("table_name", true, texts(rows.keys().map(name))),
+        ("survivor_node", true, Arc::new(nodes)),
+        ("may_lose", false, texts(rows.iter().map(loss).map(Some))),
+    ])?;
+    Ok(Output::Rows { schema, batches: vec![rows] })
+}

@@ -1,0 +1,75 @@
+//! Handles beats, and the requests that take voters from a group.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt as _, Shared};
+
+use super::{Replica, State, Store, to_its_end};
+use crate::error::{Error, Invalid, Result};
+use crate::protocol::full::FullRequest;
+use crate::protocol::{Replacement, Response};
+use crate::raft::answer_beat;
+use crate::types::{ProcedureId, RegionId};
+
+type Verdict = Shared<BoxFuture<'static, Result<()>>>;
+
+/// The last check of a replica's files. It outlasts the request that started it.
+pub(super) type Verification = Mutex<Option<(ProcedureId, Verdict)>>;
+
+impl Store {
+    pub(in crate::server) async fn answer_full(&self, request: FullRequest) -> Result<Response> {
+        match request {
+            FullRequest::Beat(claims) => {
+                let group = |id| Some(self.replica(id).ok()?.group.clone());
+                answer_beat(&claims, group, &self.context).map(Response::Raft)
+            }
+            FullRequest::Verify { replica, by } => self.replica(replica)?.verify(by).await.map(|()| Response::Done),
+            FullRequest::LastEntry(replica) => {
+                Ok(Response::ReadIndex(self.replica(replica)?.group.last_entry().unwrap_or_default()))
+            }
+            FullRequest::Recover(replica) => {
+                self.replica(replica)?.group.become_sole_voter(self.identity.node).await.map(|()| Response::Done)
+            }
+        }
+    }
+
+    /// Removes a voter from a region that is led here. A replica without a peer cannot be repaired, so the last one
+    /// reads its files first. `Mismatch` makes meta plan again.
+    pub(in crate::server) async fn remove_voter(
+        &self,
+        region: RegionId,
+        change: &Replacement,
+        by: ProcedureId,
+        is_current: BoxFuture<'_, Result<()>>,
+        within: Duration,
+    ) -> Result<()> {
+        let group = self.of_region(region)?.group.clone();
+        let is_intact = async {
+            let mut staying = group.standing().membership.replicas;
+            staying.retain(|replica, _| change.stay.iter().eq([replica]));
+            let Some((replica, node)) = staying.pop_first() else { return Ok(()) };
+            match self.context.router.call(node, FullRequest::Verify { replica, by }.into(), within / 2).await {
+                Err(err @ (Error::Damaged { .. } | Error::Io { .. })) => {
+                    Err(Error::invalid(Invalid::Mismatch, format!("replica {replica} cannot be the last one: {err}")))
+                }
+                Err(err) => Err(Error::Busy { what: format!("replica {replica} has not read its files yet: {err}") }),
+                Ok(_) => Ok(()),
+            }
+        };
+        group.remove_voter_if(change, by, is_intact.boxed(), is_current).await
+    }
+}
+
+impl Replica {
+    fn verify(&self, by: ProcedureId) -> Verdict {
+        let mut last = self.verification.lock().unwrap_or_else(PoisonError::into_inner);
+        let start = || match &self.state {
+            State::Region(region) => to_its_end(region.clone().verify_files()).boxed(),
+            // Meta's state is in memory.
+            State::Meta(_) => std::future::ready(Ok(())).boxed(),
+        };
+        last.take_if(|(of, _)| *of != by);
+        last.get_or_insert_with(|| (by, start().shared())).1.clone()
+    }
+}

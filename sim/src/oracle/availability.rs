@@ -1,0 +1,169 @@
+//! The part of the oracle `availability` that reads events: a fill's pause and rate limit hold through every takeover.
+//!
+//! The controls are replayed from each feeder's log. An attempt must start with the control that precedes it there.
+//! Until the next control, it stores no batch if it is paused, and no more rows than its limit allows.
+//!
+//! `run::ending::sick` has the other part, which demands progress beside a sick minority.
+//!
+//! Does not check: the rate limit of an index.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use engine::event::Event;
+use engine::protocol::region::{Absorb, ViewChange};
+use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
+use engine::region::fill::progress::{Leg, LegStep};
+use engine::types::{IndexId, LegId, LogId, ProcedureId, RegionId, Sequence, TableId};
+
+use super::{Contents, Context, Oracle, Violation, fail};
+
+pub(crate) const NAME: &str = "availability";
+
+#[derive(Default)]
+pub(crate) struct Availability {
+    pub evaluations: u64,
+    /// The batches and chunks of all fills so far.
+    pub batches: u64,
+    /// The last entry of each region that any replica has applied.
+    applied: BTreeMap<RegionId, LogId>,
+    /// By feeder and view.
+    controls: BTreeMap<(RegionId, TableId), Control>,
+    /// The attempts of legs that are not live, while their control is the newest.
+    attempts: BTreeMap<(RegionId, LegId), Attempt>,
+    /// The chunks that an index has stored since it was paused.
+    paused_chunks: BTreeMap<(RegionId, IndexId), u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Control {
+    is_paused: bool,
+    rate_limit: Option<u64>,
+    by: ProcedureId,
+}
+
+struct Attempt {
+    epoch: u64,
+    control: Control,
+    since: Duration,
+    /// The window of its first batch, and the rows of that window up to the batch's end.
+    first: Option<(Option<Sequence>, u64)>,
+}
+
+impl Availability {
+    fn check_command(
+        &mut self,
+        context: &Context<'_>,
+        region: RegionId,
+        command: Command,
+        outcome: &bytes::Bytes,
+    ) -> Result<(), Violation> {
+        match command {
+            Command::View { change: ViewChange::Attach { view, .. }, by } if decode_outcome(outcome).is_ok() => {
+                let rate_limit = view.view.as_ref().and_then(|def| def.rate_limit);
+                self.controls.entry((region, view.id)).or_insert(Control { is_paused: false, rate_limit, by });
+            }
+            Command::View { change: ViewChange::Control { view, is_paused, rate_limit }, by } => {
+                if let Some(control) = self.controls.get_mut(&(region, view)).filter(|control| control.by <= by) {
+                    *control = Control { is_paused, rate_limit, by };
+                    self.attempts.retain(|(feeder, leg), _| (*feeder, leg.view) != (region, view));
+                }
+            }
+            Command::Leg { leg: id, step, .. } => match (step, decode_answer(outcome)) {
+                (LegStep::Reign, Ok(LegAnswer::Leg(leg))) => self.check_takeover(context.at, region, id, &leg)?,
+                (_, Ok(LegAnswer::Leg(leg))) if leg.is_live => _ = self.attempts.remove(&(region, id)),
+                _ => {}
+            },
+            Command::Absorb(batch) => {
+                self.batches += 1;
+                self.check_batch(context.at, region.table(), &batch)?;
+            }
+            Command::Settle { .. } | Command::Feed(_) => self.batches += 1,
+            Command::Alter { .. } => self.paused_chunks.retain(|(of, _), _| *of != region),
+            Command::Backfill(chunk) => {
+                self.batches += 1;
+                self.check_chunk(context, region, chunk.index)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn check_takeover(&mut self, at: Duration, feeder: RegionId, id: LegId, leg: &Leg) -> Result<(), Violation> {
+        let Some(&control) = self.controls.get(&(feeder, id.view)) else { return Ok(()) };
+        self.evaluations += 1;
+        let (expected, found) = ((control.is_paused, control.rate_limit), (leg.is_paused, leg.rate_limit));
+        if expected != found {
+            let evidence =
+                format!("view {} from region {feeder}: expected {expected:?}, found {found:?}", leg.view.name);
+            return fail(NAME, "a takeover changes the pause or the rate limit of a fill", [evidence]);
+        }
+        if !leg.is_live {
+            self.attempts.insert((feeder, id), Attempt { epoch: leg.epoch, control, since: at, first: None });
+        }
+        Ok(())
+    }
+
+    fn check_batch(&mut self, at: Duration, view: TableId, batch: &Absorb) -> Result<(), Violation> {
+        let feeder = batch.source.feeder;
+        let attempt = self.attempts.get_mut(&(feeder, LegId { view, leg: batch.source.leg }));
+        let Some(attempt) = attempt.filter(|attempt| attempt.epoch == batch.epoch) else { return Ok(()) };
+        if attempt.control.is_paused {
+            return fail(
+                NAME,
+                "a paused fill goes on",
+                [format!("view {view} from region {feeder} is at {}", batch.to)],
+            );
+        }
+
+        let end = batch.to.within.as_ref().map(|(upto, _)| *upto).or(batch.to.done);
+        let (window, before) = *attempt.first.get_or_insert((end, batch.read));
+        let Some(rate) = attempt.control.rate_limit.filter(|_| window == end) else { return Ok(()) };
+        self.evaluations += 1;
+        // A page has the rows of one second at most, and is sent before that second has passed.
+        let (rows, seconds) = (batch.read.saturating_sub(before), (at - attempt.since).as_secs_f64());
+        if rows as f64 > rate as f64 * (seconds + 2.0) {
+            let evidence =
+                format!("view {view} from region {feeder}: {rows} rows in {seconds:.3} s, at a limit of {rate}");
+            return fail(NAME, "a fill exceeds its rate limit", [evidence]);
+        }
+        Ok(())
+    }
+
+    fn check_chunk(&mut self, context: &Context<'_>, region: RegionId, index: IndexId) -> Result<(), Violation> {
+        let schema = context.model.region(region).and_then(|region| region.newest());
+        let mut indexes = schema.into_iter().flat_map(|schema| schema.indexes());
+        let Some(paused) = indexes.find(|one| one.id == index && one.is_paused) else { return Ok(()) };
+        self.evaluations += 1;
+        let chunks = self.paused_chunks.entry((region, index)).or_default();
+        *chunks += 1;
+        // The old leader and the new one may each have read a chunk before they applied the pause.
+        if *chunks > 2 {
+            return fail(NAME, "a paused fill goes on", [format!("index {} in region {region}", paused.name)]);
+        }
+        Ok(())
+    }
+}
+
+impl Oracle for Availability {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn evaluations(&self) -> u64 {
+        self.evaluations
+    }
+
+    fn is_required(&self, _: Contents) -> bool {
+        false
+    }
+
+    fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+        let Event::Applied { region, log_id, command, outcome, .. } = event else { return Ok(()) };
+        if *region == RegionId::META || self.applied.get(region) >= Some(log_id) {
+            return Ok(());
+        }
+        self.applied.insert(*region, *log_id);
+        Command::decode(command).map_or(Ok(()), |command| self.check_command(context, *region, command, outcome))
+    }
+}
