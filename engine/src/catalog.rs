@@ -138,9 +138,9 @@ impl ViewDef {
         ViewDef { query: format!("{comment}{sql}"), ..self.clone() }
     }
 
-    /// The [`ViewDef::query`] of a new view. A view of several stages has its stack, and its place in that.
-    pub(crate) fn marked(sql: &str, heals: bool, stage: Option<(&Stack, usize)>) -> String {
-        let mut words = vec![PlanVersion::CURRENT.to_string()];
+    /// The [`ViewDef::query`] of a view. A view of several stages has its stack, and its place in that.
+    pub(crate) fn marked(sql: &str, version: PlanVersion, heals: bool, stage: Option<(&Stack, usize)>) -> String {
+        let mut words = vec![version.to_string()];
         words.extend(heals.then(|| HEAL.to_string()));
         words.extend(stage.map(|(stack, number)| stack.words(number)));
         format!("/* plan {} */ {sql}", words.join(" "))
@@ -186,8 +186,15 @@ impl PlanVersion {
     /// - A number keeps all its digits where it is compared with a DECIMAL or cast to one. FLOAT(53) is a DOUBLE.
     /// - Arithmetic on the constant columns of a subquery does not wrap around.
     pub const FOURTH: PlanVersion = PlanVersion(4);
-    /// New views get this one. It computes the same as version 4. Its regions count errors, and can defer work.
-    pub const CURRENT: PlanVersion = PlanVersion(5);
+    /// Version 5 computes the same as version 4. Its regions count errors, and can defer work.
+    pub(crate) const FIFTH: PlanVersion = PlanVersion(5);
+    /// New views get this one. It differs from version 5 in four things:
+    ///
+    /// - All readers of one top-N get the same winners.
+    /// - -0.0 and 0.0 tie in an order.
+    /// - USING compares a DATE with a TIMESTAMP as ON does.
+    /// - A LEFT JOIN whose padded rows all fail WHERE is an inner join.
+    pub const CURRENT: PlanVersion = PlanVersion(6);
 
     /// The [`ViewDef::query`] of a view of `sql` that has this version.
     pub fn mark(self, sql: &str) -> String {

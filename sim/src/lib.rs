@@ -39,6 +39,7 @@ pub mod reduce;
 pub mod report;
 pub mod run;
 pub mod scenario;
+mod statement;
 pub mod sweep;
 pub mod text;
 

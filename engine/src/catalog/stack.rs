@@ -110,7 +110,8 @@ impl CreateTable {
         {
             // A stage with one group keeps its one region.
             stack.0.iter_mut().for_each(|stage| _ = resize(&mut stage.partition));
-            view.query = ViewDef::marked(view.sql(), view.heals(), Some((&stack, stack.0.len() - 1)));
+            view.query =
+                ViewDef::marked(view.sql(), view.plan_version(), view.heals(), Some((&stack, stack.0.len() - 1)));
         }
         Ok(self)
     }
@@ -120,7 +121,7 @@ impl CreateTable {
         let view = self.view.as_deref()?;
         let stack = view.stack()?;
         let Stage { name, schema, partition, legs } = stack.0.get(number)?.clone();
-        let query = ViewDef::marked(view.sql(), view.heals(), Some((&stack, number)));
+        let query = ViewDef::marked(view.sql(), view.plan_version(), view.heals(), Some((&stack, number)));
         let view = Some(Box::new(ViewDef { query, legs, ..view.clone() }));
         Some(CreateTable { name, schema, partition, view, replicas: self.replicas, if_not_exists: false })
     }

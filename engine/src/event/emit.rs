@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::LaterEvent;
 use super::{Event, Fields};
 use crate::types::NodeId;
 
@@ -13,6 +14,9 @@ const TARGET: &str = "engine::event";
 pub trait Listen: Send + Sync + 'static {
     /// Called at the event, synchronously. Must not block, await or call back into the engine.
     fn on_event(&self, node: NodeId, event: &Event);
+
+    /// As [`Listen::on_event`]. The default ignores the event.
+    fn on_later_event(&self, _node: NodeId, _event: &LaterEvent) {}
 }
 
 /// Where a node's events go: to the log (level DEBUG) and to the listener.
@@ -53,6 +57,14 @@ impl Events {
     /// Emits an event that occurs for each log entry. The metrics do not count it.
     pub fn detail(&self, event: impl FnOnce() -> Event) {
         self.tell(None, event);
+    }
+
+    /// As [`Events::detail`], for a [`LaterEvent`].
+    pub fn emit_later(&self, event: LaterEvent) {
+        tracing::debug!(target: TARGET, node = self.node.0, "{event:?}");
+        if let Some(listener) = &self.listener {
+            listener.on_later_event(self.node, &event);
+        }
     }
 
     fn tell(&self, counter: Option<&dyn Listen>, event: impl FnOnce() -> Event) {

@@ -17,7 +17,7 @@ use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::{
     Change, Insert, ParameterTypes, Planner, Source, Statement, TARGET, Tables, create_index_statements,
-    create_statement, default_text, shown_columns,
+    create_statement, default_text, restated, shown_columns,
 };
 use crate::types::Column;
 
@@ -45,7 +45,10 @@ impl Frontend {
 
     /// SHOW CREATE: one row for the relation, then one for each of its indexes.
     pub(super) async fn show_create(&self, name: &str, is_view: bool, deadline: Deadline) -> Result<Output> {
-        let table = self.routes().table_now(name, deadline).await?;
+        let mut table = self.routes().table_now(name, deadline).await?;
+        if table.view.is_some() {
+            table = restated(&table, &self.routes().tables(deadline).await?)?.into();
+        }
         if is_view && table.view.is_none() {
             let message = format!("{name} is a table, not a materialized view; use SHOW CREATE TABLE");
             return Err(Error::invalid(Invalid::UnknownTable, message));

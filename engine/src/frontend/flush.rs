@@ -16,6 +16,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::protocol::meta::ViewStatus;
 use crate::protocol::region::LegStatus;
 use crate::protocol::{Request, Response};
+use crate::sql::{Statement, WaitFor};
 use crate::task::try_join_all;
 use crate::types::TableId;
 
@@ -46,6 +47,42 @@ impl Frontend {
     pub(crate) async fn flush_view(&self, view: TableId, within: Duration) -> Result<()> {
         let deadline = Deadline::after(within);
         self.flush_all(&self.routes().views(deadline).await?, [view].into(), deadline).await
+    }
+
+    /// Whether `err` may have come from a state that the tables never had, which has now passed.
+    ///
+    /// A region cannot tell wrong data from a late batch. So this waits until the healing views that `statement` reads
+    /// have all earlier writes.
+    pub(super) async fn has_caught_up_after(
+        &self,
+        err: &Error,
+        statement: &Statement,
+        deadline: Deadline,
+    ) -> Result<bool> {
+        let names = match statement {
+            _ if !matches!(err, Error::Invalid { code: Invalid::ViewFailed, .. }) => return Ok(false),
+            Statement::WaitFor { what: WaitFor::View(name), .. } | Statement::CheckView { name } => vec![name.clone()],
+            Statement::CreateView(_) => return Ok(false),
+            other => other.relations(),
+        };
+        let deadline = match statement {
+            Statement::WaitFor { timeout: Some(timeout), .. } => Deadline::after(deadline.left().min(*timeout)),
+            _ => deadline,
+        };
+        let views = self.routes().views(deadline).await?;
+        let is_wanted = |status: &&ViewStatus| {
+            let heals = status.view.view.as_ref().is_some_and(|view| view.heals());
+            heals && status.state == "ready" && names.contains(&status.view.name)
+        };
+        let wanted: BTreeSet<TableId> = views.iter().filter(is_wanted).map(|status| status.view.id).collect();
+        if wanted.is_empty() {
+            return Ok(false);
+        }
+        match self.flush_all(&views, wanted, deadline).await {
+            // A view is paused or has failed.
+            Err(Error::Invalid { .. }) => Ok(false),
+            flushed => flushed.map(|()| true),
+        }
     }
 
     async fn flush_all(&self, views: &[ViewStatus], wanted: BTreeSet<TableId>, deadline: Deadline) -> Result<()> {

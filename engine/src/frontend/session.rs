@@ -92,7 +92,30 @@ impl Session {
         statement: &'a Statement,
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<Output>> {
-        Box::pin(self.again_if_changed(deadline, move || self.run(statement, deadline)))
+        Box::pin(self.with_retries(statement, deadline, move || self.run(statement, deadline)))
+    }
+
+    /// As [`Session::again_if_changed`], and also once more after an error of a view that may have passed.
+    pub(super) async fn with_retries<T, F>(
+        &self,
+        statement: &Statement,
+        deadline: Deadline,
+        attempt: impl Fn() -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let twice = || async {
+            let err = match attempt().await {
+                Err(err) => err,
+                done => return done,
+            };
+            match Box::pin(self.frontend.has_caught_up_after(&err, statement, deadline)).await? {
+                true => attempt().await,
+                false => Err(err),
+            }
+        };
+        self.again_if_changed(deadline, twice).await
     }
 
     /// Runs `attempt`, and once more when it wrote nothing and failed because a table is not what it was thought to be, or was.

@@ -129,7 +129,7 @@ impl Session {
             let Statement::Query(query) = statement else {
                 return self.run_until(statement, deadline).await.map(Streamed::from);
             };
-            self.again_if_changed(deadline, || self.open_query(query, deadline)).await
+            self.with_retries(statement, deadline, || self.open_query(query, deadline)).await
         })
     }
 

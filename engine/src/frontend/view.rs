@@ -20,7 +20,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::protocol::Request;
 use crate::protocol::meta::{Control, MetaAnswer, MetaRequest, ViewStatus};
 use crate::protocol::region::{LegStatus, PositionStatus};
-use crate::sql::{CreateView, JobVerb, redefine_view};
+use crate::sql::{CreateView, JobVerb, redefine_view, restated};
 use crate::task::join_all;
 use crate::types::{ProcedureId, RegionId, TableId};
 
@@ -281,6 +281,10 @@ impl Frontend {
     pub(super) async fn views(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
         let mut views = self.routes().views(deadline).await?;
         views.retain(|status| !status.view.is_hidden());
+        let tables = self.routes().tables(deadline).await?;
+        for status in &mut views {
+            status.view = restated(&status.view, &tables)?;
+        }
         let reads = |status: &ViewStatus| {
             let legs = status.view.view.iter().flat_map(|view| view.scans());
             legs.map(|leg| leg.name).collect::<Vec<_>>().join(", ")

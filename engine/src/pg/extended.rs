@@ -32,6 +32,8 @@ const STATEMENTS: usize = 10_000;
 /// Maximum number of open portals of a connection. Each may hold a running query.
 const PORTALS: usize = 32;
 
+const DATATYPE_MISMATCH: &str = "42804";
+
 /// The OIDs that leave the type of a parameter to the server: 0 and `unknown`.
 const UNSPECIFIED: [u32; 2] = [0, 705];
 
@@ -65,7 +67,7 @@ enum Described {
 }
 
 enum Portal {
-    Bound { command: Box<Command>, statement: Arc<Statement>, formats: Vec<i16> },
+    Bound { command: Box<Command>, statement: Arc<Statement>, constants: Vec<Constant>, formats: Vec<i16> },
     Open(Box<Cursor>),
 }
 
@@ -120,6 +122,12 @@ impl Statement {
         self.described.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// `constants` with an integer for each whole `numeric`.
+    fn with_integers(&self, constants: &[Constant]) -> Vec<Constant> {
+        let pairs = self.parameters.iter().zip(constants);
+        pairs.map(|(parameter, constant)| parameter.as_integer(constant).unwrap_or_else(|| constant.clone())).collect()
+    }
+
     fn with_constants(&self, constants: &[Constant], most_bytes: usize) -> Outcome<Command> {
         Command::parse(bind(&single(&self.text)?, constants, most_bytes.saturating_mul(4))?, Parameters::Bound)
     }
@@ -144,7 +152,7 @@ impl Connection<'_> {
             }
             _ => ParameterTypes::default(),
         };
-        let parameters = (0..count).map(|at| Parameter::new(declared(at), inferred.data_type(at + 1))).collect();
+        let parameters = (0..count).map(|at| Parameter::new(declared(at), &inferred, at + 1)).collect();
         let statement =
             Statement { text: parse.query, parameters, has_rows, described: Mutex::new(Described::Nothing) };
         self.prepared.add(name, statement, self.message_bytes)?;
@@ -174,7 +182,7 @@ impl Connection<'_> {
         let command = Box::new(statement.with_constants(&constants, self.message_bytes)?);
         command.check_in(&self.block)?;
         let formats = bind.result_column_format_codes;
-        self.prepared.portals.insert(name, Portal::Bound { command, statement, formats });
+        self.prepared.portals.insert(name, Portal::Bound { command, statement, constants, formats });
         self.wire.send(&BindComplete::new())
     }
 
@@ -255,11 +263,22 @@ impl Connection<'_> {
 
     /// None: the portal's command has no rows, and has run. `is_describing`: the client is about to be told the columns.
     async fn open(&mut self, portal: Portal, is_describing: bool) -> Outcome<Option<Box<Cursor>>> {
-        let (command, statement, formats) = match portal {
+        let (command, statement, constants, formats) = match portal {
             Portal::Open(cursor) => return self.block.check().map(|()| Some(cursor)),
-            Portal::Bound { command, statement, formats } => (command, statement, formats),
+            Portal::Bound { command, statement, constants, formats } => (command, statement, constants, formats),
         };
-        let Some(cursor) = self.start(*command).await? else { return Ok(None) };
+        let started = match self.start(*command).await {
+            // `round(x, $1)` and `day + $1` take no DECIMAL. The statement was refused before it had any effect.
+            Err(refusal) if refusal.state == DATATYPE_MISMATCH => {
+                let integers = statement.with_integers(&constants);
+                if integers == constants {
+                    return Err(refusal);
+                }
+                self.start(statement.with_constants(&integers, self.message_bytes)?).await?
+            }
+            started => started?,
+        };
+        let Some(cursor) = started else { return Ok(None) };
         let mut cursor = Box::new(cursor);
 
         let described = statement.described().clone();

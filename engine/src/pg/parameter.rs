@@ -13,7 +13,7 @@ use super::value::{EPOCH_DAYS, date_text, time_text, timestamp_text};
 use super::words::{Words, is_space, is_word};
 use crate::error::Invalid;
 use crate::sql::text::{DateTime, Number, hex, parse_bytea};
-use crate::sql::tokenize;
+use crate::sql::{ParameterTypes, tokenize};
 
 /// The type of a parameter.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +23,8 @@ pub(super) struct Parameter {
     is_declared: bool,
     /// Its context is a BIGINT UNSIGNED, which is a `numeric` only on the wire.
     is_unsigned: bool,
+    /// A value that does not fit the inferred type is text.
+    may_be_text: bool,
 }
 
 /// The tokens of a constant.
@@ -30,11 +32,13 @@ pub(super) type Constant = Vec<Token>;
 
 impl Parameter {
     /// A parameter of the type that the client has declared, or else of the type of its context, or else text.
-    pub fn new(declared: Option<u32>, context: Option<&DataType>) -> Parameter {
+    pub fn new(declared: Option<u32>, inferred: &ParameterTypes, number: usize) -> Parameter {
+        let context = inferred.data_type(number);
         Parameter {
             oid: declared.unwrap_or(context.map_or(WireType::Text, WireType::of).oid()),
             is_declared: declared.is_some(),
             is_unsigned: declared.is_none() && context == Some(&DataType::UInt64),
+            may_be_text: declared.is_none() && inferred.is_branch(number),
         }
     }
 
@@ -75,7 +79,20 @@ impl Parameter {
                 .map_err(|_| Failure::new("22021", Invalid::WrongType, format!("parameter ${number} is not UTF-8")))?,
             (true, _) => binary_as_text(of, bytes).ok_or_else(|| wrong("22P03"))?,
         };
-        self.of_text(of, text).ok_or_else(|| wrong("22P02"))
+        let as_text = self.may_be_text.then(|| vec![Token::SingleQuotedString(text.clone())]);
+        self.of_text(of, text).or(as_text).ok_or_else(|| wrong("22P02"))
+    }
+
+    /// `constant` as an integer, if it is a whole `numeric`.
+    pub fn as_integer(self, constant: &Constant) -> Option<Constant> {
+        match &constant[..] {
+            _ if self.oid != WireType::Numeric.oid() => None,
+            [_, Token::LParen, Token::Number(digits, _) | Token::SingleQuotedString(digits), ..] => {
+                digits.parse::<i64>().ok().and_then(|_| number(WireType::Int8, digits))
+            }
+            [_, Token::LParen, null, ..] if is_word(null, "NULL") => Some(cast(null.clone(), WireType::Int8.sql())),
+            _ => None,
+        }
     }
 
     fn of_text(self, of: WireType, text: String) -> Option<Constant> {

@@ -131,7 +131,9 @@ impl CatalogQuery {
             ("pg_index", "i.indisunique") => with_oid("c.oid =")?.filter_map(Relation::index_details).collect(),
             ("pg_attribute", "a.attname") => with_oid("a.attrelid =")?.flat_map(Relation::column_rows).collect(),
             ("", _) => {
-                let views = with_oid("pg_get_viewdef (")?.filter_map(|relation| relation.table.view.as_ref());
+                let shown =
+                    with_oid("pg_get_viewdef (")?.map(|relation| crate::sql::restated(relation.table, catalog.tables));
+                let views = shown.collect::<Result<Vec<_>, _>>()?.into_iter().filter_map(|table| table.view);
                 views.map(|view| vec![("pg_get_viewdef (", format!(" {};", view.sql()))]).collect()
             }
             ("pg_roles", "r.rolname") if has("r.rolcanlogin") => self.roles(catalog.users)?,

@@ -36,6 +36,13 @@ pub struct ClusterStatus {
     pub(crate) waits_for: Option<String>,
 }
 
+impl ClusterStatus {
+    /// The nodes that have left for good.
+    pub fn removed(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.iter().filter(|one| one.state == NodeState::Removed).map(|one| one.node)
+    }
+}
+
 /// A row of `sys.nodes`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeStatus {

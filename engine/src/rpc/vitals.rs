@@ -21,6 +21,8 @@ const WEIGHT: f64 = 0.25;
 const OUTAGE: u32 = 3;
 /// Nodes with equally many poor links take turns at this multiple of `election_max_ms`.
 const TURN: u32 = 4;
+/// The time for which a node has been better is forgotten this many times more slowly than it grows.
+const DECAY: u32 = 4;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DiskState {
@@ -58,8 +60,17 @@ pub(crate) struct Vitals {
     own: Report,
     peers: BTreeMap<NodeId, Peer>,
     sick_since: BTreeMap<NodeId, Instant>,
-    /// Since when each node has been better than this one, and for how long it must be before it takes over.
-    better: BTreeMap<NodeId, (Instant, Duration)>,
+    /// How each peer compares with this node.
+    better: BTreeMap<NodeId, Better>,
+    assessed: Option<Instant>,
+}
+
+#[derive(Default)]
+struct Better {
+    /// For how long it has been better. A lossy link is good at times, so this only decays in between.
+    time: Duration,
+    /// The time after which it takes over. None: it is not better now.
+    needed: Option<Duration>,
 }
 
 struct Peer {
@@ -99,19 +110,24 @@ impl Vitals {
         self.own = Report { disk, good: peers(|delay| delay < 0.5), poor: peers(|delay| delay > 1.0), yields: false };
         self.set_sick(node, disk == DiskState::Sick, now);
 
-        let before = std::mem::take(&mut self.better);
-        for (node, peer) in self.peers.iter().filter(|(_, peer)| peer.unanswered < OUTAGE) {
-            if let Some(timeouts) = self.own.yields_to(&peer.report) {
-                let since = before.get(node).map_or(now, |(since, _)| *since);
-                self.better.insert(*node, (since, Duration::from_millis(options.election_max_ms) * timeouts));
-            }
+        let passed = self.assessed.replace(now).map_or(Duration::ZERO, |before| now - before);
+        for (node, peer) in &self.peers {
+            let timeouts = self.own.yields_to(&peer.report);
+            let better = self.better.entry(*node).or_default();
+            better.time = match better.needed {
+                Some(needed) => (better.time + passed).min(needed),
+                None => better.time.saturating_sub(passed / DECAY),
+            };
+            let needed = timeouts.map(|timeouts| Duration::from_millis(options.election_max_ms) * timeouts);
+            better.needed = needed.filter(|_| peer.unanswered < OUTAGE);
         }
-        self.own.yields = !self.successors(Duration::MAX, now).is_empty();
+        self.own.yields = !self.successors(Duration::MAX).is_empty();
     }
 
     /// The nodes that should take over a group that this one has `led` for some time.
-    pub fn successors(&self, led: Duration, now: Instant) -> Vec<NodeId> {
-        let due = self.better.iter().filter(|(_, (since, wait))| (now - *since).min(led) >= *wait);
+    pub fn successors(&self, led: Duration) -> Vec<NodeId> {
+        let due =
+            self.better.iter().filter(|(_, better)| better.needed.is_some_and(|needed| better.time.min(led) >= needed));
         due.map(|(node, _)| *node).collect()
     }
 
@@ -188,7 +204,24 @@ mod tests {
                 nodes[from as usize].assess(NodeId(from), disks[from as usize], now, &options);
             }
         }
-        nodes.map(|node| node.successors(Duration::MAX, now).iter().map(|node| node.0).collect())
+        nodes.map(|node| node.successors(Duration::MAX).iter().map(|node| node.0).collect())
+    }
+
+    #[tokio::test]
+    async fn a_link_that_is_good_at_times_still_makes_a_node_yield() {
+        let (options, mut now) = (Options::default(), Instant::now());
+        let mut vitals = Vitals::default();
+        let yields = (0..50).any(|beat| {
+            now += Duration::from_millis(options.heartbeat_ms);
+            let took = Duration::from_millis(if beat % 8 < 3 { 700 } else { 1 });
+            for (peer, other) in [(1, 2), (2, 1)] {
+                let report = Report { good: [NodeId(other)].into(), poor: [NodeId(0)].into(), ..Report::default() };
+                vitals.record(NodeId(peer), Some(report), now, now + took, &options);
+            }
+            vitals.assess(NodeId(0), DiskState::Well, now, &options);
+            vitals.report().yields
+        });
+        assert!(yields);
     }
 
     #[tokio::test]

@@ -12,13 +12,30 @@ use arrow::temporal_conversions::{
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer};
+use serde_json::Value as Json;
 
 use super::cell;
 use super::json::Document;
 use crate::types::{Column, ColumnType, Decimals, PathStep, Value};
 
-/// Debezium's placeholder for a large value that an UPDATE left unchanged, as text and as base64.
-const UNAVAILABLE: [&str; 2] = ["\"__debezium_unavailable_value\"", "\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\""];
+/// Debezium's placeholder for a large value that an UPDATE left unchanged. It has the type of its column.
+const UNAVAILABLE: [&str; 8] = [
+    r#""__debezium_unavailable_value""#,
+    r#"["__debezium_unavailable_value"]"#,
+    // Its bytes, in base64 and as integers.
+    r#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,
+    r#"["X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ=="]"#,
+    "[95,95,100,101,98,101,122,105,117,109,95,117,110,97,118,97,105,108,97,98,108,101,95,118,97,108,117,101]",
+    // The UUID of version 3 that has it as its name.
+    r#"["b68a35a7-17ad-35b3-af2a-ae46edb4545a"]"#,
+    // An hstore, as a map and as a text.
+    r#"{"__debezium_unavailable_value":"__debezium_unavailable_value"}"#,
+    r#""{\"__debezium_unavailable_value\":\"__debezium_unavailable_value\"}""#,
+];
+
+/// The texts that stand for zero: of a decimal in base64, a JSON column, a UUID, and a time with a zone.
+const ZERO_TEXTS: [&str; 7] =
+    ["", "AA==", "{}", "00000000-0000-0000-0000-000000000000", "1970-01-01", "00:00:00", "1970-01-01T00:00:00"];
 
 /// A JSON value with its schema, if the message has one.
 pub(super) struct Typed<'a> {
@@ -34,7 +51,8 @@ struct Schema {
     field: String,
     /// The logical type.
     name: Option<String>,
-    parameters: serde_json::Value,
+    parameters: Json,
+    default: Json,
     fields: Vec<Shared>,
     items: Option<Shared>,
 }
@@ -67,8 +85,13 @@ impl<'a> Typed<'a> {
         Some(Typed { document: Document::of_part(self.document.named(name)?), schema })
     }
 
-    /// See [`Document::at`].
+    /// See [`Document::at`]. A path into a field that is unavailable gives the placeholder.
     pub fn at(&self, path: &[PathStep]) -> Option<Typed<'a>> {
+        if path.len() > 1
+            && let Some(field) = self.at(&path[..1]).filter(Typed::is_unavailable)
+        {
+            return Some(field);
+        }
         let schema = self.schema.as_ref().and_then(|root| {
             path.iter().try_fold(root, |schema, step| match step {
                 PathStep::Field(name) => schema.field(name),
@@ -79,7 +102,21 @@ impl<'a> Typed<'a> {
     }
 
     pub fn is_unavailable(&self) -> bool {
-        UNAVAILABLE.contains(&self.json())
+        let json = self.json();
+        let is_text = json.starts_with('"') && !json.starts_with("\"{");
+        let compact = || json.bytes().filter(|byte| is_text || !byte.is_ascii_whitespace());
+        json.len() >= UNAVAILABLE[0].len() && UNAVAILABLE.iter().any(|form| compact().eq(form.bytes()))
+    }
+
+    /// Whether Debezium may have made this value up for a column that the database did not log: null, zero or the default.
+    pub fn may_be_filler(&self) -> bool {
+        serde_json::from_str(self.json())
+            .is_ok_and(|value| is_zero(&value) || self.schema.as_ref().is_some_and(|schema| schema.0.default == value))
+    }
+
+    /// The names of the fields that its schema declares.
+    pub fn declared(&self) -> impl Iterator<Item = &str> {
+        self.schema.iter().flat_map(|schema| &schema.0.fields).map(|one| one.0.field.as_str())
     }
 
     /// The cell of `column`, if the value has a logical type. None: it is plain JSON.
@@ -112,6 +149,18 @@ impl<'a> Typed<'a> {
                     None | Some(Decimals::Base64) => decoded,
                 }
             }
+            (None, of) if is_number_column && self.schema.is_none() && decimals == Some(Decimals::Base64) => {
+                match decimal(json, 0) {
+                    Some(whole) if of.to_arrow().is_integer() => Some(whole),
+                    Some(_) if json != "\"Infinity\"" => {
+                        return Err(format!(
+                            "{json:.60} is base64 of an unknown scale; make column {:?} a DECIMAL",
+                            column.name
+                        ));
+                    }
+                    _ => return Ok(None),
+                }
+            }
             (Some(kind), _) if !is_number_column => match json.parse().ok().and_then(|count| temporal(kind, count)) {
                 Some(text) => text,
                 None => return Ok(None),
@@ -138,6 +187,20 @@ impl Shared {
 impl<'de> Deserialize<'de> for Shared {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Shared, D::Error> {
         Schema::deserialize(deserializer).map(|schema| Shared(Rc::new(schema)))
+    }
+}
+
+fn is_zero(value: &Json) -> bool {
+    match value {
+        Json::Null => true,
+        Json::Bool(value) => !value,
+        Json::Number(number) => number.as_f64() == Some(0.0),
+        Json::String(text) => {
+            let (whole, fraction) = text.split_once(['.', 'Z']).unwrap_or((text, ""));
+            (whole == "0" || ZERO_TEXTS.contains(&whole)) && fraction.trim_matches(['0', 'Z']).is_empty()
+        }
+        Json::Array(items) => items.is_empty(),
+        Json::Object(fields) => fields.values().all(is_zero),
     }
 }
 

@@ -10,6 +10,7 @@ const ENVELOPE: [&str; 8] = ["before", "after", "op", "source", "transaction", "
 /// One change of a row.
 pub(super) struct Change<'a> {
     pub is_delete: bool,
+    pub is_update: bool,
     /// None: the connector has unwrapped the event, so the value is just the row.
     envelope: Option<Typed<'a>>,
     before: Option<Typed<'a>>,
@@ -40,7 +41,7 @@ impl<'a> Change<'a> {
         let Some(op) = text("op").filter(|_| has_images || has_source) else {
             let is_delete = text("__deleted") == Some("true") || text("__op") == Some("d");
             let (before, after) = if is_delete { (Some(value), None) } else { (None, Some(value)) };
-            return Ok(Some(Change { is_delete, envelope: None, before, after }));
+            return Ok(Some(Change { is_delete, is_update: false, envelope: None, before, after }));
         };
 
         let image = |name| value.named(name).filter(|row| row.document.is_object());
@@ -48,10 +49,24 @@ impl<'a> Change<'a> {
         let after = image("after");
         match op {
             "c" | "r" | "u" if after.is_none() => Err("the change event has no object in \"after\"".to_string()),
-            "c" | "r" | "u" | "d" => Ok(Some(Change { is_delete: op == "d", envelope: Some(value), before, after })),
+            "c" | "r" | "u" | "d" => {
+                Ok(Some(Change { is_delete: op == "d", is_update: op == "u", envelope: Some(value), before, after }))
+            }
             "t" => Err("the upstream table was truncated; TRUNCATE the source and skip this message".to_string()),
             _ => Err(format!("the change event has the operation \"{op:.20}\"; expected c, r, u or d")),
         }
+    }
+
+    /// Whether `before` certainly has all old values. By default PostgreSQL logs only those of the message's `key`.
+    pub fn is_before_whole(&self, key: &Typed) -> bool {
+        let Some(before) = &self.before else { return false };
+        let connector = self.envelope.as_ref().and_then(|envelope| envelope.named("source")?.named("connector"));
+        // Only a schema tells a value from a default.
+        let is_logged = |name: &str| {
+            let is_in_key = |value: &Typed| key.named(name).is_some() || key.json() == value.json();
+            before.named(name).is_some_and(|value| !value.may_be_filler() && !is_in_key(&value))
+        };
+        connector.is_some_and(|name| name.json() != "\"postgresql\"") || before.declared().any(is_logged)
     }
 
     /// The value that `selector` names. A selector of the new row reads `image`.

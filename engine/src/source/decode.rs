@@ -84,8 +84,17 @@ impl<'a> Decoder<'a> {
         }
         let Some(change) = &parts.change else {
             // A tombstone repeats the deletion before it, so it need not name a row. After compaction it is all that is left.
-            return Ok(self.row(parts, Image::Before).into_iter().filter(|_| !self.is_log).collect());
+            return match self.row(parts, Image::Before) {
+                Err(cause) if self.can_delete() && self.is_named_by_key(parts) => Err(cause),
+                row => Ok(row.into_iter().filter(|_| !self.is_log).collect()),
+            };
         };
+        if self.can_delete()
+            && (change.is_delete || change.is_update)
+            && let Some(key) = parts.typed_key()
+        {
+            self.check_old_key(change, &key)?;
+        }
         if change.is_delete {
             return Ok(vec![self.row(parts, Image::Before)?]);
         }
@@ -97,6 +106,50 @@ impl<'a> Decoder<'a> {
         let has_moved = !self.is_log && (0..self.selectors.len()).any(|at| self.schema.is_key(at) && differs(at));
         let images: &[Image] = if has_moved { &[Image::Before, Image::After] } else { &[Image::After] };
         images.iter().map(|image| self.row(parts, *image)).collect()
+    }
+
+    fn can_delete(&self) -> bool {
+        !self.is_log && self.schema.options().merge_mode != MergeMode::Append
+    }
+
+    /// Whether the message's key has every key column.
+    fn is_named_by_key(&self, parts: &Parts) -> bool {
+        parts.typed_key().is_some_and(|key| self.schema.key().into_iter().all(|at| self.is_in_key(&key, at)))
+    }
+
+    fn is_in_key(&self, key: &Typed, at: usize) -> bool {
+        match &self.selectors[at] {
+            Selector::Key | Selector::KeyField(_) => true,
+            selector if key.document.is_object() => field_of_key(key, selector).is_some(),
+            selector => matches!(selector, Selector::Named(_) | Selector::Value(_)) && self.schema.key().len() == 1,
+        }
+    }
+
+    /// Fails if the old value of a key column is unknown. The old row would stay without any error.
+    fn check_old_key(&self, change: &Change, key: &Typed) -> Result<(), String> {
+        for at in self.schema.key().into_iter().filter(|at| !self.is_in_key(key, *at)) {
+            let column = &self.schema.columns()[at];
+            let old = change.find(Image::Before, &self.selectors[at]);
+            let new = change.find(Image::After, &self.selectors[at]);
+            let is_known = match (old, new) {
+                (None, None) => true,
+                (Some(value), _) | (None, Some(value)) if value.json() == key.json() => true,
+                (Some(old), Some(new)) if old.json() == new.json() => true,
+                // An update has a `before` only if the database has logged the old row.
+                (Some(old), _) => {
+                    change.is_update && old.json() != "null" || !old.may_be_filler() || change.is_before_whole(key)
+                }
+                (None, Some(_)) => false,
+            };
+            if !is_known {
+                return Err(format!(
+                    "key column {:?} is not in the message's key, and the change event may lack its old value; the \
+                     upstream table needs REPLICA IDENTITY FULL, and a value of zero also needs schemas in the messages",
+                    column.name
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// The new row, or the deletion of the old one.
@@ -192,12 +245,10 @@ impl<'a> Decoder<'a> {
     /// The field of a message's key that corresponds to `selector` in its value.
     fn key_field(&self, key: Document, selector: &Selector, column: &Column) -> Option<Result<Value, String>> {
         let find = |key: Typed| {
-            let found = match selector {
-                Selector::Named(name) => key.named(name),
-                Selector::Value(path) => key.at(&path.0).or_else(|| key.at(debezium::in_row(&path.0)?)),
-                _ => None,
-            };
-            found.map(|found| self.convert(&found, column))
+            if key.document.is_object() {
+                return field_of_key(&key, selector).map(|found| self.convert(&found, column));
+            }
+            (self.schema.key().len() == 1).then(|| self.convert(&key, column))
         };
         find(Typed::plain(Document::of_part(key.text()))).or_else(|| find(Typed::unwrap(key).ok()?))
     }
@@ -216,6 +267,11 @@ impl Decoded {
 }
 
 impl<'m> Parts<'m> {
+    /// The message's key without its wrapper, if it is JSON and not null.
+    fn typed_key(&self) -> Option<Typed<'m>> {
+        Typed::unwrap(Document::parse(self.message.key.as_deref()?).ok()?).ok().filter(|key| key.json() != "null")
+    }
+
     /// Why the message deletes a row, for an error.
     fn deletion(&self) -> &'static str {
         if self.change.is_some() { "the change event deletes a row" } else { "the value is null" }
@@ -243,6 +299,14 @@ impl<'m> Parts<'m> {
             Selector::Offset => return cell::of_json(&message.offset.to_string(), column).map(Some),
         };
         json.map(|json| of_json(json, column)).transpose()
+    }
+}
+
+fn field_of_key<'m>(key: &Typed<'m>, selector: &Selector) -> Option<Typed<'m>> {
+    match selector {
+        Selector::Named(name) => key.named(name),
+        Selector::Value(path) => key.at(&path.0).or_else(|| key.at(debezium::in_row(&path.0)?)),
+        _ => None,
     }
 }
 

@@ -63,7 +63,7 @@ pub use setting::Setting;
 pub use values::{Values, for_column, is_default};
 pub use view::{
     AggregatePlan, Call, CreateView, Function, KeyedPlan, LegPlan, Operator, StagePlan, StoredPlan, ViewPlan,
-    break_ties, explain as explain_view, plan as view_plan, redefine as redefine_view, stage_plan,
+    break_ties, explain as explain_view, plan as view_plan, redefine as redefine_view, restated, stage_plan,
     stored_plan as stored_view_plan,
 };
 

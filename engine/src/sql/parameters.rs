@@ -1,6 +1,6 @@
 //! The types of the parameters `$1`, `$2`, .. of a prepared statement, as far as its text and its tables determine them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -24,7 +24,11 @@ pub(super) const CHOOSING: [&str; 6] = ["coalesce", "greatest", "ifnull", "least
 
 /// The type of each parameter by its number. The first type that is noted for a parameter stays.
 #[derive(Debug, Default)]
-pub struct ParameterTypes(BTreeMap<usize, DataType>);
+pub struct ParameterTypes {
+    types: BTreeMap<usize, DataType>,
+    /// The names of the parameters that are a result of a CASE.
+    branches: BTreeSet<String>,
+}
 
 impl ParameterTypes {
     /// The type of `$number`, if it is known. It is STRING for a type that no column can have.
@@ -34,7 +38,12 @@ impl ParameterTypes {
 
     /// The type of `$number`, which may also be an interval, a time of day, or a timestamp with a zone.
     pub(crate) fn data_type(&self, number: usize) -> Option<&DataType> {
-        self.0.get(&number)
+        self.types.get(&number)
+    }
+
+    /// Whether `$number` is a result of a CASE. That may be text beside results of another type.
+    pub(crate) fn is_branch(&self, number: usize) -> bool {
+        self.branches.contains(&format!("${number}"))
     }
 
     /// Notes the parameters in `part` that are cast or compared with the current time, or that are a LIMIT or an OFFSET.
@@ -121,7 +130,13 @@ impl ParameterTypes {
                     [case.expr.as_deref().unwrap_or(&condition)].into_iter().chain(whens).collect(),
                     schema,
                 );
-                self.note_alike(thens.into_iter().chain(case.else_expr.as_deref()).collect(), schema);
+                let results: Vec<&Planned> = thens.into_iter().chain(case.else_expr.as_deref()).collect();
+                for result in &results {
+                    if let Planned::Placeholder(parameter) = result {
+                        self.branches.insert(parameter.id.clone());
+                    }
+                }
+                self.note_alike(results, schema);
             }
             Planned::ScalarFunction(call) if CHOOSING.contains(&call.name()) => {
                 self.note_alike(call.args.iter().collect(), schema)
@@ -161,7 +176,7 @@ impl ParameterTypes {
 
     fn note_name(&mut self, name: &str, of: DataType) {
         if let Some(number) = name.strip_prefix('$').and_then(|number| number.parse().ok()) {
-            self.0.entry(number).or_insert(of);
+            self.types.entry(number).or_insert(of);
         }
     }
 }

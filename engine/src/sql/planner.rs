@@ -46,7 +46,7 @@ use super::compat::checked::{CheckedArithmetic, OpaqueFilters};
 use super::compat::exact::{exact, folded};
 use super::compat::literals::with_all_digits;
 use super::compat::sealed::seal_operators;
-use super::compat::{conversions, optimizer};
+use super::compat::{conversions, optimizer, using};
 use super::error::invalid;
 use super::meter::{Meter, metered, metered_if_costly};
 use super::parser::expression;
@@ -188,9 +188,17 @@ impl Planner {
         budget.check_query(query).map_err(invalid)?;
         let names = Names { state, tables };
         let options = ParserOptions::from(&state.config_options().sql_parser);
-        let statement = ast::Statement::Query(Box::new(with_all_digits(query.clone(), self.version)));
         let planner = SqlToRel::new_with_options(&names, options);
-        let plan = self.folding(budget, || planner.sql_statement_to_plan(statement)).map_err(invalid)?;
+        let planned = |query: ast::Query| {
+            let statement = ast::Statement::Query(Box::new(with_all_digits(query, self.version)));
+            self.folding(budget, || planner.sql_statement_to_plan(statement)).map_err(invalid)
+        };
+        let plan = match planned(query.clone()) {
+            Err(err @ Error::Invalid { code: Invalid::UnknownColumn, .. }) => {
+                planned(using::qualified(query, tables).ok_or(err)?)?
+            }
+            plan => plan?,
+        };
         budget.check_plan(&plan).map_err(invalid)?;
         SQLOptions::new()
             .with_allow_ddl(false)

@@ -9,6 +9,7 @@ mod join;
 mod plan;
 mod refuse;
 mod resolve;
+mod restate;
 mod stages;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use crate::types::ColumnType;
 pub use explain::explain;
 pub use plan::plan;
 pub use resolve::{CreateView, redefine};
+pub use restate::restated;
 pub use top::break_ties;
 pub use version::{StoredPlan, stage_plan, stored_plan};
 
@@ -58,7 +60,7 @@ pub struct KeyedPlan {
 }
 
 /// The operator of a [`KeyedPlan`].
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Operator {
     /// Pairs each left row with each right row. A key with a NULL matches nothing.

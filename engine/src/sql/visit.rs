@@ -5,11 +5,17 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, ObjectName, Query, Select, Statement, TableFactor, ValueWithSpan, Visit, VisitMut, Visitor,
+    self, Expr, ObjectName, Query, Select, Statement, TableFactor, ValueWithSpan, Visit, VisitMut, Visitor, VisitorMut,
 };
+
+use super::parser::fold;
+use super::{Insert, Source};
 
 /// The only visitor that the walk is compiled for.
 struct Erased<'a>(&'a mut dyn Visitor<Break = ()>);
+
+/// The same for a walk that changes the tree.
+struct ErasedMut<'a>(&'a mut dyn VisitorMut<Break = ()>);
 
 /// Keeps the value that `visitor` breaks with.
 struct Keeping<'a, V: Visitor> {
@@ -23,6 +29,14 @@ macro_rules! forward {
             type Break = ();
 
             $($(fn $method(&mut self, node: &$node) -> ControlFlow<()> {
+                self.0.$method(node)
+            })+)+
+        }
+
+        impl VisitorMut for ErasedMut<'_> {
+            type Break = ();
+
+            $($(fn $method(&mut self, node: &mut $node) -> ControlFlow<()> {
                 self.0.$method(node)
             })+)+
         }
@@ -52,6 +66,47 @@ pub(crate) fn visit<V: Visitor>(tree: &impl Visit, visitor: &mut V) -> ControlFl
     let mut keeping = Keeping { visitor, broke: None };
     let _ = tree.visit(&mut Erased(&mut keeping));
     keeping.broke.map_or(ControlFlow::Continue(()), ControlFlow::Break)
+}
+
+/// As [`VisitMut::visit`].
+pub(crate) fn visit_mut(tree: &mut impl VisitMut, visitor: &mut dyn VisitorMut<Break = ()>) {
+    let _ = tree.visit(&mut ErasedMut(visitor));
+}
+
+impl super::Statement {
+    /// Walks the queries and expressions that the statement evaluates over rows, until `visitor` breaks.
+    pub fn visit(&self, visitor: &mut dyn Visitor<Break = ()>) -> ControlFlow<()> {
+        let visitor = &mut Erased(visitor);
+        match self {
+            Self::Query(query) | Self::Insert(Insert { source: Source::Query(query), .. }) => query.visit(visitor),
+            Self::CreateView(view) => view.query.visit(visitor),
+            Self::Explain(statement) => statement.visit(visitor),
+            Self::Insert(Insert { source: Source::Values(values), .. }) => {
+                values.cells().flatten().try_for_each(|cell| cell.visit(visitor))
+            }
+            Self::Change(change) => {
+                let values = change.set.iter().flatten().map(|(_, value)| value);
+                values.chain(&change.selection).try_for_each(|expr| expr.visit(visitor))
+            }
+            _ => ControlFlow::Continue(()),
+        }
+    }
+
+    /// The names after FROM and JOIN, in their order. WITH queries and table functions are among them.
+    pub fn relations(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        let _ = self.visit(&mut Each::<ObjectName>(&mut |name| {
+            names.push(folded_name(name));
+            ControlFlow::Continue(())
+        }));
+        names
+    }
+}
+
+/// `name` or `schema.name`, as the planner looks it up.
+pub(super) fn folded_name(name: &ObjectName) -> String {
+    let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(fold).collect();
+    parts[parts.len().saturating_sub(2)..].join(".")
 }
 
 /// Calls a function for each node of one type.

@@ -138,9 +138,7 @@ pub fn has_passed(report: &Value) -> bool {
 
 /// Whether virtual time stood still when the run was cut off.
 fn hangs(report: &Value) -> bool {
-    let what = report["failure"]["what"].as_str().unwrap_or_default();
-    report["signature"] == WALL_LIMIT
-        && (what.contains(" 0.000 s of virtual time") || !what.contains("of virtual time"))
+    report["signature"] == WALL_LIMIT && report["stood_still"] != false
 }
 
 /// The signature of the failure that a hunt would certainly report. `original` is the report without mutants.
@@ -170,7 +168,8 @@ mod tests {
     fn only_a_failure_that_a_hunt_reports_counts() {
         let original = json!({ "outcome": "pass", "result": [1] });
         let failed = |oracle| json!({ "outcome": "safety", "failure": { "oracle": oracle } });
-        let cut_off = |what| json!({ "outcome": "harness", "signature": WALL_LIMIT, "failure": { "what": what } });
+        let cut_off =
+            |stood_still| json!({ "outcome": "harness", "signature": WALL_LIMIT, "stood_still": stood_still });
         for (checks, report, counts) in [
             (Checks::Snapshots, original.clone(), false),
             (Checks::Snapshots, json!({ "outcome": "pass", "result": [2] }), true),
@@ -181,8 +180,8 @@ mod tests {
             (Checks::Stalls, json!({ "outcome": "liveness" }), true),
             (Checks::Oracles, json!({ "outcome": "liveness" }), false),
             (Checks::Oracles, failed("raft"), true),
-            (Checks::Steps, cut_off("In the second half, 0.000 s of virtual time passed"), true),
-            (Checks::Steps, cut_off("In the second half, 10.000 s of virtual time passed"), false),
+            (Checks::Steps, cut_off(true), true),
+            (Checks::Steps, cut_off(false), false),
         ] {
             assert_eq!(failure(checks, &original, &report).is_some(), counts, "{checks:?}: {report}");
         }

@@ -117,6 +117,9 @@ impl Explore {
             None => sweep.case(&scenarios[0], seed, Snapshots::Ignore),
         };
         let name = base.scenario.name.clone();
+        if base.generator.is_none() {
+            tolerance::dropped_checks(&base.scenario).iter().for_each(|check| note(format!("note: {check}")));
+        }
         if tolerance::damages_disks(&base.plan) {
             note(format!(
                 "warning: {name} destroys durable data. One more fault may lose data that no replica can restore"

@@ -163,7 +163,8 @@ impl Hunt {
             Settings { time: self.time.duration(), seed, shard: self.shard, sources, fail_fast: self.fail_fast };
         let hunt = hunt::Hunt::starting_from(start, &sweep, settings, &stop);
         let ran = hunt.run(|news| report(news, &hunt, &mut reporter));
-        let saved = self.conclude(&hunt, &store, &reporter);
+        let named = name_dropped_checks(&hunt, &sweep, &reporter);
+        let saved = self.conclude(&hunt, &store, &reporter).and(named);
         reporter.summary.hunted = hunt.totals();
         if reporter.summary.seeds == 0 && !stop.load(Ordering::Relaxed) {
             reporter.summary.gaps.push(format!("any result: no run ended within {}. Raise --for", self.time));
@@ -303,6 +304,24 @@ fn report(news: News, hunt: &hunt::Hunt<'_>, reporter: &mut Reporter<'_>) {
             reporter.note(&format!("note: a run was cut off after {} s; to run it whole: {replay}", after.as_secs()));
         }
     }
+}
+
+/// A long list goes into a file.
+fn name_dropped_checks(hunt: &hunt::Hunt<'_>, sweep: &Sweep<'_>, reporter: &Reporter<'_>) -> Result<(), Failure> {
+    const PRINTED_MAX: usize = 10;
+    let dropped = hunt.dropped_checks();
+    if dropped.len() <= PRINTED_MAX {
+        dropped.iter().for_each(|check| reporter.note(&format!("note: with added faults, {check}")));
+        return Ok(());
+    }
+    let file = sweep.directory.path.join("dropped-checks.txt");
+    let shown = crate::text::near(&file);
+    reporter.note(&format!(
+        "note: runs with added faults go without {} checks of their scenarios; see {shown}",
+        dropped.len()
+    ));
+    std::fs::write(&file, dropped.join("\n") + "\n")
+        .map_err(|err| Failure::harness(format!("{shown} cannot be written: {err}")))
 }
 
 fn warn(hunt: &hunt::Hunt<'_>, reporter: &Reporter<'_>) {

@@ -270,6 +270,7 @@ impl Replay {
             report.fingerprint,
         ));
         report.observed.resumes.iter().for_each(|resumed| say(format!("  {}", resumed.line())));
+        report.thinning().into_iter().for_each(|how| say(format!("  {how}")));
         say(format!("files: {files}"));
         if let Some(Found { number, line }) = moment {
             say(format!("event {number}: {line}"));

@@ -1,6 +1,7 @@
 //! `sim run`
 
 mod again;
+mod costs;
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use super::{
 use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
+use crate::plan::tolerance::dropped_checks;
 use crate::report::directory::RunFile;
 use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
@@ -57,6 +59,9 @@ pub(super) struct Run {
     /// Start no seed after the first failure.
     #[arg(long, conflicts_with = "update_snapshots")]
     fail_fast: bool,
+    /// Measure the cost snapshots under another schedule, as `replay --stir` does.
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true, value_parser = clap::value_parser!(u64).range(..=1_000_000))]
+    stir_costs: u64,
     /// Also write a JUnit report, with a test case for each scenario.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
@@ -131,6 +136,12 @@ impl Run {
             return Err(Failure::usage("every scenario was skipped"));
         }
         self.mode.caveat().inspect(|caveat| note(format!("note: {caveat}")));
+        if matches!(self.mode, Mode::Upgrade(_)) {
+            runnable
+                .iter()
+                .flat_map(|scenario| dropped_checks(scenario))
+                .for_each(|check| note(format!("note: {check}")));
+        }
         Ok(runnable)
     }
 
@@ -159,7 +170,8 @@ impl Run {
     /// Runs the seeds of `choice`. It has an entry for each failure of `again`, or else for each scenario.
     fn sweep(&self, project: Project, scenarios: Vec<FullScenario>, choice: &Choice, again: Option<&Again>) -> Ended {
         let picked: Vec<String> = scenarios.iter().flat_map(FullScenario::picked_options).collect();
-        let scenarios: Vec<Scenario> = scenarios.into_iter().map(|full| full.base).collect();
+        let (scenarios, phases): (Vec<Scenario>, Vec<_>) =
+            scenarios.into_iter().map(|full| (full.base, full.phases)).unzip();
         if self.update_snapshots && self.work.profile != Profile::Default {
             return Err(Failure::usage("--update-snapshots goes with the default profile: snapshots must hold for it"));
         }
@@ -241,6 +253,20 @@ impl Run {
         let may_write = !run.interrupted && ran.is_ok() && self.work.profile == Profile::Default;
         let mut files = collector.finish(&mut summary, policy, may_write);
         files.lines = [picked, collector.remarks(self.work.verbose), files.lines].concat();
+        let has_stopped = self.fail_fast && summary.failed() > 0;
+        if writes_snapshots && may_write && !has_stopped && self.shard.is_none_or(|shard| shard.part == 1) {
+            for (index, (scenario, phases)) in scenarios.iter().zip(&phases).enumerate() {
+                self.check_costs(
+                    &sweep,
+                    (index, collector.project_of(scenario)),
+                    phases,
+                    &stop,
+                    &mut summary,
+                    &mut files,
+                )?;
+            }
+        }
+        let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
         summary.apply(policy);
         if format == Format::Json {
             files.lines.iter().for_each(note);
@@ -345,6 +371,7 @@ impl Run {
         words.extend(
             self.shard.iter().flat_map(|shard| ["--shard".to_string(), format!("{}/{}", shard.part, shard.of)]),
         );
+        words.extend((self.stir_costs > 0).then(|| format!("--stir-costs={}", self.stir_costs)));
         words.extend(self.fail_fast.then(|| "--fail-fast".to_string()));
         words.extend(self.update_snapshots.then(|| "--update-snapshots".to_string()));
         words.extend(self.strictness.policy().arguments().into_iter().map(str::to_string));

@@ -1,6 +1,6 @@
 //! What `sim run` does with the snapshots that its seeds produced, and what it prints about them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::outcome::full::FullReport;
 use crate::report::policy::{Policy, unreviewed};
@@ -23,6 +23,8 @@ pub(super) struct Collector<'a> {
     destination: Destination,
     scenarios: BTreeMap<&'a str, Produced<'a>>,
     resumes: Resumes,
+    /// A line for each scenario that was checked less because of its size.
+    thinned: BTreeSet<String>,
 }
 
 /// What was done at the end of a sweep.
@@ -40,7 +42,12 @@ impl<'a> Collector<'a> {
     pub(super) fn new(project: &'a Project, scenarios: &'a [Scenario], destination: Destination) -> Collector<'a> {
         let scenarios =
             scenarios.iter().map(|one| (one.name.as_str(), Produced::bound_for(one, destination))).collect();
-        Collector { project, destination, scenarios, resumes: Resumes::default() }
+        Collector { project, destination, scenarios, resumes: Resumes::default(), thinned: BTreeSet::new() }
+    }
+
+    /// The project that has the scenario's snapshots.
+    pub(super) fn project_of(&self, scenario: &Scenario) -> Option<&Project> {
+        self.scenarios.get(scenario.name.as_str())?.project.as_ref()
     }
 
     /// Refuses to update a scenario that has no folder for its snapshots.
@@ -55,6 +62,7 @@ impl<'a> Collector<'a> {
 
     /// Adds a seed. In an update, a seed fails if it disagrees with an earlier one.
     pub(super) fn add(&mut self, done: Done<FullReport>) -> Done<FullReport> {
+        self.thinned.extend(done.report.thinning().map(|how| format!("{}: {how}", done.scenario)));
         let produced = self.scenarios.get_mut(done.scenario.as_str());
         if produced.is_some() {
             let cell = done.cell.as_ref().map(|cell| format!(" ({cell})")).unwrap_or_default();
@@ -74,6 +82,7 @@ impl<'a> Collector<'a> {
         if !verbose && self.scenarios.len() > 1 && lines.len() > LISTED_RESUMES {
             lines = vec![format!("  fills resumed at {} places; --verbose lists their ranges", lines.len())];
         }
+        lines.extend(self.thinned.iter().cloned());
         lines.extend(remarks(self.project, &Vec::from_iter(self.scenarios.values().map(|one| one.scenario))));
         lines
     }

@@ -26,7 +26,7 @@ use crate::sweep::batch::{Recording, SelfTests};
 use crate::sweep::case::Case;
 use crate::sweep::process::Keep;
 use crate::sweep::project::{absolute, file_of};
-use crate::sweep::worker::{WALL_LIMIT, stood_still};
+use crate::sweep::worker::WALL_LIMIT;
 
 /// A written or long scenario may take this part of the hunt's time,
 const RUN_PART: u32 = 10;
@@ -106,7 +106,8 @@ impl Hunt<'_> {
 
         // A worker that died has not reported its CPU time.
         let cpu_ms = if report.cpu_ms > 0 { report.cpu_ms } else { began.elapsed().as_millis() as u64 };
-        let hangs = limit >= RUN_MIN && stood_still(&report);
+        // A worker that had to be killed has not reported its progress.
+        let hangs = limit >= RUN_MIN && report.observed.stood_still != Some(false);
         if report.signature == WALL_LIMIT && limit < wall && !hangs {
             count(Hunted { cpu_ms, cut_off: 1, ..Hunted::default() });
             return (limit == own_time)

@@ -53,6 +53,15 @@ impl Library {
         self.0.keys().for_each(|name| _ = self.get(name));
     }
 
+    /// The checks that variations of the scenarios read so far go without.
+    pub(crate) fn dropped_checks(&self) -> Vec<String> {
+        self.0
+            .values()
+            .filter_map(|written| written.scenario.get()?.as_ref().ok())
+            .flat_map(crate::plan::tolerance::dropped_checks)
+            .collect()
+    }
+
     /// The mistakes in the files that were read so far.
     pub fn problems(&self) -> Vec<String> {
         self.0.values().filter_map(|written| written.scenario.get()?.as_ref().err().cloned()).collect()

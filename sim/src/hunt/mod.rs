@@ -182,6 +182,10 @@ impl<'a> Hunt<'a> {
         self.state().totals.clone()
     }
 
+    pub(crate) fn dropped_checks(&self) -> Vec<String> {
+        self.library.dropped_checks()
+    }
+
     pub(crate) fn take_warnings(&self) -> Vec<String> {
         std::mem::take(&mut self.state().warnings)
     }

@@ -11,6 +11,7 @@ use crate::scenario::fault::{Cutoff, Death, Direction, Fault, Stay};
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::scenario::{Action, Scenario, Step, write};
+use crate::statement::{Kind, facts, kind};
 
 /// A run gets at most this many branches.
 const BRANCHES_MAX: usize = 3;
@@ -92,7 +93,7 @@ fn statement(scenario: &Scenario, draws: &Draws) -> Option<String> {
     if options.session_window.min(options.session_requests).min(options.meta_results) < AMPLE_SESSIONS {
         return None;
     }
-    let writes: Vec<(&str, &str)> = scenario.steps.iter().filter_map(write_of).collect();
+    let writes: Vec<(&str, String)> = scenario.steps.iter().filter_map(write_of).collect();
     let (sql, table) = draws.pick("write", &writes)?;
     Some(match draws.range("statement", 0..6) {
         0 => format!("ADMIN FLUSH TABLE {table}"),
@@ -103,10 +104,10 @@ fn statement(scenario: &Scenario, draws: &Draws) -> Option<String> {
 }
 
 /// The text and the table of a step that writes rows.
-fn write_of(step: &Step) -> Option<(&str, &str)> {
+fn write_of(step: &Step) -> Option<(&str, String)> {
     let Action::Sql(statement) = &step.action else { return None };
-    let rest = ["INSERT INTO ", "UPDATE ", "DELETE FROM "].iter().find_map(|verb| statement.sql.strip_prefix(verb))?;
-    Some((&statement.sql, rest.split(' ').next()?))
+    let table = facts(&statement.sql).filter(|facts| facts.kind.is_write())?.writes?;
+    Some((&statement.sql, engine::sql::quote_name(&table)))
 }
 
 /// A generated scenario without some of its parts. The corpus keeps it if it reaches the rare features more cheaply.
@@ -139,8 +140,11 @@ pub fn shrunk(recipe: &Recipe, mut scenario: Scenario, draws: &Draws) -> Option<
 fn is_optional(step: &Step) -> bool {
     match &step.action {
         Action::Sql(one) => {
-            let verbs = ["SELECT ", "INSERT ", "UPDATE ", "DELETE ", "ADMIN FLUSH ", "ADMIN COMPACT ", "ADMIN CHECK "];
-            one.start.is_none() && verbs.iter().any(|verb| one.sql.starts_with(verb))
+            let is_optional = |kind: Kind| {
+                kind.is_write()
+                    || matches!(kind, Kind::Query | Kind::AdminFlush | Kind::AdminCompact | Kind::AdminCheck)
+            };
+            one.start.is_none() && kind(&one.sql).is_some_and(is_optional)
         }
         Action::Load(load) => load.start.is_none(),
         Action::Fault(fault) => can_be_cut(fault),

@@ -4,8 +4,6 @@
 //! Until the next control, it stores no batch if it is paused, and no more rows than its limit allows.
 //!
 //! `run::ending::sick` has the other part, which demands progress beside a sick minority.
-//!
-//! Does not check: the rate limit of an index.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +12,7 @@ use engine::event::Event;
 use engine::protocol::region::{Absorb, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::fill::progress::{Leg, LegStep};
+use engine::region::index::Chunk;
 use engine::types::{IndexId, LegId, LogId, ProcedureId, RegionId, Sequence, TableId};
 
 use super::{Contents, Context, Oracle, Violation, fail};
@@ -33,6 +32,8 @@ pub(crate) struct Availability {
     attempts: BTreeMap<(RegionId, LegId), Attempt>,
     /// The chunks that an index has stored since it was paused.
     paused_chunks: BTreeMap<(RegionId, IndexId), u64>,
+    /// By index and term: when the first chunk after the last control was stored, and the rows of the later ones.
+    chunk_rows: BTreeMap<(RegionId, IndexId, u64), (Duration, u64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -79,10 +80,13 @@ impl Availability {
                 self.check_batch(context.at, region.table(), &batch)?;
             }
             Command::Settle { .. } | Command::Feed(_) => self.batches += 1,
-            Command::Alter { .. } => self.paused_chunks.retain(|(of, _), _| *of != region),
+            Command::Alter { .. } => {
+                self.paused_chunks.retain(|(of, _), _| *of != region);
+                self.chunk_rows.retain(|(of, ..), _| *of != region);
+            }
             Command::Backfill(chunk) => {
                 self.batches += 1;
-                self.check_chunk(context, region, chunk.index)?;
+                self.check_chunk(context, region, &chunk)?;
             }
             _ => {}
         }
@@ -130,16 +134,38 @@ impl Availability {
         Ok(())
     }
 
-    fn check_chunk(&mut self, context: &Context<'_>, region: RegionId, index: IndexId) -> Result<(), Violation> {
+    fn check_chunk(&mut self, context: &Context<'_>, region: RegionId, chunk: &Chunk) -> Result<(), Violation> {
         let schema = context.model.region(region).and_then(|region| region.newest());
         let mut indexes = schema.into_iter().flat_map(|schema| schema.indexes());
-        let Some(paused) = indexes.find(|one| one.id == index && one.is_paused) else { return Ok(()) };
+        let Some(index) = indexes.find(|one| one.id == chunk.index) else { return Ok(()) };
+        let place = || format!("index {} in region {region}", index.name);
+        if let Some(rate) = index.rate_limit {
+            self.evaluations += 1;
+            // The first chunk may have been read under an earlier limit. One that was committed late lets the next follow at once.
+            let later = self
+                .chunk_rows
+                .entry((region, index.id, chunk.term))
+                .and_modify(|(_, rows)| *rows += chunk.sequences.len() as u64);
+            let (since, rows) = *later.or_insert((context.at, 0));
+            let seconds = (context.at - since).as_secs_f64();
+            if rows as f64 > rate as f64 * (seconds + 2.0) {
+                return fail(
+                    NAME,
+                    "a fill exceeds its rate limit",
+                    [format!("{}: {rows} rows in {seconds:.3} s, at a limit of {rate}", place())],
+                );
+            }
+        }
+        if !index.is_paused {
+            return Ok(());
+        }
+
         self.evaluations += 1;
-        let chunks = self.paused_chunks.entry((region, index)).or_default();
+        let chunks = self.paused_chunks.entry((region, index.id)).or_default();
         *chunks += 1;
         // The old leader and the new one may each have read a chunk before they applied the pause.
         if *chunks > 2 {
-            return fail(NAME, "a paused fill goes on", [format!("index {} in region {region}", paused.name)]);
+            return fail(NAME, "a paused fill goes on", [place()]);
         }
         Ok(())
     }
@@ -159,6 +185,10 @@ impl Oracle for Availability {
     }
 
     fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
+        // A leader that restarts may go on in its term.
+        if matches!(event, Event::ReplicaOpened { .. }) {
+            self.chunk_rows.clear();
+        }
         let Event::Applied { region, log_id, command, outcome, .. } = event else { return Ok(()) };
         if *region == RegionId::META || self.applied.get(region) >= Some(log_id) {
             return Ok(());

@@ -44,8 +44,7 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner};
 use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
 use datafusion::logical_expr::{
-    AggregateUDF, Expr, FetchType, HigherOrderUDF, LogicalPlan, Projection, ScalarUDF, SkipType, TableSource,
-    Volatility, WindowUDF,
+    AggregateUDF, Expr, FetchType, HigherOrderUDF, LogicalPlan, Projection, ScalarUDF, SkipType, TableSource, WindowUDF,
 };
 use datafusion::optimizer::Optimizer;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
@@ -275,14 +274,6 @@ impl Reference {
     /// Evaluates constants as the engine does.
     pub fn evaluator(&self) -> Evaluator<'_> {
         self.planner.evaluator(Timestamp(0))
-    }
-
-    /// Whether a word of `sql` is the name of a function that depends on time or chance.
-    pub fn is_volatile(&self, sql: &str) -> bool {
-        let functions = self.plain().scalar_functions();
-        let sql = sql.to_lowercase();
-        let mut called = sql.split(|c: char| !c.is_alphanumeric() && c != '_').filter_map(|word| functions.get(word));
-        called.any(|function| function.signature().volatility != Volatility::Immutable)
     }
 
     /// The names of the tables that `query` reads.

@@ -83,6 +83,8 @@ impl ScanOracle {
         let expected = model.into_iter().flat_map(|region| region.visible(*sequence));
         let expected: Vec<(&Key, Row)> = expected.map(|(key, _, row)| (key, row)).collect();
         if expected.is_empty() && rows.is_empty() {
+            // After writes, this shows that deleted rows stay away.
+            self.evaluations += u64::from(model.is_some() && sequence.0 > 0);
             return Ok(());
         }
         self.evaluations += 1;

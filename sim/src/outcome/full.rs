@@ -29,6 +29,21 @@ pub(crate) struct Observed {
     /// The fill snapshot as the files of format 1 have it, if that differs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub former_fills: Option<Vec<String>>,
+    /// The fill snapshot as commit ddec2ae wrote it, if that differs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub earlier_fills: Option<Vec<String>>,
+    /// The costs of each phase, on request.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub phases: Vec<super::costs::Phase>,
+    /// The scans of large regions that `replicas_scan` left out, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped_scans: Option<u64>,
+    /// The rows that fills skipped or applied twice, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub misapplied_rows: Option<u64>,
+    /// Of a run that met its limit of real time: whether its virtual time stood still.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stood_still: Option<bool>,
     /// The result with quotes around each cell that could be mistaken for another, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quoted_result: Option<Vec<ResultRows>>,
@@ -44,6 +59,13 @@ pub(crate) struct Observed {
 }
 
 impl FullReport {
+    /// Says so if an oracle has checked less because of the run's size.
+    pub fn thinning(&self) -> Option<&'static str> {
+        self.observed
+            .skipped_scans
+            .map(|_| "a region is large, so the oracle replicas_scan read it less often and at fewer versions")
+    }
+
     /// Applies a function of the released report.
     pub fn map(self, change: impl FnOnce(SeedReport) -> SeedReport) -> FullReport {
         FullReport { base: change(self.base), ..self }
@@ -74,10 +96,11 @@ impl<'de> Deserialize<'de> for FullReport {
     }
 }
 
-// Released reports and their files have three observations among their decisions, as JSON. A program that passes such a
-// report from one released function to another needs them for its snapshots. This list does not grow.
+// Released reports and their files have these observations among their decisions, as JSON. A program that passes such a
+// report from one released function to another needs them for its snapshots. Nothing else belongs here.
 const RESUMES: &str = "observed/resumes";
 const FORMER_FILLS: &str = "observed/fills in format 1";
+const EARLIER_FILLS: &str = "observed/earlier fills";
 const QUOTED_RESULT: &str = "observed/quoted result";
 
 impl From<SeedReport> for FullReport {
@@ -89,6 +112,7 @@ impl From<SeedReport> for FullReport {
 impl From<FullReport> for SeedReport {
     fn from(FullReport { mut base, observed }: FullReport) -> SeedReport {
         put(&mut base, FORMER_FILLS, observed.former_fills);
+        put(&mut base, EARLIER_FILLS, observed.earlier_fills);
         put(&mut base, RESUMES, Some(observed.resumes).filter(|resumes| !resumes.is_empty()));
         put(&mut base, QUOTED_RESULT, observed.quoted_result);
         base
@@ -98,6 +122,7 @@ impl From<FullReport> for SeedReport {
 fn unpack(mut base: SeedReport, mut observed: Observed) -> FullReport {
     observed.resumes = take(&mut base, RESUMES).unwrap_or(observed.resumes);
     observed.former_fills = take(&mut base, FORMER_FILLS).or(observed.former_fills);
+    observed.earlier_fills = take(&mut base, EARLIER_FILLS).or(observed.earlier_fills);
     observed.quoted_result = take(&mut base, QUOTED_RESULT).or(observed.quoted_result);
     FullReport { base, observed }
 }

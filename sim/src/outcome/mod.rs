@@ -1,6 +1,7 @@
 //! How a seed ends, and what a sweep's process exits with.
 
 pub(crate) mod cause;
+pub(crate) mod costs;
 pub mod curve;
 pub(crate) mod full;
 pub mod injected;

@@ -14,10 +14,13 @@ pub(crate) struct Resumed {
     pub round: u64,
     /// The first row that was stored after the fault, counted from 1 within its round.
     pub row: u64,
-    /// Rows that the interrupted attempts had sent in vain.
+    /// Rows that were sent more than once.
     pub rows_resent: u64,
     /// The virtual time until that row was stored.
     pub took_ms: u64,
+    /// The fault caused neither a new attempt nor a resend, so the fill did not have to resume.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_undisturbed: bool,
 }
 
 impl Resumed {
@@ -31,9 +34,10 @@ impl Resumed {
 
     pub(crate) fn line(&self) -> String {
         let Resumed { round, row, .. } = self;
+        let verb = if self.was_undisturbed { "went on" } else { "resumed" };
         let resent = counted(self.rows_resent, "row");
         format!(
-            "{}: resumed at row {row} of round {round}, {resent} resent, in {}",
+            "{}: {verb} at row {row} of round {round}, {resent} resent, in {}",
             self.subject(),
             seconds(self.took_ms)
         )

@@ -4,6 +4,8 @@
 //! [`relax`] removes the expectations that depend on that. [`is_inconclusive`] recognizes the failures of the steps that remain.
 //! Neither weakens an oracle.
 
+use std::collections::BTreeSet;
+
 use engine::sql;
 
 use crate::outcome::Outcome;
@@ -16,7 +18,8 @@ use crate::scenario::fault::properties::{Loss, Role};
 use crate::scenario::happened::Happened;
 use crate::scenario::period::Period;
 use crate::scenario::steps::{all_steps, each_step};
-use crate::scenario::{Action, Statement, Step, Unknown, Until};
+use crate::scenario::{Action, Scenario, Statement, Step, Unknown, Until};
+use crate::statement::{Kind, facts, kind, without_timeout};
 
 /// The time that a step without `within` has, unless it retries.
 const USUAL_MS: u64 = 60_000;
@@ -27,9 +30,6 @@ const STEP_EXTRA_MS: u64 = 180_000;
 /// The time that the run gets in addition.
 const RUN_EXTRA_MS: u64 = 600_000;
 
-/// The statements that succeed whenever they are sent, once the earlier steps have succeeded.
-const TIMELESS: &[&str] = &["alter", "create", "delete", "drop", "insert", "select", "truncate", "update", "wait"];
-
 /// Whether the plan destroys durable data. The replicas may just be able to repair that, but not after one more fault.
 pub fn damages_disks(plan: &Plan) -> bool {
     plan.all_faults().any(|fault| fault.properties().destroys == Loss::Durable)
@@ -37,14 +37,23 @@ pub fn damages_disks(plan: &Plan) -> bool {
 
 /// Whether a step of the plan starts a fill.
 pub fn has_fill(plan: &Plan) -> bool {
-    statements(&plan.steps).iter().any(|statement| {
-        let words = words(&statement.sql);
-        words.starts_with("create materialized view") || words.starts_with("create index")
-    })
+    statements(&plan.steps).iter().any(|one| matches!(kind(&one.sql), Some(Kind::CreateView | Kind::CreateIndex)))
 }
 
 /// Makes the steps patient, and removes the claims that another fault may legally break.
 pub fn relax(plan: &mut Plan) {
+    relax_and_tell(plan);
+}
+
+/// A sentence for each check that [`relax`] drops from the scenario, in any cell.
+pub(crate) fn dropped_checks(scenario: &Scenario) -> BTreeSet<String> {
+    let cells = 0..scenario.cells.len().max(1) as u64;
+    let dropped = cells.flat_map(|seed| relax_and_tell(&mut Plan::resolve(scenario, seed)));
+    dropped.map(|check| format!("{}: not checked: {check}", scenario.name)).collect()
+}
+
+/// Returns the dropped checks, each with its reason.
+fn relax_and_tell(plan: &mut Plan) -> Vec<String> {
     let clients = &plan.cluster.clients;
     // A retry needs a request id and a free choice of the node. PostgreSQL's protocol has neither.
     let can_retry = |one: &Statement| {
@@ -52,14 +61,50 @@ pub fn relax(plan: &mut Plan) {
     };
     let is_open = |one: &Statement| !can_retry(one) || one.accepts(&[UNKNOWN_OUTCOME, PARTIAL]);
     let loses_answers = statements(&plan.steps).iter().any(|one| is_open(one) && one.unknown != Unknown::Ignore);
-    let has_ttl = statements(&plan.steps).iter().any(|one| words(&one.sql).contains("ttl"));
-    plan.expect.holds.retain(|held| !loses_answers && !has_ttl && !reads_cluster_state(&held.sql));
+    let has_ttl = statements(&plan.steps).iter().any(|one| sets_ttl(&one.sql));
+
+    let mut dropped = Vec::new();
+    plan.expect.holds.retain(|held| {
+        let reason = match () {
+            () if loses_answers => "a fault may decide whether a step is applied",
+            () if has_ttl => "rows may expire during a fault",
+            () if depends_on_timing(&held.sql) => "it depends on the time or on the state of the cluster",
+            () => return true,
+        };
+        dropped.push(format!("the `holds` query {:?} (line {}), because {reason}", held.sql, held.line));
+        false
+    });
+    let lines = Vec::from_iter(
+        all_steps(&plan.steps).into_iter().filter(|step| expects_rows(step)).map(|step| step.line.to_string()),
+    );
+    if !lines.is_empty() {
+        dropped.push(format!(
+            "the rows that steps expect (line {}), because a fault may change them; the oracles still apply",
+            lines.join(", ")
+        ));
+    }
+    if !plan.expect.happened.is_empty() {
+        dropped.push("the claims of `happened`, because a fault changes what happens".to_string());
+    }
+
     // Without such a claim, a view that fails is a finding.
     let failures = plan.expect.happened.iter().filter(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));
     plan.expect.happened = failures.filter_map(without_count).collect();
     plan.expect.may_idle = true;
     plan.budget.ms = plan.budget.ms.saturating_add(RUN_EXTRA_MS);
     each_step(&mut plan.steps, &mut |step| relax_step(step, &can_retry));
+    dropped
+}
+
+fn sets_ttl(sql: &str) -> bool {
+    kind(sql).is_some_and(Kind::is_definition) && facts(sql).is_some_and(|facts| facts.sets_ttl)
+}
+
+fn expects_rows(step: &Step) -> bool {
+    match &step.action {
+        Action::Sql(one) => one.answers().iter().any(|answer| answer.rows.is_some() || answer.returns.is_some()),
+        other => matches!(other, Action::Check(_)),
+    }
 }
 
 /// Whether a run of a relaxed plan ended at something that another fault may legally break.
@@ -124,10 +169,8 @@ fn relax_statement(statement: &mut Statement, can_retry: &impl Fn(&Statement) ->
         statement.unknown = Unknown::Ignore;
         return;
     }
-    if let Ok(sql::Statement::WaitFor { timeout: Some(timeout), .. }) = sql::parse(&statement.sql)
-        && let Some(at) = statement.sql.to_ascii_lowercase().rfind("timeout")
-    {
-        statement.sql = statement.sql[..at].trim_end().to_string();
+    if let Ok(sql::Statement::WaitFor { timeout: Some(timeout), .. }) = sql::parse(&statement.sql) {
+        statement.sql = without_timeout(&statement.sql).to_string();
         statement.within = statement.within.max(Some(Period::ms(timeout.as_millis() as u64)));
     }
     (statement.within, statement.unknown) = (extended(statement.within, statement.unknown), Unknown::Retry);
@@ -147,9 +190,15 @@ fn without_count(claim: &Happened) -> Option<Happened> {
 fn must_succeed(step: &Step) -> bool {
     match &step.action {
         Action::Sql(one) => {
-            let is_timeless = TIMELESS.iter().any(|verb| words(&one.sql).starts_with(verb));
+            // These succeed whenever they are sent, once the earlier steps have succeeded.
+            let is_timeless = kind(&one.sql).is_some_and(|kind| {
+                kind.is_definition()
+                    || kind.is_write()
+                    || kind.is_wait()
+                    || matches!(kind, Kind::Query | Kind::Truncate)
+            });
             let expects_success = one.error.is_none() && one.one_of.is_empty();
-            is_timeless && expects_success && one.unknown == Unknown::Retry && !reads_cluster_state(&one.sql)
+            is_timeless && expects_success && one.unknown == Unknown::Retry && !depends_on_timing(&one.sql)
         }
         Action::Load(load) => load.unknown == Unknown::Retry,
         Action::Wait(wait) => matches!(wait.until, Until::Ready(_) | Until::Leader(_) | Until::Converged(_)),
@@ -157,15 +206,8 @@ fn must_succeed(step: &Step) -> bool {
     }
 }
 
-fn reads_cluster_state(sql: &str) -> bool {
-    let words = words(sql);
-    let is_command = words.starts_with("show") || (words.starts_with("admin") && !words.starts_with("admin check"));
-    is_command || words.contains("sys.") || words.contains("now(")
-}
-
-/// The statement in lower case, with single spaces.
-fn words(sql: &str) -> String {
-    sql.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase()
+fn depends_on_timing(sql: &str) -> bool {
+    facts(sql).is_some_and(|facts| facts.reads_cluster() || facts.is_volatile())
 }
 
 fn statements(steps: &[Step]) -> Vec<&Statement> {

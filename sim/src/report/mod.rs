@@ -1,6 +1,7 @@
 //! What people and machines get to read.
 
 pub mod annotations;
+pub(crate) mod costs;
 pub mod coverage;
 pub mod diff;
 pub mod directory;

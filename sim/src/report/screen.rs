@@ -7,6 +7,9 @@ use crate::outcome::Outcome;
 use crate::outcome::report::{Failure, SeedReport, Stall};
 use crate::text::{command, printable, seconds};
 
+/// A shorter time without progress is no stall. A fill with a rate limit may store only one batch a second.
+const STALL_MS: u64 = 1_100;
+
 /// A failure screen has at most this many lines.
 pub const SCREEN_LINES: usize = 40;
 const SCREEN_WIDTH: usize = 118;
@@ -74,9 +77,12 @@ impl FailureScreen<'_> {
         if let Some(Stall { statements, waits_for, since_ms, last_progress }) = &failure.stall {
             head.extend(paragraph("open", statements, 3));
             head.extend(paragraph("waits for", waits_for, 5));
-            let idle = seconds(at.unwrap_or_default().saturating_sub(*since_ms));
-            let stalled = format!("at {}, when {last_progress}; no progress for {idle}", seconds(*since_ms));
-            head.extend(paragraph("stalled", [stalled], 2));
+            let idle_ms = at.unwrap_or_default().saturating_sub(*since_ms);
+            let (since, idle) = (seconds(*since_ms), seconds(idle_ms));
+            head.extend(match idle_ms < STALL_MS {
+                true => paragraph("slow", [format!("it still moved at {since}, when {last_progress}")], 2),
+                false => paragraph("stalled", [format!("at {since}, when {last_progress}; no progress for {idle}")], 2),
+            });
         }
         head.extend(labelled("seeds", (self.alike > 1).then(|| format!("{} failed in this way", self.alike))));
         head

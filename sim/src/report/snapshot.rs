@@ -122,6 +122,11 @@ impl Kind {
     }
 }
 
+/// The file of the scenario's [costs](super::costs). No single run has that snapshot, so it has no [`Kind`].
+pub(crate) fn cost_file(snapshots: &Path, scenario: &Scenario) -> PathBuf {
+    place(snapshots, scenario, &format!("{}.cost.snap", scenario.name))
+}
+
 /// The path of a scenario's snapshot file `name`. The folders of `snapshots/` mirror those of `scenarios/`.
 ///
 /// An existing file in a folder above the mirror counts too, so a scenario is still compared after it moves down. New
@@ -153,7 +158,7 @@ impl fmt::Display for Kind {
 /// The snapshots of a run. A scenario that must fail has none.
 ///
 /// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs. A snapshot
-/// that agrees with its file of format 1 has that file's text.
+/// that agrees with a file of an earlier release has that file's text.
 pub fn of_run(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedReport) -> Vec<Snapshot> {
     to_compare(snapshots, scenario, seed, &report.clone().into())
 }
@@ -162,12 +167,18 @@ pub(crate) fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, repor
     let mut all = to_record(snapshots, scenario, seed, report);
     for snapshot in &mut all {
         let former = snapshot.kind.former_text(report);
-        if former != snapshot.text
+        let earlier = report
+            .observed
+            .earlier_fills
+            .as_ref()
+            .filter(|_| snapshot.kind == Kind::Fill)
+            .map(|lines| story_text(lines));
+        if (former != snapshot.text || earlier.is_some())
             && let Ok(Some(reviewed)) = Stored::read(&snapshot.file)
-            && reviewed.is_outdated(snapshot.kind)
-            && is_same(&reviewed.text, &former)
+            && let Some(text) = if reviewed.is_outdated(snapshot.kind) { Some(former) } else { earlier }
+            && is_same(&reviewed.text, &text)
         {
-            snapshot.text = former;
+            snapshot.text = text;
         }
     }
     all
@@ -220,7 +231,7 @@ pub fn is_pending_of(file_name: &str, scenario: &str) -> bool {
 /// Whether the file `STEM.snap` belongs to the scenario.
 pub(crate) fn is_of(stem: &str, scenario: &str) -> bool {
     let suffix = stem.strip_prefix(scenario);
-    suffix.is_some_and(|suffix| suffix.is_empty() || suffix == ".fill" || suffix.starts_with('@'))
+    suffix.is_some_and(|suffix| suffix.is_empty() || suffix == ".fill" || suffix == ".cost" || suffix.starts_with('@'))
 }
 
 /// `@CELL` for a scenario with a matrix. A hash tells apart the cells whose names are long or differ only in signs.
@@ -241,13 +252,18 @@ impl Snapshot {
     /// The content of its file. It keeps the header of the `reviewed` one; a new file names `source`, the scenario.
     pub fn stored(&self, reviewed: Option<Stored>, source: &str) -> Stored {
         let header = reviewed.map(|reviewed| reviewed.header).filter(|header| !header.is_empty());
-        let new = || vec![yaml("source", source), yaml("description", &format!("sim {}", self.arguments))];
+        let new = || new_header(source, &self.arguments);
         let mut stored = Stored { header: header.unwrap_or_else(new), text: self.text.clone() };
         if stored.is_outdated(self.kind) {
             stored.header.push(yaml("info", FORMAT));
         }
         stored
     }
+}
+
+/// The header of a new file. `arguments` are those of the command that produces it.
+pub(crate) fn new_header(source: &str, arguments: &str) -> Vec<String> {
+    vec![yaml("source", source), yaml("description", &format!("sim {arguments}"))]
 }
 
 fn yaml(key: &str, value: &str) -> String {
@@ -298,9 +314,11 @@ impl Stored {
         write().map_err(|err| format!("{} cannot be written: {err}", near(file)))
     }
 
-    /// Makes this the reviewed `file`, and removes the pending one. An empty fill snapshot removes both.
+    /// Makes this the reviewed `file`, and removes the pending one. An empty fill or cost snapshot removes both.
     pub fn accept(&self, file: &Path) -> Result<(), String> {
-        match self.text.trim().is_empty() && file.to_string_lossy().ends_with(".fill.snap") {
+        match self.text.trim().is_empty()
+            && [".fill.snap", ".cost.snap"].iter().any(|end| file.to_string_lossy().ends_with(end))
+        {
             true => remove(file)?,
             false => self.write(file)?,
         }

@@ -34,6 +34,7 @@ use crate::oracle::{Job, SILENT, Violation, judge_checksums};
 use crate::plan::Plan;
 use crate::run::cluster::{CLIENTS, Cluster};
 use crate::scenario::{Load, data};
+use crate::statement::{Kind, facts, kind};
 
 /// So many characters of a statement are recorded.
 const TOLD: usize = 200;
@@ -58,6 +59,7 @@ struct Shared {
     asked: u64,
     answered: u64,
     history: BTreeMap<String, Vec<u32>>,
+    refused_as_full: u64,
 }
 
 /// A statement that is under way.
@@ -66,6 +68,8 @@ struct Asked<'a> {
     client: &'a str,
     /// The client in one word.
     word: String,
+    /// When it was sent, if it is a write and the run measures costs.
+    write_sent: Option<Duration>,
 }
 
 impl Clients {
@@ -102,6 +106,11 @@ impl Clients {
         self.cluster.options().clone()
     }
 
+    /// Statements that failed with `storage_full`. A node refuses them while its disk still has a reserve.
+    pub(super) fn refused_as_full(&self) -> u64 {
+        self.shared().refused_as_full
+    }
+
     /// Statements that were answered.
     pub fn answered(&self) -> u64 {
         self.shared().answered
@@ -127,11 +136,16 @@ impl Clients {
         let text = format_args!("{number} client={word} {}", &what[..end]);
         self.hub.trace().event(now(), CLIENTS.0, "statement.begins", what.as_bytes(), text);
         self.hub.state().logbook.sent(now(), number, client, what);
-        Asked { number, client, word }
+        let write_sent = (self.hub.meter().is_some() && kind(what).is_some_and(Kind::is_write)).then(now);
+        Asked { number, client, word, write_sent }
     }
 
     fn answered_with<T>(&self, asked: Asked<'_>, answer: &str, result: &Result<T>) {
-        let Asked { number, client, word } = asked;
+        let Asked { number, client, word, write_sent } = asked;
+        self.hub.record_progress();
+        if let Some((meter, sent)) = self.hub.meter().zip(write_sent) {
+            meter.on_write(now() - sent);
+        }
         if result.is_err() {
             super::script::refused(client);
         }
@@ -141,6 +155,7 @@ impl Clients {
         self.hub.state().logbook.returned(now(), number, result.is_err());
         let mut shared = self.shared();
         shared.answered += 1;
+        shared.refused_as_full += u64::from(result.as_ref().is_err_and(|err| err.code() == "storage_full"));
         shared.history.entry(client.to_string()).or_default().push(crc32fast::hash(answer.as_bytes()));
     }
 
@@ -155,11 +170,14 @@ impl Clients {
         super::script::sent(client, sql);
         let before = self.hub.state().rows();
         let (session, followed) = (self.session(client), self.hub.statement(client, None, sql));
-        let mut output = followed.run(&session, session.execute_within(sql, within)).await;
         let until = now() + within;
-        while matches!(output, Err(Error::Damaged { .. })) && self.disks_refuse_to_read() && now() < until {
+        let mut output = followed.run(&session, session.execute_within(sql, within)).await;
+        while matches!(output, Err(Error::Damaged { .. }))
+            && self.disks_refuse_to_read()
+            && now() + Duration::from_secs(1) < until
+        {
             madsim::time::sleep(Duration::from_millis(200)).await;
-            output = followed.run(&session, session.execute_within(sql, within)).await;
+            output = followed.run(&session, session.execute_within(sql, until.saturating_sub(now()))).await;
         }
         self.answered_with(asked, &answer_text(&output), &output);
         if let Ok(Output::Rows { batches, .. }) = &output {
@@ -206,7 +224,7 @@ impl Clients {
     /// A client got rows.
     fn selected(&self, sql: &str, rows: u64) {
         // The planner answers a condition that is never true without reading anything. An aggregate then still has one row.
-        if rows <= 1 && sql.split_whitespace().any(|word| ["WHERE", "HAVING"].contains(&word.to_uppercase().as_str())) {
+        if rows <= 1 && facts(sql).is_some_and(|facts| facts.clauses.has_condition) {
             return;
         }
         self.hub.check(|state| state.views.judge_select(&state.model, sql));

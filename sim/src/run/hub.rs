@@ -17,13 +17,14 @@ mod sources;
 mod stall;
 mod statements;
 mod verdict;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::event::{Event, Listen};
+use engine::event::{Event, LaterEvent, Listen};
 use engine::meta::{Entry, MetaState, Outcome, Step};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 use tokio::sync::{mpsc, watch};
@@ -66,6 +67,7 @@ struct Shared {
     swaps: mpsc::UnboundedSender<(NodeId, RegionId)>,
     /// Carries out strikes at the event itself.
     executor: Mutex<Option<Executor>>,
+    work: work::Work,
     /// Changes at each event, and wakes the tasks that wait for a state of the cluster.
     pulse: watch::Sender<u64>,
 }
@@ -156,8 +158,16 @@ impl Hub {
         };
         let pulse = watch::Sender::new(0);
         let draws = Draws::new(plan.seed);
-        let shared =
-            Shared { trace, draws, state: Mutex::new(state), strikes, swaps, executor: Mutex::default(), pulse };
+        let shared = Shared {
+            trace,
+            draws,
+            state: Mutex::new(state),
+            strikes,
+            swaps,
+            executor: Mutex::default(),
+            work: Default::default(),
+            pulse,
+        };
         (Hub(Arc::new(shared)), struck, swapped)
     }
 
@@ -321,7 +331,20 @@ impl Hub {
 }
 
 impl Listen for Hub {
+    fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
+        if let Some(meter) = self.meter() {
+            meter.on_later_event(event);
+        }
+        self.state().journal.iter_mut().for_each(|journal| journal.record_later(node, event));
+    }
+
     fn on_event(&self, node: NodeId, event: &Event) {
+        if let Some(meter) = self.meter() {
+            meter.on_event(event);
+        }
+        if super::work::is_progress(event) {
+            self.record_progress();
+        }
         for strike in self.receive(node, event) {
             let executor = self.0.executor.lock().unwrap_or_else(PoisonError::into_inner).clone();
             match executor.filter(|_| strike.at_once) {

@@ -27,6 +27,7 @@ pub(crate) mod logbook;
 mod magnitudes;
 pub mod marks;
 pub mod message;
+mod meter;
 pub mod probes;
 pub(crate) mod real;
 mod refusal;
@@ -36,6 +37,7 @@ mod self_test;
 mod simulate;
 mod steps;
 mod story;
+mod work;
 mod workload;
 
 // Former paths.
@@ -87,6 +89,8 @@ pub(crate) struct Requests {
     pub escapes: bool,
     /// Write the history beside the disks, for a later release.
     pub handover: bool,
+    /// Measure the phases that start at these steps. The oracles then read no node before the calm.
+    pub phases: Vec<(usize, String)>,
     /// Run on real processes.
     pub servers: Option<real::Servers>,
 }

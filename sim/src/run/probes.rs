@@ -76,6 +76,9 @@ pub(super) enum Versions {
     One,
 }
 
+/// A region with more written rows is scanned less often.
+pub(super) const LARGE_REGION: u64 = 20_000;
+
 impl Versions {
     /// For a scenario with this `scan_percent`.
     pub(super) fn within(scan_percent: Option<u64>) -> Versions {
@@ -112,7 +115,11 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
             false => others.extend([oldest, oldest.midpoint(newest)].map(Sequence)),
         }
     }
-    if versions == Versions::One && !others.is_empty() {
+    let is_thinned = versions == Versions::All && status.sequence.0 > LARGE_REGION && others.len() > 1;
+    if is_thinned {
+        hub.record_skipped_scan();
+    }
+    if is_thinned || versions == Versions::One && !others.is_empty() {
         let at = hub.trace().events() as usize % others.len();
         others = others.into_iter().skip(at).take(1).collect();
     }

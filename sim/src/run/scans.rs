@@ -13,6 +13,8 @@ use super::probes::{self, Versions};
 /// page for each row would otherwise leave no time for anything else.
 const LARGE_SCAN: u64 = 1_000;
 
+/// A large region is scanned again when it has had this many times the writes. All scans then take linear time.
+const GROWTH: u64 = 4;
 /// What a disk takes for a read.
 const READ: Duration = Duration::from_micros(50);
 
@@ -38,6 +40,8 @@ pub(super) async fn after_swaps(
     percent: Option<u64>,
 ) {
     let mut budget = Budget { percent, spent: 0 };
+    // The sequence at the last scan of each replica.
+    let mut scanned = std::collections::BTreeMap::new();
     while let Some(first) = swapped.recv().await {
         // The swaps that piled up behind a node that did not answer get one scan.
         let mut due = vec![first];
@@ -51,6 +55,13 @@ pub(super) async fn after_swaps(
             if !budget.allows(before) {
                 continue;
             }
+            let sequence = hub.state().model.region(region).map_or(0, |model| model.sequence().0);
+            let last = scanned.entry((node, region)).or_insert(0);
+            if sequence > probes::LARGE_REGION && sequence < GROWTH * *last {
+                hub.record_skipped_scan();
+                continue;
+            }
+            *last = sequence;
             probes::compare_versions(&cluster, &hub, node, region, Versions::within(percent)).await;
             let took = hub.trace().events() - before;
             budget.spent += took;

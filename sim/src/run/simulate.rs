@@ -24,13 +24,13 @@ use super::real::Real;
 use super::refusal::Before;
 use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, check};
-use super::{escapes, fills, handover, probes, scans, workload};
+use super::{escapes, fills, handover, meter, probes, scans, work, workload};
 use crate::draw::Draws;
 use crate::oracle::{LIVENESS, ViewOracle, images};
 use crate::outcome::Outcome;
 use crate::outcome::cause::{Cause, Part};
 use crate::outcome::full::{FullReport, Observed};
-use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
+use crate::outcome::report::{Checkpoint, Effect, Failure, ResultRows, SeedReport};
 use crate::plan::Plan;
 use crate::run::cluster::Cluster;
 use crate::scenario::period::Period;
@@ -68,8 +68,15 @@ pub fn run(setup: FullSetup, live: &Arc<Live>, trial: Option<Trial>) -> FullRepo
             madsim::task::spawn(misbehave(trial, plan.seed, hub.clone()));
         }
         let verdict = Arc::new(OnceLock::new());
-        let mut run =
-            Run { hub: hub.clone(), records, breakpoint, parts: None, real: real.clone(), verdict: verdict.clone() };
+        let mut run = Run {
+            hub: hub.clone(),
+            records,
+            breakpoint,
+            parts: None,
+            phases: requests.phases,
+            real: real.clone(),
+            verdict: verdict.clone(),
+        };
         let ended = tokio::select! {
             biased;
             () = failed(&hub) => Ended::Found,
@@ -182,6 +189,8 @@ struct Run {
     records: Records,
     breakpoint: Armed,
     parts: Option<Parts>,
+    /// The steps that start a measured phase.
+    phases: Vec<(usize, String)>,
     real: Option<Arc<Real>>,
     /// The report as of the start of the ending. Claims and snapshots do not count what an ending does.
     verdict: Arc<OnceLock<FullReport>>,
@@ -239,11 +248,20 @@ impl Run {
 
         madsim::task::spawn(sweep());
         madsim::task::spawn(injector.clone().serve_rules(fired));
-        madsim::task::spawn(scans::after_swaps(cluster.clone(), hub.clone(), swapped, plan.expect.scan_percent));
+        // The oracles read through the nodes' disks and caches, which would count as costs.
+        let is_measured = !self.phases.is_empty();
+        if is_measured {
+            hub.measure_with(meter::Meter::new(&self.phases, &cluster));
+            for node in cluster.ids() {
+                madsim::task::spawn(meter::watch_memory(cluster.clone(), hub.clone(), node));
+            }
+        } else {
+            madsim::task::spawn(scans::after_swaps(cluster.clone(), hub.clone(), swapped, plan.expect.scan_percent));
+        }
         for fault in plan.faults.clone() {
             madsim::task::spawn(injector.clone().inject_planned(fault));
         }
-        for moment in 0..3 {
+        for moment in 0..if is_measured { 0 } else { 3 } {
             madsim::task::spawn(look(cluster.clone(), hub.clone(), draws.clone(), moment));
         }
 
@@ -280,15 +298,20 @@ impl Run {
             Ok::<bool, Failed>(is_whole)
         };
         let mut to_the_end = pin!(to_the_end);
+        let mut out_of_work = pin!(work::until_used_up(plan, &hub, &injector));
         let ended = loop {
             tokio::select! {
                 biased;
                 ended = &mut to_the_end => break ended,
+                failed = &mut out_of_work => break Err(failed),
                 Some(failed) = failures.recv() => if let Err(failed) = excused(Err(failed)) {
                     break Err(failed);
                 },
             }
         };
+        if let Some(meter) = hub.meter() {
+            meter.end_phase(&cluster);
+        }
         let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone());
         finale.beside_lasting_fault(plan).await?;
         let is_whole = ended?;
@@ -297,7 +320,11 @@ impl Run {
         if has_ending {
             finale.before_calm(plan).await?;
         }
-        self.close(plan, is_whole).await?;
+        tokio::select! {
+            biased;
+            closed = self.close(plan, is_whole) => closed?,
+            failed = work::until_used_up(plan, &hub, &injector) => return Err(failed),
+        }
         if has_ending {
             let verdict = self.report(plan, Ended::Finished { is_whole }).await;
             if matches!(self.verdict.get_or_init(|| verdict).outcome, Outcome::Pass | Outcome::Vacuous) {
@@ -383,6 +410,10 @@ impl Run {
             Some(verdict) => verdict.observed.clone(),
             None => Observed {
                 resumes: fills.resumes,
+                skipped_scans: Some(self.hub.skipped_scans()).filter(|count| *count > 0),
+                phases: self.hub.meter().map(meter::Meter::phases).unwrap_or_default(),
+                earlier_fills: Some(fills.earlier).filter(|earlier| *earlier != report.fills),
+                misapplied_rows: Some(fills.misapplied_rows).filter(|rows| *rows > 0),
                 former_fills: Some(fills.former).filter(|former| *former != report.fills),
                 quoted_result: Some(quoted_result).filter(|quoted| *quoted != report.result),
                 ..Observed::default()
@@ -463,8 +494,12 @@ impl Run {
             of_table.map_or(1, |table| table.regions.len() as u32)
         };
         let injector = self.parts.as_ref().map(|parts| &parts.injector);
-        let unproved =
-            injector.map(|injector| state.tally.unproved(&regions_of, &injector.effects())).into_iter().flatten();
+        let unproved = self.parts.iter().flat_map(|parts| {
+            // A refusal proves that a disk was full. An upper bound counts only failed disk operations.
+            let mut effects = parts.injector.effects();
+            *effects.entry(Effect::DiskFull).or_default() += parts.clients.refused_as_full();
+            state.tally.unproved(&regions_of, &effects)
+        });
         let oracles = state.idle_oracles(plan.expect.may_idle).into_iter();
         let oracles = oracles.filter(|oracle| self.real.is_none() || oracle != images::NAME);
         let oracles = oracles.map(|oracle| format!("the oracle {oracle} checked nothing"));

@@ -25,6 +25,7 @@ use crate::scenario::overlap::intrusion_of;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::scenario::{Action, Load, Statement, Step, Unknown, Until, Wait};
+use crate::statement::{Kind, kind};
 use crate::text::counted;
 
 /// What a statement without a time of its own gets.
@@ -80,7 +81,10 @@ impl Steps {
 
     /// Runs all of them, and waits for statements that were started and never joined.
     pub async fn run(&mut self, steps: &[Step]) -> Result<(), Failed> {
-        for step in steps {
+        for (index, step) in steps.iter().enumerate() {
+            if let Some(meter) = self.hub.meter() {
+                meter.before_step(index, &self.cluster);
+            }
             self.step(step).await?;
         }
         for (name, started) in std::mem::take(&mut self.started) {
@@ -122,7 +126,7 @@ impl Steps {
             }
             Action::Wait(wait) => self.wait(wait).await.map_err(at_line)?,
             Action::Check(sql) => check(&self.clients, sql).await.map_err(at_line)?,
-            Action::Sleep(period) => madsim::time::sleep(period.duration()).await,
+            Action::Sleep(period) => self.hub.sleep(period.duration()).await,
             Action::Ending(_) => {}
             Action::Repeat { times, steps } => {
                 for _ in 0..*times {
@@ -138,6 +142,7 @@ impl Steps {
         }
         self.hub.state().under_way.remove(&what);
         super::script::done(step.line);
+        self.hub.record_progress();
         self.hub.note("step", &format!("step of line {} done", step.line));
         Ok(())
     }
@@ -194,7 +199,21 @@ impl Steps {
                 // Who that is is decided once.
                 nodes = self.nodes("wait", target);
             }
-            match self.holds(&wait.until, &nodes, counter, used).await {
+            let probe = self.holds(&wait.until, &nodes, counter, used);
+            let probed = match (madsim::time::timeout(deadline - now(), probe).await, &wait.until) {
+                (Ok(probed), _) => probed,
+                // The probe may be waiting for a dead node, so meta's log decides.
+                (Err(_), Until::Ready(name)) => {
+                    let unready = self.hub.state().unready(name);
+                    match unready {
+                        Some(why) => Err(why),
+                        None => self.holds(&wait.until, &nodes, counter, used).await,
+                    }
+                }
+                (Err(_), _) if last.is_empty() => Err("a node does not answer".to_string()),
+                (Err(_), _) => break,
+            };
+            match probed {
                 Ok(()) => {
                     if let Some(counter) = counter {
                         self.waited.insert(counter, self.hub.state().counted(counter));
@@ -204,7 +223,9 @@ impl Steps {
                 Err(why) => last = why,
             }
             let mut pulse = self.hub.pulse();
-            let _ = madsim::time::timeout(Duration::from_millis(200), pulse.changed()).await;
+            let _ =
+                madsim::time::timeout(deadline.saturating_sub(now()).min(Duration::from_millis(200)), pulse.changed())
+                    .await;
         }
         Err(Failed::new(Outcome::Liveness, format!("the wait timed out after {}: {last}", wait.within)))
     }
@@ -289,7 +310,9 @@ async fn run_statement(
 ) -> Result<(), Failed> {
     let client = statement.client.as_deref().unwrap_or(STEPS);
     let within = deadline_of(&clients, client, statement.within, statement.unknown);
+    let deadline = now() + within;
     let statement = Statement { sql: hub.with_job_id(&statement.sql, within).await, ..statement.clone() };
+    let within = deadline.saturating_sub(now());
     let before = Before::now(&clients);
     let answer = match node {
         _ if clients.uses_postgres(client) => clients.execute_by_postgres(client, node, &statement.sql, within).await,
@@ -328,10 +351,7 @@ async fn run_statement(
             return Err(before.failure(&clients, &statement.sql, &err, describe(mismatches)));
         }
     }
-    let changes_catalog = ["create", "drop", "alter", "refill"]
-        .iter()
-        .any(|verb| statement.sql.trim_start().to_lowercase().starts_with(verb));
-    if changes_catalog {
+    if kind(&statement.sql).is_some_and(|kind| kind.is_definition() || kind == Kind::Refill) {
         clients.learn().await.map_err(|err| failed(&err, format!("after the statement: {err}")))?;
     }
     Ok(())

@@ -5,12 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::ControlFlow;
 
+use datafusion::sql::sqlparser::ast::{TableFactor, Visitor};
 use engine::sql::{Partition, Source, Statement, parse};
 
 use super::progress::Progress;
-use super::rule_sql::words;
 use super::steps::all_steps;
+use super::target::Region;
 use super::{Action, Rule, Scenario, Step, Trigger, WorkloadKind, data};
 use crate::outcome::Outcome;
 
@@ -20,6 +22,8 @@ const WINDOWS_AFTER_A_DEATH: u64 = 3;
 const WINDOWS_AFTER_OTHERS: u64 = 10;
 /// A view or a later round is assumed to have this many times fewer rows than its table.
 const DERIVED: u64 = 8;
+/// More batches than this make a fill take too long.
+const BATCHES_MAX: u64 = 1_000;
 /// The assumed size of a row that no file holds.
 const ROW_BYTES: u64 = 64;
 
@@ -66,8 +70,10 @@ struct Estimate<'a> {
     /// By name, in lower case.
     relations: BTreeMap<String, Size>,
     /// By view or index: its sources, and the most rows of a batch.
-    fills: BTreeMap<String, (Vec<Size>, u64)>,
+    fills: BTreeMap<String, (Sources, u64)>,
 }
+
+type Sources = Vec<(String, Size)>;
 
 #[derive(Clone, Copy, Default)]
 struct Size {
@@ -88,7 +94,7 @@ impl Estimate<'_> {
     fn follow(&mut self, steps: &[Step]) {
         for step in all_steps(steps) {
             match &step.action {
-                Action::Sql(step) => parse(&step.sql).into_iter().for_each(|parsed| self.statement(parsed, &step.sql)),
+                Action::Sql(step) => parse(&step.sql).into_iter().for_each(|parsed| self.statement(parsed)),
                 Action::Load(load) => {
                     let (rows, bytes) = data::size(&self.scenario.directory, load).unwrap_or_default();
                     self.add(&load.table, rows, bytes);
@@ -98,7 +104,8 @@ impl Estimate<'_> {
         }
     }
 
-    fn statement(&mut self, statement: Statement, sql: &str) {
+    fn statement(&mut self, statement: Statement) {
+        let sources = self.sizes(&statement.relations());
         let options = &self.scenario.cluster.options;
         match statement {
             Statement::CreateTable(table) => {
@@ -108,17 +115,20 @@ impl Estimate<'_> {
             Statement::Insert(insert) => {
                 let rows = match &insert.source {
                     Source::Values(values) => values.rows() as u64,
-                    Source::Query(query) => self.rows_of(&query.to_string()),
+                    Source::Query(query) => {
+                        let mut series = Series(sources.iter().map(|(_, size)| size.rows).max().unwrap_or(1));
+                        let _ = Statement::Query(query.clone()).visit(&mut series);
+                        series.0
+                    }
                 };
                 self.add(&insert.table, rows, rows.saturating_mul(ROW_BYTES));
             }
             Statement::CreateIndex { name, table, .. } => {
                 let batch = options.fill_chunk_rows.min(options.write_batch_rows);
-                self.fills.insert(name, (self.read_by(&table), batch));
+                self.fills.insert(name, (self.sizes(&[table]), batch));
             }
             Statement::CreateView(view) => {
-                let sources = self.read_by(sql);
-                let largest = sources.iter().copied().max_by_key(|size| size.rows).unwrap_or_default();
+                let largest = sources.iter().map(|(_, size)| *size).max_by_key(|size| size.rows).unwrap_or_default();
                 if number(&view.options, "fill_chunk_rows").is_none() {
                     let batch =
                         number(&view.options, "fill_rate_limit").unwrap_or(u64::MAX).min(options.fill_chunk_rows);
@@ -137,36 +147,38 @@ impl Estimate<'_> {
         size.bytes = size.bytes.saturating_add(bytes);
     }
 
-    fn read_by(&self, sql: &str) -> Vec<Size> {
-        words(sql).iter().filter_map(|word| self.relations.get(word)).copied().collect()
-    }
-
-    /// The rows of the query's largest table, times the lengths of its series.
-    fn rows_of(&self, query: &str) -> u64 {
-        let mut rows = self.read_by(query).iter().map(|size| size.rows).max().unwrap_or(1);
-        let words = words(query);
-        for after in words.split(|word| word == "generate_series" || word == "range").skip(1) {
-            let arguments: Vec<u64> = after.iter().map_while(|word| word.parse().ok()).collect();
-            rows = rows.saturating_mul(match arguments[..] {
-                [] => 1,
-                [end] => end,
-                [from, to] => from.abs_diff(to).saturating_add(1),
-                [from, to, step, ..] => (from.abs_diff(to) / step.max(1)).saturating_add(1),
-            });
-        }
-        rows
+    fn sizes(&self, names: &[String]) -> Sources {
+        names.iter().filter_map(|name| Some((name.clone(), *self.relations.get(&name.to_lowercase())?))).collect()
     }
 
     /// The batch size that the rule needs. None if it can fire without a change.
     fn batch_for(&self, rule: &Rule) -> Option<u64> {
         let Trigger::Fill(place) = &rule.on else { return None };
         let (sources, batch) = self.fills.get(&place.fill)?;
+        let sizes = || sources.iter().map(|(_, size)| size).filter(|size| size.rows > 0);
+        let watched = match &place.region {
+            Some(Region::Of(table, _)) => sources.iter().find(|(name, _)| name == table),
+            _ if rule.each.is_some() => None,
+            _ => sources.first(),
+        };
+
+        // Reviewed snapshots have the size that suits the smallest source, so it stays while it is affordable.
+        let for_all = self.batch_of(rule, sizes().min_by_key(|size| size.rows), batch)?;
+        match watched {
+            Some((_, watched)) if watched.rows / for_all > BATCHES_MAX => self.batch_of(rule, Some(watched), batch),
+            _ => Some(for_all),
+        }
+    }
+
+    /// The same if the rule watches a source of `size`, whose batches have at most `batch` rows.
+    fn batch_of(&self, rule: &Rule, size: Option<&Size>, batch: &u64) -> Option<u64> {
+        let Trigger::Fill(place) = &rule.on else { return None };
         let options = &self.scenario.cluster.options;
         let is_limited = *batch < options.write_batch_rows;
         let has_clients = self.scenario.workloads.iter().any(|one| !matches!(one.kind, WorkloadKind::Check { .. }));
 
         // An empty table gets its rows from clients or from a topic, and nothing tells how many.
-        let Some(size) = sources.iter().filter(|size| size.rows > 0).min_by_key(|size| size.rows) else {
+        let Some(size) = size else {
             let is_inside = matches!(place.progress, Progress::Percent { percent: 1..100, .. } | Progress::Rows { .. });
             return (is_inside && !is_limited && (has_clients || self.scenario.cluster.kafka.is_some())).then_some(1);
         };
@@ -186,6 +198,26 @@ impl Estimate<'_> {
         let fewer = if size.is_view || place.progress.round() > Some(1) { DERIVED } else { 1 };
         let most = (rows - wanted) / fewer / windows / options.fill_window.max(1);
         Some(1 << most.max(1).ilog2())
+    }
+}
+
+/// Multiplies a number of rows by the length of each `generate_series` or `range`.
+struct Series(u64);
+
+impl Visitor for Series {
+    type Break = ();
+
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
+        if let TableFactor::Table { args: Some(call), .. } = factor {
+            let arguments: Vec<i64> = call.args.iter().map_while(|one| one.to_string().parse().ok()).collect();
+            self.0 = self.0.saturating_mul(match arguments[..] {
+                [] => 1,
+                [end] => end.unsigned_abs(),
+                [from, to] => from.abs_diff(to).saturating_add(1),
+                [from, to, step, ..] => (from.abs_diff(to) / step.unsigned_abs().max(1)).saturating_add(1),
+            });
+        }
+        ControlFlow::Continue(())
     }
 }
 

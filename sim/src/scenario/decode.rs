@@ -132,7 +132,11 @@ impl Decoder<'_> {
         let options = raw.child("cluster").map(|cluster| cluster.items("options")).unwrap_or_default();
         let picked =
             super::batch_size::pick(&mut scenario, &|name| options.iter().any(|option| option.name.get_ref() == name));
-        Some(FullScenario { base: scenario, picked: picked.into_iter().collect() })
+        Some(FullScenario {
+            base: scenario,
+            picked: picked.into_iter().collect(),
+            phases: self.phases(raw.items("step")),
+        })
     }
 
     fn seeds(&mut self, raw: &[Node]) -> Vec<u64> {

@@ -10,6 +10,7 @@ use super::data::encoding;
 use super::dry_run::DryRun;
 use super::position::{Problem, Problems, Source};
 use super::{FullScenario, Scenario, decode, matrix};
+use crate::outcome::Outcome;
 
 /// The size of a scenario file at most. The TOML parser needs up to a hundred times as much memory.
 pub const SCENARIO_BYTES_MAX: usize = 4 << 20;
@@ -37,6 +38,29 @@ fn read_with(path: &Path, shown: &str, dry_run: fn(&Path) -> Option<DryRun>) -> 
     let name = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     let directory = path.parent().unwrap_or(Path::new("."));
     of_cells(&text, shown, name, directory, dry_run(directory))
+}
+
+/// Whether the file is readable, and has no top-level key of a scenario. It is only lexed, up to the first such key.
+pub(crate) fn is_other_toml(path: &Path) -> bool {
+    let Ok(text) = read_text(path, "", "scenario", SCENARIO_BYTES_MAX) else { return false };
+    let keys = super::language::SCENARIO.names();
+    let (mut is_first_word, mut is_header, mut is_in_table, mut depth) = (true, false, false, 0);
+    for token in toml_parser::Source::new(&text).lex() {
+        match token.kind() {
+            TokenKind::Whitespace | TokenKind::Comment => {}
+            TokenKind::Newline => (is_first_word, is_header) = (depth == 0, false),
+            TokenKind::LeftSquareBracket if is_first_word => (is_header, is_in_table) = (true, true),
+            TokenKind::LeftSquareBracket | TokenKind::LeftCurlyBracket => depth += 1,
+            TokenKind::RightSquareBracket | TokenKind::RightCurlyBracket if depth > 0 => depth -= 1,
+            _ => {
+                let word = text[token.span().start()..token.span().end()].trim_matches(['"', '\'']);
+                if std::mem::take(&mut is_first_word) && (is_header || !is_in_table) && keys.contains(&word) {
+                    return false;
+                }
+            }
+        }
+    }
+    true
 }
 
 /// The text of a file of at most `limit` bytes. `what` names the kind of file.
@@ -88,11 +112,13 @@ fn of_cells(
     let cells = matrix::cells(text, shown)?;
     let mut scenarios = Vec::new();
     let mut picked = BTreeSet::new();
+    let mut phases = Vec::new();
     let mut problems: BTreeMap<(usize, usize, String), Vec<&str>> = BTreeMap::new();
     for cell in &cells {
         match decode::scenario(text, cell, shown, name, directory, dry_run.as_mut()) {
             Ok(scenario) => {
                 picked.extend(scenario.picked);
+                phases = scenario.phases;
                 scenarios.push((cell.name.clone(), scenario.base));
             }
             Err(Problems(found)) => found.into_iter().for_each(|Problem { line, column, message, .. }| {
@@ -109,7 +135,12 @@ fn of_cells(
         return Err(Problems(problems.into_iter().map(with_cell).collect()));
     }
     let base = combined(scenarios).map_err(|message| Problems(vec![Problem::of_file(shown, message)]))?;
-    Ok(FullScenario { base, picked })
+    let can_be_measured = base.cells.is_empty() && base.storms.is_empty() && base.expect.outcome == Outcome::Pass;
+    if !phases.is_empty() && !can_be_measured {
+        let message = "`measure` needs runs that pass and do the same work at every seed: no storm, no matrix and no other `outcome`";
+        return Err(Problems(vec![Problem::of_file(shown, message.to_string())]));
+    }
+    Ok(FullScenario { base, picked, phases })
 }
 
 /// Refuses a text that would exhaust the parser's memory before its tables can be counted.

@@ -12,6 +12,8 @@ pub(crate) struct FullScenario {
     pub base: Scenario,
     /// The options that the simulator picked, for the scenario or for its cells.
     pub picked: BTreeSet<Picked>,
+    /// The index and the name of each `measure` step. In `base`, such a step is a sleep of a millisecond.
+    pub phases: Vec<(usize, String)>,
 }
 
 impl FullScenario {
@@ -23,7 +25,7 @@ impl FullScenario {
 
 impl From<Scenario> for FullScenario {
     fn from(base: Scenario) -> FullScenario {
-        FullScenario { base, picked: BTreeSet::new() }
+        FullScenario { base, picked: BTreeSet::new(), phases: Vec::new() }
     }
 }
 

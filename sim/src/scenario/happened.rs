@@ -419,7 +419,7 @@ impl Tally {
             return " (start the writes with a `progress` rule, or slow the fill down)".to_string();
         }
         if sentence.needs_journal() {
-            return " (a fill counts as resumed only if rows were left to send)".to_string();
+            return " (a fill counts as resumed only if rows were left to send, and a leader took it over or had to resend)".to_string();
         }
         let kind = match &sentence.claim {
             Claim::Event(condition) => condition.event.as_str(),

@@ -14,7 +14,7 @@ mod dry_run;
 pub mod durable;
 pub mod ending;
 pub mod fault;
-mod file;
+pub(crate) mod file;
 pub(crate) mod folders;
 mod full;
 pub mod happened;

@@ -3,6 +3,7 @@
 
 use super::Action;
 use super::fault::{Activity, verb_names};
+use crate::statement::{Kind, kind};
 
 /// The start of the feature that names a cell.
 pub(crate) const FAMILY: &str = "overlap:";
@@ -19,49 +20,49 @@ pub(crate) enum Object {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Intrusion {
     pub name: &'static str,
-    /// The first words of its statements.
-    starts: &'static [&'static str],
+    /// Its statements.
+    kinds: &'static [Kind],
     pub object: Object,
     /// Its answer is certain only if the catalog is.
     pub needs_catalog: bool,
 }
 
-const fn plain(name: &'static str, starts: &'static [&'static str], object: Object) -> Intrusion {
-    Intrusion { name, starts, object, needs_catalog: false }
+const fn plain(name: &'static str, kinds: &'static [Kind], object: Object) -> Intrusion {
+    Intrusion { name, kinds, object, needs_catalog: false }
 }
 
-const fn defining(name: &'static str, starts: &'static [&'static str], object: Object) -> Intrusion {
-    Intrusion { name, starts, object, needs_catalog: true }
+const fn defining(name: &'static str, kinds: &'static [Kind], object: Object) -> Intrusion {
+    Intrusion { name, kinds, object, needs_catalog: true }
 }
 
 /// The intrusions that are not faults.
 pub(crate) const ACTIONS: &[Intrusion] = &[
-    plain("insert", &["INSERT"], Object::Table),
-    plain("update", &["UPDATE"], Object::Table),
-    plain("delete", &["DELETE"], Object::Table),
-    plain("truncate", &["TRUNCATE"], Object::Table),
-    plain("read", &["SELECT", "WITH"], Object::Any),
-    plain("flush", &["ADMIN FLUSH"], Object::Any),
-    plain("compact", &["ADMIN COMPACT"], Object::Any),
-    plain("pin", &["ADMIN PIN", "ADMIN UNPIN"], Object::Any),
-    plain("move", &["ADMIN MOVE"], Object::Any),
-    plain("transfer", &["ADMIN TRANSFER"], Object::Any),
-    plain("flush views", &["FLUSH"], Object::Any),
+    plain("insert", &[Kind::Insert], Object::Table),
+    plain("update", &[Kind::Update], Object::Table),
+    plain("delete", &[Kind::Delete], Object::Table),
+    plain("truncate", &[Kind::Truncate], Object::Table),
+    plain("read", &[Kind::Query], Object::Any),
+    plain("flush", &[Kind::AdminFlush], Object::Any),
+    plain("compact", &[Kind::AdminCompact], Object::Any),
+    plain("pin", &[Kind::AdminPin], Object::Any),
+    plain("move", &[Kind::AdminMove], Object::Any),
+    plain("transfer", &[Kind::AdminTransfer], Object::Any),
+    plain("flush views", &[Kind::Flush], Object::Any),
     defining("ingest", &[], Object::Table),
-    defining("close", &["ADMIN CLOSE", "ADMIN OPEN"], Object::Any),
-    defining("check", &["ADMIN CHECK ", "WAIT FOR MATERIALIZED", "WAIT FOR INDEX"], Object::Any),
-    defining("alter", &["ALTER TABLE"], Object::Table),
-    defining("reshape", &["ADMIN REBALANCE", "ADMIN REMOVE", "ADMIN KEEP", "WAIT FOR CLUSTER"], Object::Any),
-    defining("drop table", &["DROP TABLE"], Object::Table),
-    defining("create view", &["CREATE MATERIALIZED"], Object::Any),
-    defining("drop view", &["DROP MATERIALIZED"], Object::Any),
-    defining("refill", &["REFILL"], Object::Any),
-    defining("create index", &["CREATE INDEX"], Object::Any),
-    defining("drop index", &["DROP INDEX"], Object::Any),
-    defining("job", &["PAUSE JOB", "RESUME JOB", "ALTER JOB", "CANCEL JOB"], Object::Any),
+    defining("close", &[Kind::AdminClose], Object::Any),
+    defining("check", &[Kind::AdminCheck, Kind::WaitForFill], Object::Any),
+    defining("alter", &[Kind::AlterTable], Object::Table),
+    defining("reshape", &[Kind::AdminReshape, Kind::SetReplicas, Kind::WaitForCluster], Object::Any),
+    defining("drop table", &[Kind::DropTable], Object::Table),
+    defining("create view", &[Kind::CreateView], Object::Any),
+    defining("drop view", &[Kind::DropView], Object::Any),
+    defining("refill", &[Kind::Refill], Object::Any),
+    defining("create index", &[Kind::CreateIndex], Object::Any),
+    defining("drop index", &[Kind::DropIndex], Object::Any),
+    defining("job", &[Kind::ControlJob, Kind::SetRateLimit], Object::Any),
     defining("produce", &[], Object::Source),
-    defining("control source", &["PAUSE SOURCE", "RESUME SOURCE", "ALTER SOURCE", "WAIT FOR SOURCE"], Object::Source),
-    defining("drop source", &["DROP SOURCE"], Object::Source),
+    defining("control source", &[Kind::ControlSource, Kind::AlterSource, Kind::WaitForSource], Object::Source),
+    defining("drop source", &[Kind::DropSource], Object::Source),
 ];
 
 /// The verbs that end or prepare other faults, or that change the nodes which later steps name.
@@ -80,10 +81,9 @@ pub(crate) fn intrusions() -> Vec<Intrusion> {
 /// The name of the intrusion that a step is.
 pub(crate) fn intrusion_of(action: &Action) -> Option<&'static str> {
     match action {
-        Action::Sql(statement) if statement.sql.contains(" SET (replicas") => Some("reshape"),
         Action::Sql(statement) => {
-            let words = statement.sql.split_whitespace().take(3).collect::<Vec<_>>().join(" ").to_uppercase();
-            ACTIONS.iter().find(|one| one.starts.iter().any(|start| words.starts_with(start))).map(|one| one.name)
+            let kind = kind(&statement.sql)?;
+            ACTIONS.iter().find(|one| one.kinds.contains(&kind)).map(|one| one.name)
         }
         Action::Load(load) => Some(if load.ingest.is_some() { "ingest" } else { "insert" }),
         Action::Produce(_) => Some("produce"),

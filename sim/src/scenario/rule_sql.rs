@@ -26,16 +26,11 @@ pub(crate) fn statements(sql: &str) -> Vec<String> {
 
 /// The name in `START WORKLOAD name`.
 pub(crate) fn started_workload(sql: &str) -> Option<&str> {
-    let (verb, rest) = sql.trim().trim_end_matches(';').split_once(char::is_whitespace)?;
+    let (verb, rest) =
+        crate::statement::without_comment(sql).trim_end().trim_end_matches(';').split_once(char::is_whitespace)?;
     let (noun, name) = rest.trim_start().split_once(char::is_whitespace)?;
     let is_start = verb.eq_ignore_ascii_case("start") && noun.eq_ignore_ascii_case("workload");
     is_start.then(|| name.trim().trim_matches(['"', '\'']))
-}
-
-/// The names, keywords and numbers of a statement, in lower case.
-pub(crate) fn words(sql: &str) -> Vec<String> {
-    let words = sql.split(|c: char| !c.is_alphanumeric() && c != '_');
-    words.filter(|word| !word.is_empty()).map(str::to_lowercase).collect()
 }
 
 impl Rule {

@@ -2,6 +2,7 @@
 
 pub mod batch;
 pub mod case;
+pub(crate) mod costs;
 pub(crate) mod failed;
 pub(crate) mod forks;
 pub(crate) mod inputs;

@@ -1,20 +1,31 @@
-//! Finds the snapshot files that no run is compared with.
+//! Finds the files that no run uses.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::project::{Project, file_of, files_below};
-use crate::report::snapshot::{Kind, is_of};
+use crate::report::snapshot::{Kind, cost_file, is_of};
 use crate::scenario::Scenario;
 
-/// A warning for each snapshot whose scenario does not exist, or is one of `scenarios` and does not use it.
+/// A warning for each TOML file that is no scenario, and for each unused snapshot.
 pub(crate) fn warnings(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
+    let (_, mut others) = project.toml_files().unwrap_or_default();
+    others.sort();
+    let skipped = others
+        .iter()
+        .map(|file| format!("warning: {} is skipped, because it has no key of a scenario", project.shown(file)));
+    skipped.chain(of_snapshots(project, scenarios)).collect()
+}
+
+/// A warning for each snapshot whose scenario does not exist, or is one of `scenarios` and does not use it.
+fn of_snapshots(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
     let folder = project.snapshots();
     let (Ok(mut snapshots), Ok(sources)) = (files_below(&folder, "snap"), project.files()) else { return Vec::new() };
     snapshots.sort();
 
     let mut used = BTreeSet::new();
     for scenario in scenarios {
+        used.insert(cost_file(&folder, scenario));
         for seed in (0..scenario.cells.len().max(1) as u64).chain(scenario.seeds.iter().copied()) {
             used.extend(Kind::ALL.into_iter().filter_map(|kind| kind.file(&folder, scenario, seed)));
         }

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use crate::report::directory::{REPRO, read_repro, seed_directories};
 use crate::report::program;
+use crate::scenario::file::is_other_toml;
 pub use crate::scenario::folders::REGRESSIONS;
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::position::{Problems, beside, one_of};
@@ -45,8 +46,12 @@ impl Project {
             let top = project.root.join(SCENARIOS);
             let below = file.parent()?.strip_prefix(&top).ok()?;
             let is_namesake = |other: &PathBuf| other.file_name() == file.file_name() && !is_same(other, file);
-            (is_flat(below) || !files_below(&top, "toml").unwrap_or_default().iter().any(is_namesake))
-                .then_some(project)
+            (is_flat(below)
+                || !files_below(&top, "toml")
+                    .unwrap_or_default()
+                    .iter()
+                    .any(|other| is_namesake(other) && !is_other_toml(other)))
+            .then_some(project)
         };
         owner(&file).or_else(|| owner(&fs::canonicalize(&file).ok()?))
     }
@@ -74,12 +79,19 @@ impl Project {
 
     /// The scenario files in `scenarios/` and its subfolders, sorted by name. Two files of one name are an error.
     pub fn files(&self) -> Result<Vec<PathBuf>, String> {
-        let mut files = files_below(&self.root.join(SCENARIOS), "toml")?;
+        let mut files = self.toml_files()?.0;
         files.sort_by(|one, other| (one.file_name(), one).cmp(&(other.file_name(), other)));
         match files.windows(2).find(|two| two[0].file_name() == two[1].file_name()) {
             Some(two) => Err(self.same_name(&two[0], &two[1])),
             None => Ok(files),
         }
+    }
+
+    /// The scenario files, and the other TOML files of subfolders.
+    pub(super) fn toml_files(&self) -> Result<(Vec<PathBuf>, Vec<PathBuf>), String> {
+        let top = self.root.join(SCENARIOS);
+        let is_flat = |file: &Path| file.strip_prefix(&top).ok().and_then(Path::parent).is_some_and(is_flat);
+        Ok(files_below(&top, "toml")?.into_iter().partition(|file| is_flat(file) || !is_other_toml(file)))
     }
 
     /// The files that the user names, each by name, pattern, folder or path; all if none is named.
@@ -213,7 +225,9 @@ impl Project {
     pub fn argument(&self, scenario: &Scenario) -> String {
         let (name, file) = (&scenario.name, file_of(scenario));
         let is_plain = !name.starts_with('-') && crate::fuzz::Generator::named(name).is_none();
-        let is_listed = self.files().is_ok_and(|files| files.contains(&file));
+        let is_listed = files_below(&self.root.join(SCENARIOS), "toml").is_ok_and(|files| {
+            files.contains(&file) && !files.iter().any(|other| other.file_name() == file.file_name() && *other != file)
+        });
         if is_plain && is_listed && self.is_current() { name.clone() } else { near(&file) }
     }
 

@@ -20,7 +20,7 @@ use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use serde::{Deserialize, Serialize};
 
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
+use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::report::SeedReport;
 use crate::run::live::Live;
 use crate::run::message::FullMessage;
@@ -134,7 +134,7 @@ fn work() -> Result<(), String> {
     });
     let thread = thread.map_err(|err| format!("the simulation's thread cannot be started: {err}"))?;
     let report = match endless(&over, &heard, Duration::from_millis(job.wall_ms)) {
-        Some(report) => Some(report.into()),
+        Some(report) => Some(report),
         None => thread.join().ok(),
     };
     send_report(report, &heard, &messages)
@@ -210,7 +210,11 @@ fn decode(input: &str) -> serde_json::Result<(Job, Requests)> {
 
 /// Waits until the simulation is over. Of one that is not within `wall` it tells how far it got; nothing that is decided by
 /// the real clock becomes part of a run.
-fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration) -> Option<SeedReport> {
+fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration) -> Option<FullReport> {
+    let full = |base, stood_still| FullReport {
+        base,
+        observed: Observed { stood_still: Some(stood_still), ..Observed::default() },
+    };
     let half = wall / 2;
     let is_over = || over.recv_timeout(half) != Err(RecvTimeoutError::Timeout);
     if is_over() {
@@ -223,7 +227,7 @@ fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration) -> Option<Seed
     let told = format!("the run did not end within {:.1} s of real time", wall.as_secs_f64());
     let Some(report) = how_far(live) else {
         let what = format!("{told}, and its progress cannot be read: a task holds a lock that all others need");
-        return Some(SeedReport::failed(Outcome::Harness, WALL_LIMIT, what));
+        return Some(full(SeedReport::failed(Outcome::Harness, WALL_LIMIT, what), true));
     };
     let went_by = Duration::from_millis(report.virtual_ms.saturating_sub(before));
     let why = if went_by < half {
@@ -234,10 +238,12 @@ fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration) -> Option<Seed
     let what = format!("{told}. In the second half, {:.3} s of virtual time passed: {why}", went_by.as_secs_f64());
     // How far it got depends on the machine: it is no run that another one could be held against.
     let report = SeedReport { fingerprint: String::new(), checkpoints: Vec::new(), ..report };
-    Some(report.turned(Outcome::Harness, WALL_LIMIT, what))
+    Some(full(report.turned(Outcome::Harness, WALL_LIMIT, what), went_by.is_zero()))
 }
 
 /// Whether a run met its limit of real time while its virtual time stood still. Such a run hangs; any other is only slow.
+///
+/// A released report has only the sentence. The simulator itself reads the report's field `stood_still`.
 pub fn stood_still(report: &SeedReport) -> bool {
     let what = report.failure.as_ref().map_or("", |failure| failure.what.as_str());
     report.signature == WALL_LIMIT && (what.contains(" 0.000 s of virtual time") || !what.contains("of virtual time"))

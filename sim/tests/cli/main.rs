@@ -2,6 +2,7 @@
 //! command line prints and how it exits.
 
 mod artifact;
+mod bounds;
 mod branch;
 mod browser;
 mod builds;
@@ -23,6 +24,7 @@ mod real;
 mod review;
 mod screen;
 mod shrink;
+mod truth;
 mod upgrade;
 mod why;
 mod workers;

@@ -24,7 +24,7 @@ const WORLD: Layers = &[
 const FROM_WORLD: &[&str] = &["clock", "determinism", "draw", "hash", "trace"];
 
 const SIM: Layers = &[
-    &["archive", "bits", "disk", "net", "text"],
+    &["archive", "bits", "disk", "net", "statement", "text"],
     &["outcome"],
     &["oracle"],
     &["scenario"],

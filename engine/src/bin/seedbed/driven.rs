@@ -8,6 +8,7 @@
 //! 1. The first has the schema of events.
 //! 2. The second has the address of the node's port.
 //! 3. Each later one has an event, or none. None says that the task has yielded, so its events are complete.
+//!    A [`LaterEvent`] follows a none in the same frame, and the task goes on.
 //!
 //! Each answer is a little-endian `i64`: the node's wall clock in milliseconds.
 
@@ -19,7 +20,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use engine::clock::Clock;
 use engine::error::{Error, Result};
-use engine::event::{Event, Events, Listen};
+use engine::event::{Event, Events, LaterEvent, Listen};
 use engine::net::{Listener, Net, OsNet, Stream};
 use engine::server::{Node, Seams};
 use engine::types::{NodeId, Timestamp};
@@ -98,6 +99,11 @@ impl Driver {
 impl Listen for Driver {
     fn on_event(&self, _: NodeId, event: &Event) {
         self.send(&Some(event));
+        self.has_events.notify_one();
+    }
+
+    fn on_later_event(&self, _: NodeId, event: &LaterEvent) {
+        self.send(&(None::<Event>, event));
         self.has_events.notify_one();
     }
 }

@@ -138,3 +138,21 @@ async fn a_block_runs_nothing_after_an_error() {
     assert_starts(&client.query("COMMIT").await, "E 0A000 | [unsupported] the block has failed");
     assert_eq!(client.result("SELECT n FROM t").await, "D 8");
 }
+
+#[tokio::test]
+async fn parameters_that_an_earlier_release_accepted_still_work() {
+    let server = Server::start().await;
+    let mut client = with_table(&server).await;
+    client.query("UPDATE t SET day = '2024-01-31'").await;
+    for (expr, oid, value, cell) in [
+        ("round(n / 3.0, $1)", 1700, "2", "2.33"),
+        ("day + $1", 1700, "-1", "2024-01-30"),
+        ("substr(s, $1)", 1700, "2", "bc"),
+        ("CASE WHEN n > 9 THEN n ELSE $1 END", 0, "few", "few"),
+        ("CASE WHEN n > 9 THEN n ELSE $1 END", 25, "few", "few"),
+    ] {
+        frontend::parse("", &format!("SELECT {expr} AS x FROM t"), [oid], &mut client.output).unwrap();
+        let answer = client.again(&[value], true).await;
+        assert!(answer.contains(&format!("D {cell}")), "{expr}: {answer}");
+    }
+}

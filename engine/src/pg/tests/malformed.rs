@@ -103,7 +103,7 @@ proptest! {
         is_binary: bool,
         is_declared: bool,
     ) {
-        let mut parameter = Parameter::new(is_declared.then_some(oid), None);
+        let mut parameter = Parameter::new(is_declared.then_some(oid), &Default::default(), 1);
         parameter.oid = oid;
         if let Ok(constant) = parameter.constant(1, &bytes, is_binary) {
             let tokens = bind(&split("INSERT INTO t VALUES ($1)").unwrap()[0], &[constant], 1 << 16).unwrap();

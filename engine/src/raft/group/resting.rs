@@ -75,7 +75,7 @@ impl Group {
 
     /// A follower that can do this leader's job better.
     pub(in crate::raft) fn better_leader(&self, now: Instant) -> Option<ReplicaId> {
-        if self.router.vitals().successors(Duration::MAX, now).is_empty() {
+        if self.router.vitals().successors(Duration::MAX).is_empty() {
             return None;
         }
         let raft = self.standing();
@@ -83,7 +83,7 @@ impl Group {
             return None;
         }
         let led = self.contact().led_for(raft.term, now);
-        let better = self.router.vitals().successors(led, now);
+        let better = self.router.vitals().successors(led);
         let mut followers = self.followers();
         followers.retain(|one| raft.membership.replicas.get(&one.replica).is_some_and(|node| better.contains(node)));
         heir(&followers, self.stall.patience()).filter(|heir| self.is_close(*heir, None))

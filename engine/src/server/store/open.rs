@@ -349,6 +349,7 @@ impl Store {
         }
         let hosted = Arc::new(Replica {
             verification: Default::default(),
+            proposed: Default::default(),
             group,
             state,
             follower: Follower::default(),

@@ -196,10 +196,51 @@ fn without_a_schema_nothing_is_guessed() {
         (", decimals = 'string'", r#""1234""#, "DECIMAL(10, 2)", "Put 1 1234.00"),
         (", decimals = 'base64'", r#""1234""#, "DECIMAL(10, 2)", "Put 1 -26588.24"),
         (", decimals = 'base64'", r#""""#, "DECIMAL(10, 2)", "is not a valid Decimal"),
+        (", decimals = 'base64'", r#""1234""#, "BIGINT", "Put 1 -2658824"),
+        (", decimals = 'base64'", "1234", "BIGINT", "Put 1 1234"),
+        (", decimals = 'base64'", r#""1234""#, "DOUBLE", "of an unknown scale"),
         ("", "1706702400000000", "TIMESTAMP(3)", "is outside the years 1 to 9999"),
     ] {
         let value = format!(r#"{{"k": 1, "v": {json}}}"#);
         let found = changed(options, &format!("k INT PRIMARY KEY, v {of}"), None, Some(&value));
         assert!(found.contains(expected), "{json}{options}: {found}");
     }
+}
+
+#[test]
+fn each_form_of_the_placeholder_keeps_the_stored_value() {
+    let name = "__debezium_unavailable_value";
+    let integers = format!("{:?}", name.as_bytes());
+    for form in [
+        r#"[ "@" ]"#,
+        r#"["X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ=="]"#,
+        r#"["b68a35a7-17ad-35b3-af2a-ae46edb4545a"]"#,
+        r#"{"@": "@"}"#,
+        r#""{\"@\":\"@\"}""#,
+        &integers,
+    ] {
+        let value = format!(r#"{{"op": "u", "after": {{"k": 1, "v": {}}}}}"#, form.replace('@', name));
+        let columns = "k INT PRIMARY KEY, v STRING, first STRING FROM '$.v[0]'";
+        assert_eq!(changed(", merge_mode = 'last_non_null'", columns, None, Some(&value)), "Put 1 NULL NULL", "{form}");
+    }
+}
+
+#[test]
+fn a_key_column_outside_the_upstream_key_needs_its_old_value() {
+    let stops = "key column \"n\" is not in the message's key";
+    let schema = r#"{"fields": [{"field": "before", "fields": [{"field": "n", "default": 5}, {"field": "v"}]}]}"#;
+    for (event, expected) in [
+        (r#"{"op": "d", "before": {"k": 1, "n": 0, "v": ""}}"#, stops),
+        (r#"{"op": "d", "before": {"k": 1, "n": 5, "v": null}}"#, stops),
+        (r#"{"op": "u", "before": null, "after": {"k": 1, "n": 7}}"#, stops),
+        (r#"{"op": "d", "before": {"k": 1, "n": 7}}"#, "Delete 1 7"),
+        (r#"{"op": "d", "before": {"k": 1, "n": 0, "v": "a"}}"#, "Delete 1 0"),
+        (r#"{"op": "d", "before": {"k": 1, "n": 0}, "source": {"connector": "mysql"}}"#, "Delete 1 0"),
+        (r#"{"op": "u", "before": {"k": 1, "n": 0}, "after": {"k": 1, "n": 7}}"#, "Delete 1 0, Put 1 7"),
+    ] {
+        let value = format!(r#"{{"schema": {schema}, "payload": {event}}}"#);
+        let found = changed("", "k INT, n INT, PRIMARY KEY (k, n)", Some(r#"{"k": 1}"#), Some(&value));
+        assert!(found.starts_with(expected), "{event}: {found}");
+    }
+    assert!(changed("", "k INT PRIMARY KEY", Some(r#"{"k": "x"}"#), None).contains("does not fit"));
 }

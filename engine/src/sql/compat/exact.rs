@@ -11,6 +11,7 @@
 
 mod casts;
 mod functions;
+mod keys;
 mod times;
 
 use std::sync::Arc;
@@ -88,11 +89,14 @@ pub(in crate::sql) fn exact(
             let written = expr.transform_up(|expr| budget.check_time().and_then(|()| of.written(expr)))?;
             Ok(written.update_data(|expr| name.restore(expr)))
         };
-        let written = plan.map_expressions(|expr| match expr {
+        let mut written = plan.map_expressions(|expr| match expr {
             // A grouping set has no name, but its members do.
             Expr::GroupingSet(_) => expr.map_children(written),
             expr => written(expr),
         })?;
+        if version > PlanVersion::FIFTH {
+            written = written.transform_data(|node| keys::with_exact_keys(node, &schema))?;
+        }
         if written.transformed { written.map_data(LogicalPlan::recompute_schema) } else { Ok(written) }
     })
     .data()

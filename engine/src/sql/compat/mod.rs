@@ -16,6 +16,7 @@
 //! | `conversions` | casts that convert text differently from an INSERT |
 //! | `aggregates` | aggregates that lose precision or mishandle NaN |
 //! | `buckets` | `date_trunc` and `date_bin` outside the years 1677 to 2262 |
+//! | `using` | columns of USING that it calls ambiguous |
 //! | `chain` | UNION ALL, which would spawn tasks |
 
 pub(super) mod aggregates;
@@ -31,3 +32,4 @@ pub(super) mod refused;
 pub(super) mod sealed;
 mod subquery;
 mod sums;
+pub(super) mod using;

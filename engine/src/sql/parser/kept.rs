@@ -10,6 +10,7 @@ use datafusion::sql::sqlparser::parser::Parser;
 
 use super::{NESTING, syntax};
 use crate::error::{Error, Invalid, Result};
+use crate::sql::visit::visit_mut;
 
 /// The text of `query`.
 pub(in crate::sql) fn text_of_query(query: &ast::Query) -> Result<String> {
@@ -36,7 +37,7 @@ fn text<T: Clone + Display + PartialEq + VisitMut>(
     parse: impl Fn(&mut Parser) -> Result<T>,
 ) -> Result<String> {
     let mut quoted = written.clone();
-    let _ = VisitMut::visit(&mut quoted, &mut Quotes);
+    visit_mut(&mut quoted, &mut Quotes);
     let text = quoted.to_string();
     if read(&text, parse).is_ok_and(|read| read == *written) {
         return Ok(text);

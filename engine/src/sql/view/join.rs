@@ -1,15 +1,18 @@
 //! Plans a join of a view: finds its key, and moves each other condition to the place where it runs first.
 
 use std::mem::take;
+use std::sync::Arc;
 
-use datafusion::common::DFSchema;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::utils::split_conjunction_owned;
-use datafusion::logical_expr::{self as logical, BinaryExpr, Case, Expr, JoinType};
+use datafusion::logical_expr::{self as logical, BinaryExpr, Case, Expr, ExprSchemable, JoinType, lit};
 
 use super::plan::{Walk, column, unqualified};
 use super::refuse::unsupported;
 use super::stages::{Leg, Relation, Select, Stage, Work, key_types, shown_keys, types_of};
 use super::{KeyedPlan, Operator};
+use crate::catalog::PlanVersion;
 use crate::error::Result;
 
 /// A join whose conditions are not sorted yet.
@@ -70,7 +73,15 @@ impl Walk<'_> {
                 conditions.add(condition, [&sides[0], &sides[1]], keeps_left, is_on)?;
             }
         }
-        let Conditions { mut keys, of_rows, of_matching, of_pairs } = conditions;
+        let Conditions { mut keys, mut of_rows, of_matching, mut of_pairs } = conditions;
+
+        // Without padded rows, WHERE can run before the expressions of the right side, and guard them.
+        let pads = keeps_left && !of_pairs.iter().any(|filter| self.rejects_padding(filter, &select.input, &sides[1]));
+        if keeps_left && !pads {
+            let is_of_right = |filter: &mut Expr| filter.column_refs().into_iter().all(|one| sides[1].has_column(one));
+            of_rows[1].extend(of_pairs.extract_if(.., is_of_right));
+        }
+
         let Some(first) = keys[0].first_mut() else {
             let instead = "each table needs an equality with the tables before it, as in ON a.k = b.k";
             return Err(unsupported("a JOIN without an equality, or a CROSS JOIN,", instead));
@@ -84,7 +95,7 @@ impl Walk<'_> {
         }
 
         select.filters = of_pairs;
-        let left_columns = select.prune()?.partition_point(|at| *at < left_columns);
+        let left_columns = select.prune(&[])?.partition_point(|at| *at < left_columns);
         let kept: Vec<Expr> = select.input.fields().iter().map(|field| column(field.name())).collect();
         let kept = [&kept[..left_columns], &kept[left_columns..]];
         for (number, Leg { select: leg, .. }) in legs.iter_mut().enumerate() {
@@ -98,8 +109,23 @@ impl Walk<'_> {
 
         // The right key is NULL in a padded row.
         let shown_keys = shown_keys(&types, if keeps_left { &keys[..1] } else { &keys }, &select.outputs);
-        let operator = Operator::Join { left_legs, left_columns, keeps_left };
+        let operator = Operator::Join { left_legs, left_columns, keeps_left: pads };
         Ok(KeyedPlan { operator, keys: types, shown_keys, result: self.planned(select)? })
+    }
+
+    /// Whether `filter` cannot hold if all columns of `right` are NULL.
+    fn rejects_padding(&self, filter: &Expr, pair: &Arc<DFSchema>, right: &DFSchema) -> bool {
+        if self.version <= PlanVersion::FIFTH {
+            return false;
+        }
+        let padded = filter.clone().transform_up(|part| match &part {
+            Expr::Column(one) if right.has_column(one) => {
+                Ok(Transformed::yes(lit(ScalarValue::try_from(part.get_type(right)?)?)))
+            }
+            _ => Ok(Transformed::no(part)),
+        });
+        let value = padded.ok().and_then(|padded| self.simplified(padded.data, pair).ok());
+        matches!(value, Some(Expr::Literal(ScalarValue::Null | ScalarValue::Boolean(None | Some(false)), _)))
     }
 }
 

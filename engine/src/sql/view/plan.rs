@@ -22,7 +22,7 @@ use datafusion::sql::sqlparser::ast;
 
 use super::refuse::{allowed, named_twice, refuse_by_name, refused, unsupported};
 use super::stages::{Feeder, Leg, Relation, Select, Stage, Stages, Work};
-use super::top::with_order;
+use super::top::{shared_ties, with_order};
 use super::version::stored_plan;
 use super::{Call, Function, LegPlan, StagePlan, ViewPlan};
 use crate::catalog::{PlanVersion, ViewDef, columns};
@@ -94,9 +94,15 @@ pub(super) fn take_apart(
     let plan = planner.plan_within(&state, query, &tables, budget).map_err(|err| named_twice(err, has_join))?;
     let config = state.config_options();
     let plan = state.analyzer().execute_and_check(with_order(plan, Vec::new())?, config, |_, _| {}).map_err(invalid)?;
-    let mut walk = Walk { config, version, budget, nodes: 0, stages: Stages::default() };
-    let relation = walk.relation(&plan)?;
-    walk.finish(&plan, relation)
+    let walk = |shared| {
+        let mut walk = Walk { config, version, budget, nodes: 0, shared, stages: Stages::default() };
+        let relation = walk.relation(&plan)?;
+        walk.finish(&plan, relation)
+    };
+
+    let stages = walk(Vec::new())?;
+    let shared = shared_ties(&plan, &stages.ties);
+    if version <= PlanVersion::FIFTH || shared == stages.ties { Ok(stages) } else { walk(shared) }
 }
 
 /// What SELECT shows of a feeder.
@@ -108,10 +114,12 @@ fn visible(schema: &Schema) -> ArrowSchema {
 
 pub(super) struct Walk<'a> {
     config: &'a Arc<ConfigOptions>,
-    version: PlanVersion,
+    pub version: PlanVersion,
     budget: &'a Budget,
     /// How large all that was written out is.
     nodes: usize,
+    /// The [`shared_ties`] of an earlier walk.
+    pub shared: Vec<Vec<usize>>,
     pub stages: Stages,
 }
 

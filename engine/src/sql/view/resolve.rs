@@ -7,9 +7,9 @@ use arrow::datatypes::FieldRef;
 use datafusion::logical_expr::Expr;
 use datafusion::sql::sqlparser::ast;
 
-use super::plan::{plan_as, read, take_apart};
+use super::plan::{read, stages_as, take_apart};
 use super::refuse::{refuse_by_name, unsupported};
-use super::stages::Feeder;
+use super::stages::{Feeder, Stages};
 use super::{LegPlan, StagePlan, ViewPlan};
 use crate::catalog::{
     self, LegDef, PartitionExpr, PartitionRule, PlanVersion, Stack, Stage, TableDef, ViewDef, columns, stage_name,
@@ -101,27 +101,11 @@ impl CreateView {
         }
         let heals = self.heals(heals, &scanned)?;
 
-        let mut stack = Stack(Vec::new());
-        for (number, (stage, reads)) in stages.planned.iter().enumerate() {
-            let leg = |(feeder, leg): (&Feeder<usize>, &LegPlan)| match feeder {
-                Feeder::Table(name) => leg_of(feeders[name].id, &feeders[name].schema, name, leg),
-                Feeder::Stage(at) => leg_of(TableId(0), &stack.0[*at].schema, &stack.0[*at].name, leg),
-            };
-            let legs: Vec<LegDef> = reads.iter().zip(&stage.plan.legs).map(leg).collect();
-            let layout = layout(stage, &legs);
-            let (name, partition) = if number + 1 == stages.planned.len() {
-                (view.clone(), self.partition(&stage.plan, &layout, regions, evaluator)?)
-            } else {
-                let ranges = self.partition.as_ref().map(|partition| partition.expressions.len() as u32);
-                let regions = regions.or(ranges).filter(|_| !layout.has_one_group()).unwrap_or(1);
-                (stage_name(view, number), PartitionRule::Hash { columns: layout.places, regions })
-            };
-            stack.0.push(Stage { name, schema: layout.schema, partition, legs });
-        }
-
-        let last = stack.0.len() - 1;
-        let query = ViewDef::marked(&text, heals, (last > 0).then_some((&stack, last)));
-        let Stage { name, schema, partition, legs } = stack.0.remove(last);
+        let ranges = self.partition.as_ref().map(|partition| partition.expressions.len() as u32);
+        let partition = |plan: &ViewPlan, layout: &Layout| self.partition(plan, layout, regions, evaluator);
+        let feeder = |name: &str| (feeders[name].id, &feeders[name].schema);
+        let stack = stacked(view, &stages, &feeder, regions.or(ranges).unwrap_or(1), &partition)?;
+        let (query, Stage { name, schema, partition, legs }) = last_stage(stack, &text, heals);
         let view = Some(Box::new(ViewDef { query, legs, chunk_rows, rate_limit }));
         Ok(catalog::CreateTable { name, schema, partition, replicas, if_not_exists: self.if_not_exists, view })
     }
@@ -220,6 +204,43 @@ impl CreateView {
     }
 }
 
+/// The stack of the view `name`. Hidden stages are hashed into `regions`, and the last one follows `partition`.
+fn stacked<'a>(
+    name: &str,
+    stages: &Stages,
+    table: &dyn Fn(&str) -> (TableId, &'a Schema),
+    regions: u32,
+    partition: &dyn Fn(&ViewPlan, &Layout) -> Result<PartitionRule>,
+) -> Result<Stack> {
+    let mut stack = Stack(Vec::new());
+    for (number, (stage, reads)) in stages.planned.iter().enumerate() {
+        let leg = |(feeder, leg): (&Feeder<usize>, &LegPlan)| match feeder {
+            Feeder::Table(name) => {
+                let (id, schema) = table(name);
+                leg_of(id, schema, name, leg)
+            }
+            Feeder::Stage(at) => leg_of(TableId(0), &stack.0[*at].schema, &stack.0[*at].name, leg),
+        };
+        let legs: Vec<LegDef> = reads.iter().zip(&stage.plan.legs).map(leg).collect();
+        let layout = layout(stage, &legs);
+        let (name, partition) = if number + 1 == stages.planned.len() {
+            (name.to_string(), partition(&stage.plan, &layout)?)
+        } else {
+            let regions = if layout.has_one_group() { 1 } else { regions };
+            (stage_name(name, number), PartitionRule::Hash { columns: layout.places, regions })
+        };
+        stack.0.push(Stage { name, schema: layout.schema, partition, legs });
+    }
+    Ok(stack)
+}
+
+/// The stage that is the user's view, after its [`ViewDef::query`].
+fn last_stage(mut stack: Stack, sql: &str, heals: bool) -> (String, Stage) {
+    let last = stack.0.len() - 1;
+    let query = ViewDef::marked(sql, PlanVersion::CURRENT, heals, (last > 0).then_some((&stack, last)));
+    (query, stack.0.remove(last))
+}
+
 /// What REFILL creates in the place of the view `table`: the same query and options, with the current plan version. The types of
 /// its columns and the layout of its rows may differ.
 pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
@@ -229,15 +250,11 @@ pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
     if view.plan_version() == PlanVersion::CURRENT {
         return Ok(catalog::CreateTable::again(table.clone()));
     }
-    let stage = plan_as(view, PlanVersion::CURRENT)?;
-    let leg = |(def, leg): (&LegDef, &LegPlan)| leg_of(def.feeder, &def.schema, &def.name, leg);
-    let legs: Vec<LegDef> = view.legs.iter().zip(&stage.plan.legs).map(leg).collect();
-    let Layout { schema, places } = layout(&stage, &legs);
-    let partition = match &table.partition {
-        PartitionRule::Hash { regions, .. } => PartitionRule::Hash { columns: places, regions: *regions },
+    let partition = |_: &ViewPlan, Layout { schema, places }: &Layout| match &table.partition {
+        PartitionRule::Hash { regions, .. } => Ok(PartitionRule::Hash { columns: places.clone(), regions: *regions }),
         PartitionRule::Expressions { columns, expressions } => {
             let expressions: Option<Vec<_>> =
-                expressions.iter().map(|expr| retyped(expr, &table.schema, &schema)).collect();
+                expressions.iter().map(|expr| retyped(expr, &table.schema, schema)).collect();
             let Some(expressions) = expressions.filter(|_| columns.iter().all(|column| places.contains(column))) else {
                 let message = format!(
                     "the partitions of view {} do not fit the columns that its query has now; DROP and CREATE it",
@@ -245,10 +262,16 @@ pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
                 );
                 return Err(Error::invalid(Invalid::PartitionRule, message));
             };
-            PartitionRule::Expressions { columns: columns.clone(), expressions }
+            Ok(PartitionRule::Expressions { columns: columns.clone(), expressions })
         }
     };
-    let view = ViewDef { query: PlanVersion::CURRENT.mark(view.sql()), legs, ..view.clone() };
+
+    let scans = view.scans();
+    let feeders: BTreeMap<&str, _> = scans.iter().map(|leg| (leg.name.as_str(), (leg.feeder, &leg.schema))).collect();
+    let stages = stages_as(view, PlanVersion::CURRENT)?;
+    let stack = stacked(&table.name, &stages, &|name| feeders[name], table.regions.len() as u32, &partition)?;
+    let (query, Stage { schema, partition, legs, .. }) = last_stage(stack, view.sql(), view.heals());
+    let view = ViewDef { query, legs, ..view.clone() };
     Ok(catalog::CreateTable {
         schema,
         partition,

@@ -113,12 +113,13 @@ impl Select {
         Ok(())
     }
 
-    /// Removes the unused columns from the input. Returns the former positions of the others.
-    pub fn prune(&mut self) -> Result<Vec<usize>> {
+    /// Removes the unused columns from the input, except those at `kept`. Returns the former positions of the others.
+    pub fn prune(&mut self, kept: &[usize]) -> Result<Vec<usize>> {
         let columns = self.filters.iter().chain(&self.outputs).flat_map(Expr::column_refs);
         let names: BTreeSet<&str> = columns.map(|column| column.name()).collect();
         let fields = self.input.fields();
-        let used: Vec<usize> = (0..fields.len()).filter(|at| names.contains(fields[*at].name().as_str())).collect();
+        let used: Vec<usize> =
+            (0..fields.len()).filter(|at| kept.contains(at) || names.contains(fields[*at].name().as_str())).collect();
         self.input = unqualified(used.iter().map(|at| fields[*at].clone()).collect())?;
         output_columns(&self.input)?;
         Ok(used)
@@ -201,7 +202,7 @@ impl Walk<'_> {
         for filter in take(&mut reader.filters) {
             self.restrict(&mut stage.select, &filter, &reader.input)?;
         }
-        stage.select.outputs = reader.prune()?.into_iter().map(|at| stage.select.outputs[at].clone()).collect();
+        stage.select.outputs = reader.prune(&[])?.into_iter().map(|at| stage.select.outputs[at].clone()).collect();
 
         // The reader only counts rows, but a view needs a column.
         if stage.select.outputs.is_empty() {

@@ -1,5 +1,6 @@
 //! Plans a top-N of a view: `ORDER BY .. LIMIT n`, or a filter on `row_number()`.
 
+use std::collections::BTreeSet;
 use std::mem::take;
 use std::sync::Arc;
 
@@ -88,7 +89,7 @@ impl Walk<'_> {
             if top.has_rank { self.take_limit(&mut select)? } else { top.limit.ok_or_else(order_without_limit)? };
         let keys = key_types(&mut top.partition, &input)?;
         key_types(&mut top.sorted, &input)?;
-        self.stages.ties[top.number] = select.prune()?;
+        self.stages.ties[top.number] = select.prune(self.shared.get(top.number).map_or(&[], Vec::as_slice))?;
 
         let kept = select.input.fields().iter().map(|field| column(field.name()));
         let outputs: Vec<Expr> = top.partition.iter().cloned().chain(top.sorted).chain(kept).collect();
@@ -160,12 +161,29 @@ fn greatest_rank(filter: &Expr, rank: &Expr) -> Option<u64> {
 
 /// Makes each top-N of `plan` choose among tied rows as `view` does. `plan` is the view's query, and is not optimized yet.
 pub fn break_ties(view: &ViewDef, plan: LogicalPlan) -> Result<LogicalPlan> {
-    let is_top = |node: &LogicalPlan| Ok(matches!(node, LogicalPlan::Sort(_) | LogicalPlan::Window(_)));
-    if !plan.exists(is_top).map_err(invalid)? {
+    if tops(&plan).is_empty() {
         return Ok(plan);
     }
 
-    with_order(plan, stages_as(view, view.plan_version())?.ties)
+    // This also holds an older view to one winner.
+    let ties = shared_ties(&plan, &stages_as(view, view.plan_version())?.ties);
+    with_order(plan, ties)
+}
+
+/// Gives all copies of a top-N the columns that any of them has in `ties`. A WITH query is copied for each reader.
+pub(super) fn shared_ties(plan: &LogicalPlan, ties: &[Vec<usize>]) -> Vec<Vec<usize>> {
+    let tops = tops(plan);
+    let of_copies = |top: &&LogicalPlan| {
+        let copies = tops.iter().zip(ties).filter(|(other, _)| *other == top);
+        Vec::from_iter(BTreeSet::from_iter(copies.flat_map(|(_, columns)| columns.iter().copied())))
+    };
+    tops.iter().map(of_copies).collect()
+}
+
+/// The top-Ns of `plan`, from the scans upwards.
+fn tops(plan: &LogicalPlan) -> Vec<&LogicalPlan> {
+    let own = matches!(plan, LogicalPlan::Sort(_) | LogicalPlan::Window(_)).then_some(plan);
+    plan.inputs().into_iter().flat_map(tops).chain(own).collect()
 }
 
 /// Appends the columns in `ties` to the order of each top-N. It also gives `row_number()` a frame of ROWS: the function

@@ -85,6 +85,13 @@ fn meaning(plan: &ViewPlan) -> impl PartialEq + use<> {
     (plan.columns.clone(), fold, expressions(plan).map(text).collect::<Vec<_>>())
 }
 
+/// As [`meaning`], with the join or the top-N.
+pub(super) fn meaning_of_stage(stage: &StagePlan) -> impl PartialEq + use<> {
+    let keyed =
+        stage.keyed.clone().map(|keyed| (keyed.operator, keyed.keys, keyed.result.filter, keyed.result.outputs));
+    (meaning(&stage.plan), keyed)
+}
+
 /// Whether `plan` has a `date_bin` that version 1 computed as NULL for some times. It had a result for a TIMESTAMP(9) without
 /// an origin.
 fn had_null_bins(plan: &ViewPlan) -> bool {

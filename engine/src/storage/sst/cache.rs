@@ -2,6 +2,7 @@
 //!
 //! Only key lookups and short reads use it, because a full scan would evict everything and get no hits. The blocks of a
 //! deleted file stay until they are evicted. A sixteenth of the cache holds [merge orders](super::overlap).
+//! Three sixteenths hold [verified bytes](super::fetch) that the next read is likely to need.
 
 use std::fmt;
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -26,6 +27,7 @@ pub struct BlockCache {
     // The hasher has no seed, so eviction is deterministic.
     blocks: Cache<BlockId, Arc<Rows>, Bytes, BuildHasherDefault<DefaultHasher>>,
     orders: Cache<OrderId, Arc<MergeOrder>, Bytes, BuildHasherDefault<DefaultHasher>>,
+    spans: Cache<SpanId, bytes::Bytes, Bytes, BuildHasherDefault<DefaultHasher>>,
     /// How many files were opened.
     files: AtomicU64,
 }
@@ -40,6 +42,9 @@ pub(super) struct BlockId {
     /// Positions in the file.
     pub(super) columns: Arc<[usize]>,
 }
+
+/// A file's number, and some of its bytes.
+type SpanId = (u64, std::ops::Range<u64>);
 
 /// Weighs entries by their memory.
 #[derive(Clone)]
@@ -58,6 +63,12 @@ impl Weighter<OrderId, Arc<MergeOrder>> for Bytes {
     }
 }
 
+impl Weighter<SpanId, bytes::Bytes> for Bytes {
+    fn weight(&self, _: &SpanId, bytes: &bytes::Bytes) -> u64 {
+        (size_of::<(SpanId, bytes::Bytes)>() + bytes.len()) as u64
+    }
+}
+
 impl BlockCache {
     /// A cache with a capacity of `bytes`. With 0 it keeps nothing.
     pub fn new(bytes: u64) -> Arc<BlockCache> {
@@ -69,10 +80,12 @@ impl BlockCache {
                 .build()
                 .expect("both capacities are given")
         };
-        let (of_blocks, of_orders) = (options(bytes - bytes / 16, SHARDS), options(bytes / 16, 1));
+        let (of_blocks, of_orders) = (options(bytes - bytes / 4, SHARDS), options(bytes / 16, 1));
         let blocks = Cache::with_options(of_blocks, Bytes, BuildHasherDefault::default(), DefaultLifecycle::default());
         let orders = Cache::with_options(of_orders, Bytes, BuildHasherDefault::default(), DefaultLifecycle::default());
-        Arc::new(BlockCache { blocks, orders, files: AtomicU64::default() })
+        let of_spans = options(bytes / 16 * 3, 1);
+        let spans = Cache::with_options(of_spans, Bytes, BuildHasherDefault::default(), DefaultLifecycle::default());
+        Arc::new(BlockCache { blocks, orders, spans, files: AtomicU64::default() })
     }
 
     /// Allocates a file number that is unique in this cache.
@@ -86,6 +99,14 @@ impl BlockCache {
 
     pub(super) fn put(&self, id: BlockId, rows: Arc<Rows>) {
         self.blocks.insert(id, rows);
+    }
+
+    pub(super) fn span(&self, id: &SpanId) -> Option<bytes::Bytes> {
+        self.spans.get(id)
+    }
+
+    pub(super) fn put_span(&self, id: SpanId, bytes: bytes::Bytes) {
+        self.spans.insert(id, bytes);
     }
 
     pub(super) fn order(&self, id: &OrderId) -> Option<Arc<MergeOrder>> {

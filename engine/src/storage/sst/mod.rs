@@ -4,11 +4,13 @@
 //! first. The footer holds an [`Index`] with the schema, the first key of each block, sequences and checksums.
 //!
 //! Every byte is verified before use. The manifest has the footer's checksum, and the footer has that of each column
-//! chunk, the unit of reading. (The Parquet library writes no page checksums.) A mismatch is [`Error::Damaged`].
+//! chunk. If a row group has several blocks, it also has Parquet's offset index and a checksum of each *sector* of 4 KiB,
+//! so that one block can be read alone. (The Parquet library writes no page checksums.) A mismatch is [`Error::Damaged`].
 //!
 //! A file contains neither its id nor its replica's, so a raft snapshot can send it unchanged.
 
 mod cache;
+mod fetch;
 mod overlap;
 mod reader;
 mod stretch;
@@ -61,7 +63,7 @@ pub struct FileMeta {
     pub checksum: u32,
     /// The version of the schema that it was written with.
     pub schema_version: u64,
-    /// Length of the file's footer (Parquet metadata, its length, magic).
+    /// Length of the file's footer (Parquet's offset index and metadata, its length, magic).
     pub footer_bytes: u32,
     /// CRC-32 of the footer.
     pub footer_checksum: u32,
@@ -77,6 +79,11 @@ impl FileMeta {
 
 /// The key of [`Index`] in the metadata of the file; the value is its postcard form in hexadecimal digits.
 pub const INDEX_KEY: &str = "seedbed.index";
+
+/// The key of the CRC-32 of each sector before the footer: little-endian, in hexadecimal digits.
+const SECTORS_KEY: &str = "seedbed.sectors";
+
+const SECTOR_BYTES: u64 = 4 << 10;
 
 /// The version of the layout that is written, and the only one that is read.
 const FORMAT: u16 = 4;

@@ -310,3 +310,28 @@ fn a_file_of_another_layout_is_not_damaged() {
         [Ok(()), Err("mismatch"), Err("mismatch")]
     );
 }
+
+#[test]
+fn a_read_by_key_fetches_and_checks_only_the_sectors_of_its_block() {
+    let (disk, memtable) = (disk(), Arc::new(Memtable::new(schema())));
+    let value = |ts: i64| ts.wrapping_mul(0x1e37_79b9_7f4a_7c15);
+    put(&memtable, &Vec::from_iter((0..100_000).map(|ts| row("a", ts, value(ts)))), Sequence(1));
+    let meta = flush(&disk, 7, &[memtable], &Options::default()).unwrap();
+    let sst = Arc::new(block_on(Sst::open(&*disk, DIR, meta.clone(), &BlockCache::new(0))).unwrap());
+    let only = Some(Arc::from([meta_key("a", 70_000)]));
+    let scan = Scan { columns: vec!["v".to_string()], upto: Sequence(100_000), only, ..Scan::default() };
+
+    let sectors = (meta.bytes - u64::from(meta.footer_bytes)).div_ceil(SECTOR_BYTES);
+    let mut read = 0;
+    for sector in 0..sectors {
+        let flip = || disk.damage(&path(DIR, meta.id), |bytes| bytes[(sector * SECTOR_BYTES) as usize] ^= 1);
+        flip();
+        match block_on(Merge::visible(&rules(&schema()), [], [sst.clone()], &scan, 16).unwrap().next()) {
+            Err(Error::Damaged { .. }) => read += 1,
+            rows => assert_eq!(Value::of_cell(rows.unwrap().unwrap().batch.column(0), 0), Value::Int(value(70_000))),
+        }
+        flip();
+    }
+    // The block's values take four sectors. Most of the others hold dictionaries.
+    assert!((4..sectors / 6).contains(&read), "{read} of {sectors}");
+}

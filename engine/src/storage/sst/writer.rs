@@ -13,7 +13,7 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::ColumnPath;
 use tokio::task::yield_now;
 
-use super::{FORMAT, FileMeta, Group, INDEX_KEY, Index, folder, path, unwritable};
+use super::{FORMAT, FileMeta, Group, INDEX_KEY, Index, SECTOR_BYTES, SECTORS_KEY, folder, path, unwritable};
 use crate::disk::{Disk, File, Open, remove_if_there};
 use crate::error::{Error, Result};
 use crate::options::Options;
@@ -28,7 +28,7 @@ const ZSTD_LEVEL: i32 = 1;
 /// Maximum rows of a block, the unit of decoding. The index has the first key of each block.
 const BLOCK_ROWS: usize = 2_048;
 
-/// Approximate size limit of a row group. Reading one row fetches whole column chunks of its group.
+/// Approximate size limit of a row group. A scan fetches whole column chunks.
 const GROUP_BYTES: usize = 8 << 20;
 
 /// After a batch of so many rows the writer lets other tasks run.
@@ -144,6 +144,8 @@ struct Encoder {
     /// Bytes handed out.
     written: u64,
     checksum: crc32fast::Hasher,
+    /// The checksum of each sector so far. None: a row group is one block.
+    sectors: Option<Vec<u32>>,
     times: Option<(i64, i64)>,
     last_key: Option<Key>,
     dead: u64,
@@ -159,6 +161,7 @@ impl Encoder {
             ..LEAST_COMPRESSED => Compression::UNCOMPRESSED,
             _ => Compression::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL)?),
         };
+        let has_sectors = most.min(group_rows as u64) > block_rows as u64;
         let versions = [ColumnPath::from(SEQUENCE_COLUMN), ColumnPath::from(OP_COLUMN)];
         let mut properties = WriterProperties::builder()
             .set_compression(compression)
@@ -169,7 +172,7 @@ impl Encoder {
             // Reading one row decodes the whole dictionary, so keep it small.
             .set_dictionary_page_size_limit(DICTIONARY_BYTES)
             .set_statistics_enabled(EnabledStatistics::Chunk)
-            .set_offset_index_disabled(true);
+            .set_offset_index_disabled(!has_sectors);
         for column in versions {
             properties = properties.set_column_dictionary_enabled(column.clone(), false);
             if column.string().as_str() == SEQUENCE_COLUMN {
@@ -185,6 +188,7 @@ impl Encoder {
             group: None,
             written: 0,
             checksum: crc32fast::Hasher::new(),
+            sectors: has_sectors.then(Vec::new),
             times: None,
             last_key: None,
             dead: 0,
@@ -228,6 +232,10 @@ impl Encoder {
         }
         let index = postcard::to_allocvec(&self.index).map_err(|err| ParquetError::External(Box::new(err)))?;
         self.writer.append_key_value_metadata(KeyValue::new(INDEX_KEY.to_string(), Some(to_hex(&index))));
+        if let Some(sectors) = self.sectors.take() {
+            let bytes: Vec<u8> = sectors.into_iter().flat_map(u32::to_le_bytes).collect();
+            self.writer.append_key_value_metadata(KeyValue::new(SECTORS_KEY.to_string(), Some(to_hex(&bytes))));
+        }
         self.writer.finish()?;
         let footer = self.take()?;
 
@@ -314,6 +322,9 @@ impl Encoder {
         self.writer.sync()?;
         let bytes = std::mem::take(self.writer.inner_mut());
         self.checksum.update(&bytes);
+        if let Some(sectors) = &mut self.sectors {
+            extend_sectors(sectors, self.written, &bytes);
+        }
         self.written += bytes.len() as u64;
         Ok(bytes.into())
     }
@@ -327,6 +338,18 @@ impl Group {
             self.mixed.push(last);
         }
     }
+}
+
+/// Adds `bytes`, which start at `offset` of the file, to the checksums of its sectors.
+fn extend_sectors(sectors: &mut Vec<u32>, offset: u64, bytes: &[u8]) {
+    let room = (offset.next_multiple_of(SECTOR_BYTES) - offset) as usize;
+    let (of_last, rest) = bytes.split_at(room.min(bytes.len()));
+    if let Some(last) = sectors.last_mut() {
+        let mut hasher = crc32fast::Hasher::new_with_initial(*last);
+        hasher.update(of_last);
+        *last = hasher.finalize();
+    }
+    sectors.extend(rest.chunks(SECTOR_BYTES as usize).map(crc32fast::hash));
 }
 
 fn file_schema(schema: &Schema) -> SchemaRef {

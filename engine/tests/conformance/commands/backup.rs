@@ -122,6 +122,24 @@ fn a_backup_restores_views_with_stages_and_with_errors() {
 }
 
 #[test]
+fn a_restored_view_keeps_its_meaning_after_its_tables_have_changed() {
+    let source = Local::started(1);
+    source.csv(
+        "CREATE TABLE a (k INT PRIMARY KEY, spare INT); INSERT INTO a VALUES (1, 0), (3, 0);
+        CREATE TABLE b (k INT PRIMARY KEY, name STRING); INSERT INTO b VALUES (1, 'x');
+        CREATE MATERIALIZED VIEW ambiguous AS SELECT name FROM a JOIN b ON a.k = b.k;
+        CREATE MATERIALIZED VIEW matched AS SELECT count(*) AS pairs FROM a NATURAL JOIN b;
+        CREATE MATERIALIZED VIEW dropped AS WITH a AS (SELECT k, spare FROM a) SELECT sum(k) AS total FROM a;
+        ALTER TABLE a ADD COLUMN name STRING; ALTER TABLE a DROP COLUMN spare",
+    );
+    source.run(&["backup", "copy"]).ok();
+
+    let target = Local::started(1);
+    target.run(&["restore", source.path("copy").to_str().unwrap()]).ok();
+    assert_eq!(target.csv("SELECT * FROM ambiguous, matched, dropped"), "name,pairs,total\nx,1,4\n");
+}
+
+#[test]
 fn a_backup_of_format_1_restores_and_a_newer_one_is_refused() {
     let local = Local::started(1);
     local.write("manifest.json", r#"{"format": 2}"#);

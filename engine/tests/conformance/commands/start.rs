@@ -65,3 +65,15 @@ fn three_nodes_serve_while_one_is_down_and_end_with_their_parent() {
     assert!((1..=3).all(|node| TcpStream::connect(local.addr("nodes", node)).is_err()));
     local.run(&["sql", "SELECT 1"]).fails(&["none of the 3 nodes"]);
 }
+
+#[test]
+fn a_removed_node_is_neither_launched_nor_offered() {
+    let mut local = Local::started(4);
+    local.run(&["sql", "--node", "2", "ADMIN REMOVE NODE 1; WAIT FOR CLUSTER TIMEOUT '2m'"]).ok();
+    until("the removal is marked", || local.path("seedbed-data/node1.removed").exists().then_some(()));
+    assert_eq!(local.stop(), Some(0));
+
+    let banner = local.start(&[]);
+    assert!(banner.contains("3 nodes") && !banner.contains(&local.addr("postgres", 1)), "{banner}");
+    assert!(!local.path("seedbed-data/node1.pid").exists());
+}

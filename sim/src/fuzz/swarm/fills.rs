@@ -312,6 +312,12 @@ impl Walk {
         for paused in self.catalog.jobs.clone().into_iter().filter(|job| job.is_paused) {
             self.control(Job { is_paused: false, ..paused }, "RESUME", "");
         }
+        // A rate suits the rows of a table. A join can multiply them beyond any timeout.
+        if self.catalog.relations.iter().any(|view| view.query.contains(" JOIN ")) {
+            for limited in self.catalog.jobs.clone().into_iter().filter(|job| job.is_limited && !job.is_ready) {
+                self.control(Job { is_limited: false, ..limited }, "ALTER", " UNSET rate_limit");
+            }
+        }
         let statement = Statement::new(format!("WAIT FOR {} TIMEOUT '8m'", job.object()));
         let statement = statement.or_if(self.is_fragile(job), VIEW_FAILED);
         self.catalog.put_job(Job { is_ready: true, is_paused: false, ..job.clone() });

@@ -1,7 +1,7 @@
 //! The items of a FROM clause that keep state in a view: joins, top-Ns and aggregates. Under another such operator, each
 //! becomes a hidden stage.
 
-use super::catalog::Relation;
+use super::catalog::{Merge, Relation};
 use super::queries::{Query, names, qualified, select};
 use super::values::Term;
 use super::walk::Walk;
@@ -16,7 +16,10 @@ impl Walk {
             return (format!("{} AS a", relation.name), qualified("a", &relation.terms()));
         }
         let (from, terms) = self.stateful(relation, depth - 1, query);
-        let table = self.dice.any(self.catalog.relations.iter().filter(|table| table.is_writable()));
+        // An append table repeats its row numbers. A second join with it would make thousands of rows.
+        let may_repeat = |table: &Relation| table.merge == Merge::Append && query.shapes.contains(&"join");
+        let table =
+            self.dice.any(self.catalog.relations.iter().filter(|table| table.is_writable() && !may_repeat(table)));
         let shape = self.dice.weighted(&[
             ("join", if table.is_some() { 6 } else { 0 }),
             ("rank", 3),

@@ -74,7 +74,6 @@ fn what_cannot_be_decided_is_skipped() {
     ] {
         assert_eq!(verdict(sql, &[&[-1]]).0, Err(skip), "{sql}");
     }
-    assert!(Reference::default().is_volatile("SELECT k FROM t WHERE RANDOM() < 0.5"));
 }
 
 #[test]

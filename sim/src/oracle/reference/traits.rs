@@ -3,7 +3,7 @@
 //! A query is *portable* if the engine means the same by it as DataFusion. It may use joins, UNION of equal types,
 //! DISTINCT, GROUP BY, uncorrelated subqueries, comparisons of equal types, and the common operators, functions and
 //! aggregates on booleans, integers, doubles and strings. It may not compute with decimals, times, FLOATs, NaN or
-//! infinity, or use windows: `engine/src/sql/compat` corrects those.
+//! infinity, sort floats, or use windows: `engine/src/sql/compat` corrects those.
 
 use std::collections::BTreeSet;
 
@@ -87,6 +87,11 @@ impl Traits {
             LogicalPlan::Limit(_) | LogicalPlan::Distinct(Distinct::On(_)) => self.depends_on_order = true,
             LogicalPlan::Distinct(_) => self.has_distinct = true,
             LogicalPlan::Subquery(_) => self.has_subquery = true,
+            // DataFusion sorts -0.0 before 0.0.
+            LogicalPlan::Sort(sort) => {
+                self.is_portable &=
+                    sort.expr.iter().all(|key| key.expr.get_type(sort.input.schema()).is_ok_and(|of| !of.is_floating()))
+            }
             LogicalPlan::Unnest(_) => self.is_portable = false,
             LogicalPlan::Union(union) => {
                 let types = |plan: &LogicalPlan| -> Vec<DataType> {

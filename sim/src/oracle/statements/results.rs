@@ -97,7 +97,7 @@ impl<'a> Comparison<'a> {
             return Err(Skip::TooLarge);
         }
         tally.has_budget()?;
-        if self.scene.reference.is_volatile(sql) {
+        if crate::statement::Facts::of(statement).is_volatile() {
             return Err(Skip::Volatile);
         }
         match (statement, output) {

@@ -18,6 +18,7 @@ use crate::oracle::fills::FillOracle;
 use crate::oracle::model::Model;
 use crate::oracle::statements::Ticket;
 use crate::oracle::{Violation, fail};
+use crate::statement::{Kind, kind};
 
 /// A FLUSH that has no answer yet.
 pub(super) struct Flush {
@@ -55,8 +56,10 @@ impl ViewOracle {
         fills: &FillOracle,
     ) {
         // Most statements are long INSERTs, which are not worth parsing again.
-        let may_be = sql.as_bytes().windows(5).take(200).any(|word| word.eq_ignore_ascii_case(b"flush"));
-        let Some(Ok(Statement::Flush { view: only, .. })) = may_be.then(|| parse(sql)) else { return };
+        if kind(sql) != Some(Kind::Flush) {
+            return;
+        }
+        let Ok(Statement::Flush { view: only, .. }) = parse(sql) else { return };
         let ready = meta.views().filter(|(_, view)| view.state == ViewState::Ready).map(|(table, _)| table);
         let regions = meta.tables().filter(|table| table.view.is_none()).flat_map(|table| &table.regions);
         let mut flush = Flush {

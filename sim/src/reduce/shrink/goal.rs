@@ -13,12 +13,8 @@ use crate::scenario::build::statement;
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::steps::{all_steps, fault_of, retain_steps};
 use crate::scenario::{Action, Scenario, Statement, Step, Until, WorkloadKind};
+use crate::statement::{Kind, facts, kind};
 use crate::text::without_numbers;
-
-/// A query without these words returns no new row when rows are removed from its table.
-const NOT_MONOTONE: &[&str] = &[
-    "having", "except", "exists", "join", "limit", "offset", "over", "count", "sum", "avg", "min", "max", "any", "all",
-];
 
 /// A failure, and what the scenario must keep for it to mean the same.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,7 +161,7 @@ impl Goal {
             Action::Fault(_) => grounds.needs_faults,
             Action::Load(load) => !grounds.is_monotone && grounds.relations.contains(&load.table),
             Action::Sql(one) => {
-                grounds.is_changed_by(&one.sql) || repairs(at) && one.sql.to_lowercase().starts_with("wait")
+                grounds.is_changed_by(&one.sql) || repairs(at) && kind(&one.sql).is_some_and(Kind::is_wait)
             }
             Action::Repeat { steps, .. } => !words(steps).is_disjoint(&grounds.relations) && !grounds.is_monotone,
             Action::Join(_) => !grounds.relations.is_empty() && !grounds.is_monotone,
@@ -178,14 +174,16 @@ impl Goal {
 
 impl Grounds {
     fn of_query(query: &str) -> Grounds {
-        let words = words(&query);
-        // The engine compares two things of its own: they must agree whatever the rows are.
-        if words.contains("admin") {
-            return Grounds::default();
+        // Too many names only keep more steps.
+        let relations = words(&query);
+        match facts(query) {
+            // The engine compares two things of its own: they must agree whatever the rows are.
+            Some(facts) if facts.kind.is_admin() => Grounds::default(),
+            Some(facts) => {
+                Grounds { relations, is_monotone: facts.is_monotone(), needs_faults: facts.reads_system_table() }
+            }
+            None => Grounds { relations, ..Grounds::default() },
         }
-        let has_subquery = query.to_lowercase().matches("select").count() > 1;
-        let is_monotone = !has_subquery && !NOT_MONOTONE.iter().any(|word| words.contains(*word));
-        Grounds { needs_faults: words.contains("sys"), relations: words, is_monotone }
     }
 
     /// Whether it reads a view, which needs time to follow its table.
@@ -194,11 +192,10 @@ impl Grounds {
     }
 
     fn is_changed_by(&self, sql: &str) -> bool {
-        let first = sql.split_whitespace().next().unwrap_or_default().to_lowercase();
-        let is_harmless = match first.as_str() {
-            "select" | "show" | "explain" => true,
-            "admin" => !self.needs_faults,
-            "insert" | "create" => self.is_monotone,
+        let is_harmless = match kind(sql) {
+            Some(Kind::Query | Kind::Show | Kind::Explain) => true,
+            Some(kind) if kind.is_admin() => !self.needs_faults,
+            Some(kind) if kind == Kind::Insert || kind.is_create() => self.is_monotone,
             _ => false,
         };
         !is_harmless && !words(&sql).is_disjoint(&self.relations)

@@ -5,18 +5,17 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use engine::sql::{AdminVerb, Statement as Parsed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::sql::Sql;
 use crate::plan::Plan;
 use crate::scenario::clients::names as client_names;
 use crate::scenario::fault::properties::{End, Role};
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
 use crate::scenario::{Action, Scenario, Statement, Step, Until, Wait, Workload, WorkloadKind};
+use crate::statement::{facts, kind};
 use crate::text::counted;
 
 /// How large a scenario is.
@@ -137,22 +136,10 @@ pub fn ends(scenario: &Scenario) -> BTreeSet<u32> {
 /// The name of the table, view, index, pin or column that a step creates.
 pub fn made_by(step: &Step) -> Option<String> {
     let Action::Sql(Statement { sql, error: None, .. }) = &step.action else { return None };
-    let first = sql.split_whitespace().next()?.to_lowercase();
-    if !["create", "admin", "alter"].contains(&first.as_str()) {
+    if kind(sql)?.is_write() {
         return None;
     }
-    let name = match engine::sql::parse(sql).ok()? {
-        Parsed::CreateTable(table) => table.name,
-        Parsed::CreateView(view) => view.name,
-        Parsed::CreateIndex { name, .. } | Parsed::Admin { verb: AdminVerb::Pin { name }, .. } => name,
-        Parsed::AlterTable(_) => {
-            let sql = Sql::parse(sql)?;
-            let after = sql.find("to").or_else(|| sql.find("add"))? + 1;
-            (after..).map_while(|at| sql.word(at)).find(|word| !["column", "if", "not", "exists"].contains(&&**word))?
-        }
-        _ => return None,
-    };
-    Some(name.to_lowercase())
+    Some(facts(sql)?.creates?.to_lowercase())
 }
 
 /// The words in all texts of a part, in lower case. The names that it needs are among them.

@@ -1,4 +1,4 @@
-//! The lines of one fill in format 1. They are compared with the files that earlier releases wrote, and never shown.
+//! Reproduces the fill snapshots of earlier releases. These lines are compared with reviewed files, and never shown.
 //!
 //! This wording must not change.
 
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::course::Resume;
 use super::impact::Impact;
-use super::outline::{Item, Outline};
+use super::outline::{Item, Outline, of_statement};
 use super::record::{Fired, Record};
 use super::snapshot::rounds;
 use crate::plan::Plan;
@@ -15,7 +15,27 @@ use crate::scenario::fault::Fault;
 use crate::scenario::progress::{FillDetail, Progress};
 use crate::scenario::steps::{all_steps, fault_of};
 
-/// Whether the snapshot has rows and keys: no table is written while any fill runs.
+/// A statement as commit ddec2ae guessed it from its words. A name or a string could turn exact rows into bounds.
+pub(super) fn guessed(sql: &str, start: Option<String>, may_fail: bool) -> Option<Item<'static>> {
+    let words = sql.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty());
+    let words: Vec<String> = words.map(str::to_lowercase).collect();
+    let has = |any: &[&str]| words.iter().any(|word| any.contains(&word.as_str()));
+    match (words.first()?.as_str(), of_statement(sql, start, may_fail)) {
+        ("alter", _) if has(&["rate_limit", "fill_rate_limit"]) => Some(Item::Throttle),
+        ("alter", _) if has(&["ttl"]) => words.get(2).cloned().map(Item::Expire),
+        (verb, Some(Item::Write(mut write))) => {
+            write.is_volatile = has(&["now", "random", "uuid", "current_timestamp", "current_time"]);
+            if verb != "insert" || !write.inputs.is_empty() {
+                write.inputs = words;
+            }
+            Some(Item::Write(write))
+        }
+        ("flush", item) => item,
+        (_, item) => item.filter(|item| !matches!(item, Item::Flush | Item::Throttle | Item::Expire(_))),
+    }
+}
+
+/// Whether the snapshot of format 1 has rows and keys: no table is written while any fill runs.
 pub(super) fn is_exact(plan: &Plan, outline: &Outline<'_>) -> bool {
     let resizes = |item: &Item<'_>| matches!(item, Item::Fault(Fault::Option(options)) if options.keys().any(|name| name.starts_with("fill_")));
     let mut of_rules = outline.rules.iter().flat_map(|(_, items)| items);

@@ -10,7 +10,7 @@ use super::course::Resume;
 use super::impact::{Impact, disrupts};
 use super::outline::{Fixed, Outline, Rounds};
 use super::record::{Fired, Record};
-use super::snapshot::{Snapshot, region, rounds};
+use super::snapshot::{region, rounds};
 use crate::run::hub::Ending;
 use crate::scenario::Rule;
 use crate::scenario::fault::Fault;
@@ -21,6 +21,7 @@ pub(super) struct Writer<'a> {
     record: &'a Record<'a>,
     fixed: Fixed<'a>,
     ending: Ending,
+    has_punctual_writes: bool,
 }
 
 /// The other faults that may come before a rule's fault.
@@ -59,35 +60,56 @@ impl<'a> Writer<'a> {
             None if fixed.rounds < Rounds::All && record.id.reads_stage(record.model) => Rounds::None,
             None => fixed.rounds,
         };
-        Writer { record, fixed, ending }
+        Writer { record, fixed, ending, has_punctual_writes: false }
     }
 
-    /// `title` is `view revenue`.
-    pub fn write(&self, title: &str, snapshot: &mut Snapshot) {
+    /// Places a rule's write where it was sent, as earlier releases did. The fill goes on until it is applied.
+    pub fn with_punctual_writes(self) -> Writer<'a> {
+        Writer { has_punctual_writes: true, ..self }
+    }
+
+    /// `title` is `view revenue`. Returns a sentence for each rule that came too late.
+    pub fn write(&self, title: &str, lines: &mut Vec<String>) -> Vec<String> {
+        let mut too_late = Vec::new();
         let record = self.record;
         let mut all = record.fired();
         let (skipped, twice) = record.skipped_and_repeated();
         // The schedule decides whether such a source had begun.
         if self.may_be_cut_short() && all.is_empty() && skipped + twice == 0 {
-            return;
+            return too_late;
         }
 
         let facts: Vec<String> = self.rows().into_iter().chain(self.batches()).collect();
         let colon = if facts.is_empty() { "" } else { ": " };
-        snapshot.lines.push(format!("{title} <- {}{colon}{}", record.source(), facts.join(", ")));
+        lines.push(format!("{title} <- {}{colon}{}", record.source(), facts.join(", ")));
 
         all.sort_by_key(|fired| (fired.progress.round().unwrap_or(u64::MAX), self.wanted(fired)));
         for fired in &all {
-            snapshot.lines.push(format!("  {}{}", self.place(fired), record.cause(fired.rule)));
+            lines.push(format!("  {}{}", self.place(fired), record.cause(fired.rule)));
             let sequel = self.sequel(fired).unwrap_or_else(|why| {
-                snapshot.too_late.push(why);
+                too_late.push(why);
                 Some("not resumed".to_string())
             });
-            snapshot.lines.extend(sequel.map(|sequel| format!("    {sequel}")));
+            lines.extend(sequel.map(|sequel| format!("    {sequel}")));
         }
 
         let again = if self.fixed.is_resized { self.batches_sent_again() } else { record.sent_again() };
-        snapshot.lines.push(record.totals(&again));
+        lines.push(record.totals(&again));
+        too_late.extend(all.iter().filter_map(|fired| self.late_write(fired)));
+        too_late
+    }
+
+    /// Says so if a write was meant for the middle of a round, and came after its last row because all remaining
+    /// batches were in flight. At an earlier place the schedule decides, and the snapshot has a bound.
+    fn late_write(&self, fired: &Fired<'_>) -> Option<String> {
+        let end = self.record.round(fired.progress).end;
+        let left = end.saturating_sub(fired.at.position);
+        let is_in_last_window = (1..=self.record.window().saturating_mul(self.record.fill.batch_rows)).contains(&left);
+        let is_late = fired.rule.after.is_none() && is_in_last_window && fired.at.written? >= end;
+        is_late.then(|| format!(
+                "rule \"{}\" did not write during the fill of {}: its first write was applied after the round's last row. \
+                 Use more rows, an earlier `progress`, a smaller `fill_window` or a `fill_rate_limit` for the view",
+fired.rule.name, self.record.fill.name))
     }
 
     /// Whether the fill may have ended before its last row.
@@ -193,7 +215,8 @@ impl<'a> Writer<'a> {
         let has_none_in_flight = is_at_start || record.window() == 1;
         let is_in_step = is_at_start || record.is_in_step() && others <= Others::Distant;
         let waits_for_other_sources = record.follows_all_starts(&fired.rule.name) && record.sources().count() > 1;
-        if waits_for_other_sources || record.fill.course.destinations.len() > 1 && !is_in_step {
+        let is_applied_later = !self.has_punctual_writes && record.journal.writers.contains_key(&fired.rule.name);
+        if is_applied_later || waits_for_other_sources || record.fill.course.destinations.len() > 1 && !is_in_step {
             return false;
         }
         match fired.impact {

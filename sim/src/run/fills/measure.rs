@@ -1,6 +1,7 @@
 //! The exact figures of each resume. They differ between seeds, so no snapshot has them.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use super::impact::{Impact, disrupts};
@@ -11,13 +12,14 @@ use crate::scenario::fault::Fault;
 use crate::text::printable_line;
 
 impl Record<'_> {
-    /// One for each fault of a `progress` rule that left rows to store, and one for each other new attempt.
-    pub(super) fn resumes(&self) -> Vec<Resumed> {
+    /// One for each fault of a `progress` rule that left rows to store, and one for each other new attempt or
+    /// leader of a destination. With each comes whether the attempt stayed the same.
+    pub(super) fn resumes(&self) -> Vec<(Resumed, bool)> {
         let batches = &self.fill.course.batches;
         let mut faults = self.fired();
         faults.retain(|fired| disrupts(&fired.rule.fault));
 
-        let mut found: Vec<(usize, Option<Resumed>)> = Vec::new();
+        let mut found: Vec<(usize, Option<(Resumed, bool)>)> = Vec::new();
         for fired in &faults {
             let Fired { at, rule, .. } = fired;
             let injected = at.time + rule.after.map_or(Duration::ZERO, |after| after.duration());
@@ -47,8 +49,22 @@ impl Record<'_> {
                 found.push((*next, self.measure(None, *next, *epoch, self.stored_before(*next))));
             }
         }
+        for (region, at) in &self.fill.failovers {
+            let Some(next) = batches.iter().position(|batch| batch.destination == *region && batch.time >= *at) else {
+                continue;
+            };
+            if found.iter().all(|(known, _)| known.abs_diff(next) > self.batches_in_flight()) {
+                let resumed = self.measure(None, next, batches[next].attempt.epoch, self.stored_before(next));
+                found.push((next, resumed.filter(|(resumed, _)| !resumed.was_undisturbed)));
+            }
+        }
         found.sort_by_key(|(next, _)| *next);
         found.into_iter().filter_map(|(_, resumed)| resumed).collect()
+    }
+
+    /// The most batches that are in flight to all destinations.
+    fn batches_in_flight(&self) -> usize {
+        (self.window() as usize).saturating_mul(self.fill.course.destinations.len())
     }
 
     /// The time of the fill's last progress before the batch `next`.
@@ -57,22 +73,30 @@ impl Record<'_> {
     }
 
     /// The resume at the batch `next`, after the attempt `epoch` was interrupted at the time `since`.
-    fn measure(&self, fired: Option<&Fired<'_>>, next: usize, epoch: u64, since: Duration) -> Option<Resumed> {
+    fn measure(&self, fired: Option<&Fired<'_>>, next: usize, epoch: u64, since: Duration) -> Option<(Resumed, bool)> {
         let course = &self.fill.course;
         let resume = course.resume(fired.map_or(0, |fired| fired.at.position), next)?;
         let (round, row, _) = course.row_after(resume.at)?;
-        Some(Resumed {
+
+        let last = next.saturating_add(self.batches_in_flight()).min(course.batches.len() - 1);
+        let period = fired.map_or(since, |fired| fired.at.time)..=course.batches[last].time;
+        let rows_resent = self.rows_resent(epoch..resume.attempt.epoch, next, period);
+        let is_of_same_attempt = course.batches[last].attempt.epoch == epoch;
+        let resumed = Resumed {
             fill: format!("{} <- {}", printable_line(&self.fill.name), snapshot::region(self.model, self.id.source)),
             rule: fired.map(|fired| fired.rule.name.clone()),
             round: round as u64,
             row,
-            rows_resent: self.rows_resent(epoch..resume.attempt.epoch, next),
+            rows_resent,
+            was_undisturbed: is_of_same_attempt && rows_resent == 0,
             took_ms: course.batches[next].time.saturating_sub(since).as_millis() as u64,
-        })
+        };
+        Some((resumed, is_of_same_attempt))
     }
 
-    /// The rows of the batches from `next` on that one of these attempts had sent already: the most of any destination.
-    fn rows_resent(&self, epochs: Range<u64>, next: usize) -> u64 {
+    /// The rows of the batches from `next` on that one of these attempts had sent already, and of those that were
+    /// sent again in `period`: the most of any destination.
+    fn rows_resent(&self, epochs: Range<u64>, next: usize, period: RangeInclusive<Duration>) -> u64 {
         let course = &self.fill.course;
         let resent = course.destinations.iter().map(|region| {
             let lost = match self.id.subject {
@@ -84,7 +108,18 @@ impl Record<'_> {
             let again = course.batches[next..].iter().filter(|batch| batch.destination == *region);
             // The positions of a batch also span the pages that had no row for its destination.
             let most = if self.fill.is_combined { u64::MAX } else { self.fill.batch_rows };
-            again.take(lost as usize).map(|batch| (batch.to - batch.from).min(most)).sum::<u64>()
+            let retried = self
+                .fill
+                .resent
+                .iter()
+                .map(|one| &one.batch)
+                .filter(|batch| batch.destination == *region && period.contains(&batch.time));
+            let by_end: BTreeMap<u64, u64> = again
+                .take(lost as usize)
+                .chain(retried)
+                .map(|batch| (batch.to, (batch.to - batch.from).min(most)))
+                .collect();
+            by_end.values().sum::<u64>()
         });
         resent.max().unwrap_or(0)
     }

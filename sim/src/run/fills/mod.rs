@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::event::Event;
+use engine::event::{Event, LaterEvent};
 use engine::options::Options;
 use engine::protocol::region::{Absorb, Taken};
 use engine::region::command::{Command, LegAnswer, decode_answer};
@@ -40,6 +40,7 @@ use super::hub;
 use crate::oracle::model::{Frontier, Model};
 use crate::oracle::{EPOCH_ATTEMPTS, is_shown};
 use crate::plan::Plan;
+use crate::scenario::fault::Fault;
 use crate::scenario::target::Region;
 use crate::scenario::{Rule, Trigger};
 
@@ -65,8 +66,8 @@ pub(super) struct Journal {
     /// The leader of each region's latest term.
     elected: BTreeMap<RegionId, Leader>,
     down: BTreeSet<NodeId>,
-    /// The names of the rules that change rows.
-    writers: BTreeSet<String>,
+    /// The rules that change rows, each with the first table that it writes.
+    writers: BTreeMap<String, String>,
     /// The last entry that any replica of a region applied.
     applied: BTreeMap<RegionId, u64>,
     /// By source and destination. A sent batch does not name its leg, so the legs of a view share a link.
@@ -100,6 +101,12 @@ struct Fill {
     missed: BTreeSet<String>,
     /// The index of each new attempt's first batch, with the epoch that worked before it.
     takeovers: Vec<(usize, u64)>,
+    /// Of a view: the batches that an attempt sent once more.
+    resent: Vec<Resent>,
+    /// Of a view: when a destination got a leader again.
+    failovers: Vec<(RegionId, Duration)>,
+    /// The rule whose leader transfer is on its way. Later faults of that leader wait for it.
+    transferring: Option<String>,
     /// The node of the current attempt has died.
     has_died: bool,
     /// The last attempt whose leader a rule has deposed.
@@ -124,6 +131,12 @@ struct Fill {
     refused: BTreeMap<u64, u64>,
 }
 
+struct Resent {
+    /// With the time at which it was sent again.
+    batch: Batch,
+    was_refused: bool,
+}
+
 /// A rule fired.
 struct Interruption {
     rule: String,
@@ -135,6 +148,8 @@ struct Interruption {
     attempt: Attempt,
     /// The batches that were stored by then.
     batches: usize,
+    /// If the rule writes to the source first: the stored position when the next write was applied.
+    written: Option<u64>,
 }
 
 /// The batches between a source region and a destination.
@@ -168,8 +183,7 @@ impl Journal {
             writers: plan
                 .rules
                 .iter()
-                .filter(|rule| outline::writes(plan, rule))
-                .map(|rule| rule.name.clone())
+                .filter_map(|rule| Some((rule.name.clone(), outline::first_written(plan, rule)?)))
                 .collect(),
             applied: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -226,6 +240,24 @@ impl Journal {
         Vec::new()
     }
 
+    pub fn record_later(&mut self, node: NodeId, event: &LaterEvent) {
+        let LaterEvent::BatchResent { source, destination, from, to, was_refused, .. } = event else { return };
+        let subject = Subject::View(LegId { view: destination.table(), leg: source.leg });
+        let Some(Fill { course, resent, .. }) = self.fills.get_mut(&FillId { subject, source: source.feeder }) else {
+            return;
+        };
+        let (from, to) = (course.position(from), course.position(to));
+        if from < to && !self.down.contains(&node) {
+            let batch = Batch { destination: *destination, attempt: course.attempt, from, to, time: hub::now() };
+            resent.push(Resent { batch, was_refused: *was_refused });
+        }
+    }
+
+    /// The injection of the rule's fault has ended, with any result.
+    pub fn injected(&mut self, rule: &str) {
+        self.fills.values_mut().for_each(|fill| _ = fill.transferring.take_if(|name| name == rule));
+    }
+
     /// The node has died, or is halted and about to die. Its attempts have ended, even if it leads the same term again.
     pub fn crashed(&mut self, node: NodeId) {
         self.down.insert(node);
@@ -252,9 +284,10 @@ impl Journal {
         let in_flight = |region| self.links.get(&(id.source, region)).is_some_and(|link| link.in_flight > 0);
         let position = fill.course.reached(place.progress, in_flight)?;
         let is_due = is_watched(model, id, place.region.as_ref(), rule.each.is_some())
-            && (!self.hits_leader(model, id, rule) || self.is_led(id))
+            && (!self.hits_leader(model, id, rule)
+                || self.is_led(id) && (fill.transferring.is_none() || position >= fill.course.len()))
             && !(self.deposes(model, id, rule) && fill.deposed == Some(fill.course.attempt))
-            && (!self.writers.contains(&rule.name) || self.have_all_begun(model, id));
+            && (!self.writers.contains_key(&rule.name) || self.have_all_begun(model, id));
         is_due.then_some(position)
     }
 
@@ -273,6 +306,10 @@ impl Journal {
             fill.deposed = Some(course.attempt);
         }
 
+        if deposes && matches!(rule.fault, Fault::TransferLeader { .. }) {
+            fill.transferring = Some(rule.name.clone());
+        }
+
         let stored = course.stored().max(position);
         fill.interruptions.push(Interruption {
             rule: rule.name.clone(),
@@ -280,6 +317,7 @@ impl Journal {
             stored,
             attempt: course.attempt,
             batches: course.batches.len(),
+            written: None,
             time: hub::now(),
         });
         kills && stored < course.len() && (fill.has_died || course.attempt.epoch > fill.worked)
@@ -361,6 +399,8 @@ impl Journal {
             if id.source == region && matches!(id.subject, Subject::Index(_)) {
                 fill.refused_in_a_row.0 = 0;
                 moved.push(Moved { id: *id, is_resumed: false });
+            } else if fill.course.destinations.contains(&region) && !fill.course.is_live {
+                fill.failovers.push((region, hub::now()));
             }
         }
         moved
@@ -401,11 +441,21 @@ impl Journal {
                     return self.batch_stored(region, &batch).into_iter().collect();
                 }
             }
+            Command::Write { .. } => self.written(model, region.table()),
             Command::Alter { .. } => return self.indexes_begun(model, region),
             Command::Backfill(chunk) => drop(self.chunks.insert(replica, chunk)),
             _ => {}
         }
         Vec::new()
+    }
+
+    fn written(&mut self, model: &Model, table: TableId) {
+        let Some(table) = model.table(table) else { return };
+        for (_, fill) in self.fills.iter_mut().filter(|(id, _)| id.source.table() == table.id) {
+            for one in fill.interruptions.iter_mut().filter(|one| self.writers.get(&one.rule) == Some(&table.name)) {
+                one.written.get_or_insert_with(|| fill.course.stored());
+            }
+        }
     }
 
     fn attempt(&self, source: RegionId, epoch: u64) -> Attempt {

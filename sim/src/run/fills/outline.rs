@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::sql::{Source, Statement, WaitFor, parse};
+use engine::sql::{Statement, WaitFor};
 
 use crate::plan::Plan;
 use crate::scenario::fault::Fault;
-use crate::scenario::rule_sql::{statements, words};
+use crate::scenario::rule_sql::statements;
 use crate::scenario::{Action, Rule, Step, Trigger, Unknown, Until, WorkloadKind};
-
-/// Functions whose values differ between runs.
-const VOLATILE: [&str; 5] = ["now", "random", "uuid", "current_timestamp", "current_time"];
+use crate::statement::{Facts, Kind, parse};
 
 pub(super) struct Outline<'a> {
     pub steps: Vec<Item<'a>>,
@@ -18,6 +16,9 @@ pub(super) struct Outline<'a> {
     /// The writes of the workloads that no rule starts.
     workloads: Vec<Item<'a>>,
 }
+
+/// Makes the item of a statement, from its text, its `start`, and whether it may fail.
+pub(super) type Read = fn(&str, Option<String>, bool) -> Option<Item<'static>>;
 
 /// The part of a step or a rule that concerns fills.
 pub(super) enum Item<'a> {
@@ -49,8 +50,10 @@ pub(super) struct Write {
     /// It runs in the background under this name.
     pub start: Option<String>,
     may_fail: bool,
-    /// The words of the statement, if it computes its rows.
-    inputs: Vec<String>,
+    /// The tables that it reads.
+    pub inputs: Vec<String>,
+    /// It calls a function of time or chance.
+    pub is_volatile: bool,
 }
 
 /// The rounds that have the same rows in every run.
@@ -73,13 +76,13 @@ pub(super) struct Fixed<'a> {
 }
 
 impl<'a> Outline<'a> {
-    pub fn of(plan: &'a Plan) -> Outline<'a> {
+    pub fn of(plan: &'a Plan, read: Read) -> Outline<'a> {
         let mut steps = Vec::new();
-        follow(&plan.steps, &mut steps);
+        follow(&plan.steps, read, &mut steps);
         let free = plan.workloads.iter().filter(|workload| !plan.rules.iter().any(|rule| rule.starts(&workload.name)));
         Outline {
             steps,
-            rules: plan.rules.iter().map(|rule| (rule, of_rule(plan, rule))).collect(),
+            rules: plan.rules.iter().map(|rule| (rule, of_rule(plan, rule, read))).collect(),
             workloads: free.flat_map(|workload| of_workload(&workload.kind)).collect(),
         }
     }
@@ -128,9 +131,8 @@ impl<'a> Outline<'a> {
                     fixed.is_awaited |= unaffected.take().is_some();
                 }
                 Item::Fired(rule) if has_begun(rule) => unaffected = unaffected.and(Some(Rounds::First)),
-                Item::Write(Write { table, start, may_fail, inputs }) => {
-                    let varies = |word: &String| VOLATILE.contains(&word.as_str()) || racing.contains(word.as_str());
-                    if *may_fail || inputs.iter().any(varies) {
+                Item::Write(Write { table, start, may_fail, inputs, is_volatile }) => {
+                    if *may_fail || *is_volatile || inputs.iter().any(|input| racing.contains(input.as_str())) {
                         racing.insert(table.as_str());
                     }
                     started.extend(start.as_deref().map(|start| (start, table.as_str())));
@@ -184,23 +186,23 @@ impl Item<'_> {
     }
 }
 
-/// Whether the rule changes rows, itself or through a workload.
-pub(super) fn writes(plan: &Plan, rule: &Rule) -> bool {
-    of_rule(plan, rule).iter().any(|item| item.table().is_some())
+/// The first table whose rows the rule changes, itself or through a workload.
+pub(super) fn first_written(plan: &Plan, rule: &Rule) -> Option<String> {
+    of_rule(plan, rule, of_statement).iter().find_map(Item::table).map(str::to_string)
 }
 
-fn follow<'a>(steps: &'a [Step], items: &mut Vec<Item<'a>>) {
+fn follow<'a>(steps: &'a [Step], read: Read, items: &mut Vec<Item<'a>>) {
     for step in steps {
         match &step.action {
             Action::Sql(step) => {
                 let may_fail = step.unknown == Unknown::Ignore || step.answers().iter().any(|one| one.error.is_some());
-                items.extend(of_statement(&step.sql, step.start.clone(), may_fail));
+                items.extend(read(&step.sql, step.start.clone(), may_fail));
             }
             Action::Load(load) => items.push(Item::Write(Write {
                 table: load.table.clone(),
                 start: load.start.clone(),
                 may_fail: load.unknown == Unknown::Ignore,
-                inputs: Vec::new(),
+                ..Write::default()
             })),
             Action::Join(name) => items.push(Item::Join(name)),
             Action::Wait(wait) => match &wait.until {
@@ -209,17 +211,17 @@ fn follow<'a>(steps: &'a [Step], items: &mut Vec<Item<'a>>) {
                 _ => {}
             },
             // Twice, because its end comes before its start.
-            Action::Repeat { times, steps } => (0..(*times).min(2)).for_each(|_| follow(steps, items)),
+            Action::Repeat { times, steps } => (0..(*times).min(2)).for_each(|_| follow(steps, read, items)),
             Action::Fault(fault) => items.push(Item::Fault(fault)),
             _ => {}
         }
     }
 }
 
-fn of_rule<'a>(plan: &Plan, rule: &'a Rule) -> Vec<Item<'a>> {
+fn of_rule<'a>(plan: &Plan, rule: &'a Rule, read: Read) -> Vec<Item<'a>> {
     match (plan.workloads.iter().find(|workload| rule.starts(&workload.name)), &rule.fault) {
         (Some(workload), _) => of_workload(&workload.kind),
-        (None, Fault::Sql(sql)) => statements(sql).iter().filter_map(|sql| of_statement(sql, None, false)).collect(),
+        (None, Fault::Sql(sql)) => statements(sql).iter().filter_map(|sql| read(sql, None, false)).collect(),
         (None, fault) => vec![Item::Fault(fault)],
     }
 }
@@ -237,39 +239,31 @@ fn of_workload<'a>(kind: &WorkloadKind) -> Vec<Item<'a>> {
     tables.into_iter().map(|table| Item::Write(Write { table: table.to_string(), ..Write::default() })).collect()
 }
 
-fn of_statement<'a>(sql: &str, start: Option<String>, may_fail: bool) -> Option<Item<'a>> {
-    let mut inputs = words(sql);
-    let has = |wanted: &str| inputs.iter().any(|word| word == wanted);
-    match inputs.first()?.as_str() {
-        "flush" if start.is_none() && !may_fail => return Some(Item::Flush),
-        "alter" if has("rate_limit") || has("fill_rate_limit") => return Some(Item::Throttle),
-        "alter" if has("ttl") => return inputs.get(2).cloned().map(Item::Expire),
-        _ => {}
-    }
-
-    let table = match parse(sql).ok()? {
-        Statement::CreateView(view) => return Some(Item::Fill(view.name)),
+pub(super) fn of_statement(sql: &str, start: Option<String>, may_fail: bool) -> Option<Item<'static>> {
+    let statement = parse(sql)?;
+    let facts = Facts::of(&statement);
+    match statement {
+        Statement::Flush { .. } => (start.is_none() && !may_fail).then_some(Item::Flush),
+        Statement::Job { .. } => (facts.kind == Kind::SetRateLimit).then_some(Item::Throttle),
+        Statement::AlterTable(alter) => facts.sets_ttl.then_some(Item::Expire(alter.name)),
+        Statement::CreateView(view) => Some(Item::Fill(view.name)),
         Statement::RefillView { name }
         | Statement::RepartitionView { name, .. }
-        | Statement::CreateIndex { name, .. } => return Some(Item::Fill(name)),
+        | Statement::CreateIndex { name, .. } => Some(Item::Fill(name)),
         Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } => {
-            return start.is_none().then_some(Item::Wait { name, may_fail });
+            start.is_none().then_some(Item::Wait { name, may_fail })
         }
         Statement::CreateTable(table) => {
-            let is_volatile = table.source.is_some() || table.options.iter().any(|(name, _)| name == "ttl");
-            return is_volatile.then_some(Item::Volatile(table.name));
+            (table.source.is_some() || facts.sets_ttl).then_some(Item::Volatile(table.name))
         }
-        Statement::Insert(insert) => {
-            if matches!(insert.source, Source::Values(_)) {
-                inputs.retain(|word| VOLATILE.contains(&word.as_str()));
-            }
-            insert.table
-        }
-        Statement::Change(change) => change.table,
-        Statement::TruncateTable { name, .. } => name,
-        _ => return None,
-    };
-    Some(Item::Write(Write { table, start, may_fail, inputs }))
+        _ => Some(Item::Write(Write {
+            is_volatile: facts.is_volatile(),
+            table: facts.writes?,
+            start,
+            may_fail,
+            inputs: facts.reads,
+        })),
+    }
 }
 
 #[cfg(test)]
@@ -295,7 +289,7 @@ mod tests {
         );
         let scenario = crate::scenario::parse(&text, "x.toml", "x", std::path::Path::new("."));
         let plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
-        Outline::of(&plan).fixed("v", &BTreeSet::from(["t"]), &|_| true).rounds
+        Outline::of(&plan, of_statement).fixed("v", &BTreeSet::from(["t"]), &|_| true).rounds
     }
 
     #[test]

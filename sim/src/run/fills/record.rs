@@ -92,7 +92,7 @@ impl<'a> Record<'a> {
 
     /// Whether the rule waited until all sources of this view or index had begun.
     pub fn follows_all_starts(&self, rule: &str) -> bool {
-        self.journal.writers.contains(rule) && self.sources().any(|(_, fill)| fill.interruption(rule).is_some())
+        self.journal.writers.contains_key(rule) && self.sources().any(|(_, fill)| fill.interruption(rule).is_some())
     }
 
     /// The positions of the round that `progress` is in.
@@ -139,11 +139,25 @@ impl<'a> Record<'a> {
         (skipped + self.fill.omitted, twice)
     }
 
-    /// The most batches that one attempt sent to one destination in vain.
+    /// The most batches that one interruption, or none, made an attempt send to one destination in vain.
     pub fn lost(&self) -> u64 {
         let destinations = self.fill.course.destinations.iter();
         let links = destinations.filter_map(|region| self.journal.links.get(&(self.id.source, *region)));
-        links.flat_map(|link| link.lost.values().copied()).fold(self.fill.refused_in_a_row.1, u64::max)
+        links
+            .flat_map(|link| link.lost.values().copied())
+            .chain(self.refusals())
+            .fold(self.fill.refused_in_a_row.1, u64::max)
+    }
+
+    /// The lengths of the runs of refused batches. A failed request or another attempt ends a run.
+    fn refusals(&self) -> Vec<u64> {
+        let mut lengths = Vec::new();
+        for region in &self.fill.course.destinations {
+            let resent = Vec::from_iter(self.fill.resent.iter().filter(|one| one.batch.destination == *region));
+            let runs = resent.chunk_by(|a, b| a.was_refused && b.was_refused && a.batch.attempt == b.batch.attempt);
+            lengths.extend(runs.map(|run| run.len() as u64));
+        }
+        lengths
     }
 
     /// `orders/0`, `orders/0 (scan 2)`

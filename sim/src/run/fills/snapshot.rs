@@ -2,11 +2,11 @@
 
 use engine::catalog::TableDef;
 use engine::sql::{Function, view_plan};
-use engine::types::{RegionId, Source};
+use engine::types::{RegionId, Source, TableId};
 
 use super::course::Course;
 use super::lines::Writer;
-use super::outline::Outline;
+use super::outline::{Outline, of_statement};
 use super::record::Record;
 use super::{Fill, FillId, Journal, Subject, former, has_snapshot};
 use crate::oracle::model::Model;
@@ -26,6 +26,10 @@ pub(in crate::run) struct Snapshot {
     pub lines: Vec<String>,
     /// The same in format 1.
     pub former: Vec<String>,
+    /// The same as commit ddec2ae wrote it.
+    pub earlier: Vec<String>,
+    /// The rows that were skipped or applied twice.
+    pub misapplied_rows: u64,
     pub resumes: Vec<Resumed>,
     /// Faults that were to interrupt a fill, and did not. They make the run vacuous.
     pub too_late: Vec<String>,
@@ -42,7 +46,16 @@ pub(in crate::run) fn snapshot(state: &mut State, plan: &Plan, faults: &[Injecte
     }
 
     for (id, fill) in &journal.fills {
-        snapshot.resumes.extend(Record { model: &state.model, plan, journal: &journal, id: *id, fill }.resumes());
+        for (resumed, is_of_same_attempt) in
+            (Record { model: &state.model, plan, journal: &journal, id: *id, fill }).resumes()
+        {
+            // A new attempt was counted when it stored its first rows.
+            if is_of_same_attempt && !resumed.was_undisturbed {
+                let table = |id| Some(state.model.table(TableId(id))?.name.clone());
+                state.tally.fill_resumed(fill.course.attempt.node.unwrap_or_default(), id.source, &table);
+            }
+            snapshot.resumes.push(resumed);
+        }
     }
     let written = journal.fills.values().filter(|fill| fill.was_written).count();
     state.tally.fills_ended(&snapshot.resumes, written as u64);
@@ -52,7 +65,8 @@ pub(in crate::run) fn snapshot(state: &mut State, plan: &Plan, faults: &[Injecte
 
 impl Snapshot {
     fn write(&mut self, state: &mut State, plan: &Plan, journal: &mut Journal) {
-        let outline = Outline::of(plan);
+        let outline = Outline::of(plan, of_statement);
+        let guessed = Outline::of(plan, former::guessed);
         let was_exact = former::is_exact(plan, &outline);
         let mut ids: Vec<FillId> = journal.fills.keys().copied().collect();
         ids.sort_by_key(|id| (journal.name(*id).to_string(), journal.object(*id), *id));
@@ -79,7 +93,10 @@ impl Snapshot {
                     Record { model: &state.model, plan, journal: &*journal, id: *id, fill: &journal.fills[id] };
                 former::write(&record, &title, was_exact, &mut self.former);
                 if is_listed && has_rows {
-                    Writer::new(&record, &outline, ending).write(&title, self);
+                    self.too_late.extend(Writer::new(&record, &outline, ending).write(&title, &mut self.lines));
+                    Writer::new(&record, &guessed, ending).with_punctual_writes().write(&title, &mut self.earlier);
+                    let (skipped, twice) = record.skipped_and_repeated();
+                    self.misapplied_rows += skipped + twice;
                 }
             }
 
@@ -87,11 +104,13 @@ impl Snapshot {
             self.former.extend([format!("{title}: {end}"), String::new()]);
             if is_listed {
                 let end = if has_rows { end } else { "not followed, because the run starts from stores" };
-                self.lines.extend([format!("{title}: {end}"), String::new()]);
+                for lines in [&mut self.lines, &mut self.earlier] {
+                    lines.extend([format!("{title}: {end}"), String::new()]);
+                }
             }
         }
 
-        for lines in [&mut self.lines, &mut self.former] {
+        for lines in [&mut self.lines, &mut self.former, &mut self.earlier] {
             if lines.pop().is_none() {
                 lines.push(format!("no view or index {}was filled", if ids.is_empty() { "" } else { "of a step " }));
             }

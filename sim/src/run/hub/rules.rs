@@ -123,7 +123,10 @@ impl State {
                 self.tally.fill_resumed(node, id.source, table);
             }
             let leader = self.leader(id.source).unwrap_or(node);
-            for armed in &mut self.rules.armed {
+            // One batch may reach the places of several rules.
+            let mut in_order = Vec::from_iter(&mut self.rules.armed);
+            in_order.sort_by_cached_key(|armed| journal.due(&self.model, id, &armed.rule));
+            for armed in in_order {
                 let by = It { node: None, region: armed.rule.each.as_ref().map(|_| id.source) };
                 if armed.met.get(&by).is_some_and(|met| *met > 0) {
                     continue;
@@ -194,6 +197,11 @@ impl State {
     /// How often the rule of that name struck.
     pub fn struck(&self, rule: &str) -> u64 {
         self.rules.armed.iter().filter(|armed| armed.rule.name == rule).map(|armed| armed.struck).sum()
+    }
+
+    /// The injection of the rule's fault has ended.
+    pub(in crate::run) fn injected(&mut self, rule: &str) {
+        self.journal.iter_mut().for_each(|journal| journal.injected(rule));
     }
 
     /// A strike came too late: whom it was for had died of something else. The next event of the rule counts in its

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use engine::event::{Event, Listen};
+use engine::event::{Event, LaterEvent, Listen};
 use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
 
@@ -76,6 +76,10 @@ impl Listener {
 }
 
 impl Listen for Listener {
+    fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
+        self.hub.on_later_event(node, event);
+    }
+
     fn on_event(&self, node: NodeId, event: &Event) {
         self.history.on_event(node, event);
         self.hub.on_event(node, event);
@@ -90,9 +94,11 @@ impl Injector {
     pub(super) fn install_hooks(&self, listener: &Listener) {
         let needs_points = self.branches.needs_points();
         let (injector, watches_sends) = (self.clone(), needs_points || self.hub.waits_for_sendings());
-        self.cluster.net().on_frame(Some(Arc::new(move |frame| match watches_sends {
-            true => injector.at_send(frame),
-            false => injector.fate(frame),
+        self.cluster.net().on_frame(Some(Arc::new(move |frame| {
+            if let Some(meter) = injector.hub.meter() {
+                meter.on_frame(frame);
+            }
+            if watches_sends { injector.at_send(frame) } else { injector.fate(frame) }
         })));
         let injector = self.clone();
         self.hub.strike_at_once_by(Some(Arc::new(move |fired| injector.fire_and_halt(fired))));

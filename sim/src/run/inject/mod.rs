@@ -241,6 +241,12 @@ impl Injector {
         self.history.has_spared(node)
     }
 
+    /// Whether a node is down or paused, or a link has a fault.
+    pub(super) fn has_outage(&self) -> bool {
+        let is_away = |node: NodeId| !self.cluster.is_up(node) || self.cluster.is_paused(node);
+        self.cluster.members().into_iter().any(is_away) || !self.shared().obstacles.is_empty()
+    }
+
     fn working_on(&self, current: Option<usize>) -> Injector {
         Injector { current, ..self.clone() }
     }

@@ -33,7 +33,9 @@ impl Injector {
             madsim::time::sleep(fired.after).await;
         }
         let injection = Injection::of_rule(&fired);
-        if self.inject(&injection).await != Injected::Hit {
+        let injected = self.inject(&injection).await;
+        self.hub.state().injected(&fired.rule);
+        if injected != Injected::Hit {
             return;
         }
         if fired.fault.is_a_death() && !self.has_killed(&injection.label) {

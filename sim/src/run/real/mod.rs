@@ -154,7 +154,7 @@ impl Net for Real {
 
 /// The events of one task arrive together, as in a simulation. Returns when the process has ended.
 async fn pass_events(link: &mut Link, events: &Events) {
-    while link.readable().await.is_ok() && link.read_events(|event| events.emit(|| event)).is_ok() {
+    while link.readable().await.is_ok() && link.read_events(events).is_ok() {
         tokio::task::yield_now().await;
     }
 }

@@ -10,7 +10,7 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 
 use engine::clock::Clock;
-use engine::event::Event;
+use engine::event::{Event, Events};
 use engine::server::NodeConfig;
 use engine::types::NodeId;
 use serde_json::json;
@@ -100,13 +100,17 @@ impl Link {
         self.socket.get_ref().set_nonblocking(false)
     }
 
-    /// Blocks until the server's task has yielded. The server waits at each event until `hear` has returned.
-    pub(super) fn read_events(&mut self, hear: impl Fn(Event)) -> io::Result<()> {
-        while let Some(event) = postcard::from_bytes(&self.read()?).expect("the server has the same schema") {
-            hear(event);
+    /// Blocks until the server's task has yielded. The server waits at each event until it was passed on.
+    pub(super) fn read_events(&mut self, events: &Events) -> io::Result<()> {
+        const SAME: &str = "the server has the same schema";
+        loop {
+            match postcard::take_from_bytes(&self.read()?).expect(SAME) {
+                (Some(event), _) => events.emit(|| event),
+                (None, []) => return self.answer(),
+                (None, later) => events.emit_later(postcard::from_bytes(later).expect(SAME)),
+            }
             self.answer()?;
         }
-        self.answer()
     }
 
     fn read(&mut self) -> io::Result<Vec<u8>> {

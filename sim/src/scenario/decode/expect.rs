@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Decoder, Node, with};
 use crate::outcome::Outcome;
 use crate::scenario::{Expect, Held};
+use crate::statement::facts;
 
 impl Decoder<'_> {
     pub(super) fn expect(&mut self, raw: Option<&Node>) -> Option<Expect> {
@@ -39,18 +40,14 @@ impl Decoder<'_> {
 
 /// A reviewed result is one file for every seed: refuses queries whose rows the seed, the time or the plan decides.
 fn seed_independent(query: &str) -> Result<(), String> {
-    let lower = query.to_lowercase();
-    let words: Vec<&str> = lower.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').collect();
-    for word in ["now", "random", "uuid", "current_timestamp", "current_date", "current_time", "today"] {
-        if words.contains(&word) {
-            return Err(format!("expected a query with the same rows for every seed; `{word}` differs between runs"));
-        }
+    let Some(facts) = facts(query) else { return Ok(()) };
+    if let Some(call) = facts.volatile_call() {
+        return Err(format!("expected a query with the same rows for every seed; `{call}` differs between runs"));
     }
-    if words.windows(2).any(|pair| pair == ["sys", "regions"]) {
+    if facts.reads.iter().any(|name| name == "sys.regions") {
         return Err("expected a query with the same rows for every seed; leaders and terms differ".to_string());
     }
-    let limited = words.contains(&"limit");
-    if limited && !words.windows(2).any(|pair| pair == ["order", "by"]) {
+    if facts.has_unordered_limit() {
         return Err("expected ORDER BY with LIMIT: without it, the rows differ between runs".to_string());
     }
     Ok(())

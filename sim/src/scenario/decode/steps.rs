@@ -23,6 +23,19 @@ impl Decoder<'_> {
         steps
     }
 
+    /// The index and the name of each `measure` step.
+    pub(super) fn phases(&mut self, steps: &[Node]) -> Vec<(usize, String)> {
+        let mut phases: Vec<(usize, String)> = Vec::new();
+        for (at, verb) in steps.iter().enumerate().filter_map(|(at, step)| Some((at, step.child("measure")?))) {
+            let name = verb.text().trim();
+            if name.is_empty() || name.contains(char::is_control) || phases.iter().any(|(_, other)| other == name) {
+                self.source.wrong(verb.span(), "expected a name of one line that no other phase has");
+            }
+            phases.push((at, name.to_string()));
+        }
+        phases
+    }
+
     pub(super) fn action(&mut self, step: &Node) -> Option<Action> {
         let verb = self.verb(step)?;
         if let Some(name) = step.child("start").filter(|_| verb.key.modifiers.contains(&"start"))
@@ -41,6 +54,7 @@ impl Decoder<'_> {
                 self.decoded(verb).map(Action::Check)
             }
             "sleep" => self.decoded(verb).map(Action::Sleep),
+            "measure" => Some(Action::Sleep(crate::scenario::period::Period::ms(1))),
             "ending" => self.decoded(verb).map(Action::Ending),
             "repeat" => self.repeat(step),
             _ => self.fault(step, verb).map(Action::Fault),
@@ -141,6 +155,9 @@ impl Decoder<'_> {
         if steps.iter().any(|step| matches!(step.action, Action::Ending(_))) {
             return self
                 .refuse(step.at("repeat"), "an `ending` cannot be inside `repeat`: it runs after all other steps");
+        }
+        if let Some(verb) = step.items("steps").iter().find_map(|step| step.child("measure")) {
+            return self.refuse(verb.span(), "`measure` cannot be inside `repeat`: put it before the `repeat`");
         }
         if times > 1 && self.tasks.len() <= REPLAYED_TWICE_MAX {
             self.tasks.extend_from_within(first_task..);

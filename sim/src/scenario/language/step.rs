@@ -72,6 +72,8 @@ fn verbs() -> Vec<Key> {
             text("fired", "The rule of this name has fired."),
             time("within", "The timeout. Default: 60s.").implied("1m"),
         ]),
+        text("measure", "Starts a phase of this name in the cost snapshot. It ends at the next one, or when all steps \
+            and workloads have ended."),
         text("check", "Runs a query that must return no row."),
         time("sleep", "Lets virtual time pass."),
         word("ending", is::<Ending>, Ending::WORDS, "Runs after all other steps, the workloads and the checks of \

@@ -5,12 +5,14 @@ use std::path::Path;
 
 use crate::plan::tolerance::relax;
 use crate::plan::{Plan, exempt_for_lack_of_history};
+use crate::report::timeline::recorded::Recorded;
 use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::Role;
 use crate::scenario::period::Period;
 use crate::scenario::progress::FillDetail;
 use crate::scenario::steps::{all_steps, retain_steps};
 use crate::scenario::{Action, Step, Store, Trigger, Until};
+use crate::statement::{Kind, kind};
 
 /// Why a run has no cut.
 pub(super) const NONE: &str = "no fill stores a batch while the steps wait or sleep, and after the rules' last statement. \
@@ -26,16 +28,16 @@ pub(super) struct Cut {
 
 /// The cuts of a run of `plan`, from the text of its file `events`.
 pub(super) fn all(plan: &Plan, events: &str) -> Vec<Cut> {
-    let lines: Vec<Line> = events.lines().filter_map(Line::parse).collect();
+    let lines: Vec<Recorded> = events.lines().filter_map(Recorded::parse).collect();
     let (mut statements, mut finished) = (BTreeSet::new(), BTreeSet::new());
     let (mut cuts, mut step) = (Vec::new(), 0);
-    for lines in lines.chunk_by(|a, b| a.ms == b.ms) {
+    for lines in lines.chunk_by(|a, b| a.at / 1_000 == b.at / 1_000) {
         for line in lines {
             let mut words = line.text.splitn(3, ' ');
             let (number, client, sql) =
                 (words.next(), words.next().unwrap_or_default(), words.next().unwrap_or_default());
             match line.kind {
-                "statement.begins" if !starts_with(sql, "wait") => {
+                "statement.begins" if !is_wait(sql, plan.steps.get(step)) => {
                     statements.insert(number);
                     // A rule's statement changes the result, so it must not be lost.
                     if client.starts_with("client=the_rule") {
@@ -51,15 +53,15 @@ pub(super) fn all(plan: &Plan, events: &str) -> Vec<Cut> {
                 {
                     step += 1
                 }
-                "LegLive" | "IndexComplete" => _ = finished.insert(line.fill()),
+                "LegLive" | "IndexComplete" => _ = finished.insert(fill_of(line)),
                 _ => {}
             }
         }
         let has_batch = lines.iter().any(|line| {
-            matches!(line.kind, "BatchAcknowledged" | "IndexBackfilled") && !finished.contains(&line.fill())
+            matches!(line.kind, "BatchAcknowledged" | "IndexBackfilled") && !finished.contains(&fill_of(line))
         });
         if has_batch && statements.is_empty() && plan.steps.get(step).is_none_or(only_waits) {
-            cuts.push(Cut { at: Period::ms(lines[0].ms), step });
+            cuts.push(Cut { at: Period::ms(lines[0].at / 1_000), step });
         }
     }
     cuts
@@ -104,7 +106,7 @@ impl Cut {
 
 fn only_waits(step: &Step) -> bool {
     match &step.action {
-        Action::Sql(statement) => starts_with(&statement.sql, "wait"),
+        Action::Sql(statement) => kind(&statement.sql).is_some_and(Kind::is_wait),
         other => matches!(other, Action::Wait(_) | Action::Sleep(_) | Action::Ending(_)),
     }
 }
@@ -112,33 +114,18 @@ fn only_waits(step: &Step) -> bool {
 /// Whether its effect is on no disk, so that the second half must repeat it.
 fn is_setting(step: &Step) -> bool {
     match &step.action {
-        Action::Sql(statement) => starts_with(&statement.sql, "set"),
+        Action::Sql(statement) => kind(&statement.sql) == Some(Kind::Setting),
         other => matches!(other, Action::Fault(Fault::Option(_))),
     }
 }
 
-fn starts_with(sql: &str, verb: &str) -> bool {
-    sql.split_whitespace().next().is_some_and(|word| word.eq_ignore_ascii_case(verb))
+/// An event has only the start of a statement, in one line. So a text that cannot be parsed is that of the `running` step.
+fn is_wait(recorded: &str, running: Option<&Step>) -> bool {
+    let is_its_start = |step: &Step| matches!(&step.action, Action::Sql(one) if one.sql.split_whitespace().next() == recorded.split_whitespace().next());
+    kind(recorded).map_or(running.is_some_and(|step| only_waits(step) && is_its_start(step)), Kind::is_wait)
 }
 
-/// `2.104212300 n2 RoundStarted 1891ef6f43edf0fb region=t1/1 view=revenue`
-struct Line<'a> {
-    ms: u64,
-    kind: &'a str,
-    text: &'a str,
-}
-
-impl<'a> Line<'a> {
-    fn parse(line: &'a str) -> Option<Line<'a>> {
-        let [time, _, kind, _, text] = line.splitn(5, ' ').collect::<Vec<_>>()[..] else { return None };
-        Some(Line { ms: time.replace('.', "").parse::<u64>().ok()? / 1_000_000, kind, text })
-    }
-
-    /// The source region, and the view or index.
-    fn fill(&self) -> Vec<&'a str> {
-        self.text
-            .split(' ')
-            .filter(|word| ["region=", "view=", "index="].iter().any(|key| word.starts_with(key)))
-            .collect()
-    }
+/// The source region, and the view or index.
+fn fill_of<'a>(event: &Recorded<'a>) -> [Option<&'a str>; 3] {
+    ["region", "view", "index"].map(|name| event.field(name))
 }

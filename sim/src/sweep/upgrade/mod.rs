@@ -91,9 +91,7 @@ fn check(case: &Case<'_>, report: FullReport) -> FullReport {
         let what = format!("a step relies on timing that the upgrade has changed: {what}");
         return report.map(|report| report.turned(Outcome::Vacuous, format!("vacuous: {}", case.plan.scenario), what));
     }
-    let is_wrong =
-        |line: &String| line.starts_with("  rows skipped") && !line.starts_with("  rows skipped 0, applied twice 0,");
-    if report.outcome == Outcome::Pass && report.fills.iter().any(is_wrong) {
+    if report.outcome == Outcome::Pass && report.observed.misapplied_rows.is_some() {
         let what = format!("a fill skipped rows or applied them twice\n{}", report.fills.join("\n"));
         return report
             .map(|report| report.turned(Outcome::Snapshot, format!("snapshot: fill of {}", case.plan.scenario), what));

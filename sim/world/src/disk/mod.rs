@@ -122,6 +122,7 @@ struct State<C> {
     /// Syncs so far, by path. A new file with an old name continues the count.
     syncs: BTreeMap<String, u64>,
     effects: Effects,
+    bytes_read: u64,
     /// The paths that faults have hit.
     harms: BTreeSet<(String, Harm)>,
     /// Virtual time of the latest operation, for callers that cannot read the clock.
@@ -170,6 +171,7 @@ impl<C: FileClass> SimDisk<C> {
                 counts: BTreeMap::new(),
                 syncs: BTreeMap::new(),
                 effects: Effects::default(),
+                bytes_read: 0,
                 harms: BTreeSet::new(),
                 now: Duration::ZERO,
                 busy_until: Duration::ZERO,
@@ -391,6 +393,11 @@ impl<C: FileClass> SimDisk<C> {
     /// The counters of operations and faults.
     pub fn effects(&self) -> Effects {
         self.0.state().effects
+    }
+
+    /// The bytes that reads have returned so far.
+    pub fn bytes_read(&self) -> u64 {
+        self.0.state().bytes_read
     }
 
     /// The number of operations of one kind on one class of files so far.

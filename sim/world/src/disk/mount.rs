@@ -370,7 +370,9 @@ impl<C: FileClass> File for SimFile<C> {
                         state.effects.reads_failed += 1;
                         return Err(os_error(libc::EIO));
                     }
-                    Ok(Bytes::from(state.store.read(self.id, offset, len)))
+                    let bytes = Bytes::from(state.store.read(self.id, offset, len));
+                    state.bytes_read += bytes.len() as u64;
+                    Ok(bytes)
                 }
             })
             .await;

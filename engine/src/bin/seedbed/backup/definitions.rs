@@ -1,17 +1,13 @@
 //! The catalog as the statements that create it again.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use engine::access::{User, Users};
 use engine::catalog::{TableDef, columns};
-use engine::clock::{Clock, OsClock};
-use engine::sql::{self, Planner, Statement, create_index_statements, create_statement_with_replicas, quote_name};
+use engine::sql::{self, create_index_statements, create_statement_with_replicas, quote_name};
 use engine::types::Schema;
 
 use super::manifest::{Definition, Index, Placed};
-use crate::console;
 
 /// A table or view of a cluster of `nodes` nodes.
 pub fn relation(table: &TableDef, nodes: usize) -> Definition {
@@ -25,40 +21,10 @@ pub fn relation(table: &TableDef, nodes: usize) -> Definition {
 }
 
 /// The views of `catalog`, each after those that it reads.
-pub fn views(catalog: &[TableDef], nodes: usize) -> Vec<Definition> {
+pub fn views(catalog: &[TableDef], nodes: usize) -> engine::Result<Vec<Definition>> {
     let mut views: Vec<&TableDef> = catalog.iter().filter(|table| table.view.is_some()).collect();
     views.sort_by_key(|view| view.id);
-    let feeders = catalog.iter().map(|table| (table.name.clone(), Arc::new(table.clone()))).collect();
-    let planner = Planner::new();
-    let definition = |view: &TableDef| {
-        let candidates = [view.clone(), with_listed_columns(view)];
-        let same = candidates.iter().find(|candidate| has_same_columns(candidate, &feeders, &planner));
-        if same.is_none() {
-            console::warn(format!(
-                "the query of view {} no longer gives the view's columns; check its statement in the manifest",
-                view.name
-            ));
-        }
-        relation(same.unwrap_or(view), nodes)
-    };
-    views.into_iter().map(definition).collect()
-}
-
-/// `SELECT *` means the columns that a table had when the view was created. The table may have more by now.
-fn with_listed_columns(view: &TableDef) -> TableDef {
-    let names: Vec<String> = visible(&view.schema).map(quote_name).collect();
-    let mut listed = view.clone();
-    if let Some(definition) = &mut listed.view {
-        **definition = definition.with_sql(&format!("SELECT {} FROM ({}) AS q", names.join(", "), definition.sql()));
-    }
-    listed
-}
-
-/// Whether the statement of `view`, run now, would create a view with its columns.
-fn has_same_columns(view: &TableDef, feeders: &BTreeMap<String, Arc<TableDef>>, planner: &Planner) -> bool {
-    let Ok(Statement::CreateView(create)) = sql::parse(&sql::create_statement(view)) else { return false };
-    let created = create.resolve(feeders, &planner.evaluator(OsClock.now()));
-    created.is_ok_and(|created| visible(&created.schema).eq(visible(&view.schema)))
+    views.into_iter().map(|view| Ok(relation(&sql::restated(view, catalog)?, nodes))).collect()
 }
 
 /// The names of the columns that users see.

@@ -119,7 +119,7 @@ impl Backup<'_> {
             cluster: self.client.cluster().to_owned(),
             started_at: format!("{:?}", started_at.unwrap_or_default()),
             tables,
-            views: definitions::views(&self.catalog, nodes),
+            views: definitions::views(&self.catalog, nodes)?,
             indexes: self.tables().flat_map(definitions::indexes).collect(),
             users: Vec::new(),
         })

@@ -2,7 +2,7 @@
 //!
 //! It holds `nodeN.toml` and the store `dataN` of each node, `certs`, and `nodeN.pid` while the node runs. The file `new`
 //! exists from the first write until the cluster is formed. While it exists, the next start completes the creation. Without it
-//! no store is ever created, so a lost store is not mistaken for a new one.
+//! no store is ever created, so a lost store is not mistaken for a new one. `nodeN.removed` marks a node that has left.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,13 +23,14 @@ use crate::{certs, files, store, text};
 
 /// Holds the cluster's name and its number of nodes.
 const NEW: &str = "new";
+const REMOVED: &str = "removed";
 
 /// How long the nodes of a killed `start` get to stop.
 const ORPHANS: Duration = Duration::from_secs(5);
 
 pub struct Folder {
     pub path: PathBuf,
-    /// At least one, by node.
+    /// At least one, by node. Those with the mark of a removal are left out.
     pub configs: Vec<Config>,
     /// The cluster has not been formed yet.
     pub is_new: bool,
@@ -70,7 +71,7 @@ impl Folder {
                 return Err(refusal(path, message));
             }
         };
-        Ok(Folder { path: path.to_owned(), configs: load(path)?, is_new, _lock: lock })
+        Ok(Folder { path: path.to_owned(), configs: members(path)?, is_new, _lock: lock })
     }
 
     /// Records that the cluster is formed, and which processes run it.
@@ -83,6 +84,15 @@ impl Folder {
             files::write(&file_of(&self.path, *node).with_extension("pid"), &format!("{process}\n"))
         };
         processes.iter().try_for_each(write)
+    }
+
+    /// Keeps later starts from launching `node`.
+    pub fn mark_removed(&self, node: NodeId) -> Result<()> {
+        let file = file_of(&self.path, node);
+        if file.exists() && !is_removed(&file) {
+            files::write(&file.with_extension(REMOVED), "This node was removed from the cluster.\n")?;
+        }
+        Ok(())
     }
 
     pub fn forget_processes(&self) {
@@ -145,7 +155,7 @@ async fn reopen(path: &Path, nodes: Option<u64>, port: Option<u16>) -> Result<()
     }
     // A node that stops releases its store shortly before its ports.
     let begun = Instant::now();
-    for config in &configs {
+    for config in &members(path)? {
         for addr in addresses(config)?.into_iter().flatten() {
             while ports::is_taken(&addr) {
                 if begun.elapsed() >= ORPHANS {
@@ -195,6 +205,20 @@ fn load(path: &Path) -> Result<Vec<Config>> {
     let files = first.nodes.keys().filter(|node| **node != NodeId(1)).map(|node| file_of(path, *node));
     let others: Vec<_> = files.filter(|file| file.exists()).map(|file| Config::load(&file)).collect();
     [Ok(first)].into_iter().chain(others).collect()
+}
+
+fn members(path: &Path) -> Result<Vec<Config>> {
+    let mut configs = load(path)?;
+    configs.retain(|config| !is_removed(&config.path));
+    if configs.is_empty() {
+        return Err(refusal(path, "holds only nodes that were removed from their cluster"));
+    }
+    Ok(configs)
+}
+
+/// Whether the node of this configuration file has the mark of a removal.
+pub fn is_removed(config: &Path) -> bool {
+    config.with_extension(REMOVED).exists()
 }
 
 fn check_count(path: &Path, found: usize, wanted: Option<u64>) -> Result<()> {

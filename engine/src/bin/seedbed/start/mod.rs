@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use engine::error::{Error, Result};
 use engine::protocol::Request;
-use engine::protocol::meta::MetaRequest;
+use engine::protocol::meta::{MetaAnswer, MetaRequest};
 use engine::types::NodeId;
 use tokio::time::sleep;
 
 use self::children::Children;
-use self::folder::Folder;
+use self::folder::{Folder, is_removed};
 use crate::args::DEFAULT_FOLDER;
-use crate::client::Client;
+use crate::client::{Client, unexpected_answer};
 use crate::config::Config;
 use crate::console::{self, count, shell_word};
 use crate::signals::Stop;
@@ -29,6 +29,8 @@ use crate::{serve, store};
 
 /// The pause between two looks at the nodes.
 const POLL: Duration = Duration::from_millis(50);
+/// The pause between two questions for removed nodes.
+const REMOVALS: Duration = Duration::from_secs(2);
 
 pub async fn run(path: &Path, nodes: Option<u64>, port: Option<u16>) -> Result<()> {
     let stop = Stop::at_signal()?;
@@ -60,6 +62,7 @@ async fn run_here(folder: &Folder, config: &Config, stop: &Stop) -> Result<()> {
 }
 
 async fn run_children(folder: &Folder, stop: &Stop) -> Result<()> {
+    let client = Client::new(&folder.configs[0])?;
     let children = Children::spawn(&folder.configs)?;
     let running = || children.running();
     let announced = tokio::select! {
@@ -68,7 +71,13 @@ async fn run_children(folder: &Folder, stop: &Stop) -> Result<()> {
         () = children.until_too_few(true, stop) => Ok(()),
         announced = announce(folder, &running) => {
             if announced.is_ok() {
-                children.until_too_few(false, stop).await;
+                tokio::select! {
+                    biased;
+                    () = children.until_too_few(false, stop) => {}
+                    () = follow_removals(folder, &client) => {}
+                }
+                // The last chance. The nodes may have got the signal too.
+                let _ = mark_removed(folder, &client, 4 * POLL).await;
             }
             announced
         }
@@ -77,10 +86,28 @@ async fn run_children(folder: &Folder, stop: &Stop) -> Result<()> {
     announced.and(stopped)
 }
 
+/// Never returns.
+async fn follow_removals(folder: &Folder, client: &Client) {
+    loop {
+        sleep(REMOVALS).await;
+        if let Err(err) = mark_removed(folder, client, REMOVALS).await {
+            tracing::debug!(%err, "the removed nodes are not known");
+        }
+    }
+}
+
+/// Asks meta which nodes have left, and records them in the folder.
+async fn mark_removed(folder: &Folder, client: &Client, within: Duration) -> Result<()> {
+    match client.frontend().ask_meta(MetaRequest::Cluster, within).await? {
+        MetaAnswer::Cluster(status) => status.removed().try_for_each(|node| folder.mark_removed(node)),
+        _ => Err(unexpected_answer()),
+    }
+}
+
 /// Forms a new cluster, waits until it takes statements, and prints how to connect. `running` gives the nodes' processes.
 async fn announce(folder: &Folder, running: &dyn Fn() -> BTreeMap<NodeId, u32>) -> Result<()> {
     let client = Client::new(&folder.configs[0])?;
-    let (frontend, within) = (client.frontend(), Duration::from_secs(5));
+    let within = Duration::from_secs(5);
     let check = async || -> Result<()> {
         for node in running().into_keys() {
             client.call_node(node, Request::Ping, within).await?;
@@ -88,7 +115,7 @@ async fn announce(folder: &Folder, running: &dyn Fn() -> BTreeMap<NodeId, u32>) 
         if folder.is_new {
             store::bootstrap(&folder.configs[0]).await?;
         }
-        frontend.ask_meta(MetaRequest::Table { name: String::new() }, within).await.map(drop)
+        mark_removed(folder, &client, within).await
     };
     loop {
         match check().await {
@@ -104,10 +131,11 @@ async fn announce(folder: &Folder, running: &dyn Fn() -> BTreeMap<NodeId, u32>) 
 }
 
 fn banner(folder: &Folder, processes: &BTreeMap<NodeId, u32>) -> String {
-    let (nodes, how) = (count(folder.configs.len(), "node"), if folder.is_new { "created" } else { "reopened" });
+    let members: Vec<&Config> = folder.configs.iter().filter(|config| !is_removed(&config.path)).collect();
+    let (nodes, how) = (count(members.len(), "node"), if folder.is_new { "created" } else { "reopened" });
     let mut text = format!("Seedbed is ready: {nodes} in {} ({how}). Ctrl-C stops it.\n\n", folder.path.display());
     let mut first_url = None;
-    for config in &folder.configs {
+    for config in &members {
         let Some((node, process)) = config.node.and_then(|node| processes.get_key_value(&node)) else { continue };
         let _ = write!(text, "  node {}: process {process}, native {}", node.0, config.nodes[node]);
         if let Some(postgres) = &config.postgres {
@@ -123,8 +151,9 @@ fn banner(folder: &Folder, processes: &BTreeMap<NodeId, u32>) -> String {
     if let Some(url) = first_url {
         let _ = writeln!(text, "  psql {url}");
     }
-    let is_default = folder.path == Path::new(DEFAULT_FOLDER);
-    let option = if is_default { String::new() } else { format!(" --config {}", shell_word(&folder.configs[0].path)) };
+    let first = members.first().copied().unwrap_or(&folder.configs[0]);
+    let is_default = folder.path == Path::new(DEFAULT_FOLDER) && first.node == Some(NodeId(1));
+    let option = if is_default { String::new() } else { format!(" --config {}", shell_word(&first.path)) };
     let _ = writeln!(text, "  seedbed sql{option}");
     if folder.is_new {
         text.push_str(

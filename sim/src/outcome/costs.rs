@@ -1,0 +1,45 @@
+//! The work that a cluster did in one phase of a run.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// Counts are sums over all nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Cost {
+    Fsyncs,
+    BytesWritten,
+    BytesRead,
+    Requests,
+    BytesSent,
+    LogEntries,
+    Elections,
+    RowsRead,
+    MemoryBytes,
+    TimeMs,
+    WriteLatencyMs,
+}
+
+impl Cost {
+    /// Each with its name in a snapshot.
+    pub const ALL: [(Cost, &str); 11] = [
+        (Cost::Fsyncs, "fsyncs"),
+        (Cost::BytesWritten, "bytes written"),
+        (Cost::BytesRead, "bytes read"),
+        (Cost::Requests, "requests"),
+        (Cost::BytesSent, "bytes sent"),
+        (Cost::LogEntries, "log entries"),
+        (Cost::Elections, "elections"),
+        (Cost::RowsRead, "rows read"),
+        (Cost::MemoryBytes, "peak bytes of memory"),
+        (Cost::TimeMs, "ms of virtual time"),
+        (Cost::WriteLatencyMs, "ms of a median write"),
+    ];
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Phase {
+    pub name: String,
+    pub costs: BTreeMap<Cost, u64>,
+}

@@ -1,0 +1,55 @@
+//! What the hub keeps to measure and to bound the work of a run.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::{Hub, now};
+use crate::run::meter::Meter;
+
+#[derive(Default)]
+pub(super) struct Work {
+    meter: OnceLock<Meter>,
+    progress: AtomicU64,
+    skipped_scans: AtomicU64,
+    end_of_sleep_ms: AtomicU64,
+}
+
+impl Hub {
+    pub(in crate::run) fn measure_with(&self, meter: Meter) {
+        self.0.work.meter.get_or_init(|| meter);
+    }
+
+    /// None unless the run measures its phases.
+    pub(in crate::run) fn meter(&self) -> Option<&Meter> {
+        self.0.work.meter.get()
+    }
+
+    pub(in crate::run) fn record_progress(&self) {
+        self.0.work.progress.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A number that changes with each progress.
+    pub(in crate::run) fn progress(&self) -> u64 {
+        self.0.work.progress.load(Ordering::Relaxed)
+    }
+
+    /// A large region was not scanned, or at fewer versions.
+    pub(in crate::run) fn record_skipped_scan(&self) {
+        self.0.work.skipped_scans.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(in crate::run) fn skipped_scans(&self) -> u64 {
+        self.0.work.skipped_scans.load(Ordering::Relaxed)
+    }
+
+    /// Lets time pass in which the scenario expects no progress.
+    pub(in crate::run) async fn sleep(&self, time: Duration) {
+        self.0.work.end_of_sleep_ms.fetch_max((now() + time).as_millis() as u64, Ordering::Relaxed);
+        madsim::time::sleep(time).await;
+    }
+
+    pub(in crate::run) fn end_of_sleep(&self) -> Duration {
+        Duration::from_millis(self.0.work.end_of_sleep_ms.load(Ordering::Relaxed))
+    }
+}

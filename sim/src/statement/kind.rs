@@ -1,0 +1,129 @@
+//! The kinds of statements. A new statement of the engine does not compile until it has one.
+
+use engine::catalog::ClusterChange;
+use engine::sql::{AdminVerb, JobVerb, Statement, WaitFor};
+use engine::types::SourceControl;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Query,
+    /// EXPLAIN or DESCRIBE.
+    Explain,
+    Show,
+    Setting,
+    Insert,
+    Update,
+    Delete,
+    Truncate,
+    /// Of a table or a source.
+    CreateTable,
+    CreateView,
+    CreateIndex,
+    DropTable,
+    DropSource,
+    DropView,
+    DropIndex,
+    AlterTable,
+    AlterSource,
+    SetReplicas,
+    SetRateLimit,
+    User,
+    Refill,
+    /// PAUSE, RESUME or CANCEL.
+    ControlJob,
+    /// PAUSE or RESUME.
+    ControlSource,
+    WaitForFill,
+    WaitForSource,
+    WaitForCluster,
+    Flush,
+    AdminCheck,
+    AdminChecksum,
+    AdminFlush,
+    AdminCompact,
+    /// PIN or UNPIN.
+    AdminPin,
+    AdminTransfer,
+    /// CLOSE or OPEN.
+    AdminClose,
+    AdminMove,
+    AdminRecover,
+    /// REMOVE NODE, KEEP NODE or REBALANCE.
+    AdminReshape,
+}
+
+use Kind::*;
+
+impl Kind {
+    pub fn of(statement: &Statement) -> Kind {
+        match statement {
+            Statement::Query(_) => Query,
+            Statement::Explain(_) | Statement::Describe { .. } => Explain,
+            Statement::ShowTables | Statement::ShowJobs | Statement::ShowUsers | Statement::ShowCreate { .. } => Show,
+            Statement::Set(_) => Setting,
+            Statement::Insert(_) => Insert,
+            Statement::Change(change) if change.set.is_some() => Update,
+            Statement::Change(_) => Delete,
+            Statement::TruncateTable { .. } => Truncate,
+            Statement::CreateTable(_) => CreateTable,
+            Statement::CreateView(_) => CreateView,
+            Statement::CreateIndex { .. } => CreateIndex,
+            Statement::DropTable { .. } => DropTable,
+            Statement::DropSource { .. } => DropSource,
+            Statement::DropView { .. } => DropView,
+            Statement::DropIndex { .. } => DropIndex,
+            Statement::AlterTable(_) => AlterTable,
+            Statement::User { .. } => User,
+            Statement::RefillView { .. } | Statement::RepartitionView { .. } => Refill,
+            Statement::Job { verb: JobVerb::RateLimit(_), .. } => SetRateLimit,
+            Statement::Job { .. } => ControlJob,
+            Statement::ControlSource { control: SourceControl::Pause | SourceControl::Resume, .. } => ControlSource,
+            Statement::ControlSource { .. } => AlterSource,
+            Statement::WaitFor { what: WaitFor::View(_) | WaitFor::Index { .. }, .. } => WaitForFill,
+            Statement::WaitFor { what: WaitFor::Source(_), .. } => WaitForSource,
+            Statement::WaitFor { what: WaitFor::Cluster, .. } => WaitForCluster,
+            Statement::Flush { .. } => Flush,
+            Statement::CheckView { .. } | Statement::CheckIndex { .. } => AdminCheck,
+            Statement::Checksum { .. } => AdminChecksum,
+            Statement::Admin { verb, .. } => match verb {
+                AdminVerb::Flush => AdminFlush,
+                AdminVerb::Compact { .. } => AdminCompact,
+                AdminVerb::Pin { .. } | AdminVerb::Unpin { .. } => AdminPin,
+                AdminVerb::Transfer { .. } => AdminTransfer,
+                AdminVerb::Close { .. } | AdminVerb::Open { .. } => AdminClose,
+            },
+            Statement::MoveReplica { .. } => AdminMove,
+            Statement::ChangeCluster(ClusterChange::SetReplicas { .. }) => SetReplicas,
+            Statement::ChangeCluster(ClusterChange::Recover { .. }) => AdminRecover,
+            Statement::ChangeCluster(_) => AdminReshape,
+        }
+    }
+
+    pub fn is_write(self) -> bool {
+        matches!(self, Insert | Update | Delete)
+    }
+
+    pub fn is_wait(self) -> bool {
+        matches!(self, WaitForFill | WaitForSource | WaitForCluster)
+    }
+
+    pub fn is_create(self) -> bool {
+        matches!(self, CreateTable | CreateView | CreateIndex)
+    }
+
+    /// CREATE, DROP or ALTER.
+    pub fn is_definition(self) -> bool {
+        let is_drop = matches!(self, DropTable | DropSource | DropView | DropIndex);
+        self.is_create() || is_drop || matches!(self, AlterTable | AlterSource | SetReplicas | SetRateLimit | User)
+    }
+
+    /// The engine compares two things of its own.
+    pub fn is_check(self) -> bool {
+        matches!(self, AdminCheck | AdminChecksum)
+    }
+
+    pub fn is_admin(self) -> bool {
+        let is_placement = matches!(self, AdminTransfer | AdminMove | AdminRecover | AdminReshape);
+        self.is_check() || is_placement || matches!(self, AdminFlush | AdminCompact | AdminPin | AdminClose)
+    }
+}

@@ -1,0 +1,115 @@
+//! Measures the phases of a scenario, and compares them with its cost snapshot.
+//!
+//! The snapshot always comes from the same seeds, whichever seeds the sweep runs.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+
+use super::batch::{Recording, Snapshots, Sweep};
+use super::failed::Failed;
+use super::mode::Mode;
+use super::pool;
+use super::project::{Project, file_of};
+use crate::outcome::Outcome;
+use crate::outcome::costs::Phase;
+use crate::outcome::full::FullReport;
+use crate::outcome::report::SeedReport;
+use crate::plan::Plan;
+use crate::report::costs;
+use crate::report::diff::{diff, is_same};
+use crate::report::snapshot::{Stored, cost_file, new_header};
+use crate::report::summary::Done;
+use crate::run::Requests;
+use crate::scenario::Scenario;
+use crate::text::{near, quoted};
+
+const SEEDS: RangeInclusive<u64> = 1..=5;
+
+/// The phases of each seed.
+pub(crate) type Measured = BTreeMap<u64, Vec<Phase>>;
+
+pub(crate) struct CostSnapshot {
+    pub file: PathBuf,
+    pub reviewed: Option<Stored>,
+    pub new: Stored,
+}
+
+impl Sweep<'_> {
+    /// The error is the first seed that does not pass.
+    pub(crate) fn measure(
+        &self,
+        scenario: &Scenario,
+        phases: &[(usize, String)],
+        stir: u64,
+        stop: &AtomicBool,
+    ) -> Result<Measured, Box<(u64, FullReport)>> {
+        if phases.is_empty() {
+            return Ok(Measured::new());
+        }
+        let requests = Requests { phases: phases.to_vec(), ..Requests::default() };
+        let run = |seed| {
+            let plan = Plan { stir, ..Plan::resolve(scenario, seed) };
+            (seed, self.run_full(plan, &scenario.directory, &Recording::default(), &requests, stop))
+        };
+        let mut reports = BTreeMap::new();
+        pool::each(self.jobs, SEEDS, run, |(seed, report)| _ = reports.insert(seed, report));
+
+        let measured = |(seed, report): (u64, FullReport)| match report.outcome {
+            Outcome::Pass if report.observed.phases.len() == phases.len() => Ok((seed, report.observed.phases)),
+            Outcome::Pass => {
+                let signature = format!("vacuous: {}", scenario.name);
+                Err(Box::new((
+                    seed,
+                    report.map(|report| {
+                        report.turned(Outcome::Vacuous, signature, "the run ended before a `measure` step")
+                    }),
+                )))
+            }
+            _ => Err(Box::new((seed, report))),
+        };
+        reports.into_iter().map(measured).collect()
+    }
+
+    /// Records a failure of the measurement of the scenario at `index`. Only `sim run` repeats it.
+    pub(crate) fn fail_costs(
+        &self,
+        index: usize,
+        (seed, report): (u64, FullReport),
+    ) -> Result<Done<FullReport>, String> {
+        let case = self.case_at(index, seed, Snapshots::Compare)?;
+        self.list(&Failed::of(self.project, &case, report.outcome, None))?;
+        let replay = Mode::Simulated.command(self.project.argument(&case.scenario), seed);
+        Ok(Done { replay, ..self.done(&case, report, None) })
+    }
+}
+
+impl CostSnapshot {
+    /// None if the scenario has neither phases nor a reviewed file.
+    pub fn of(project: &Project, scenario: &Scenario, measured: Measured) -> Result<Option<CostSnapshot>, String> {
+        let file = cost_file(&project.snapshots(), scenario);
+        let reviewed = Stored::read(&file)?;
+        if measured.is_empty() && reviewed.is_none() {
+            return Ok(None);
+        }
+        let text = costs::text(
+            &Vec::from_iter(measured.into_values()),
+            reviewed.as_ref().map_or("", |reviewed| &reviewed.text),
+        );
+        let header = new_header(&project.relative(&file_of(scenario)), &format!("run {}", quoted(&scenario.name)));
+        Ok(Some(CostSnapshot { file, reviewed, new: Stored { header, text } }))
+    }
+
+    /// The failure, if there is a reviewed file and it differs.
+    pub fn difference(&self, scenario: &Scenario) -> Option<(u64, FullReport)> {
+        let reviewed = self.reviewed.as_ref().filter(|reviewed| !is_same(&reviewed.text, &self.new.text))?;
+        let (first, last) = SEEDS.into_inner();
+        let what = format!("the mean costs of the seeds {first} to {last} differ from their reviewed snapshot");
+        let mut report = SeedReport::failed(Outcome::Snapshot, format!("snapshot: costs of {}", scenario.name), what);
+        let evidence = &mut report.failure.get_or_insert_default().evidence;
+        evidence.push(format!("{} (- reviewed, + this run)", near(&self.file)));
+        evidence.extend(diff(&reviewed.text, &self.new.text, 0));
+        Some((first, report.into()))
+    }
+}
