@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::outcome::costs::{Cost, Phase};
 
-/// A number stays within this factor. Between the means of five seeds, the shipped scenarios differ by far less.
+/// A number stays within this factor.
 const FACTOR: f64 = 1.4;
 /// A number other than zero also stays within this difference, which is less than a doubling of any number.
 const SLACK: f64 = 0.9;
