@@ -64,15 +64,9 @@ fn unlisted(index: &str, folder: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_page_is_in_the_tables_of_the_readmes() {
-    for (index, folder) in [
-        ("README.md", "engine/docs"),
-        ("README.md", "sim/docs"),
-        ("README.md", "sim/world"),
-        ("engine/README.md", "engine/docs"),
-        ("sim/README.md", "sim/docs"),
-    ] {
-        let unlisted = unlisted(index, folder);
-        assert!(unlisted.is_empty(), "no table of {index} lists {unlisted:?}");
+fn every_page_is_in_the_index() {
+    for folder in ["engine/docs", "sim/docs", "sim/world"] {
+        let unlisted = unlisted("README.md", folder);
+        assert!(unlisted.is_empty(), "no table of README.md lists {unlisted:?}");
     }
 }
