@@ -116,7 +116,7 @@ impl Planner {
     }
 
     /// A planner for the statements of clients. The constants of a statement may take `bytes` of memory.
-    pub(crate) fn with_memory(bytes: usize) -> Planner {
+    pub fn with_memory(bytes: usize) -> Planner {
         let mut planner = Planner { constant_bytes: Some(bytes), ..Planner::new() };
         for name in sorted(planner.base.scalar_functions().keys()) {
             let function = metered_if_costly(planner.base.scalar_functions()[&name].clone());
