@@ -1,9 +1,10 @@
 //! Faults of disks, and the limits that keep the damage of a storm repairable.
 //!
-//! A storm damages files of rows, which a replica can have from others, and manifests, without which another replica is made; never
-//! bytes of a log, or of meta's. It damages or wipes a replica only while all others of its region are whole, and wipes a log or a disk
-//! only while the same is so for all regions on it and meta has a majority without it. What is whole is asked of the disks themselves: a
-//! damaged file counts until it is gone.
+//! A storm damages SSTs, which a peer can supply, and manifests, whose replica can be rebuilt. It never damages the bytes of
+//! a log or of meta. It hits a replica only while all its peers are intact. It wipes a log or a disk only if that holds for
+//! each region on it, and meta has a majority elsewhere.
+//!
+//! The disks themselves tell what is intact. A damaged file counts until it is removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,13 +39,13 @@ impl Injector {
             FileClass::Sst => Some(Class::Sst),
         };
         let ops: &[Op] = match fault.op {
-            // Also what opens a file, lists a folder or asks for a length takes its time.
+            // Opening a file, listing a folder and reading a length are slow too.
             DiskOp::Any if matches!(fault.effect, DiskEffect::Slow | DiskEffect::Stall) => &Op::ALL,
             DiskOp::Any => {
                 &[Op::Read, Op::Write, Op::SetLen, Op::Sync, Op::SyncDir, Op::Create, Op::Rename, Op::Remove]
             }
             DiskOp::Read => &[Op::Read],
-            // What makes a file has no bytes that could land elsewhere.
+            // Creating a file writes no bytes that could be misdirected.
             DiskOp::Write if fault.effect == DiskEffect::Misdirect => &[Op::Write],
             DiskOp::Write => &[Op::Write, Op::Create],
             DiskOp::Fsync => &[Op::Sync, Op::SyncDir],
@@ -93,7 +94,7 @@ impl Injector {
                 let injector = self.clone();
                 madsim::task::spawn(async move {
                     madsim::time::sleep(lasts.duration()).await;
-                    // A disk that had nothing to do meanwhile was neither slow nor broken: it is so when it has.
+                    // An idle disk has not felt the fault yet, so the fault stays until it has.
                     while disk.fired(armed) == 0 && !injector.shared().calm {
                         madsim::time::sleep(Duration::from_millis(100)).await;
                     }
@@ -119,14 +120,14 @@ impl Injector {
         }
     }
 
-    /// Whether it is the segment that is written to.
+    /// Whether it is the log's active segment.
     fn is_end_of_log(&self, node: NodeId, path: &str) -> bool {
         let files = self.cluster.disk(node).files();
         let segments = files.iter().filter(|file| Class::of(&file.path) == Class::Log);
         segments.map(|file| file.path.as_str()).max() == Some(path)
     }
 
-    /// Whether the file is one of a region that all other replicas of it have whole.
+    /// Whether the file belongs to a region whose other replicas are all intact.
     fn can_spare(&self, node: NodeId, path: &str) -> bool {
         let region = replica_of(path).and_then(|replica| self.hub.state().region_of(replica));
         region.is_some_and(|region| match Class::of(path) {
@@ -136,7 +137,7 @@ impl Injector {
         })
     }
 
-    /// Whether the others can make another replica in the place of the one on `node`: they are whole, and a majority.
+    /// Whether the peers can rebuild the replica on `node`: they are intact, and a majority.
     pub(super) fn can_replace(&self, region: RegionId, node: NodeId) -> bool {
         let replicas = self.hub.state().fewest_replicas(region);
         replicas > 2 && self.is_whole_elsewhere(region, node)
@@ -149,7 +150,7 @@ impl Injector {
         region != RegionId::META && !others.is_empty() && others.iter().all(|replica| self.is_whole(replica))
     }
 
-    /// Whether the replica is on the disk of its node, as it was written. (A new disk has none of those that were on the old one.)
+    /// Whether the replica is intact on its node's disk. A replaced disk has none of the old replicas.
     pub(super) fn is_whole(&self, (node, replica): &(NodeId, ReplicaId)) -> bool {
         let is_wiped = self.shared().wiped.get(node).is_some_and(|wiped| wiped.contains(replica));
         let is_lost = is_wiped || self.hub.state().is_lost(*node, *replica);
@@ -163,7 +164,7 @@ impl Injector {
             (state.regions_on(node), state.replicas_of(RegionId::META), state.unfinished(&BTreeSet::new()).is_some())
         };
         let left = meta.iter().filter(|replica| replica.0 != node && self.is_whole(replica)).count();
-        // While replicas are made or moved, some are not whole yet.
+        // A replica that is being created or moved is not complete yet.
         let mut tables = regions.into_iter().filter(|region| *region != RegionId::META);
         2 * left > meta.len() && !changes && tables.all(|region| self.can_replace(region, node))
     }

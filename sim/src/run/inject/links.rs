@@ -27,7 +27,7 @@ pub(super) struct Cut {
     pub(super) label: String,
     pub(super) kind: Kind,
     pub(super) answer: bool,
-    /// They arrive so much later.
+    /// The delay of the frames.
     pub(super) late: Option<Duration>,
     pub(super) from: Option<NodeId>,
     pub(super) to: Option<NodeId>,
@@ -193,7 +193,7 @@ impl Injector {
         placed.map(|placed| self.cluster.net().held(&placed.obstacle) > 0).reduce(|one, other| one || other)
     }
 
-    /// Lifts an obstacle, unless it was healed before; what it held is on its account.
+    /// Lifts an obstacle that is still there, and credits the traffic that it held to its account.
     pub(super) fn lift(&self, number: u64) {
         let placed = self.shared().obstacles.remove(&number);
         if let Some(Placed { label, obstacle }) = placed {

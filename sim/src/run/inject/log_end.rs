@@ -1,8 +1,8 @@
 //! The fault `lose_log_end`: a power loss that also cuts acknowledged entries off the node's log.
 //!
-//! Raft cannot survive every such loss. So each cut is first tried on a copy of the disk, and made only if the node loses nothing but
-//! entries that it holds as a follower, and that at least two other replicas, and all of them, have durably. The logs themselves say
-//! so, not the engine's events.
+//! Raft cannot survive every such loss, so each cut is first tried on a copy of the disk. The node may lose only entries
+//! that it holds as a follower. All other replicas, at least two, must have them durably. The logs decide this, not the
+//! engine's events.
 
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ use crate::outcome::report::Effect as Did;
 use crate::run::cluster::Still;
 use crate::scenario::fault::Direction;
 
-/// A slow node stands still once in this time.
+/// A slow node is paused once in each such period.
 const CYCLE_MS: u64 = 200;
 
 /// How often the supervisor checks for processes that stopped by themselves.
@@ -101,7 +101,7 @@ impl Injector {
             let stopped = self.cluster.pause(node, Still::Slow);
             self.did(&label, Did::Pauses, u64::from(stopped));
             madsim::time::sleep(stands).await;
-            // Another one may have stopped it, and lets it go.
+            // Another fault may have paused the node. That fault resumes it.
             if stopped {
                 self.cluster.resume(node, Still::Slow);
             }
@@ -109,7 +109,7 @@ impl Injector {
         }
     }
 
-    /// Kills the process and starts it, so many times, each time `every` after its start.
+    /// Kills and restarts the process repeatedly. Each kill comes `every` after the start.
     pub(super) async fn crash_loop(self, label: String, node: NodeId, times: u64, every: Duration) {
         for _ in 0..times {
             if self.shared().calm {
@@ -146,7 +146,7 @@ impl Injector {
         }
     }
 
-    /// Cuts the node off until it needs a snapshot, as long as that may last.
+    /// Cuts the node off until it needs a snapshot, or until the fault's time is over.
     pub(super) async fn starve(self, label: String, node: NodeId, lasts: Option<Duration>) {
         let until = lasts.map(|lasts| now() + lasts);
         let numbers = self.keep(&label, vec![self.obstruct(&[node], &self.others(node), Direction::Both)]);

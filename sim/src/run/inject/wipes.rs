@@ -25,7 +25,7 @@ pub(super) enum Part {
 type Victim = (String, Vec<ReplicaId>);
 
 impl Injector {
-    /// The machine loses power and all that is on its disk, and may get another one.
+    /// Cuts the power and erases the disk. The node may restart on an empty one.
     pub(super) async fn wipe(&self, reach: Reach, name: &str, label: &str, death: &Death, it: It) -> bool {
         let mut hit = false;
         for node in self.nodes(name, &death.target, it) {
@@ -35,7 +35,7 @@ impl Injector {
             if self.shared().calm || self.cluster.is_wiped(node) || self.cluster.is_spare(node) {
                 continue;
             }
-            // (Another fault may have it back at once.)
+            // Another fault may restart the node at once.
             while self.cluster.is_up(node) {
                 self.kill(node, true).await;
             }
@@ -51,7 +51,7 @@ impl Injector {
         hit
     }
 
-    /// The machine loses power, and a part of its store.
+    /// Cuts the power and erases a part of the store.
     pub(super) async fn wipe_part(
         &self,
         part: Part,
@@ -99,7 +99,7 @@ impl Injector {
         (reach != Reach::Repairable || self.can_lose(node)).then(|| ("log".to_string(), replicas))
     }
 
-    /// One of these regions on `node`, drawn, which has voted. That of meta only where a scenario names it.
+    /// Draws a replica of these regions on `node` that has voted. Meta counts only if the scenario names it.
     fn replica_of(&self, node: NodeId, reach: Reach, name: &str, regions: &Regions, it: It) -> Option<Victim> {
         let mut here: Vec<(RegionId, ReplicaId)> = {
             let state = self.hub.state();

@@ -1,9 +1,10 @@
-//! A storm of definitions: several clients make, change, empty and drop tables with their views and indexes, without a pause.
+//! Clients create, alter, truncate and drop tables, views and indexes without a pause.
 //!
-//! A client has a table of its own, `NAME_1` for the first one, with the view `NAME_1_view` and the index `by_n`. Nobody else
-//! touches them, so it knows how each statement must end, also one that must be refused, and which rows and columns there are
-//! ([`Own::after`]). And all have `NAME_any` together: there a statement may end in each way that somebody else's can bring
-//! about ([`Verb::refusals`]). It is dropped when the last client has ended; what the others have is there.
+//! Each client owns a table, like `NAME_1`, with the view `NAME_1_view` and the index `by_n`. So it can predict each answer,
+//! and the rows and columns after it ([`Own::after`]).
+//!
+//! All clients share `NAME_any`. A statement on it may get any error that another client can cause ([`Verb::refusals`]).
+//! Only this table is dropped at the end.
 
 use engine::Error;
 use engine::frontend::Output;
@@ -13,10 +14,10 @@ use crate::outcome::Outcome;
 use crate::run::clients::{Clients, as_text};
 use crate::run::steps::{Failed, failed};
 
-/// One statement of so many is about what all clients have together.
+/// The share of the statements that use the shared table.
 const TOGETHER: f64 = 0.25;
 
-/// What is said of a write whose region was there when it was sent, and then was not.
+/// The error of a write whose region was dropped while the write was in flight.
 const DROPPED: &str = "may have been applied before this: [region_not_found]";
 
 /// Rows of an INSERT.
@@ -40,7 +41,7 @@ enum Verb {
     DropCascade,
 }
 
-/// As often as they are drawn.
+/// A verb is listed once for each unit of its weight.
 const VERBS: [Verb; 19] = [
     Verb::Create,
     Verb::Insert,
@@ -67,9 +68,9 @@ const VERBS: [Verb; 19] = [
 #[derive(Clone, Copy, Debug)]
 struct Change {
     verb: Verb,
-    /// One of three that come and go.
+    /// Which of the three optional columns it uses.
     column: u64,
-    /// Its number, of which its values are made.
+    /// The statement's number, from which its values derive.
     op: u64,
 }
 
@@ -88,7 +89,7 @@ pub(super) async fn run(client: Client, name: &str, ops: u64) -> Result<(), Fail
             let sql = change.sql(&any);
             match client.clients.execute(&client.name, &sql, PATIENCE).await {
                 Err(err) if change.verb.refusals().contains(&err.code()) => {}
-                // Whoever had the rows dropped the table before it answered.
+                // The table was dropped before its region answered.
                 Err(Error::Unknown { message }) if change.verb == Verb::Insert && message.contains(DROPPED) => {}
                 Err(err) if is_late(&err) => return Err(client.failed(op, &err)),
                 Err(err) => {
@@ -98,17 +99,17 @@ pub(super) async fn run(client: Client, name: &str, ops: u64) -> Result<(), Fail
             }
             continue;
         }
-        // Without a table most statements are refused: that is to be seen now and then.
+        // Without a table most statements are refused. Only a few should test that.
         let must_create = own.is_none() && client.draws.chance(format!("op{op}/create"), 0.8);
         let change = if must_create { Change { verb: Verb::Create, ..change } } else { change };
         own = step(&client, &mine, own, change).await?;
     }
-    // What is left can be read.
+    // The remaining table must be readable.
     step(&client, &mine, own, Change { verb: Verb::Read, column: 0, op: ops }).await?;
     Ok(())
 }
 
-/// Drops what the clients had together.
+/// Drops the shared table.
 pub(super) async fn end(clients: &Clients, workload: &str, name: &str) -> Result<(), Failed> {
     let sql = format!("DROP TABLE IF EXISTS {} CASCADE", together(name));
     let dropped = clients.execute(&format!("{workload}/end"), &sql, PATIENCE).await;
@@ -119,7 +120,7 @@ fn together(name: &str) -> String {
     format!("{name}_any")
 }
 
-/// A statement about the client's own table, which ends as it must; what there is then.
+/// Runs a statement on the client's own table, checks the answer, and returns the new state.
 async fn step(client: &Client, name: &str, own: Option<Own>, change: Change) -> Result<Option<Own>, Failed> {
     let sql = change.sql(name);
     let wrong = |expected: String, found: String| {
@@ -142,7 +143,7 @@ async fn step(client: &Client, name: &str, own: Option<Own>, change: Change) -> 
     }
 }
 
-/// Whether the error says that nothing came of a statement in time, which is another matter than something wrong.
+/// Whether the error is a timeout, which is no wrong answer.
 fn is_late(err: &Error) -> bool {
     failed(err, String::new()).outcome == Outcome::Liveness
 }
@@ -183,7 +184,7 @@ fn next(column: u64) -> u64 {
 }
 
 impl Verb {
-    /// How it may be refused where others make and drop things too.
+    /// The errors that it may get on the shared table.
     fn refusals(self) -> &'static [&'static str] {
         match self {
             Verb::Create => &["duplicate_table"],
@@ -204,7 +205,7 @@ impl Verb {
 /// A client's own table, as its statements have made it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Own {
-    /// Those that were added, with the default that all rows have in them.
+    /// The added columns, each with the default that all rows have.
     columns: Vec<(u64, u64)>,
     /// Key and `n`.
     rows: Vec<(u64, u64)>,
@@ -212,7 +213,7 @@ struct Own {
     has_view: bool,
 }
 
-/// What there is after a statement; if it is refused, what there was, and the code of the error.
+/// The state after a statement, and the error code if the statement must be refused.
 type After = Result<Option<Own>, (Option<Own>, &'static str)>;
 
 impl Own {

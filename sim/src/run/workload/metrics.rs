@@ -1,8 +1,7 @@
-//! What monitoring writes, in the manner of the Time Series Benchmark Suite: each host says every ten seconds how its processors
-//! are used, in ten numbers.
+//! Host metrics, modelled on the Time Series Benchmark Suite. Each host reports ten CPU figures every ten seconds.
 //!
-//! Each client has some hosts and sends what they say of one moment in one statement. An eighth of the rows comes late, by up to
-//! a minute; an eighth comes a second time, later, as from a collector that was not sure. A table may lack columns.
+//! A client owns some hosts, and sends their readings of one moment in one statement. An eighth of the rows is up to a
+//! minute late. Another eighth is sent again later. The table may lack columns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use crate::run::steps::Failed;
 
 /// Hosts of a client.
 const HOSTS: u64 = 4;
-/// A row is late, or comes again, by so many statements at most.
+/// The most statements by which a row is delayed or repeated.
 const LATE: u64 = 6;
 /// 2013-01-01, in milliseconds.
 const BEGINNING: i64 = 1_356_998_400_000;
@@ -56,7 +55,7 @@ pub(super) async fn run(client: Client, table: &str, ops: u64) -> Result<(), Fai
     Ok(())
 }
 
-/// Which readings of a host (host, number) the statement `op` has. The last one has all that are still to come.
+/// The readings in the statement `op`, as (host, number). The last statement has all that remain.
 fn sent(draws: &Draws, host: u64, op: u64, ops: u64) -> BTreeSet<(u64, u64)> {
     let mut sent = BTreeSet::new();
     for reading in op.saturating_sub(2 * LATE).max(1)..=op {

@@ -1,4 +1,4 @@
-//! A mix of statements on rows of any table, each client on its own. The oracle of clients judges every answer.
+//! A mix of statements on any table. Each client owns its rows, and the oracle `clients` checks every answer.
 
 use std::time::Duration;
 
@@ -46,9 +46,9 @@ struct Mutate {
     table: TableDef,
     /// The field that updates change.
     column: usize,
-    /// How old what it reads may be.
+    /// How old its reads may be.
     staleness: Duration,
-    /// Keys that it made so far.
+    /// The number of keys that it has created.
     keys: u64,
     /// Rows that it has in the table.
     held: Vec<Cells>,
@@ -126,8 +126,8 @@ fn new_row(client: &Client, table: &TableDef, key: u64, op: u64) -> Cells {
     table.schema.columns().iter().enumerate().map(cell).collect()
 }
 
-/// The field that updates change: one whose values can tell versions apart. And the key must have room for the clients'
-/// own keys, or one client would write over another's.
+/// The column that updates change. It must be wide enough to tell versions apart.
+/// The key must be wide too, so that each client has keys of its own.
 fn changeable(table: &TableDef) -> Result<usize, Failed> {
     let wide = |column_type: ColumnType| {
         matches!(

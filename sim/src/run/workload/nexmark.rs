@@ -1,9 +1,9 @@
 //! The auction of Nexmark, the benchmark of queries over streams: persons open auctions, and bid on those of others.
 //!
-//! Its three streams are rows of the tables `person`, `auction` and `bid`, in the benchmark's proportions: of 50 events one is a
-//! person, three are auctions, the rest are bids, most of them on the auction of the moment. Time begins at a fixed moment and
-//! goes on by a tenth of a second an event. Clients take turns, an epoch of 50 events each: a statement for the person,
-//! one for the auctions, and some for the bids. A table may lack columns, and have other types for them if these hold what there is.
+//! The three streams are the tables `person`, `auction` and `bid`. An epoch has 50 events: one person, three auctions and
+//! 46 bids. Event time starts at a fixed moment, and advances by 100 ms for each event.
+//!
+//! Clients take the epochs in turn. A table may lack columns, and may use any type that holds the values.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ const BEGINNING: i64 = 1_356_998_400_000;
 /// Between two events, in milliseconds.
 const STEP: i64 = 100;
 
-/// Where ids begin: an id of one table is none of another's.
+/// The first ids. The tables have disjoint ids.
 const FIRST_PERSON: u64 = 1_000;
 const FIRST_AUCTION: u64 = 1_000_000;
 
@@ -114,7 +114,7 @@ fn auctions(draws: &Draws, epoch: u64) -> Columns {
     ]
 }
 
-/// Those of the bids of an epoch that are numbered so.
+/// The bids of an epoch that have these numbers.
 fn bids(draws: &Draws, epoch: u64, of: Range<u64>) -> Columns {
     let ids = epoch * BIDS + of.start..epoch * BIDS + of.end;
     let drawn = ids.clone().map(|id| {
@@ -146,7 +146,7 @@ fn times(epoch: u64, first: u64, count: u64) -> ArrayRef {
     Arc::new(TimestampMillisecondArray::from_iter_values(times))
 }
 
-/// One of the newest `active` of `there` that there are.
+/// Draws one of the newest `active` ids. `there` ids exist.
 fn recent(rng: &mut impl Rng, there: u64, active: u64) -> u64 {
     let active = active.min(there);
     there - active + below(rng, active)

@@ -1,17 +1,17 @@
 //! Load as a share of what the cluster can take.
 //!
-//! No poll costs virtual time, so a rate means something only beside what the disks and links of the scenario carry. The first quarter
-//! of a workload's operations is said as fast as it is answered: that is the *plateau*, given clients enough to keep the cluster busy.
-//! The others are due at a fixed share of that rate, however long answers take: after a fault the clients hurry until they have caught up.
+//! Computation takes no virtual time, so only disks and links limit a rate. The first quarter of the operations runs at
+//! full speed, and measures the *plateau*. The others are due at a fixed share of that rate.
+//! After a fault, the clients run at full speed until they have caught up.
 
 use std::time::Duration;
 
 /// When the operations of all clients of one workload begin.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// Of the plateau.
+    /// The wanted share of the plateau.
     percent: u64,
-    /// So many operations measure it.
+    /// The number of operations that measure the plateau.
     measured: u64,
     /// The first operation of each client follows no answer.
     clients: u64,
@@ -26,7 +26,7 @@ impl Pace {
         Pace { percent, measured: (ops / 4).max(1), clients, begun: 0, since: Duration::ZERO, took: Duration::ZERO }
     }
 
-    /// A client is ready for its next operation: when that is due.
+    /// When the next operation of a client that is ready `now` is due.
     pub fn next(&mut self, now: Duration) -> Duration {
         self.begun += 1;
         let answered = self.begun.saturating_sub(self.clients);
@@ -58,7 +58,7 @@ mod tests {
         // Two clients begin; an answer comes every other second.
         assert_eq!([10, 10, 12, 14, 16].map(&mut next), [10, 10, 12, 14, 16].map(|now| (now, None)));
         assert_eq!(next(18), (18, Some(0.5)));
-        // Who is late moves nothing.
+        // A late client does not shift the schedule.
         assert_eq!([20, 22, 90, 91].map(&mut next), [26, 34, 42, 50].map(|due| (due, None)));
     }
 }

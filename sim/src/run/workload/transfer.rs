@@ -1,9 +1,7 @@
-//! Bank transfers as rows of a ledger: each takes an amount from one account and gives it to another, by two rows that are
-//! written at once. So the sum of the ledger is 0 at every moment, and of every transfer there are both sides or none.
+//! Bank transfers in a ledger. One statement writes, corrects or cancels both rows of a transfer.
 //!
-//! The ledger has the columns `transfer STRING`, `account BIGINT` and `amount BIGINT`, the first two are its row key, and the first
-//! alone decides in which region a row is: then both sides are one entry of one log. Transfers are corrected and cancelled too, both sides in
-//! one statement. A read reads the whole ledger and looks at every transfer in it.
+//! The key is `(transfer, account)`, and `transfer` alone selects the region. So both rows are in one log entry, and the
+//! ledger's sum is always 0. Each read checks every transfer in the ledger.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,15 +44,15 @@ pub(super) async fn run(
         teller.client.turn().await;
         teller.op(op, mix).await?;
     }
-    // What it has made is there at its end, however its last statements were drawn.
+    // A last read checks that all of the client's transfers are there.
     teller.audit(ops).await
 }
 
-/// Who moves money.
+/// A client and its transfers.
 struct Teller {
     client: Client,
     table: TableDef,
-    /// How old what it reads may be; none: not at all.
+    /// How old its reads may be. None: they must be current.
     staleness: Option<Duration>,
     /// Its own transfers that are in the ledger.
     made: BTreeMap<String, Transfer>,
@@ -72,7 +70,7 @@ impl Teller {
         let (client, table) = (&self.client, &self.table);
         let names: Vec<String> = self.made.keys().cloned().collect();
         let drawn = client.draws.pick(format!("op{op}/transfer"), &names);
-        // Every amount of a client is another one, so that what a read sees can be told apart.
+        // A client never repeats an amount, so a read shows which version it saw.
         let amount = op * 10 + client.draws.range(format!("op{op}/amount"), 0..10);
         match (client.verb(op, mix), drawn) {
             (Verb::Read, _) => self.audit(op).await?,
@@ -111,7 +109,7 @@ impl Teller {
         Ok(())
     }
 
-    /// The oracle hears what was answered about both sides of a transfer, which is there after the statement or is not.
+    /// Reports the answer for both rows of a transfer to the oracle.
     fn told(&self, name: &str, transfer: Transfer, answer: &Result<Output>, is_there: bool) -> Result<(), Failed> {
         let answer = answer.as_ref().map(|_| ()).map_err(Clone::clone);
         for (key, row) in keyed(&self.table, &sides(&self.table, name, transfer)?) {
@@ -120,7 +118,7 @@ impl Teller {
         Ok(())
     }
 
-    /// Reads the ledger: each transfer has both its sides, whoever makes it meanwhile, and none of its own is missing.
+    /// Checks that each transfer has both rows, and that none of the client's own is missing.
     async fn audit(&self, op: u64) -> Result<(), Failed> {
         let sql = format!(
             "SELECT transfer, count(*) AS sides, sum(amount) AS total FROM {} GROUP BY transfer",
@@ -157,7 +155,7 @@ fn sides(table: &TableDef, name: &str, transfer: Transfer) -> Result<RecordBatch
     rows.map_err(|err| unfit(format!("transfer: table {}: {err}", table.name)))
 }
 
-/// Only where both sides are in one entry they are there at once.
+/// Checks that both rows of a transfer go to one region. Only then are they atomic.
 fn fits(table: &TableDef, write_batch_rows: u64) -> Result<(), Failed> {
     let unfit = |what: &str| Err(unfit(format!("transfer: table {}: expected {what}", table.name)));
     for (name, column_type) in COLUMNS {
