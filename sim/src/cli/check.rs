@@ -8,7 +8,8 @@ use super::{Ended, Failure, project_for, say};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::report::text::counted;
-use crate::scenario::{PLAN_BYTES_MAX, Scenario, within_limit};
+use crate::scenario::period::Period;
+use crate::scenario::{PLAN_BYTES_MAX, Scenario, warnings, within_limit};
 use crate::sweep::project::file_of;
 use crate::text::printable_line;
 
@@ -17,6 +18,9 @@ pub(super) struct Check {
     /// Scenarios by name, by pattern ('fill_*') or by path [default: all].
     #[arg(value_name = "SCENARIO")]
     scenarios: Vec<String>,
+    /// Warn of a scenario with too many rows for a run of this much real time.
+    #[arg(long, value_name = "TIME", default_value = "5m")]
+    wall: Period,
 }
 
 #[derive(Debug, Args)]
@@ -47,6 +51,9 @@ impl Check {
             }
         }
         scenarios.iter().flat_map(|scenario| scenario.picked_options()).for_each(say);
+        for scenario in &scenarios {
+            warnings::of(scenario, &project.shown(&file_of(scenario)), self.wall).iter().for_each(say);
+        }
         super::snapshots::remarks(&project, &Vec::from_iter(scenarios.iter().map(|full| &full.base)))
             .iter()
             .for_each(say);

@@ -3,6 +3,7 @@
 //! Run directories store signatures, so the words here must stay. The message of a typed cause may be reworded freely.
 
 use super::Outcome;
+use super::line::Line;
 use crate::text::without_numbers;
 
 /// The finding of a `check` workload whose query returned a row.
@@ -36,7 +37,7 @@ impl Cause {
     pub(crate) fn signature(&self, outcome: Outcome, scenario: &str) -> String {
         let words = match self {
             Cause::Oracle(oracle, finding) => return format!("{oracle}: {finding}"),
-            Cause::Step(line) => return format!("{outcome}: line {line} of {scenario}"),
+            Cause::Step(line) => return format!("{outcome}: {} of {scenario}", Line::of(*line)),
             Cause::Rule(name) => &format!("the rule \"{name}\""),
             Cause::Budget(time) => &format!("the budget of {time} of virtual time is used up"),
             Cause::Convergence(Part::Catalog) => "the catalog cannot be read after the faults are over",
@@ -54,7 +55,7 @@ impl Cause {
         let between = |start: &str, end: char| words.strip_prefix(start)?.split(end).next().map(str::to_string);
         let parts = [Part::Catalog, Part::Replicas, Part::Tables].map(Cause::Convergence);
         (parts.into_iter().find(|cause| cause.signature(outcome, "") == signature))
-            .or_else(|| between("line ", ' ')?.parse().ok().map(Cause::Step))
+            .or_else(|| Line::at_start_of(words).map(|line| Cause::Step(line.number())))
             .or_else(|| between("the rule \"", '"').map(Cause::Rule))
             .or_else(|| between("the budget of ", ' ').map(Cause::Budget))
             .unwrap_or_else(|| Cause::Other(words.to_string()))
@@ -86,7 +87,7 @@ impl Failed {
     }
 
     pub(crate) fn at_line(self, line: u32) -> Failed {
-        Failed { cause: Cause::Step(line), what: format!("line {line}: {}", self.what), ..self }
+        Failed { cause: Cause::Step(line), what: format!("{}: {}", Line::of(line), self.what), ..self }
     }
 }
 
@@ -99,6 +100,8 @@ mod tests {
         for (cause, signature) in [
             (Cause::Oracle("raft".into(), "line 3".into()), "raft: line 3"),
             (Cause::Step(12), "liveness: line 12 of x"),
+            (Cause::Step(20_000_003), "liveness: line 3 in SQL file 2 of x"),
+            (Cause::Step(990_000_007), "liveness: line 7 (implied wait) of x"),
             (Cause::Rule("after the faults".into()), "liveness: the rule \"after the faults\""),
             (Cause::Budget("#m".into()), "liveness: the budget of #m of virtual time is used up"),
             (Cause::Convergence(Part::Tables), "liveness: the tables cannot be read after the faults are over"),

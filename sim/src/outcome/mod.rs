@@ -5,6 +5,7 @@ pub(crate) mod costs;
 pub mod curve;
 pub(crate) mod full;
 pub mod injected;
+pub(crate) mod line;
 pub(crate) mod observed;
 pub mod report;
 pub mod victim;

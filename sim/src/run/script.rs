@@ -137,7 +137,8 @@ fn identifier(name: &str) -> String {
     if crate::scenario::target::table_name(name).is_ok() { name.to_string() } else { quoted(name) }
 }
 
-fn literal(column: &dyn Array, row: usize) -> Option<String> {
+/// A cell as SQL.
+pub(super) fn literal(column: &dyn Array, row: usize) -> Option<String> {
     if column.is_null(row) {
         return Some("NULL".to_string());
     }

@@ -9,7 +9,7 @@ use engine::frontend::Output;
 use engine::types::NodeId;
 use engine::{Error, Result};
 use madsim::task::JoinHandle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::answers;
 use super::clients::Clients;
@@ -19,6 +19,7 @@ use super::probes;
 use super::refusal::Before;
 use crate::outcome::Outcome;
 pub(super) use crate::outcome::cause::Failed;
+use crate::outcome::line::Line;
 use crate::run::cluster::Cluster;
 use crate::scenario::clients::STEPS;
 use crate::scenario::overlap::intrusion_of;
@@ -28,20 +29,29 @@ use crate::scenario::{Action, Load, Statement, Step, Unknown, Until, Wait};
 use crate::statement::{Kind, kind};
 use crate::text::counted;
 
-/// What a statement without a time of its own gets.
+/// The timeout of a statement that sets none.
 const WITHIN: Duration = Duration::from_secs(60);
-/// What one gets that is resent until it is answered.
+/// The same with `unknown = "retry"`.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1_800);
 
-/// What goes on beside the steps. The first of it that fails ends the run, whatever the steps wait for.
+/// The tasks that run beside the steps. The first one that fails ends the run.
 #[derive(Clone)]
-pub struct Beside(mpsc::UnboundedSender<Failed>);
+pub struct Beside {
+    failures: mpsc::UnboundedSender<Failed>,
+    /// True once the first steps have created and loaded the tables.
+    is_set_up: watch::Sender<bool>,
+}
 
 impl Beside {
-    /// Nothing yet. The receiver hears of each failure.
+    /// The receiver gets each task's failure.
     pub fn new() -> (Beside, mpsc::UnboundedReceiver<Failed>) {
         let (failures, failed) = mpsc::unbounded_channel();
-        (Beside(failures), failed)
+        (Beside { failures, is_set_up: watch::Sender::new(false) }, failed)
+    }
+
+    /// Waits for the CREATE, INSERT and `load` steps at the start of the scenario.
+    pub(super) async fn until_set_up(&self) {
+        let _ = self.is_set_up.subscribe().wait_for(|is_set_up| *is_set_up).await;
     }
 
     /// Starts `task`.
@@ -49,11 +59,11 @@ impl Beside {
         &self,
         task: impl Future<Output = Result<(), Failed>> + Send + 'static,
     ) -> JoinHandle<Result<(), Failed>> {
-        let failures = self.0.clone();
+        let failures = self.failures.clone();
         madsim::task::spawn(async move {
             let ended = task.await;
             if let Err(failed) = &ended {
-                // Nobody listens where the run has ended.
+                // The run may be over already.
                 let _ = failures.send(failed.clone());
             }
             ended
@@ -74,19 +84,19 @@ pub struct Steps {
 }
 
 impl Steps {
-    /// Nothing done yet.
+    /// A runner before its first step.
     pub fn new(cluster: Cluster, hub: Hub, clients: Clients, injector: Injector, beside: Beside) -> Steps {
         Steps { cluster, hub, clients, injector, beside, started: BTreeMap::new(), waited: BTreeMap::new() }
     }
 
-    /// Runs all of them, and waits for statements that were started and never joined.
+    /// Runs the steps, then waits for the background steps that no step has joined.
     pub async fn run(&mut self, steps: &[Step]) -> Result<(), Failed> {
-        for (index, step) in steps.iter().enumerate() {
-            if let Some(meter) = self.hub.meter() {
-                meter.before_step(index, &self.cluster);
-            }
-            self.step(step).await?;
-        }
+        let (setup, rest) = steps.split_at(steps.iter().take_while(|step| is_setup(step)).count());
+        let set_up = self.in_order(setup, 0).await;
+        self.beside.is_set_up.send_replace(true);
+        set_up?;
+        self.in_order(rest, setup.len()).await?;
+
         for (name, started) in std::mem::take(&mut self.started) {
             let what = format!("the statement that was started as {name:?}");
             self.hub.state().under_way.insert(what.clone());
@@ -96,12 +106,23 @@ impl Steps {
         Ok(())
     }
 
+    /// `first` is the index of the first of `steps` in the plan.
+    async fn in_order(&mut self, steps: &[Step], first: usize) -> Result<(), Failed> {
+        for (index, step) in (first..).zip(steps) {
+            if let Some(meter) = self.hub.meter() {
+                meter.before_step(index, &self.cluster);
+            }
+            self.step(step).await?;
+        }
+        Ok(())
+    }
+
     async fn step(&mut self, step: &Step) -> Result<(), Failed> {
         if matches!(step.action, Action::Ending(_)) {
             return Ok(());
         }
         let at_line = |failed: Failed| failed.at_line(step.line);
-        let what = format!("the step of line {}", step.line);
+        let what = format!("the step of {}", Line::of(step.line));
         self.hub.state().under_way.insert(what.clone());
         super::script::begun(step.line);
         // The injector counts a fault, because only it knows whether the fault hits.
@@ -166,7 +187,7 @@ impl Steps {
         self.run_or_start(line, load.start.as_ref(), task).await
     }
 
-    /// With a name the next steps do not wait for it.
+    /// Runs `task`, or starts it in the background under the name `start`.
     async fn run_or_start(
         &mut self,
         line: u32,
@@ -179,7 +200,7 @@ impl Steps {
         Ok(())
     }
 
-    /// Who is meant now. An old leader is the one that a step has hit last.
+    /// The nodes that `target` means now. `old leader` is the last leader that a step has hit.
     fn nodes(&self, name: &str, target: &Target) -> Vec<NodeId> {
         let name = if *target == Target::OldLeader { "step" } else { name };
         self.injector.nodes(name, target, It::default())
@@ -196,7 +217,7 @@ impl Steps {
         let mut last = String::new();
         while now() < deadline {
             if let (true, Until::Up(target) | Until::Down(target)) = (nodes.is_empty(), &wait.until) {
-                // Who that is is decided once.
+                // The target is resolved only once.
                 nodes = self.nodes("wait", target);
             }
             let probe = self.holds(&wait.until, &nodes, counter, used);
@@ -230,7 +251,7 @@ impl Steps {
         Err(Failed::new(Outcome::Liveness, format!("the wait timed out after {}: {last}", wait.within)))
     }
 
-    /// Whether it is so; else why not. `nodes`: whom it is about, `counter` and `used`: the events that it is about.
+    /// Probes the condition, and returns why it does not hold. Earlier waits have `used` some events of `counter`.
     async fn holds(&self, until: &Until, nodes: &[NodeId], counter: Option<usize>, used: u64) -> Result<(), String> {
         match until {
             Until::Ready(name) => {
@@ -284,6 +305,14 @@ impl Steps {
                 (self.hub.state().struck(rule) > 0).then_some(()).ok_or_else(|| format!("rule {rule} has not fired"))
             }
         }
+    }
+}
+
+/// Whether the step creates something, or adds rows.
+fn is_setup(step: &Step) -> bool {
+    match &step.action {
+        Action::Sql(one) => kind(&one.sql).is_some_and(|kind| kind.is_create() || kind == Kind::Insert),
+        other => matches!(other, Action::Load(_)),
     }
 }
 
@@ -344,7 +373,7 @@ async fn run_statement(
         (Ok(_), None) => {}
         (Err(_), None) => return Ok(()),
         (Err(err), _) if is_ignored && has_timed_out(&err) => return Ok(()),
-        // A disk refuses it: asked for again, it may be done.
+        // After a disk error, the statement may or may not be applied.
         (Err(Error::Io { .. }), _) if is_ignored && !hub.state().is_calm() => return Ok(()),
         (Ok(_), Some(mismatches)) => return Err(wrong(describe(mismatches))),
         (Err(err), Some(mismatches)) => {
@@ -361,7 +390,7 @@ async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(
     let Some(table) = clients.table(&load.table) else {
         return Err(wrong(format!("there is no table {}", load.table)));
     };
-    // Data that is not what the table needs is no fault of the product's.
+    // Data that does not fit the table is the scenario's mistake.
     let unfit = |what: String| Failed::new(Outcome::Harness, what);
     let mut batches = clients.rows(&table, &load).map_err(unfit)?;
     super::script::loaded(line, &batches);
@@ -418,7 +447,7 @@ fn one_line(sql: &str) -> String {
     sql.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// What a person recognises a statement by.
+/// The first words of a statement, for the story.
 fn head(sql: &str) -> String {
     let words: Vec<&str> = sql.split_whitespace().take(3).collect();
     words.join(" ")
@@ -428,7 +457,7 @@ fn wrong(what: String) -> Failed {
     Failed::new(Outcome::Safety, what)
 }
 
-/// What could not be answered in time, or not for damage, is the liveness's matter, all else is wrong.
+/// A timeout or a damaged file fails with `liveness`. Any other error fails with `safety`.
 pub(super) fn failed(err: &Error, what: String) -> Failed {
     let refused = matches!(err, Error::Deadline { .. } | Error::Partial { .. } | Error::Damaged { .. });
     let late = err.is_retryable() || refused;

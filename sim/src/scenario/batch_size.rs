@@ -48,6 +48,12 @@ pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) -> Op
     Some(Picked { fill_chunk_rows: rows, fill_live_rows })
 }
 
+/// An estimate of the rows that the steps put into tables.
+pub(super) fn table_rows(scenario: &Scenario) -> u64 {
+    let tables = Estimate::of(scenario).relations.into_values().filter(|size| !size.is_view);
+    tables.map(|size| size.rows).fold(0, u64::saturating_add)
+}
+
 /// The options that [`pick`] has set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Picked {
@@ -175,7 +181,9 @@ impl Estimate<'_> {
         let Trigger::Fill(place) = &rule.on else { return None };
         let options = &self.scenario.cluster.options;
         let is_limited = *batch < options.write_batch_rows;
-        let has_clients = self.scenario.workloads.iter().any(|one| !matches!(one.kind, WorkloadKind::Check { .. }));
+        let writes =
+            |kind: &WorkloadKind| !matches!(kind, WorkloadKind::Check { .. }) || !kind.scripted_writes().is_empty();
+        let has_clients = self.scenario.workloads.iter().any(|one| writes(&one.kind));
 
         // An empty table gets its rows from clients or from a topic, and nothing tells how many.
         let Some(size) = size else {

@@ -4,6 +4,7 @@
 
 mod answers;
 mod clients;
+mod copy;
 mod expect;
 mod faults;
 mod kafka;
@@ -11,6 +12,7 @@ mod load;
 mod names;
 mod progress;
 mod rules;
+mod sql;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,9 +30,10 @@ use super::language::{SCENARIO, SEED_MAX};
 use super::matrix::Cell;
 use super::position::{Problems, Source, fatal_problem, one_of};
 use super::raw::{self, Node, Shape};
-use super::target::Target;
-use super::{Cluster, FullScenario, Scenario, Store};
+use super::target::{Regions, Target};
+use super::{Cluster, FullScenario, Scenario, Store, Unknown, implied};
 use crate::archive::Archive;
+use crate::outcome::Outcome;
 
 const ONLY_IN_A_RULE: &str = "\"it\" can be used only in a rule";
 
@@ -44,7 +47,10 @@ pub(super) fn scenario(
 ) -> Result<FullScenario, Problems> {
     let mut decoder = Decoder {
         source: Source::new(shown, text, &cell.edits),
+        text: &cell.text,
         directory,
+        unknown: Unknown::Fail,
+        sql_files: Vec::new(),
         cluster: Scenario::blank(Scenario::USUAL_NODES).cluster,
         started: BTreeMap::new(),
         rule_names: BTreeSet::new(),
@@ -75,12 +81,18 @@ pub(super) fn scenario(
         }
     }
     decoder.source.finish()?;
-    scenario.ok_or_else(|| Problems(Vec::new()))
+    let sql_files = BTreeMap::from([(cell.name.clone(), decoder.sql_files)]);
+    scenario.map(|full| FullScenario { sql_files, ..full }).ok_or_else(|| Problems(Vec::new()))
 }
 
 struct Decoder<'a> {
     source: Source<'a>,
+    /// The text of the cell, which spans refer to.
+    text: &'a str,
     directory: &'a Path,
+    /// The default of the steps.
+    unknown: Unknown,
+    sql_files: Vec<String>,
     cluster: Cluster,
     /// Statements that were started and not yet joined, with the place.
     started: BTreeMap<String, Range<usize>>,
@@ -103,22 +115,26 @@ impl Decoder<'_> {
         raw.child("cluster").into_iter().for_each(|cluster| self.cluster(cluster));
         self.check_targets(raw, false);
         let seeds = self.seeds(raw.items("seeds"));
+        let is_short = raw.has("sql");
+        self.unknown = raw.get("unknown").unwrap_or(if is_short { Unknown::Retry } else { Unknown::Fail });
 
         // Rules come first, because steps may wait for them.
         let numbered = |name| raw.items(name).iter().zip(1..);
         let rules = numbered("on").filter_map(|(rule, number)| self.rule(rule, number)).collect();
-        let steps = self.steps(raw.items("step"), ", which checks the statement's answer");
+        let mut steps = self.sql_steps(raw.items("sql"));
+        let phases = self.phases(raw.items("step"), steps.len());
+        steps.extend(self.steps(raw.items("step"), ", which checks the statement's answer"));
         let workloads: Vec<_> = numbered("workload").filter_map(|(one, number)| self.workload(one, number)).collect();
         raw.child("cluster").into_iter().for_each(|cluster| self.clients(cluster.items("clients"), &steps, &workloads));
         let storms = numbered("storm").filter_map(|(storm, number)| self.storm(storm, number)).collect();
-        let expect = self.expect(raw.child("expect"));
+        let expect = self.expect(raw);
         self.check_names();
 
         let mut scenario = Scenario {
             name: name.to_string(),
             directory: self.directory.to_path_buf(),
+            title: self.title(raw, &goal),
             goal,
-            title: raw.get("title")?,
             seeds,
             budget: raw.get("budget")?,
             cluster: self.cluster.clone(),
@@ -129,14 +145,30 @@ impl Decoder<'_> {
             expect: expect?,
             cells: Vec::new(),
         };
+        if is_short {
+            scenario.steps.extend(implied::waits(&scenario));
+            let has_result = raw.child("expect").is_some_and(|expect| expect.has("result"));
+            if !has_result && scenario.expect.outcome == Outcome::Pass {
+                scenario.expect.result = implied::result(&scenario);
+            }
+        }
+
         let options = raw.child("cluster").map(|cluster| cluster.items("options")).unwrap_or_default();
         let picked =
             super::batch_size::pick(&mut scenario, &|name| options.iter().any(|option| option.name.get_ref() == name));
-        Some(FullScenario {
-            base: scenario,
-            picked: picked.into_iter().collect(),
-            phases: self.phases(raw.items("step")),
-        })
+        Some(FullScenario { picked: picked.into_iter().collect(), phases, ..scenario.into() })
+    }
+
+    /// The `title`, or else the first sentence of the goal.
+    fn title(&mut self, raw: &Node, goal: &str) -> String {
+        let Some(title) = raw.get::<String>("title") else {
+            let paragraph = goal.split("\n\n").next().unwrap_or_default().replace('\n', " ");
+            return paragraph.split(". ").next().unwrap_or_default().trim_end_matches('.').to_string();
+        };
+        if title.trim().is_empty() {
+            self.source.wrong(raw.at("title"), "expected `title`: one line that says what the scenario shows");
+        }
+        title
     }
 
     fn seeds(&mut self, raw: &[Node]) -> Vec<u64> {
@@ -252,7 +284,7 @@ impl Decoder<'_> {
     fn check_targets(&mut self, raw: &Node, in_rule: bool) {
         raw.children.iter().for_each(|child| self.check_targets(child, in_rule || child.name.get_ref() == "do"));
         if let Shape::Regions(_) = raw.key.shape {
-            raw.text().parse().iter().for_each(|regions| self.speaks_of_regions(raw.span(), regions));
+            Regions::led_by(raw.text()).iter().for_each(|regions| self.speaks_of_regions(raw.span(), regions));
         }
         let Shape::Target(_) = raw.key.shape else { return };
         let Ok(target) = raw.text().parse::<Target>() else { return };

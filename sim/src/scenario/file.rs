@@ -33,6 +33,11 @@ pub fn read_quickly(path: &Path, shown: &str) -> Result<Scenario, Problems> {
     read_with(path, shown, |_| None).map(|full| full.base)
 }
 
+/// See [`FullScenario::sql_files`]. A [`Scenario`] has only their statements, so its file is read again.
+pub(crate) fn sql_files(path: &Path) -> BTreeMap<String, Vec<String>> {
+    read_with(path, "", |_| None).map(|full| full.sql_files).unwrap_or_default()
+}
+
 fn read_with(path: &Path, shown: &str, dry_run: fn(&Path) -> Option<DryRun>) -> Result<FullScenario, Problems> {
     let text = read_text(path, shown, "scenario", SCENARIO_BYTES_MAX)?;
     let name = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
@@ -113,24 +118,26 @@ fn of_cells(
     let mut scenarios = Vec::new();
     let mut picked = BTreeSet::new();
     let mut phases = Vec::new();
-    let mut problems: BTreeMap<(usize, usize, String), Vec<&str>> = BTreeMap::new();
+    let mut sql_files = BTreeMap::new();
+    let mut problems: BTreeMap<(String, usize, usize, String), Vec<&str>> = BTreeMap::new();
     for cell in &cells {
         match decode::scenario(text, cell, shown, name, directory, dry_run.as_mut()) {
             Ok(scenario) => {
                 picked.extend(scenario.picked);
                 phases = scenario.phases;
+                sql_files.extend(scenario.sql_files);
                 scenarios.push((cell.name.clone(), scenario.base));
             }
-            Err(Problems(found)) => found.into_iter().for_each(|Problem { line, column, message, .. }| {
-                problems.entry((line, column, message)).or_default().push(&cell.name);
+            Err(Problems(found)) => found.into_iter().for_each(|Problem { path, line, column, message }| {
+                problems.entry((path, line, column, message)).or_default().push(&cell.name);
             }),
         }
     }
     if !problems.is_empty() {
-        let with_cell = |((line, column, message), names): ((usize, usize, String), Vec<&str>)| {
+        let with_cell = |((path, line, column, message), names): ((String, usize, usize, String), Vec<&str>)| {
             let everywhere = names.len() >= cells.len();
             let message = if everywhere { message } else { format!("{message} (in the cell \"{}\")", names[0]) };
-            Problem { path: shown.to_string(), line, column, message }
+            Problem { path, line, column, message }
         };
         return Err(Problems(problems.into_iter().map(with_cell).collect()));
     }
@@ -140,7 +147,7 @@ fn of_cells(
         let message = "`measure` needs runs that pass and do the same work at every seed: no storm, no matrix and no other `outcome`";
         return Err(Problems(vec![Problem::of_file(shown, message.to_string())]));
     }
-    Ok(FullScenario { base, picked, phases })
+    Ok(FullScenario { base, picked, phases, sql_files })
 }
 
 /// Refuses a text that would exhaust the parser's memory before its tables can be counted.

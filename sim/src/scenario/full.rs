@@ -1,6 +1,6 @@
 //! The successor of [`Scenario`], whose fields are frozen.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use super::Scenario;
@@ -14,6 +14,8 @@ pub(crate) struct FullScenario {
     pub picked: BTreeSet<Picked>,
     /// The index and the name of each `measure` step. In `base`, such a step is a sleep of a millisecond.
     pub phases: Vec<(usize, String)>,
+    /// By the name of the cell: its SQL files in order, as the scenario names them.
+    pub sql_files: BTreeMap<String, Vec<String>>,
 }
 
 impl FullScenario {
@@ -25,7 +27,7 @@ impl FullScenario {
 
 impl From<Scenario> for FullScenario {
     fn from(base: Scenario) -> FullScenario {
-        FullScenario { base, picked: BTreeSet::new(), phases: Vec::new() }
+        FullScenario { base, picked: BTreeSet::new(), phases: Vec::new(), sql_files: BTreeMap::new() }
     }
 }
 

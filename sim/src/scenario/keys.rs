@@ -74,6 +74,11 @@ pub(super) fn list(name: Name, help: &str, item: Key) -> Key {
     key(name, Shape::List(Box::new(item)), schema, help)
 }
 
+pub(super) fn texts(name: Name, help: &str) -> Key {
+    let schema = json!({ "type": ["string", "array"], "items": { "type": "string" } });
+    key(name, Shape::OneOrMore(Box::new(text("", ""))), schema, help)
+}
+
 /// A table with keys of the user's choice.
 pub(super) fn map(name: Name, help: &str, value: Key) -> Key {
     let schema = json!({ "type": "object", "additionalProperties": value.schema });

@@ -18,6 +18,7 @@ pub(crate) mod file;
 pub(crate) mod folders;
 mod full;
 pub mod happened;
+mod implied;
 pub mod job;
 pub mod kafka;
 mod keys;
@@ -30,11 +31,14 @@ pub mod progress;
 mod raw;
 pub(crate) mod rule_sql;
 pub mod schema;
+pub(crate) mod script;
 pub mod sending;
+mod sql_text;
 pub mod sql_type;
 pub(crate) mod steps;
 mod synonyms;
 pub mod target;
+pub(crate) mod warnings;
 pub mod write;
 
 use std::collections::BTreeMap;
@@ -165,7 +169,7 @@ impl Disks {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Step {
-    /// Line of the scenario, for reports.
+    /// Line of the scenario, for reports. Steps of SQL files and implied waits have numbers above 10,000,000.
     pub line: u32,
     /// What is done.
     #[serde(rename = "do")]
@@ -445,9 +449,9 @@ pub enum WorkloadKind {
         /// The table: `hostname STRING, ts TIMESTAMP(3)`, and any of the fields.
         table: String,
     },
-    /// A query that returns no row whenever it is asked.
+    /// The user's own SQL. One query without parameters must never return a row. Anything else runs as a script.
     Check {
-        /// The query.
+        /// The query or the script, as the user wrote it.
         query: String,
         /// How old what it reads may be; none: not at all.
         staleness: Option<Period>,

@@ -1,5 +1,6 @@
 //! Errors of a scenario file: where they are and what would be right.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
 use std::path::Path;
@@ -7,10 +8,13 @@ use std::path::Path;
 use super::matrix::{Edit, original};
 use super::period::Offset;
 use super::synonyms::meant;
+use crate::outcome::line::Line;
 pub(crate) use crate::text::nearest;
 
 /// The problems of one file that are listed. The others are counted.
 const PROBLEMS_MAX: usize = 200;
+/// The positions in the n-th included file begin at n times this.
+const FILE_POSITIONS: usize = 1 << 32;
 
 /// Something wrong at a place of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,20 +62,51 @@ impl std::error::Error for Problems {}
 
 /// A file that is being read, and what was found wrong with it so far.
 pub(crate) struct Source<'a> {
-    path: &'a str,
-    text: &'a str,
+    /// The file itself, then the SQL files that it includes.
+    files: Vec<File<'a>>,
+    problems: Vec<Problem>,
+    unreported: usize,
+}
+
+struct File<'a> {
+    path: String,
+    text: Cow<'a, str>,
     edits: &'a [Edit],
     /// The offset of each line of `text`.
     line_starts: Vec<usize>,
-    problems: Vec<Problem>,
-    unreported: usize,
+}
+
+impl<'a> File<'a> {
+    fn new(path: &str, text: Cow<'a, str>, edits: &'a [Edit]) -> File<'a> {
+        let line_starts = std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
+        File { path: path.to_string(), text, edits, line_starts }
+    }
+
+    fn line(&self, at: usize) -> usize {
+        self.line_starts.partition_point(|start| *start <= at)
+    }
 }
 
 impl<'a> Source<'a> {
     /// `text` is the file as it is; spans are of the text that `edits` made of it.
     pub(crate) fn new(path: &'a str, text: &'a str, edits: &'a [Edit]) -> Source<'a> {
-        let line_starts = std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
-        Source { path, text, edits, line_starts, problems: Vec::new(), unreported: 0 }
+        Source { files: vec![File::new(path, text.into(), edits)], problems: Vec::new(), unreported: 0 }
+    }
+
+    /// Adds a file, and returns the position of its first byte.
+    pub(super) fn include(&mut self, path: &str, text: &str) -> Result<usize, String> {
+        let number = self.files.len();
+        if number > Line::FILES_MAX as usize {
+            return Err(format!("expected at most {} SQL files", Line::FILES_MAX));
+        }
+        self.files.push(File::new(path, text.to_string().into(), &[]));
+        Ok(number * FILE_POSITIONS)
+    }
+
+    /// The file of a position, and the offset in its text.
+    fn locate(&self, position: usize) -> (&File<'a>, usize) {
+        let file = &self.files[position / FILE_POSITIONS];
+        (file, file.text.floor_char_boundary(original(file.edits, position % FILE_POSITIONS)))
     }
 
     /// Records a problem at the byte where `span` starts.
@@ -80,10 +115,10 @@ impl<'a> Source<'a> {
             self.unreported += 1;
             return;
         }
-        let line = self.line(span.start) as usize;
-        let at = self.text.floor_char_boundary(original(self.edits, span.start));
-        let column = self.text[self.line_starts[line - 1]..at].chars().count() + 1;
-        self.problems.push(Problem { path: self.path.to_string(), line, column, message: message.into() });
+        let (file, at) = self.locate(span.start);
+        let line = file.line(at);
+        let column = file.text[file.line_starts[line - 1]..at].chars().count() + 1;
+        self.problems.push(Problem { path: file.path.clone(), line, column, message: message.into() });
     }
 
     /// One problem, after which nothing more can be read.
@@ -105,21 +140,24 @@ impl<'a> Source<'a> {
     /// The place of a character of the string at `span`, by line and column of what it says; the string itself where that
     /// cannot be told from how it is written.
     pub(crate) fn within(&self, span: Range<usize>, value: &str, line: usize, column: usize) -> Range<usize> {
-        let start = original(self.edits, span.start);
-        let written = self.text.get(start..).unwrap_or_default();
-        let open = written.len() - written.trim_start_matches('"').len();
-        let open = open + usize::from(open == 3 && written[open..].starts_with('\n'));
+        let (file, start) = self.locate(span.start);
+        let written = &file.text[start..];
+        let open = opening(written);
         let before: usize = value.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum();
         let rest = value.get(before..).unwrap_or_default();
         let inside = before + rest.chars().take(column.saturating_sub(1)).map(char::len_utf8).sum::<usize>();
         // Only where it is written as it is read: no escapes, and no word of a matrix.
-        if open > 0 && written[open..].starts_with(value) { span.start + open + inside..span.end } else { span }
+        if written[open..].starts_with(value) { span.start + open + inside..span.end } else { span }
     }
 
-    /// The line of a byte, from 1.
-    pub(crate) fn line(&self, at: usize) -> u32 {
-        let at = original(self.edits, at);
-        u32::try_from(self.line_starts.partition_point(|start| *start <= at)).unwrap_or(u32::MAX)
+    /// The number of the [`Line`] at a position.
+    pub(crate) fn line(&self, position: usize) -> u32 {
+        let (file, at) = self.locate(position);
+        let line = file.line(at) as u32;
+        match (position / FILE_POSITIONS) as u32 {
+            0 => line,
+            file => Line::Shared { file, line }.number(),
+        }
     }
 
     /// All problems in the order of the file; none: all is well.
@@ -131,14 +169,20 @@ impl<'a> Source<'a> {
         if self.unreported > 0 {
             let message = format!("{} more problems are not listed", self.unreported);
             self.problems.push(Problem {
-                path: self.path.to_string(),
-                line: self.line_starts.len(),
+                path: self.files[0].path.clone(),
+                line: self.files[0].line_starts.len(),
                 column: 1,
                 message,
             });
         }
         Err(Problems(self.problems))
     }
+}
+
+/// The bytes before the text of the TOML string that `written` begins with.
+pub(super) fn opening(written: &str) -> usize {
+    let quotes = ["\"\"\"\n", "'''\n", "\"\"\"", "'''", "\"", "'"];
+    quotes.into_iter().find(|quotes| written.starts_with(quotes)).map_or(0, str::len)
 }
 
 /// `expected WHAT, found "given"`, with the known word that means the same or else the one that is spelled most alike.

@@ -44,6 +44,8 @@ pub(super) enum Shape {
     /// The second pass checks it.
     Any,
     List(Box<Key>),
+    /// A list, or one item without brackets.
+    OneOrMore(Box<Key>),
     /// The named keys, and the declaration of all others if the table may have others.
     Table(Vec<Key>, Option<Box<Key>>),
     /// Refers to another declaration, which may contain this one.
@@ -120,11 +122,12 @@ impl Node {
         let mut node = Node { key, name, children: Vec::new(), span: raw.span(), scalar: None };
         match (&key.shape, raw.get_ref()) {
             (Shape::Like(other), _) => return Node::read(node.name, raw, other(), source),
-            (Shape::List(key), DeValue::Array(items)) => {
+            (Shape::List(key) | Shape::OneOrMore(key), DeValue::Array(items)) => {
                 for item in items {
                     node.children.push(Node::read(Spanned::new(item.span(), String::new()), item, key, source)?);
                 }
             }
+            (Shape::OneOrMore(key), _) => node.children.push(Node::read(node.name.clone(), raw, key, source)?),
             (Shape::Table(keys, others), DeValue::Table(entries)) => {
                 for (name, value) in entries {
                     let known = keys.iter().find(|key| key.name == name.get_ref()).or(others.as_deref());
@@ -151,6 +154,16 @@ impl Node {
         }
         (key.check)(&node, source);
         Ok(node)
+    }
+
+    /// A table that the file leaves out. It has its defaults.
+    pub(super) fn absent(key: &'static Key) -> Node {
+        Node { key, name: Spanned::new(0..0, String::new()), children: Vec::new(), span: 0..0, scalar: None }
+    }
+
+    /// A part of this value's text, which is written at `span`.
+    pub(super) fn excerpt(&self, span: Range<usize>, text: &str) -> Node {
+        Node { span, scalar: Some(text.into()), ..Node::absent(self.key) }
     }
 
     pub(super) fn span(&self) -> Range<usize> {
@@ -200,7 +213,9 @@ impl Node {
     /// The valid parts of the value, with the defaults.
     pub(super) fn value(&self) -> Option<Value> {
         match self.key.shape {
-            Shape::List(_) => Some(Value::Array(self.children.iter().filter_map(Node::value).collect())),
+            Shape::List(_) | Shape::OneOrMore(_) => {
+                Some(Value::Array(self.children.iter().filter_map(Node::value).collect()))
+            }
             Shape::Table(..) => {
                 let others = self.others().filter_map(|child| Some((child.name.get_ref().clone(), child.value()?)));
                 Some(Value::Table(others.chain(self.table(&self.key.names())).collect()))

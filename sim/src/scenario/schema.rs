@@ -12,7 +12,6 @@ pub fn schema() -> Value {
     let mut schema = SCENARIO.schema.clone();
     schema["$schema"] = "https://json-schema.org/draft/2020-12/schema".into();
     schema["title"] = "Seedbed scenario".into();
-    schema["required"] = ["title", "expect"].into();
     schema["$defs"] = json!({
         "step": STEP.schema,
         "time": { "type": "string", "pattern": format!("^{TIME}$"), "description": "A duration in virtual time, like \

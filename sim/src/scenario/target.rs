@@ -210,6 +210,16 @@ impl FromStr for Region {
     }
 }
 
+impl Regions {
+    /// Parses regions, or a target like `leader of it` as the region that it leads.
+    pub(super) fn led_by(text: &str) -> Result<Regions, String> {
+        match text.parse() {
+            Ok(Target::Leader(region)) => Ok(Regions::One(region)),
+            _ => text.parse(),
+        }
+    }
+}
+
 impl FromStr for Regions {
     type Err = String;
 

@@ -4,6 +4,7 @@
 //! to this file, provided that serde names it as the language does. The tests read back every scenario of the project.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::Serialize;
 use toml::{Table, Value};
@@ -53,6 +54,19 @@ pub fn text(scenario: &Scenario) -> Result<String, String> {
     }
     sections.push(section("[expect]", expect(&scenario.expect)?));
     Ok(sections.join("\n"))
+}
+
+/// Writes the scenario into `folder` without the short forms, which earlier releases refuse. Returns it as that file has it.
+pub(crate) fn long_form(scenario: &Scenario, folder: &Path) -> Result<Scenario, String> {
+    let mut scenario = scenario.clone();
+    super::folders::move_to(&mut scenario, folder)?;
+    // Those releases need an expectation beside the fill snapshot.
+    scenario.expect.happened.push("NodeStarted".parse()?);
+
+    let name = format!("{}.toml", scenario.name);
+    let file = folder.join(&name);
+    std::fs::write(&file, text(&scenario)?).map_err(|err| format!("{} cannot be written: {err}", file.display()))?;
+    super::read_quickly(&file, &name).map_err(|problems| problems.to_string())
 }
 
 fn cluster(scenario: &Scenario) -> Result<Entries, String> {
@@ -181,6 +195,11 @@ fn workload(workload: &Workload) -> Result<Entries, String> {
     if let Value::Table(body) = body {
         keys.extend(body);
     }
+    if workload.kind.script().is_some() {
+        keys.remove("kind");
+        let script = keys.remove("query");
+        keys.extend(script.map(|script| ("sql".to_string(), script)));
+    }
     if let Some(Value::Table(mix)) = keys.get_mut("mix") {
         mix.retain(|_, share| share.as_integer() != Some(0));
     }
@@ -274,8 +293,6 @@ fn variant(of: &impl Serialize) -> Result<(String, Value), String> {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::path::Path;
-
     use super::*;
     use crate::scenario::{parse, read_quickly, steps};
 

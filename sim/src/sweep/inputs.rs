@@ -1,4 +1,4 @@
-//! The copies that let a run directory replay without its project: the scenario, its data and its reviewed snapshots.
+//! The copies that let a run directory replay without its project: the scenario, its SQL, data and reviewed snapshots.
 //!
 //! `inputs/` in a seed's directory is laid out as a project with one scenario. A [`DataIndex`] leads from the names in
 //! the plan to the copies, so the plan stays as it ran. Large files are stored once, in the sweep's directory.
@@ -13,10 +13,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::project::{Project, absolute, file_of};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
+use crate::outcome::cause::Cause;
+use crate::outcome::line::Line;
 use crate::outcome::report::SeedReport;
 use crate::plan::Plan;
 use crate::report::directory::{LARGE_INPUTS, PLAN, Repro, RunDirectory};
 use crate::report::snapshot::Kind;
+use crate::scenario::file::sql_files;
 use crate::scenario::folders::{DATA_INDEX, DataIndex, KeptFile, SCENARIOS, data_file};
 use crate::scenario::{Scenario, read_quickly};
 use crate::text::near;
@@ -111,7 +114,8 @@ pub(crate) fn keep(
     let mut index = DataIndex { plan: hex(Hash128::of(plan.to_toml()?.as_bytes())), ..DataIndex::default() };
     let cells = scenario.iter().flat_map(|scenario| &scenario.cells);
     let of_cells = cells.flat_map(|(_, cell)| files(&Plan::resolve(cell, plan.seed)));
-    for file in of_cells.chain(files(plan)).collect::<BTreeSet<_>>() {
+    let shared_sql = scenario.iter().flat_map(|scenario| sql_files(&file_of(scenario)).into_values().flatten());
+    for file in of_cells.chain(files(plan)).chain(shared_sql).collect::<BTreeSet<_>>() {
         // The run itself reports a missing file.
         let Some(path) = Some(data_file(data, &file)).filter(|path| path.is_file()) else { continue };
         index.files.insert(file, keep_data(&path, &inputs, &run.path).map_err(unwritten)?);
@@ -145,6 +149,19 @@ pub(crate) fn unless_data_changed(report: SeedReport, plan: &Plan, data: &Path, 
         }
         None => report,
     }
+}
+
+/// Names the SQL file of a failed statement. The worker has only the plan, and so only the file's number.
+pub(super) fn name_sql_file(mut report: SeedReport, scenario: &Scenario, seed: u64) -> SeedReport {
+    if let Cause::Step(number) = Cause::of(&report.signature)
+        && let place @ Line::Shared { file, line } = Line::of(number)
+        && let Some(files) = sql_files(&file_of(scenario)).get(scenario.of_seed(seed).1.unwrap_or_default())
+        && let Some(name) = files.get(file as usize - 1)
+        && let Some(failure) = &mut report.failure
+    {
+        failure.what = failure.what.replacen(&place.to_string(), &format!("{name}:{line}"), 1);
+    }
+    report
 }
 
 /// The data files and the store that a plan reads, as it names them.

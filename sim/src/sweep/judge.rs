@@ -34,6 +34,7 @@ pub fn judge(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Pat
 
 /// [`judge`] with some kinds of the snapshots in the scenario's own project.
 pub(super) fn judge_only(report: FullReport, scenario: &Scenario, seed: u64, kinds: &[Kind]) -> FullReport {
+    let report = report.map(|report| super::inputs::name_sql_file(report, scenario, seed));
     match Project::of(scenario) {
         Some(project) => judge_kinds(report, scenario, seed, &project.snapshots(), kinds),
         None => report.map(|report| judge_alone(report, scenario.expect.outcome)),

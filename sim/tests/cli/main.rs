@@ -23,6 +23,7 @@ mod question;
 mod real;
 mod review;
 mod screen;
+mod short;
 mod shrink;
 mod truth;
 mod upgrade;

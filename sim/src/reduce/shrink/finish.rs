@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use super::draft::ALWAYS;
@@ -17,7 +17,8 @@ use crate::plan::Plan;
 use crate::reduce::trials::Halt;
 use crate::run::Setup;
 use crate::scenario::fault::{Death, Fault, Profile};
-use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
+use crate::scenario::folders::move_to;
+use crate::scenario::steps::{all_steps, fault_of, retain_steps};
 use crate::scenario::target::Target;
 use crate::scenario::{self, Action, Exempt, Scenario};
 use crate::text::printable_line;
@@ -243,39 +244,6 @@ fn header(lab: &Lab<'_>, tally: Tally, profile: Profile) -> String {
         printable_line(&repro.scenario),
         repro.seed
     )
-}
-
-/// Makes the paths of the data files relative to `folder`.
-fn move_to(scenario: &mut Scenario, folder: &Path) -> Result<(), String> {
-    let real = |path: &Path| path.canonicalize().map_err(|err| format!("{}: {err}", path.display()));
-    let (old, new) = (scenario.directory.clone(), real(folder)?);
-    let mut moved = Ok(());
-    let mut change = |file: &mut String| {
-        // Only the folder is resolved: the file may be a link into a store of large files.
-        let path = scenario::folders::data_file(&old, file);
-        match real(path.parent().unwrap_or(&old)) {
-            Ok(parent) => {
-                *file = relative(&new, &parent).join(path.file_name().unwrap_or_default()).display().to_string()
-            }
-            Err(err) => moved = Err(err),
-        }
-    };
-    each_step(&mut scenario.steps, &mut |step| {
-        if let Action::Load(load) = &mut step.action
-            && load.dialect.content.is_none()
-        {
-            change(&mut load.file);
-        }
-    });
-    scenario.cluster.store.iter_mut().for_each(|store| change(&mut store.file));
-    scenario.directory = new;
-    moved
-}
-
-/// The way from one absolute path to another.
-pub(super) fn relative(from: &Path, to: &Path) -> PathBuf {
-    let common = from.components().zip(to.components()).take_while(|(one, other)| one == other).count();
-    from.components().skip(common).map(|_| Component::ParentDir).chain(to.components().skip(common)).collect()
 }
 
 fn create(file: &Path, text: &str) -> Result<(), Halt> {

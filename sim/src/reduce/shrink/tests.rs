@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::path::Path;
 
-use super::finish::relative;
 use super::goal::Goal;
 use super::parts::Size;
 use super::search::{Attempt, Found, Search, Seen, Test};
@@ -14,6 +13,7 @@ use crate::plan::Plan;
 use crate::reduce::trials::Halt;
 use crate::run::script::Sent;
 use crate::scenario::fault::Profile;
+use crate::scenario::folders::relative;
 use crate::scenario::steps::all_steps;
 use crate::scenario::{Action, Scenario, parse, write};
 

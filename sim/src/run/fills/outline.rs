@@ -227,6 +227,7 @@ fn of_rule<'a>(plan: &Plan, rule: &'a Rule, read: Read) -> Vec<Item<'a>> {
 }
 
 fn of_workload<'a>(kind: &WorkloadKind) -> Vec<Item<'a>> {
+    let scripted = kind.scripted_writes();
     let tables = match kind {
         WorkloadKind::Mutate { table, .. }
         | WorkloadKind::Increment { table, .. }
@@ -234,7 +235,8 @@ fn of_workload<'a>(kind: &WorkloadKind) -> Vec<Item<'a>> {
         | WorkloadKind::Metrics { table }
         | WorkloadKind::Produce { table, .. } => vec![table.as_str()],
         WorkloadKind::Nexmark => vec!["person", "auction", "bid"],
-        WorkloadKind::Check { .. } | WorkloadKind::Ddl { .. } => Vec::new(),
+        WorkloadKind::Check { .. } => scripted.iter().map(String::as_str).collect(),
+        WorkloadKind::Ddl { .. } => Vec::new(),
     };
     tables.into_iter().map(|table| Item::Write(Write { table: table.to_string(), ..Write::default() })).collect()
 }

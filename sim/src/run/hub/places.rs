@@ -206,10 +206,16 @@ impl State {
         self.views.is_in_error(view) || !self.knows_history && view.view.as_ref().is_some_and(|def| def.heals())
     }
 
-    /// Why the relation of that name cannot be used; none: it can.
+    /// Why the table, view or index of this name cannot be used yet. None if it is ready.
     pub fn unready(&self, name: &str) -> Option<String> {
         if !self.is_published(name) {
-            return Some(format!("there is no {name}"));
+            // Several tables may have an index of this name.
+            let indexes = self.meta.tables().filter_map(|table| table.indexes.get(&table.schema.index(name)?.id));
+            return match indexes.map(|index| index.is_ready).min() {
+                None => Some(format!("there is no {name}")),
+                Some(false) => Some(format!("index {name} is being filled")),
+                Some(true) => None,
+            };
         }
         let (table, view) = self.meta.views().find(|(table, _)| table.name == name)?;
         match &view.state {

@@ -1,19 +1,14 @@
-//! A query that must return no row whenever it is asked: what holds of tables and views at every moment, not only at the end.
-
-use std::time::Duration;
+//! Repeats a query that must never return a row.
 
 use engine::frontend::Output;
 
-use super::{Client, unfit};
+use super::{Client, NOT_YET, POLL, unfit};
 use crate::outcome::cause::CHECK_FAILED;
 use crate::run::clients::as_text;
 use crate::run::steps::Failed;
 use crate::scenario::period::Period;
 
-/// What the answer is while a table is still to be made, or a view to be filled.
-const NOT_YET: [&str; 2] = ["unknown_table", "view_not_ready"];
-
-/// Asks `ops` times, from when everything that the query names is there.
+/// Runs the query `ops` times, once its tables and views are ready.
 pub(super) async fn run(client: Client, query: &str, staleness: Option<Period>, ops: u64) -> Result<(), Failed> {
     if let Some(staleness) = staleness {
         client.reads_within(staleness.duration()).await?;
@@ -27,7 +22,7 @@ pub(super) async fn run(client: Client, query: &str, staleness: Option<Period>, 
                     break as_text(&batches).map_err(|err| unfit(format!("{query}: {err}")))?;
                 }
                 Ok(_) => return Err(unfit(format!("{query}: the statement is not a query"))),
-                Err(err) if NOT_YET.contains(&err.code()) => madsim::time::sleep(Duration::from_millis(50)).await,
+                Err(err) if NOT_YET.contains(&err.code()) => madsim::time::sleep(POLL).await,
                 Err(err) => return Err(client.failed(op, &err)),
             }
         };

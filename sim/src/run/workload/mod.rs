@@ -1,9 +1,7 @@
-//! Clients beside the steps. What they write is a function of the plan and not of the seed's timing: each owns its keys,
-//! has one statement open at a time, and resends it until it is answered. So the end is the same for every seed, unless
-//! the scenario gives the clients a deadline.
+//! Clients that run beside the steps. Each kind of workload has a file here.
 //!
-//! A kind of workload is a file here: what its clients say, and what the answers must be. What is wrong in an answer ends
-//! the run at once, as the finding of the oracle of clients.
+//! A client has one statement in flight, and resends it until it is answered. The built-in kinds leave the same rows for
+//! every seed, unless their clients have a timeout. A wrong answer ends the run as a finding of the oracle `clients`.
 
 mod check;
 mod ddl;
@@ -14,6 +12,7 @@ mod nexmark;
 mod pace;
 mod produce;
 mod rows;
+mod script;
 mod transfer;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -36,9 +35,17 @@ use crate::scenario::{Mix, WorkloadKind};
 
 /// A statement that is not answered within this time ends the run.
 const PATIENCE: Duration = Duration::from_secs(600);
+/// The errors for a table that does not exist yet, and for a view that is still being filled.
+const NOT_YET: [&str; 2] = ["unknown_table", "view_not_ready"];
+/// How often a client tries such a table or view again.
+const POLL: Duration = Duration::from_millis(50);
 
-/// Runs all clients of `workload` to their end. The error says what stopped one. `before`: how many clients other workloads have.
+/// Runs all clients of `workload` to their end. `before` counts the clients of the earlier workloads.
 pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, beside: &Beside) -> Result<(), Failed> {
+    if workload.kind.script().is_some() {
+        beside.until_set_up().await;
+    }
+
     let mut running = Vec::new();
     let count = workload.clients.len() as u64;
     let pace = workload.load_percent.map(|percent| Arc::new(Mutex::new(Pace::new(percent, count, workload.ops))));
@@ -82,10 +89,10 @@ struct Client {
     number: u64,
     /// Its number among those of all workloads.
     of_all: u64,
-    /// How many these are.
+    /// The number of clients in its workload.
     of: u64,
     draws: Draws,
-    /// Of all clients of the workload; none: each goes on when it is answered.
+    /// Shared by the workload's clients. None: full speed.
     pace: Option<Arc<Mutex<Pace>>>,
     /// Its wait before each statement.
     sleep: Option<Duration>,
@@ -93,6 +100,7 @@ struct Client {
 
 impl Client {
     async fn run(self, kind: WorkloadKind, ops: u64) -> Result<(), Failed> {
+        let script = kind.script();
         match kind {
             WorkloadKind::Mutate { table, mix, staleness } => mutate::run(self, &table, mix, staleness, ops).await,
             WorkloadKind::Increment { table, column, rows } => increment::run(self, &table, &column, rows, ops).await,
@@ -101,7 +109,10 @@ impl Client {
             WorkloadKind::Nexmark => nexmark::run(self, ops).await,
             WorkloadKind::Metrics { table } => metrics::run(self, &table, ops).await,
             WorkloadKind::Ddl { table } => ddl::run(self, &table, ops).await,
-            WorkloadKind::Check { query, staleness } => check::run(self, &query, staleness, ops).await,
+            WorkloadKind::Check { query, staleness } => match script {
+                Some(script) => script::run(self, script, staleness, ops).await,
+                None => check::run(self, &query, staleness, ops).await,
+            },
         }
     }
 
@@ -123,13 +134,13 @@ impl Client {
         }
     }
 
-    /// The table of that name, once it is there: the step that makes it may still be under way.
+    /// Waits until a step has created the table.
     async fn table(&self, name: &str) -> Result<TableDef, Failed> {
         let table = loop {
             if let Some(table) = self.clients.table(name) {
                 break table;
             }
-            madsim::time::sleep(Duration::from_millis(50)).await;
+            madsim::time::sleep(POLL).await;
         };
         if table.view.is_some() {
             return Err(unfit(format!("{name} is a materialized view: a workload writes to tables")));
@@ -159,7 +170,7 @@ impl Client {
         Verb::Read
     }
 
-    /// What this client reads from now on may be so old.
+    /// Lets the client's later reads be this old.
     async fn reads_within(&self, staleness: Duration) -> Result<(), Failed> {
         let sql = format!("SET read_staleness = '{}ms'", staleness.as_millis());
         self.clients.execute(&self.name, &sql, PATIENCE).await.map_err(|err| self.failed(0, &err))?;
@@ -173,7 +184,7 @@ impl Client {
         as_text(&batches).map_err(|err| unfit(format!("{sql}: {err}")))
     }
 
-    /// Inserts `rows`, each of which must count.
+    /// Inserts `rows`, and checks the count in the answer.
     async fn insert(&self, op: u64, table: &TableDef, rows: RecordBatch) -> Result<(), Failed> {
         let count = rows.num_rows() as u64;
         let inserted = self.clients.insert(&self.name, table, rows, None, PATIENCE).await;
@@ -202,7 +213,7 @@ impl Client {
         if self.gives_up(&output) { Ok(false) } else { self.affected(op, rows, output).map(|()| true) }
     }
 
-    /// A statement about `rows` rows that nobody else changes.
+    /// Checks that the statement affected exactly `rows` rows.
     fn affected(&self, op: u64, rows: u64, output: Result<Output>) -> Result<(), Failed> {
         match output.map_err(|err| self.failed(op, &err))? {
             Output::Affected(affected) if affected == rows => Ok(()),
@@ -228,7 +239,7 @@ impl Client {
     }
 }
 
-/// The scenario is not what the workload needs.
+/// A mistake in the scenario, such as a table that does not suit the workload.
 fn unfit(what: String) -> Failed {
     Failed::new(Outcome::Harness, what)
 }

@@ -5,6 +5,7 @@ use toml::Table;
 use super::{Decoder, Node, with};
 use crate::scenario::clients::{loads, names};
 use crate::scenario::dry_run::Task;
+use crate::scenario::language::WORKLOADS;
 use crate::scenario::position::among;
 use crate::scenario::target::Target;
 use crate::scenario::{Mix, Step, Workload, WorkloadKind};
@@ -16,19 +17,26 @@ const OF_KINDS: &[(&str, bool, &[&str])] = &[
     ("query", true, &["check"]),
     ("rows", false, &["increment"]),
     ("mix", true, &["mutate", "transfer", "produce"]),
-    ("staleness", false, &["mutate", "transfer", "check"]),
+    ("staleness", false, &["mutate", "transfer", "check", "sql"]),
 ];
 
 impl Decoder<'_> {
     pub(super) fn workload(&mut self, raw: &Node, number: usize) -> Option<Workload> {
         let name = self.unique("workload", raw, number);
-        let kind: &str = &raw.get::<String>("kind")?;
+        let kind: &str = &match (raw.has("kind"), raw.has("sql")) {
+            (true, false) => raw.get::<String>("kind")?,
+            (false, true) => "sql".to_string(),
+            _ => {
+                return self.refuse(raw.span(), format!("expected either `sql` or `kind`: {}", WORKLOADS.join(" or ")));
+            }
+        };
         let mut of_kind = Table::new();
         for (key, is_needed, kinds) in OF_KINDS {
             let mut wrong = |message| self.source.wrong(raw.at(key), message);
             match (kinds.contains(&kind), raw.has(key)) {
                 (true, false) if *is_needed => wrong(format!("expected `{key}`: kind = \"{kind}\" needs it")),
                 (true, _) => of_kind.extend(raw.table(&[key])),
+                (false, true) if kind == "sql" => wrong(format!("`{key}` cannot be used with `sql`")),
                 (false, true) => wrong(format!("`{key}` cannot be used with kind = \"{kind}\"")),
                 (false, false) => {}
             }
@@ -63,7 +71,11 @@ impl Decoder<'_> {
             self.source.wrong(raw.at(if raw.has("table") { "table" } else { "kind" }), problem);
         }
         let fields = with(raw.table(&["clients", "ops", "load_percent", "sleep", "data"]), "name", name);
-        self.build(raw, with(fields, "kind", with(Table::new(), kind, of_kind)))
+        let kind = match raw.child("sql") {
+            Some(sql) => with(Table::new(), "check", with(of_kind, "query", self.script(sql)?)),
+            None => with(Table::new(), kind, of_kind),
+        };
+        self.build(raw, with(fields, "kind", kind))
     }
 
     pub(super) fn clients(&mut self, clients: &[Node], steps: &[Step], workloads: &[Workload]) {

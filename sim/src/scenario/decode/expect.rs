@@ -8,10 +8,17 @@ use crate::scenario::{Expect, Held};
 use crate::statement::facts;
 
 impl Decoder<'_> {
-    pub(super) fn expect(&mut self, raw: Option<&Node>) -> Option<Expect> {
-        let raw = raw.or_else(|| self.refuse(0..0, "expected `[expect]`: what must be true at the end of a run"))?;
+    pub(super) fn expect(&mut self, scenario: &Node) -> Option<Expect> {
+        let absent = Node::absent(scenario.key.key("expect"));
+        let raw = scenario.child("expect").unwrap_or(&absent);
+
+        // A fill snapshot is enough of an expectation.
+        let has_fill_snapshot = raw.has("fills") || scenario.items("on").iter().any(|rule| rule.has("fill"));
+        if !has_fill_snapshot && !scenario.has("expect") {
+            return self.refuse(0..0, "expected `[expect]`: what must be true at the end of a run");
+        }
         let passes = raw.get("outcome") == Some(Outcome::Pass);
-        if passes && ["result", "holds", "happened"].iter().all(|key| raw.items(key).is_empty()) {
+        if passes && !has_fill_snapshot && ["result", "holds", "happened"].iter().all(|key| raw.items(key).is_empty()) {
             self.source.wrong(raw.span(), "expected at least one of `result`, `holds` and `happened`");
         }
 

@@ -6,6 +6,7 @@ use super::{Decoder, Node, ONLY_IN_A_RULE, Shape, with};
 use crate::scenario::Storm;
 use crate::scenario::fault::{Fault, StormKind, check_ends, check_spare};
 use crate::scenario::period::Period;
+use crate::scenario::target::{Region, Regions};
 
 impl Decoder<'_> {
     /// The verb names the variant of [`Fault`]. Its value and its modifiers are the fields.
@@ -18,7 +19,6 @@ impl Decoder<'_> {
                 }
             }
             "broker" => self.check_broker(verb),
-            "transfer_leader" if verb.text() == "it" && !self.in_rule => self.source.wrong(verb.span(), ONLY_IN_A_RULE),
             _ => {}
         }
         let modifiers = step.table(verb.key.modifiers);
@@ -28,7 +28,13 @@ impl Decoder<'_> {
             (_, Value::Array(sides)) => {
                 Value::Table(["from", "to"].map(String::from).into_iter().zip(sides).chain(modifiers).collect())
             }
-            (Shape::Regions(_), regions) => with(modifiers, "region", regions).into(),
+            (Shape::Regions(_), _) => {
+                let regions = Regions::led_by(verb.text()).ok()?;
+                if regions == Regions::One(Region::It) && !self.in_rule {
+                    self.source.wrong(verb.span(), ONLY_IN_A_RULE);
+                }
+                with(modifiers, "region", regions.to_string()).into()
+            }
             (_, target) => {
                 check_ends(step, verb.key.name, &mut self.source);
                 with(modifiers, "target", target).into()

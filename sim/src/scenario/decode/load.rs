@@ -28,9 +28,17 @@ impl Decoder<'_> {
         dialect.retain(|key, _| !fields.contains_key(key) && key != "null");
         fields.extend(step.table(raw.key.modifiers));
         let null = raw.child("null").and_then(|it| self.texts(it, "the text that stands for NULL, or a list of texts"));
-        let load = Load { dialect: Dialect { null, ..self.build(raw, dialect)? }, ..self.build(raw, fields)? };
+        let mut load = Load { dialect: Dialect { null, ..self.build(raw, dialect)? }, ..self.build(raw, fields)? };
+        if !step.has("unknown") {
+            load.unknown = self.unknown_of_loads();
+        }
         self.tasks.push((raw.at("file"), Task::Load(load.clone())));
         Some(load)
+    }
+
+    /// The file's `unknown`, except that a load cannot ignore an outcome.
+    pub(super) fn unknown_of_loads(&self) -> Unknown {
+        if self.unknown == Unknown::Ignore { Unknown::Retry } else { self.unknown }
     }
 
     /// Checks that the file exists. The footer of a Parquet file also tells whether the other keys fit it.

@@ -23,6 +23,8 @@ pub(super) struct Names {
     filled: Vec<String>,
     /// Those that rules name, with their places.
     fills: Vec<(Range<usize>, String)>,
+    /// The tables, views and indexes that steps wait for, with their places.
+    pub(super) awaited: Vec<(Range<usize>, String)>,
     /// The workloads that rules start, with their places.
     pub(super) workloads: Vec<(Range<usize>, String)>,
 }
@@ -96,7 +98,7 @@ impl Decoder<'_> {
 
     /// When all is read: puts down what no step makes. Where none makes anything, or one cannot be read, nobody knows.
     pub(super) fn check_names(&mut self) {
-        let Names { made, spoken, filled, fills, workloads } = std::mem::take(&mut self.names);
+        let Names { made, mut spoken, filled, fills, awaited, workloads } = std::mem::take(&mut self.names);
         let declared: Vec<&str> = self.taken.iter().filter_map(|name| name.strip_prefix("workload ")).collect();
         for (span, name) in workloads.into_iter().filter(|(_, name)| !declared.contains(&name.as_str())) {
             self.source.wrong(span, one_of("the name of a workload", &name, &declared));
@@ -109,6 +111,8 @@ impl Decoder<'_> {
         for (span, name) in fills.into_iter().filter(|(_, name)| !filled.contains(&name.as_str())) {
             self.source.wrong(span, one_of("a view or an index that a step creates", &name, &filled));
         }
+        let tables = awaited.into_iter().filter(|(_, name)| !filled.contains(&name.as_str()));
+        spoken.extend(tables.map(|(span, name)| (span, name, None)));
         let known: Vec<&str> = made.keys().map(String::as_str).collect();
         for (span, table, region) in spoken {
             // A hidden stage, `__view_1`, has at most the regions of its view.

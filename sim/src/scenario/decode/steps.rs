@@ -23,15 +23,15 @@ impl Decoder<'_> {
         steps
     }
 
-    /// The index and the name of each `measure` step.
-    pub(super) fn phases(&mut self, steps: &[Node]) -> Vec<(usize, String)> {
+    /// The index and the name of each `measure` step. `first` is the index of the first of `steps`.
+    pub(super) fn phases(&mut self, steps: &[Node], first: usize) -> Vec<(usize, String)> {
         let mut phases: Vec<(usize, String)> = Vec::new();
         for (at, verb) in steps.iter().enumerate().filter_map(|(at, step)| Some((at, step.child("measure")?))) {
             let name = verb.text().trim();
             if name.is_empty() || name.contains(char::is_control) || phases.iter().any(|(_, other)| other == name) {
                 self.source.wrong(verb.span(), "expected a name of one line that no other phase has");
             }
-            phases.push((at, name.to_string()));
+            phases.push((first + at, name.to_string()));
         }
         phases
     }
@@ -110,7 +110,12 @@ impl Decoder<'_> {
             self.source.wrong(step.at("unknown"), format!("`retry` cannot be used with `node`: {why}"));
         }
 
-        let sent = self.build(step, step.table(&["sql", "client", "node", "within", "unknown", "start"]))?;
+        let mut sent: Statement =
+            self.build(step, step.table(&["sql", "client", "node", "within", "unknown", "start"]))?;
+        let can_inherit = !(step.has("node") && self.unknown == Unknown::Retry);
+        if can_inherit && !step.has("unknown") {
+            sent.unknown = self.unknown;
+        }
         let statement = match <[Answer; 1]>::try_from(answers) {
             Ok([Answer { error, rows, returns, .. }]) => Statement { error, rows, returns, ..sent },
             Err(one_of) => Statement { one_of, ..sent },
@@ -172,7 +177,7 @@ impl Decoder<'_> {
         };
         let until = self.build(raw, raw.table(&conditions))?;
         match &until {
-            Until::Ready(relation) => self.speaks_of(given.span(), relation),
+            Until::Ready(relation) => self.names.awaited.push((given.span(), relation.clone())),
             Until::Event(event) => self.speaks_of_events(given.span(), event),
             Until::Fired(rule) => {
                 let names: Vec<&str> = self.rule_names.iter().map(String::as_str).collect();

@@ -32,11 +32,12 @@ pub(super) enum Effect {
     Unknown,
 }
 
-/// The largest table that the scenario's cluster accepts.
+/// The largest table and constant that the scenario's cluster accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Limits {
     pub regions: u64,
     pub replicas: u32,
+    pub query_memory_bytes: u64,
 }
 
 pub(super) struct Catalog<'a> {

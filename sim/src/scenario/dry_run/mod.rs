@@ -10,7 +10,6 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
 use engine::Error;
 use engine::sql::{self, Planner};
@@ -53,7 +52,9 @@ impl DryRun {
     }
 
     pub(super) fn check(&mut self, tasks: Vec<Task>, cluster: &Cluster) -> Findings {
-        let limits = Limits { regions: cluster.options.table_regions, replicas: cluster.nodes };
+        // A step may raise a small limit later.
+        let query_memory_bytes = cluster.options.query_memory_bytes.max(super::default_options().query_memory_bytes);
+        let limits = Limits { regions: cluster.options.table_regions, replicas: cluster.nodes, query_memory_bytes };
         if let Some((.., findings)) = self.checked.iter().find(|(checked, of, _)| *checked == tasks && *of == limits) {
             return findings.clone();
         }
@@ -70,8 +71,8 @@ impl DryRun {
 }
 
 fn replay(tasks: &[Task], limits: Limits, directory: &Path) -> Findings {
-    static PLANNER: LazyLock<Planner> = LazyLock::new(Planner::new);
-    let mut catalog = Catalog::new(&PLANNER, limits);
+    let planner = Planner::with_memory(usize::try_from(limits.query_memory_bytes).unwrap_or(usize::MAX));
+    let mut catalog = Catalog::new(&planner, limits);
     for task in tasks {
         match task {
             Task::Anytime(text) => {

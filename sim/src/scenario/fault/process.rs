@@ -61,8 +61,9 @@ pub(super) fn verbs() -> Vec<Key> {
         target("slow", "Slows these nodes down with many short pauses.").beside(&["percent", "for"]),
         target("add_node", "Makes this node, such as n4, join the cluster. It is one of `nodes`, and is off until then."),
         target("remove_node", "Sends `ADMIN REMOVE NODE` for these nodes. Their replicas move in the background."),
-        key("transfer_leader", Shape::Regions(is::<Regions>), json!({ "type": "string" }),
-            "Asks a leader to hand over: of this region (TABLE/N, meta), or of a random one (TABLE/*, *).")
+        key("transfer_leader", Shape::Regions(|text| Regions::led_by(text).map(drop)), json!({ "type": "string" }),
+            "Asks a leader to hand over: of this region (TABLE/N, meta), or of a random one (TABLE/*, *). \
+            `leader of TABLE/N`, `leader of it` and `meta leader` work too.")
             .beside(&["to", "back_after"]),
     ]
 }

@@ -37,8 +37,12 @@ pub(super) static SCENARIO: LazyLock<Key> = LazyLock::new(|| {
     let seed = count("", i64::MIN, i64::MAX, "").with("minimum", 0).with("maximum", SEED_MAX);
     table("", "A scenario: a cluster, steps, faults, and what must be true at the end. The file begins with a comment \
         that states its goal.", vec![
-        text("title", "One line that says what the scenario shows.")
-            .required("one line that says what the scenario shows"),
+        text("title", "One line that says what the scenario shows. Default: the comment's first sentence."),
+        texts("sql", "Statements with semicolons between them, a `.sql` file, or a list of both. They run before the \
+            steps. `COPY table FROM 'file'` loads data. With this key, the run waits for each fill that a rule names, \
+            and `result` defaults to the rows of those views."),
+        step::unknown("The `unknown` of each step that has none and can take it. Default: `retry` in a file with `sql`, \
+            else `fail`."),
         map("matrix", "Makes several scenarios of one file. Each key is an axis with a list of values or of tables. \
             `$AXIS` or `$AXIS.key` in a string stands for the value. A seed runs one combination; there are at most \
             1000.",
@@ -146,8 +150,9 @@ fn workload() -> Key {
     table("", "A group of clients. It ends after `ops` statements.", vec![
         text("name", "The workload's name, for reports. If a rule has `START WORKLOAD` with this name, the workload \
             waits for that rule."),
-        word("kind", |kind| among("a workload", kind, WORKLOADS), WORKLOADS, "What the clients do.")
-            .required(&WORKLOADS.join(" or ")),
+        word("kind", |kind| among("a workload", kind, WORKLOADS), WORKLOADS, "What the clients do."),
+        text("sql", "In place of `kind`: your own statements, or a `.sql` file. `\\set` lines draw their parameters. \
+            `ops` counts the runs of the whole script."),
         parsed("table", |name| table_name(name).map(drop), "The table. For `produce`, a source. For `ddl`, the prefix \
             of the tables that it creates. `nexmark` and `check` have none."),
         text("column", "For `increment`: the column that is incremented."),
@@ -161,7 +166,7 @@ fn workload() -> Key {
         time("sleep", "How long a client waits before each statement. Default: none."),
         text("data", "The name that seeds the workload's statements. Default: the scenario's name."),
         table("mix", "For `mutate`, `transfer` and `produce`: the weight of each kind of statement.", weights.into()),
-        time("staleness", "For `mutate`, `transfer` and `check`: reads may be this old, and may go to any replica. \
+        time("staleness", "For `mutate`, `transfer`, `check` and `sql`: reads may be this old, and may go to any replica. \
             Default: none."),
     ])
 }

@@ -17,6 +17,8 @@ use crate::scenario::sql_type::SqlType;
 use crate::scenario::target::table_name;
 
 const UNKNOWN: &[&str] = &["fail", "retry", "ignore"];
+/// The rows of one INSERT of a load that sets no `batch`.
+pub(in crate::scenario) const USUAL_BATCH: u32 = 500;
 
 pub(in crate::scenario) static STEP: LazyLock<Key> = LazyLock::new(|| {
     let mut keys: Vec<Key> = verbs().into_iter().chain(fault::verbs()).collect();
@@ -31,6 +33,10 @@ pub(in crate::scenario) static STEP: LazyLock<Key> = LazyLock::new(|| {
 /// The verbs that take this modifier. Empty for a verb.
 pub(in crate::scenario) fn verbs_with(keys: &[Key], modifier: &str) -> Vec<&'static str> {
     keys.iter().filter(|verb| verb.modifiers.contains(&modifier)).map(|verb| verb.name).collect()
+}
+
+pub(super) fn unknown(help: &str) -> Key {
+    word("unknown", |word| among("a way to handle an unknown outcome", word, UNKNOWN), UNKNOWN, help)
 }
 
 pub(super) fn steps(name: &'static str, help: &str) -> Key {
@@ -62,7 +68,7 @@ fn verbs() -> Vec<Key> {
         ]),
         text("join", "Waits for the step that was given this name with `start`, and checks its answer."),
         table("wait", "Waits until one condition holds. A timeout fails the run with `liveness`.", vec![
-            parsed("ready", |name| table_name(name).map(drop), "This table exists, or this view is filled."),
+            parsed("ready", |name| table_name(name).map(drop), "This table exists, or this view or index is filled."),
             regions("leader", "Each of these regions has a leader that responds."),
             regions("converged", "All replicas of these regions have the same content."),
             target("up", "These nodes are running."),
@@ -92,7 +98,7 @@ fn load() -> Key {
         text("file", "A CSV, TSV, JSON Lines or Parquet file, relative to the scenario.")
             .required("a CSV, TSV, JSON Lines or Parquet file, relative to the scenario"),
         count("rows", 1, i64::MAX, "Loads only the first rows. The file must have at least this many. Default: all."),
-        count("batch", 1, MANY, "The rows of one INSERT.").or(500),
+        count("batch", 1, MANY, "The rows of one INSERT.").or(USUAL_BATCH),
         text("ingest", "Ingests each batch as a file with this name and a number, so that no batch is written twice."),
         flag("pieces", "True ingests all rows as one file, with a piece for each batch, as `seedbed ingest` does. The \
             client is interrupted halfway and resumes. Needs `ingest`."),
@@ -139,13 +145,13 @@ fn modifiers() -> Vec<Key> {
     let ok = key("ok", Shape::Flag, json!({ "const": true }), "The statement succeeds, with any rows.");
     let accepted = table("", "One accepted answer. It has one key.", [ok].into_iter().chain(answer()).collect());
     vec![
-        list("one_of", "The statement must give one of these answers.", accepted).with("minItems", 1),
+        list("one_of", "The statement must give one of these answers. Each has `ok`, `error`, `rows` or `returns`.",
+            accepted).with("minItems", 1),
         text("client", "The name of the client that sends it. The steps of one client share a session."),
         target("node", "Sends the statement to this node's SQL frontend."),
         time("within", "The timeout. Default: 60s, or 30m with `unknown = \"retry\"`."),
-        word("unknown", |word| among("a way to handle an unknown outcome", word, UNKNOWN), UNKNOWN,
-            "What the client does when the outcome is unknown: fail the step (default), retry under the same request \
-            id, or ignore it.").implied("fail"),
+        unknown("What the client does when the outcome is unknown: fail the step, retry under the same request id, or \
+            ignore it. Default: the file's `unknown`.").implied("fail"),
         text("start", "Runs the step in the background under this name, until a `join`."),
         steps("steps", "The steps to repeat."),
         time("restart_after", "The nodes start again after this time. Default: at `restart` or at the end."),

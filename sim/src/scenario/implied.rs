@@ -1,0 +1,118 @@
+//! What follows from a rule with `fill`: a wait for the end of that fill, and a snapshot of the view's rows. Pure.
+
+use engine::sql::{JobVerb, Statement, WaitFor, quote_name};
+
+use super::build::statement;
+use super::fault::Fault;
+use super::period::Period;
+use super::steps::all_steps;
+use super::{Action, Scenario, Step, Trigger, Until, Wait, rule_sql};
+use crate::outcome::line::Line;
+use crate::statement::{job, parse};
+
+/// A view or an index that a rule names, and that is left at the end.
+struct Fill {
+    name: String,
+    /// The line of its first rule.
+    line: u32,
+    /// The table of an index.
+    table: Option<String>,
+    is_awaited: bool,
+}
+
+/// The steps that wait for the fills that no step waits for.
+pub(super) fn waits(scenario: &Scenario) -> Vec<Step> {
+    // The wait times out before the budget does, because its message tells how far the fill came.
+    let timeout = Period::ms(scenario.budget.ms.div_ceil(2));
+    let wait = |fill: Fill| {
+        let what = match &fill.table {
+            Some(table) => format!("INDEX {} ON {}", quote_name(&fill.name), quote_name(table)),
+            None => format!("MATERIALIZED VIEW {}", quote_name(&fill.name)),
+        };
+        let action = Action::Sql(statement(&format!("WAIT FOR {what} TIMEOUT '{timeout}'")));
+        Step { line: Line::Wait(fill.line).number(), action }
+    };
+    fills(scenario).into_iter().filter(|fill| !fill.is_awaited).map(wait).collect()
+}
+
+/// A query of each view. None if a script writes, because the rows may then depend on the seed.
+pub(super) fn result(scenario: &Scenario) -> Vec<String> {
+    if scenario.workloads.iter().any(|workload| !workload.kind.scripted_writes().is_empty()) {
+        return Vec::new();
+    }
+    let views = fills(scenario).into_iter().filter(|fill| fill.table.is_none());
+    views.map(|view| format!("SELECT * FROM {}", quote_name(&view.name))).collect()
+}
+
+/// The line of each rule whose fill may outlast the steps, and the name of that fill.
+pub(super) fn unawaited(scenario: &Scenario) -> Vec<(u32, String)> {
+    fills(scenario).into_iter().filter(|fill| !fill.is_awaited).map(|fill| (fill.line, fill.name)).collect()
+}
+
+fn fills(scenario: &Scenario) -> Vec<Fill> {
+    let mut fills: Vec<Fill> = Vec::new();
+    for rule in scenario.rules.iter().map(|drawn| &drawn.rule) {
+        if let Trigger::Fill(place) = &rule.on
+            && fills.iter().all(|fill| fill.name != place.fill)
+        {
+            fills.extend(follow(scenario, &place.fill, rule.line));
+        }
+    }
+    fills
+}
+
+/// The fill after the last step. None if no step creates it, or if a step or a rule may remove it.
+fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
+    let (mut exists, mut table, mut is_awaited) = (false, None, false);
+    for step in all_steps(&scenario.steps) {
+        let sql = match &step.action {
+            Action::Sql(step) if step.error.is_none() => &step.sql,
+            Action::Wait(Wait { until: Until::Ready(ready), .. }) if ready == name => {
+                is_awaited = true;
+                continue;
+            }
+            _ => continue,
+        };
+        match parse(sql) {
+            Some(Statement::CreateView(view)) if view.name == name => (exists, table, is_awaited) = (true, None, false),
+            Some(Statement::CreateIndex { name: index, table: of, .. }) if index == name => {
+                (exists, table, is_awaited) = (true, Some(of), false);
+            }
+            Some(Statement::RefillView { name: view } | Statement::RepartitionView { name: view, .. })
+                if view == name =>
+            {
+                (exists, is_awaited) = (true, false);
+            }
+            Some(Statement::WaitFor { what: WaitFor::View(ready) | WaitFor::Index { name: ready, .. }, .. }) => {
+                is_awaited |= ready == name;
+            }
+            _ => exists = exists && !may_remove(sql, name, table.as_deref()),
+        }
+    }
+
+    for drawn in &scenario.rules {
+        if let Fault::Sql(sql) = &drawn.rule.fault {
+            exists &= !rule_sql::statements(sql).iter().any(|sql| may_remove(sql, name, table.as_deref()));
+        }
+    }
+    exists.then(|| Fill { name: name.to_string(), line, table, is_awaited })
+}
+
+/// Whether the statement may remove the view `fill`, or the index `fill` of `table`.
+fn may_remove(sql: &str, fill: &str, table: Option<&str>) -> bool {
+    let mut is_other_job = false;
+    let numbered = job::with_id(sql, |name| {
+        is_other_job = name != fill;
+        1
+    });
+    match parse(&numbered) {
+        Some(
+            Statement::DropView { name, cascade, .. }
+            | Statement::DropTable { name, cascade, .. }
+            | Statement::DropSource { name, cascade, .. },
+        ) => cascade || name == table.unwrap_or(fill),
+        Some(Statement::DropIndex { name, .. }) => name == fill,
+        Some(Statement::Job { verb: JobVerb::Cancel, .. }) => !is_other_job,
+        _ => false,
+    }
+}

@@ -1,0 +1,51 @@
+//! What `sim check` says about a well-formed scenario whose runs will probably not pass.
+
+use std::collections::BTreeSet;
+
+use super::period::Period;
+use super::steps::all_steps;
+use super::{Action, Scenario, Step, batch_size, implied};
+use crate::statement::{Kind, kind};
+
+/// The rows that an optimized build loads, fills and checks in a millisecond of CPU.
+const ROWS_PER_MS: u64 = 10;
+
+/// The warnings for all cells. `shown` names the file, and `wall` is the real time that a run gets.
+pub(crate) fn of(scenario: &Scenario, shown: &str, wall: Period) -> BTreeSet<String> {
+    let mut cells = vec![scenario];
+    cells.extend(scenario.cells.iter().map(|(_, cell)| cell));
+    cells.dedup_by(|one, other| one.steps == other.steps);
+
+    let mut warnings = BTreeSet::new();
+    for cell in cells {
+        let rows = batch_size::table_rows(cell);
+        if rows / ROWS_PER_MS > wall.ms {
+            let seconds = (rows / ROWS_PER_MS).div_ceil(1_000);
+            warnings.insert(format!(
+                "warning: {shown}: about {rows} rows take about {seconds} s of CPU in each run, and --wall is {wall}; \
+                 load fewer rows, or raise --wall"
+            ));
+        }
+        if ends_at_once(cell) {
+            warnings.extend(implied::unawaited(cell).into_iter().map(|(line, fill)| {
+                format!(
+                    "warning: {shown}:{line}: the steps may end before this rule fires; add the step \
+                     `wait = {{ ready = \"{fill}\" }}`"
+                )
+            }));
+        }
+    }
+    warnings
+}
+
+/// Whether the rules must fire, and nothing keeps the run going after its last fill has started.
+fn ends_at_once(scenario: &Scenario) -> bool {
+    let kind_of = |step: &Step| if let Action::Sql(one) = &step.action { kind(&one.sql) } else { None };
+    let starts_fill = |step: &Step| matches!(kind_of(step), Some(Kind::CreateView | Kind::CreateIndex | Kind::Refill));
+    let waits = |step: &Step| {
+        matches!(step.action, Action::Wait(_) | Action::Sleep(_) | Action::Join(_) | Action::Ending(_))
+            || kind_of(step).is_some_and(Kind::is_wait)
+    };
+    let mut last_steps = all_steps(&scenario.steps).into_iter().rev().take_while(|step| !starts_fill(step));
+    !scenario.expect.may_idle && scenario.workloads.is_empty() && !last_steps.any(waits)
+}
