@@ -35,6 +35,15 @@ fn a_release_without_a_history_hands_over_its_disks() {
 }
 
 #[test]
+fn a_release_that_refuses_the_short_form_gets_the_long_one() {
+    let project = Project::with_resumes(&["power_loss_halfway_through_a_fill"]);
+    let script = format!("#!/bin/sh\ngrep -qs COPY -- \"$2\" && exit 2\nexec '{}' \"$@\"\n", env!("CARGO_BIN_EXE_sim"));
+    project.write("old", &script);
+    fs::set_permissions(project.path("old"), fs::Permissions::from_mode(0o755)).unwrap();
+    assert_eq!(project.json("upgrade resume --from old --seeds 1..1", 0).1["outcomes"]["pass"], 1);
+}
+
+#[test]
 fn another_result_fails_and_its_run_replays_without_the_old_program() {
     let project = project();
     project.write(&format!("snapshots/resume/{VIEW}.snap"), "---\n---\nother rows\n");

@@ -77,8 +77,11 @@ impl Sweep<'_> {
         scratch: &Path,
         stop: &AtomicBool,
     ) -> Result<Option<Plan>, String> {
-        let run = old::Replay { old, sweep: self, case, scratch, stop };
-        let cuts = cut::all(&case.plan, &run.events()?);
+        let cell = case.scenario.of_seed(case.plan.seed).0;
+        let long_form = old.refuses(cell).then(|| crate::scenario::write::long_form(cell, scratch)).transpose()?;
+        let scenario = long_form.as_ref().unwrap_or(cell);
+        let run = old::Replay { old, sweep: self, case, scenario, scratch, stop };
+        let cuts = cut::all(&Plan::resolve(scenario, case.plan.seed), &run.events()?);
         let Some(cut) = Draws::new(case.plan.seed).pick("upgrade", &cuts).copied() else { return Ok(None) };
         Ok(Some(cut.rest(&case.plan, &run.hand_over(cut.at)?, old.has_history)))
     }

@@ -11,6 +11,7 @@ use crate::oracle::NEED_HISTORY;
 use crate::outcome::Outcome;
 use crate::report::directory::{DISKS, EVENTS, only_seed};
 use crate::run::handover::Handover;
+use crate::scenario::Scenario;
 use crate::scenario::period::Period;
 use crate::sweep::batch::Sweep;
 use crate::sweep::case::Case;
@@ -36,6 +37,12 @@ impl OldSim {
         Ok(OldSim { has_history: help.contains("--handover"), program })
     }
 
+    /// Whether its `check` finds a mistake in the file, such as a key of a later release.
+    pub(super) fn refuses(&self, scenario: &Scenario) -> bool {
+        let checked = Command::new(&self.program).arg("check").arg(file_of(scenario)).output();
+        checked.is_ok_and(|checked| !checked.status.success())
+    }
+
     pub(crate) fn caveat(&self) -> Option<String> {
         let (program, off) = (near(&self.program), NEED_HISTORY.join(", "));
         (!self.has_history).then(|| {
@@ -52,6 +59,8 @@ pub(super) struct Replay<'a> {
     pub old: &'a OldSim,
     pub sweep: &'a Sweep<'a>,
     pub case: &'a Case<'a>,
+    /// The case's scenario, in a file that the old simulator reads.
+    pub scenario: &'a Scenario,
     pub scratch: &'a Path,
     pub stop: &'a AtomicBool,
 }
@@ -86,7 +95,7 @@ impl Replay<'_> {
         let output = File::create(&log).map_err(unwritten)?;
         let wall = self.sweep.workers.wall;
         let mut command = Command::new(&self.old.program);
-        command.arg("replay").arg(absolute(&file_of(&self.case.scenario))).arg("--out").arg(&out).args(flags);
+        command.arg("replay").arg(absolute(&file_of(self.scenario))).arg("--out").arg(&out).args(flags);
         command.args([format!("--seed={}", self.case.plan.seed), format!("--wall={}ms", wall.as_millis())]);
         command.stdin(Stdio::null()).stdout(output.try_clone().map_err(unwritten)?).stderr(output);
 
