@@ -25,7 +25,7 @@ fn scenario(block: &Block) -> Option<String> {
     if block.language != "toml" || OTHER_TOML.into_iter().any(has_line) {
         return None;
     }
-    if has_line("title = ") {
+    if has_line("title = ") || has_line("sql = ") && block.text.starts_with("# ") {
         return Some(block.text.clone());
     }
     let expect = if has_line("[expect]") { "" } else { "[expect]\nresult = [\"SELECT count(*) FROM flights\"]" };

@@ -20,6 +20,12 @@ fn keys(schema: &Value) -> Vec<(&String, &Value)> {
     keys
 }
 
+/// The kinds of request, which several keys take.
+fn requests() -> Vec<String> {
+    let schema = sim::scenario::schema::schema();
+    serde_json::from_value(schema["$defs"]["step"]["properties"]["cut"]["properties"]["kind"]["enum"].clone()).unwrap()
+}
+
 /// The values that a key takes.
 fn values(schema: &Value) -> String {
     if let Some(reference) = schema["$ref"].as_str() {
@@ -35,6 +41,8 @@ fn values(schema: &Value) -> String {
             "[error code](../../engine/docs/errors.md)".to_string()
         } else if words.iter().eq(Event::SCHEMA.iter().map(|(name, _)| name)) {
             format!("[event]({EVENTS})")
+        } else if words == requests() {
+            "[request](#requests)".to_string()
         } else {
             format!("`{}`", words.join("`, `"))
         };
@@ -53,7 +61,7 @@ fn values(schema: &Value) -> String {
         (kind, ..) if kind == "array" => "list".to_string(),
         (kind, ..) if kind == "object" => "table".to_string(),
         (_, Some(least), Some(most)) => format!("{least} to {most}"),
-        (_, Some(least), None) => format!("integer ≥ {least}"),
+        (_, Some(least), None) => format!("≥ {least}"),
         (Value::String(kind), ..) => kind.clone(),
         _ => schema.get("const").map_or("any".to_string(), |value| format!("`{value}`")),
     }
@@ -82,11 +90,14 @@ impl Reference {
         for (key, schema) in keys(schema) {
             // The pages of events and options describe these.
             let is_event_field = schema["description"].as_str().is_some_and(|text| text.starts_with(EVENT_FIELD));
-            if is_event_field || prefix == "options." {
+            // An item of `one_of` has the step's own keys, and `ok`.
+            let is_repeated = prefix == "one_of." && key != "ok";
+            if is_event_field || is_repeated || prefix == "options." {
                 continue;
             }
             rows.push(self.row(section, &format!("{prefix}{key}"), schema));
             rows.extend(self.rows(section, &format!("{prefix}{key}."), schema));
+            rows.extend(self.rows(section, &format!("{prefix}{key}.NAME."), &schema["additionalProperties"]));
         }
         rows
     }
@@ -115,6 +126,7 @@ impl Reference {
 fn the_scenario_reference_is_current() {
     let Reference { text, undescribed } = Reference::of(&sim::scenario::schema::schema());
     let claims: String = Happened::forms().iter().map(|form| format!("- `{form}`\n")).collect();
+    let text = format!("{text}\n## Requests\n\n`{}`\n", requests().join("`, `"));
     let text = format!("{text}\n## Claims\n\nThese are the sentences of `happened`. {REGIONS}\n\n{claims}\n");
     Page::read("sim/docs/reference.md").assert_generated(&text);
     assert!(undescribed.is_empty(), "the schema has no description of: {}", undescribed.join(", "));
