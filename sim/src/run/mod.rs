@@ -1,7 +1,19 @@
-//! One run: a plan in, a report out. Everything that happens in the simulation happens below [`run_plan`].
+//! Runs one plan and returns its report. Start reading at `simulate`, which lists the phases of a run.
 //!
-//! It is called once per process, on a thread that did nothing before. It reads no environment, no clock, and no file
-//! but the plan's data. A run on `real` processes is the exception.
+//! [`run_plan`] is called once per process, on a fresh thread. It reads no environment, no real clock, and no file
+//! except the plan's data. Only a run on `real` processes does.
+//!
+//! The modules form six groups. The actors drive the cluster, and the cluster sends its events to the hub. The hub
+//! passes them to the oracles, the rules, the journal of fills and the records.
+//!
+//! | Group | Job | Modules |
+//! |---|---|---|
+//! | Cluster | Runs the system under test | [`cluster`], [`kafka`], `real`, `handover` |
+//! | Actors | Send statements, inject faults and check answers | `steps`, `workload`, `clients`, `answers`, `refusal`, `inject`, `branch`, `calm`, `ending` |
+//! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `work` |
+//! | Fills | Follow each fill, for its snapshot and the timeline | `fills`, `curves` |
+//! | Records | Collect the rest of the report | `story`, [`script`], `logbook`, [`log`], `cells`, [`marks`], `meter`, `magnitudes`, `blocks` |
+//! | Process | Connects the run to its worker, and tests that link | [`live`], [`message`], `fork`, `breakpoint`, `escapes`, `self_test`, [`leak`] |
 
 mod answers;
 pub(crate) mod blocks;
@@ -59,16 +71,16 @@ use live::Live;
 pub use escapes::Escape;
 pub use self_test::SelfTest;
 
-/// What a run needs.
+/// The inputs of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Setup {
-    /// What is done.
+    /// The plan to run.
     pub plan: Plan,
-    /// Where the plan's data files are. Never part of what happens.
+    /// The folder of the plan's data files. Its path does not affect the run.
     pub directory: PathBuf,
     /// Stops after this millisecond of virtual time. The events are an exact prefix of those of the whole run.
     pub until: Option<Period>,
-    /// Where the files of the nodes are written to at the end.
+    /// The folder that receives the nodes' files at the end.
     pub disks: Option<PathBuf>,
 }
 
@@ -95,7 +107,7 @@ pub(crate) struct Requests {
     pub servers: Option<real::Servers>,
 }
 
-/// Runs `setup`. The caller's thread must be fresh; `live` hears events (if they are recorded) and keeps what is known
+/// Runs `setup`. The caller's thread must be fresh; `live` receives the recorded events, and keeps a partial report
 /// if the run panics.
 pub fn run_plan(setup: Setup, live: &Arc<Live>) -> SeedReport {
     run_full(FullSetup { base: setup, requests: Requests::default() }, live).into()
@@ -105,7 +117,7 @@ pub(crate) fn run_full(setup: FullSetup, live: &Arc<Live>) -> FullReport {
     simulate::run(setup, live, None)
 }
 
-/// Runs a trial of the harness itself: a small run in which something misbehaves.
+/// Tests the harness itself, with a small run that misbehaves on purpose.
 pub fn run_self_test(test: SelfTest, seed: u64, live: &Arc<Live>) -> SeedReport {
     run_self_test_full(test, seed, Requests::default(), live).into()
 }

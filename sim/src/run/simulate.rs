@@ -1,5 +1,17 @@
-//! One run of a plan: the cluster, its clients and its faults; then calm, convergence, and the verdict.
+//! The phases of one run. [`Run::execute`] calls them in this order:
+//!
+//! 1. Start the cluster, its clients and the injector.
+//! 2. Spawn the background tasks: rules, planned faults and probes.
+//! 3. Run the steps and the workloads.
+//! 4. Lift all faults, wait until the cluster converges, and run the final checks.
+//! 5. Run the scenario's ending, if it has one.
+//!
+//! An oracle's finding, the budget or `--until` can end a run in any phase. [`verdict`] then decides the outcome.
+//! The order in which tasks are spawned is part of the schedule: changing it changes every fingerprint.
 
+mod verdict;
+
+use std::path::Path;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -8,6 +20,7 @@ use std::time::Duration;
 use engine::server::Stop;
 use engine::types::{NodeId, RegionId};
 use madsim::runtime::{Handle, Runtime};
+use madsim::task::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::FullSetup;
@@ -17,8 +30,8 @@ use super::calm::{self, late};
 use super::cells::quoted_rows;
 use super::clients::{Clients, as_text, quoted};
 use super::ending::Finale;
-use super::hub::{Hub, State, Strike, now};
-use super::inject::{History, Injector, Listener, rule_label};
+use super::hub::{Hub, Strike, now};
+use super::inject::{History, Injector, Listener};
 use super::live::Live;
 use super::real::Real;
 use super::refusal::Before;
@@ -26,18 +39,21 @@ use super::self_test::{Trial, misbehave};
 use super::steps::{Beside, Failed, Steps, check};
 use super::{escapes, fills, handover, meter, probes, scans, work, workload};
 use crate::draw::Draws;
-use crate::oracle::{LIVENESS, ViewOracle, images};
+use crate::oracle::ViewOracle;
 use crate::outcome::Outcome;
 use crate::outcome::cause::{Cause, Part};
 use crate::outcome::full::{FullReport, Observed};
-use crate::outcome::report::{Checkpoint, Effect, Failure, ResultRows, SeedReport};
+use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
 use crate::plan::Plan;
 use crate::run::cluster::Cluster;
 use crate::scenario::period::Period;
 use crate::scenario::{Held, ending};
 use crate::trace::{self, Trace};
 
-/// Runs it, and in the middle of it the misbehaviour of a `trial`. The caller's thread must be fresh.
+/// How often a run probes a drawn disk at a drawn moment.
+const DISK_PROBES: u64 = 3;
+
+/// Runs the setup's plan. A `trial` makes the run misbehave on purpose. The caller's thread must be fresh.
 pub fn run(setup: FullSetup, live: &Arc<Live>, trial: Option<Trial>) -> FullReport {
     let FullSetup { base: setup, requests } = setup;
     let plan = &setup.plan;
@@ -48,14 +64,16 @@ pub fn run(setup: FullSetup, live: &Arc<Live>, trial: Option<Trial>) -> FullRepo
     let trace =
         Trace::heard_by(live.records().then(|| -> trace::Listener { Arc::new(move |seen| recorder.event(seen)) }));
     let breakpoint = Armed::new(requests.breakpoint, &trace);
+
     runtime.block_on(async {
-        for _ in 0..plan.stir {
-            let _: u64 = madsim::rand::random();
-            tokio::task::yield_now().await;
-        }
+        stir_schedule(plan).await;
+
+        // Set up the hub and the records, which outlive a panic.
         let stopped = stopped_after(setup.until, breakpoint.last_event, &trace);
         let (hub, fired, swapped) = Hub::new(plan, trace);
-        pace.map(madsim::task::spawn);
+        if let Some(pace) = pace {
+            madsim::task::spawn(pace);
+        }
         if requests.handover {
             hub.keep_history();
         }
@@ -63,10 +81,12 @@ pub fn run(setup: FullSetup, live: &Arc<Live>, trial: Option<Trial>) -> FullRepo
         let history = History::default();
         let records = Records { hub: hub.clone(), branches, history, first_step: Arc::default() };
         let known = records.clone();
-        live.on_panic(move || broken_off(&known));
+        live.on_panic(move || report_of_panic(&known));
         if let Some(trial) = trial {
             madsim::task::spawn(misbehave(trial, plan.seed, hub.clone()));
         }
+
+        // Run until the plan is complete, or until something ends it early.
         let verdict = Arc::new(OnceLock::new());
         let mut run = Run {
             hub: hub.clone(),
@@ -79,29 +99,27 @@ pub fn run(setup: FullSetup, live: &Arc<Live>, trial: Option<Trial>) -> FullRepo
         };
         let ended = tokio::select! {
             biased;
-            () = failed(&hub) => Ended::Found,
+            () = first_finding(&hub) => Ended::Found,
             Some(what) = async { real.as_ref()?.trouble().await } => Ended::Failed(Failed::new(Outcome::Harness, what)),
             until = stopped => Ended::Stopped(until),
-            ended = run.all(plan, &setup.directory, fired, swapped) => match ended {
+            ended = run.execute(plan, &setup.directory, fired, swapped) => match ended {
                 Ok(is_whole) => Ended::Finished { is_whole },
                 Err(failed) => Ended::Failed(failed),
             },
-            () = out_of_budget(plan, &verdict) => {
-                let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
-                let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
-                let cause = Cause::Budget(plan.budget.to_string());
-                Ended::Failed(Failed { outcome: Outcome::Liveness, cause, what })
-            }
+            () = out_of_budget(plan, &verdict) => Ended::Failed(budget_failure(plan, &hub)),
         };
         if let Some(real) = &real {
             real.kill_all();
         }
-        // The run goes on for a moment after the trace has ended. What it finds then is not part of the prefix.
+
+        // The run continues for a moment after `until`. A finding in that moment does not count.
         let ended_ms = hub.state().failure().and_then(|(failure, _)| failure.at_ms).unwrap_or(now().as_millis() as u64);
         let ended = match (setup.until, ended) {
             (Some(until), _) if ended_ms > until.ms => Ended::Stopped(until),
             (_, ended) => ended,
         };
+
+        // Save the disks on request, and build the report.
         let dumped = match (&setup.disks, &run.parts) {
             (Some(folder), Some(parts)) if requests.handover => handover::write(&parts.cluster, &hub, folder),
             (Some(folder), Some(parts)) => parts.cluster.dump_disks(folder),
@@ -117,19 +135,34 @@ pub fn run(setup: FullSetup, live: &Arc<Live>, trial: Option<Trial>) -> FullRepo
     })
 }
 
-/// How a run came to its end.
+/// How a run ended.
 enum Ended {
-    /// What was to be judged at the end was judged.
+    /// All final checks ran.
     Finished {
-        /// Not if a step or a client did not come to its end, and is excused.
+        /// False if a step or a workload timed out, and the scenario exempts `liveness`.
         is_whole: bool,
     },
-    /// An oracle found something; the hub knows what.
+    /// An oracle found a violation. The hub has the details.
     Found,
-    /// At the virtual time that the user named.
+    /// The run reached the moment that the user named.
     Stopped(Period),
-    /// Something was not as the scenario says, or did not end.
+    /// An expectation of the scenario failed, or a wait timed out.
     Failed(Failed),
+}
+
+/// Selects another task schedule for the same plan, by consuming random numbers.
+async fn stir_schedule(plan: &Plan) {
+    for _ in 0..plan.stir {
+        let _: u64 = madsim::rand::random();
+        tokio::task::yield_now().await;
+    }
+}
+
+/// The failure of a run that used up its virtual time. It names the work in flight.
+fn budget_failure(plan: &Plan, hub: &Hub) -> Failed {
+    let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
+    let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
+    Failed { outcome: Outcome::Liveness, cause: Cause::Budget(plan.budget.to_string()), what }
 }
 
 /// Ready when the budget is used up, unless the ending has begun. Its steps have their own timeouts.
@@ -166,7 +199,8 @@ fn stopped_after(until: Option<Period>, last: Option<u64>, trace: &Trace) -> imp
     }
 }
 
-async fn failed(hub: &Hub) {
+/// Waits until an oracle reports a violation.
+async fn first_finding(hub: &Hub) {
     let mut pulse = hub.pulse();
     while hub.state().failure().is_none() {
         if pulse.changed().await.is_err() {
@@ -196,6 +230,7 @@ struct Run {
     verdict: Arc<OnceLock<FullReport>>,
 }
 
+/// The parts of a run that exist once the cluster has started.
 struct Parts {
     cluster: Cluster,
     clients: Clients,
@@ -205,106 +240,30 @@ struct Parts {
 }
 
 impl Run {
-    async fn all(
+    /// Runs all phases. Returns whether every step and workload finished.
+    async fn execute(
         &mut self,
         plan: &Plan,
-        directory: &std::path::Path,
+        directory: &Path,
         fired: mpsc::UnboundedReceiver<Strike>,
         swapped: mpsc::UnboundedReceiver<(NodeId, RegionId)>,
     ) -> Result<bool, Failed> {
         let hub = self.hub.clone();
-        let draws = hub.draws().clone();
-        let trace = hub.trace().clone();
-        let broken = |err: engine::Error| Failed::new(Outcome::Harness, format!("the cluster does not start: {err}"));
-        let start = "the cluster's start".to_string();
-        hub.state().under_way.insert(start.clone());
-        let listener = Arc::new(Listener::new(hub.clone(), self.records.history.clone()));
-        let cluster = Cluster::start_heard_by(
-            listener.clone(),
-            self.real.clone(),
-            directory,
-            &plan.cluster,
-            &draws,
-            &trace,
-            &hub,
-        );
-        let cluster = cluster.await.map_err(broken)?;
-        self.breakpoint.watch(&cluster);
-        // Nodes that start from stores run only after the rules are armed, so a rule can meet their upgrade.
-        if plan.cluster.store.is_none() {
-            cluster.bootstrap().await.map_err(broken)?;
-        }
-        hub.state().under_way.remove(&start);
-        let clients = Clients::new(cluster.clone(), hub.clone(), directory.to_path_buf(), plan);
-        let injector = Injector::new(cluster.clone(), clients.clone(), &listener, self.records.branches.clone());
-        plan.expect.image_percent.into_iter().for_each(|percent| injector.sample_disks(percent));
-        self.records.first_step.get_or_init(now);
-        self.parts = Some(Parts {
-            cluster: cluster.clone(),
-            clients: clients.clone(),
-            injector: injector.clone(),
-            result: Vec::new(),
-        });
+        let (cluster, clients, injector) = self.start_cluster(plan, directory).await?;
+        self.spawn_background(plan, &cluster, &injector, fired, swapped);
 
-        madsim::task::spawn(sweep());
-        madsim::task::spawn(injector.clone().serve_rules(fired));
-        // The oracles read through the nodes' disks and caches, which would count as costs.
-        let is_measured = !self.phases.is_empty();
-        if is_measured {
-            hub.measure_with(meter::Meter::new(&self.phases, &cluster));
-            for node in cluster.ids() {
-                madsim::task::spawn(meter::watch_memory(cluster.clone(), hub.clone(), node));
-            }
-        } else {
-            madsim::task::spawn(scans::after_swaps(cluster.clone(), hub.clone(), swapped, plan.expect.scan_percent));
-        }
-        for fault in plan.faults.clone() {
-            madsim::task::spawn(injector.clone().inject_planned(fault));
-        }
-        for moment in 0..if is_measured { 0 } else { 3 } {
-            madsim::task::spawn(look(cluster.clone(), hub.clone(), draws.clone(), moment));
-        }
-
+        // Run the steps and the workloads, until all finish or one fails.
         let (beside, mut failures) = Beside::new();
-        let (mut working, mut before) = (Vec::new(), 0);
-        for planned in plan.workloads.clone() {
-            let (clients, hub, clients_beside, first) = (clients.clone(), hub.clone(), beside.clone(), before);
-            before += planned.clients.len() as u64;
-            let name = planned.name.clone();
-            let task = beside.spawn(async move {
-                hub.until_workload_starts(&planned.name).await;
-                let name = format!("the workload {}", planned.name);
-                hub.state().under_way.insert(name.clone());
-                let ended = workload::run(clients, planned, first, &clients_beside).await;
-                hub.state().under_way.remove(&name);
-                ended
-            });
-            working.push((name, task));
-        }
+        let workloads = spawn_workloads(plan, &hub, &clients, &beside);
         let mut steps = Steps::new(cluster.clone(), hub.clone(), clients.clone(), injector.clone(), beside);
-        // Whether it came to its end. What is excused is no reason not to go on: others may find worse.
-        let excused = |ended: Result<(), Failed>| match ended {
-            Err(failed) if failed.outcome == Outcome::Liveness && hub.state().excuse(&late(&failed.what)) => Ok(false),
-            ended => ended.map(|()| true),
-        };
-        let to_the_end = async {
-            let mut is_whole = excused(steps.run(&plan.steps).await)?;
-            // A workload whose rule has not fired by the end of all others never starts.
-            while let Some(at) = working.iter().position(|(name, _)| !hub.holds_workload(name)) {
-                let (_, task) = working.remove(at);
-                let ended = task.await.map_err(|err| Failed::new(Outcome::Harness, err.to_string()))?;
-                is_whole &= excused(ended)?;
-            }
-            Ok::<bool, Failed>(is_whole)
-        };
-        let mut to_the_end = pin!(to_the_end);
+        let mut actors = pin!(run_actors(plan, &hub, &mut steps, workloads));
         let mut out_of_work = pin!(work::until_used_up(plan, &hub, &injector));
         let ended = loop {
             tokio::select! {
                 biased;
-                ended = &mut to_the_end => break ended,
+                ended = &mut actors => break ended,
                 failed = &mut out_of_work => break Err(failed),
-                Some(failed) = failures.recv() => if let Err(failed) = excused(Err(failed)) {
+                Some(failed) = failures.recv() => if let Err(failed) = excuse_timeout(&hub, Err(failed)) {
                     break Err(failed);
                 },
             }
@@ -312,19 +271,24 @@ impl Run {
         if let Some(meter) = hub.meter() {
             meter.end_phase(&cluster);
         }
+
+        // Run the checks that need the faults still in effect.
         let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone());
         finale.beside_lasting_fault(plan).await?;
         let is_whole = ended?;
-
         let has_ending = is_whole && !ending::of(&plan.steps).is_empty();
         if has_ending {
             finale.before_calm(plan).await?;
         }
+
+        // The calm has a work budget too.
         tokio::select! {
             biased;
-            closed = self.close(plan, is_whole) => closed?,
+            checked = self.calm_and_check(plan, is_whole) => checked?,
             failed = work::until_used_up(plan, &hub, &injector) => return Err(failed),
         }
+
+        // Record the verdict first, so that the ending changes no claim and no snapshot.
         if has_ending {
             let verdict = self.report(plan, Ended::Finished { is_whole }).await;
             if matches!(self.verdict.get_or_init(|| verdict).outcome, Outcome::Pass | Outcome::Vacuous) {
@@ -334,19 +298,92 @@ impl Run {
         Ok(is_whole)
     }
 
-    /// After the storm: everything is lifted, the replicas come together, and what is there is judged. What the scenario asks for at the
-    /// end is there only if all was done.
-    async fn close(&mut self, plan: &Plan, is_whole: bool) -> Result<(), Failed> {
+    /// Starts the nodes, and attaches the clients and the injector to them.
+    async fn start_cluster(&mut self, plan: &Plan, directory: &Path) -> Result<(Cluster, Clients, Injector), Failed> {
+        let hub = &self.hub;
+        let broken = |err: engine::Error| Failed::new(Outcome::Harness, format!("the cluster does not start: {err}"));
+        let start = "the cluster's start".to_string();
+        hub.state().under_way.insert(start.clone());
+
+        let listener = Arc::new(Listener::new(hub.clone(), self.records.history.clone()));
+        let real = self.real.clone();
+        let cluster =
+            Cluster::start_heard_by(listener.clone(), real, directory, &plan.cluster, hub.draws(), hub.trace(), hub);
+        let cluster = cluster.await.map_err(broken)?;
+        self.breakpoint.watch(&cluster);
+
+        // Nodes that start from stores run only after the rules are armed, so a rule can meet their upgrade.
+        if plan.cluster.store.is_none() {
+            cluster.bootstrap().await.map_err(broken)?;
+        }
+        hub.state().under_way.remove(&start);
+
+        let clients = Clients::new(cluster.clone(), hub.clone(), directory.to_path_buf(), plan);
+        let injector = Injector::new(cluster.clone(), clients.clone(), &listener, self.records.branches.clone());
+        if let Some(percent) = plan.expect.image_percent {
+            injector.sample_disks(percent);
+        }
+
+        // Keep the parts for the report, which a failed run needs too.
+        self.records.first_step.get_or_init(now);
+        self.parts = Some(Parts {
+            cluster: cluster.clone(),
+            clients: clients.clone(),
+            injector: injector.clone(),
+            result: Vec::new(),
+        });
+        Ok((cluster, clients, injector))
+    }
+
+    /// Spawns the tasks that fire rules, inject the planned faults, and probe or measure the nodes.
+    fn spawn_background(
+        &self,
+        plan: &Plan,
+        cluster: &Cluster,
+        injector: &Injector,
+        fired: mpsc::UnboundedReceiver<Strike>,
+        swapped: mpsc::UnboundedReceiver<(NodeId, RegionId)>,
+    ) {
+        let hub = &self.hub;
+        madsim::task::spawn(free_finished_tasks());
+        madsim::task::spawn(injector.clone().serve_rules(fired));
+
+        // A measured run has no probes. They read through the nodes' disks and caches, which would count as costs.
+        let is_measured = !self.phases.is_empty();
+        if is_measured {
+            hub.measure_with(meter::Meter::new(&self.phases, cluster));
+            for node in cluster.ids() {
+                madsim::task::spawn(meter::watch_memory(cluster.clone(), hub.clone(), node));
+            }
+        } else {
+            madsim::task::spawn(scans::after_swaps(cluster.clone(), hub.clone(), swapped, plan.expect.scan_percent));
+        }
+
+        for fault in plan.faults.clone() {
+            madsim::task::spawn(injector.clone().inject_planned(fault));
+        }
+        if !is_measured {
+            for moment in 0..DISK_PROBES {
+                madsim::task::spawn(probe_disk(cluster.clone(), hub.clone(), hub.draws().clone(), moment));
+            }
+        }
+    }
+
+    /// Lifts all faults and runs the final checks. `holds` and `result` run only if every step and workload finished.
+    async fn calm_and_check(&mut self, plan: &Plan, is_whole: bool) -> Result<(), Failed> {
         let Some(Parts { cluster, clients, injector, result }) = &mut self.parts else { return Ok(()) };
         self.hub.note("calm", "all faults are lifted");
         self.hub.state().under_way.insert("the checks after the faults".to_string());
         injector.calm();
         injector.answered().await?;
+
+        // Wait until the cluster converges.
         let stuck = |part, what| Failed { outcome: Outcome::Liveness, cause: Cause::Convergence(part), what };
         let unread = |part, name, err| stuck(part, format!("{name} cannot be read after the faults are over: {err}"));
         clients.learn().await.map_err(|err| unread(Part::Catalog, "the catalog", err))?;
         calm::converge(cluster, &self.hub).await?;
-        // Whose store is damaged is right to stop.
+
+        // Only damage excuses a node that stopped, or that gave up its data.
         let beyond_repair = self.hub.state().is_beyond_repair();
         let may_stop = |stop: &Stop| beyond_repair && matches!(stop.0, engine::Error::Damaged { .. });
         if let Some((node, stop)) = cluster.stopped().iter().find(|(_, stop)| !may_stop(stop)) {
@@ -354,29 +391,37 @@ impl Run {
         }
         let judged = self.hub.state().images.judge_given_up(|node| injector.has_damaged(node));
         clients.fail_on(judged);
+
+        // Compare every replica and table with the model.
         self.hub.state().tally.set_probing(true);
         calm::check_replicas(cluster, &self.hub, probes::Versions::within(plan.expect.scan_percent)).await;
         clients.compare_all().await.map_err(|err| unread(Part::Tables, "the tables", err))?;
         self.hub.state().tally.set_probing(false);
-        for Held { line, sql } in plan.expect.holds.iter().filter(|_| is_whole) {
-            check(clients, sql).await.map_err(|failed| failed.at_line(*line))?;
+
+        // Check the scenario's own expectations.
+        if is_whole {
+            for Held { line, sql } in &plan.expect.holds {
+                check(clients, sql).await.map_err(|failed| failed.at_line(*line))?;
+            }
+            for query in &plan.expect.result {
+                result.push(rows_of(clients, query).await?);
+            }
         }
-        for query in plan.expect.result.iter().filter(|_| is_whole) {
-            result.push(rows_of(clients, query).await?);
-        }
+
+        // The engine's ADMIN CHECK must agree with the oracles: for all fills after an upgrade, else for one drawn view.
         self.hub.state().tally.set_probing(true);
         if self.hub.state().is_taken_over() {
             return handover::check_fills(cluster, clients).await;
         }
-        // What the engine says of its own views must agree with the oracle: of one that the seed draws.
         let views = self.hub.state().ready_views();
         let is_exempt = self.hub.state().is_exempt(ViewOracle::NAME);
-        if let Some(name) = Draws::new(plan.seed).pick("checked view", &views).filter(|_| !is_exempt) {
+        if !is_exempt && let Some(name) = Draws::new(plan.seed).pick("checked view", &views) {
             check(clients, &format!("ADMIN CHECK MATERIALIZED VIEW {}", quoted(name))).await?;
         }
         Ok(())
     }
 
+    /// The report of the run so far.
     async fn report(&self, plan: &Plan, ended: Ended) -> FullReport {
         let mut report = SeedReport::new(Outcome::Pass);
         let mut quoted_result: Vec<ResultRows> = Vec::new();
@@ -387,11 +432,15 @@ impl Run {
                 parts.injector.effects().iter().map(|(effect, did)| (effect.name().to_string(), *did)).collect();
             (report.result, quoted_result) = parts.result.iter().cloned().unzip();
         }
+
+        // A stopped run is only a prefix, and gets no verdict.
         if let Ended::Stopped(until) = ended {
             let mut report = SeedReport { stopped: true, virtual_ms: until.ms, ..summary(&self.records, report) };
             report.faults.retain(|fault| fault.at_us / 1_000 <= until.ms);
             return report.into();
         }
+
+        // Record the last findings.
         let refused = {
             let state = &mut *self.hub.state();
             state.clients.judge_refused(&state.model)
@@ -403,6 +452,8 @@ impl Run {
         if let Ended::Failed(Failed { outcome: Outcome::Liveness, what, .. }) = &ended {
             self.hub.state().excuse(&late(what));
         }
+
+        // Add the data for the snapshots.
         let mut report = summary(&self.records, report);
         let fills = fills::snapshot(&mut self.hub.state(), plan, &report.faults, is_whole);
         report.fills = fills.lines;
@@ -421,103 +472,63 @@ impl Run {
         };
         FullReport { base: self.decide(plan, report, ended, is_whole, fills.too_late), observed }
     }
+}
 
-    /// Gives the report its outcome. `too_late` names the rules that fired after their fill had ended.
-    fn decide(
-        &self,
-        plan: &Plan,
-        mut report: SeedReport,
-        ended: Ended,
-        is_whole: bool,
-        too_late: Vec<String>,
-    ) -> SeedReport {
-        let state = self.hub.state();
-        if let Some((failure, signature)) = state.failure() {
-            report.outcome = Outcome::Safety;
-            report.signature = signature.clone();
-            report.failure = Some(failure.clone());
-            return report;
-        }
-        match ended {
-            Ended::Failed(Failed { outcome, cause, what })
-                if outcome != Outcome::Liveness || !report.exempted.contains_key(LIVENESS) =>
-            {
-                let at_ms = Some(report.virtual_ms);
-                let oracle = match &cause {
-                    Cause::Oracle(name, _) => name,
-                    _ if outcome == Outcome::Liveness => LIVENESS,
-                    _ => "",
-                };
-                report.failure = Some(Failure { oracle: oracle.to_string(), what, at_ms, ..Failure::default() });
-                report.outcome = outcome;
-                report.signature = cause.signature(outcome, &plan.scenario);
-                return report;
-            }
-            Ended::Finished { .. } | Ended::Found | Ended::Stopped(_) | Ended::Failed(_) => {}
-        }
-        if let Some(verdict) = self.verdict.get() {
-            let SeedReport { outcome, signature, failure, story, fills, .. } = verdict.base.clone();
-            return SeedReport { outcome, signature, failure, story, fills, ..report };
-        }
-        // What is refused, missing or late is what unbounded damage does; what is wrong an oracle has found.
-        if state.is_beyond_repair() {
-            return report;
-        }
-        let exceeded =
-            self.parts.as_ref().map(|parts| state.tally.exceeded(&parts.injector.effects())).unwrap_or_default();
-        if !exceeded.is_empty() {
-            return report.turned(
-                Outcome::Safety,
-                format!("safety: `happened` of {}", plan.scenario),
-                exceeded.join("\n"),
-            );
-        }
-        let mut vacuous = self.idle(plan, &state);
-        vacuous.extend(too_late.into_iter().filter(|_| !plan.expect.may_idle));
-        vacuous.extend(self.records.branches.unreached(report.events));
-        let reads = !plan.expect.result.is_empty() || !plan.expect.holds.is_empty();
-        if reads && !is_whole {
-            vacuous
-                .push("`result` and `holds` were not checked, because a step or workload did not finish".to_string());
-        }
-        if !vacuous.is_empty() {
-            let what = vacuous.join("; ");
-            return report.turned(Outcome::Vacuous, format!("vacuous: {}", plan.scenario), what);
-        }
-        report
-    }
+/// A workload's name and task.
+type Workload = (String, JoinHandle<Result<(), Failed>>);
 
-    /// What should have happened and did not; what should have met or judged something and did not.
-    fn idle(&self, plan: &Plan, state: &State) -> Vec<String> {
-        let regions_of = |table: &str| {
-            let of_table = state.model.tables().filter(|known| known.name == table).last();
-            of_table.map_or(1, |table| table.regions.len() as u32)
-        };
-        let injector = self.parts.as_ref().map(|parts| &parts.injector);
-        let unproved = self.parts.iter().flat_map(|parts| {
-            // A refusal proves that a disk was full. An upper bound counts only failed disk operations.
-            let mut effects = parts.injector.effects();
-            *effects.entry(Effect::DiskFull).or_default() += parts.clients.refused_as_full();
-            state.tally.unproved(&regions_of, &effects)
+/// Spawns a task for each workload. One that a rule starts waits for that rule.
+fn spawn_workloads(plan: &Plan, hub: &Hub, clients: &Clients, beside: &Beside) -> Vec<Workload> {
+    let mut workloads = Vec::new();
+    let mut next_client = 0;
+    for planned in plan.workloads.clone() {
+        // Clients are numbered across all workloads.
+        let first_client = next_client;
+        next_client += planned.clients.len() as u64;
+
+        let name = planned.name.clone();
+        let clients = clients.clone();
+        let hub = hub.clone();
+        let clients_beside = beside.clone();
+        let task = beside.spawn(async move {
+            hub.until_workload_starts(&planned.name).await;
+            let name = format!("the workload {}", planned.name);
+            hub.state().under_way.insert(name.clone());
+            let ended = workload::run(clients, planned, first_client, &clients_beside).await;
+            hub.state().under_way.remove(&name);
+            ended
         });
-        let oracles = state.idle_oracles(plan.expect.may_idle).into_iter();
-        let oracles = oracles.filter(|oracle| self.real.is_none() || oracle != images::NAME);
-        let oracles = oracles.map(|oracle| format!("the oracle {oracle} checked nothing"));
-        if plan.expect.may_idle {
-            return unproved.chain(oracles).collect();
-        }
-        let met = plan.rules.iter().filter(|rule| state.struck(&rule.name) > 0);
-        let met: Vec<String> = met.map(|rule| rule_label(&rule.name)).collect();
-        let faults = injector.map(|injector| injector.idle(&plan.faults, &met)).into_iter().flatten();
-        state.idle_rules().into_iter().chain(unproved).chain(faults).chain(oracles).collect()
+        workloads.push((name, task));
+    }
+    workloads
+}
+
+/// Runs the steps, then waits for the workloads. Returns whether all of them finished.
+async fn run_actors(plan: &Plan, hub: &Hub, steps: &mut Steps, mut workloads: Vec<Workload>) -> Result<bool, Failed> {
+    let mut is_whole = excuse_timeout(hub, steps.run(&plan.steps).await)?;
+
+    // A workload whose rule has not fired by the end of all others never starts.
+    while let Some(at) = workloads.iter().position(|(name, _)| !hub.holds_workload(name)) {
+        let (_, task) = workloads.remove(at);
+        let ended = task.await.map_err(|err| Failed::new(Outcome::Harness, err.to_string()))?;
+        is_whole &= excuse_timeout(hub, ended)?;
+    }
+    Ok(is_whole)
+}
+
+/// Turns a timeout into `Ok(false)` if the scenario exempts `liveness`. The run continues, since other oracles still apply.
+fn excuse_timeout(hub: &Hub, ended: Result<(), Failed>) -> Result<bool, Failed> {
+    match ended {
+        Err(failed) if failed.outcome == Outcome::Liveness && hub.state().excuse(&late(&failed.what)) => Ok(false),
+        ended => ended.map(|()| true),
     }
 }
 
-/// What is known of a run that does not come to its end, as seen from outside of it.
-fn broken_off(records: &Records) -> SeedReport {
+/// The partial report of a run that panicked. It is built outside the runtime.
+fn report_of_panic(records: &Records) -> SeedReport {
     let hub = &records.hub;
     let mut report = summary(records, SeedReport::new(Outcome::Panic));
-    // There is no virtual time outside.
+    // The virtual clock is gone, so use the time of the last event.
     let at_ms = hub.trace().last().as_millis() as u64;
     report.virtual_ms = at_ms;
     report.failure = Some(Failure { at_ms: Some(at_ms), ..Failure::default() });
@@ -525,6 +536,7 @@ fn broken_off(records: &Records) -> SeedReport {
     report
 }
 
+/// Adds the fields that every report has, whatever its outcome.
 fn summary(records: &Records, mut report: SeedReport) -> SeedReport {
     let Records { hub, branches, history, first_step } = records;
     report.faults = history.faults();
@@ -554,16 +566,16 @@ fn summary(records: &Records, mut report: SeedReport) -> SeedReport {
     report
 }
 
-/// madsim remembers every task until somebody asks how many there are.
-async fn sweep() {
+/// madsim frees its finished tasks only when it counts them.
+async fn free_finished_tasks() {
     loop {
         madsim::time::sleep(Duration::from_secs(5)).await;
         let _ = Handle::current().metrics().num_tasks();
     }
 }
 
-/// Looks at a drawn disk at a drawn moment.
-async fn look(cluster: Cluster, hub: Hub, draws: Draws, moment: u64) {
+/// Probes a drawn disk at a drawn moment.
+async fn probe_disk(cluster: Cluster, hub: Hub, draws: Draws, moment: u64) {
     let at = draws.range(format!("look/{moment}/at"), 200..20_000);
     madsim::time::sleep(Duration::from_millis(at)).await;
     if let Some(node) = draws.pick(format!("look/{moment}/node"), &cluster.ids()) {
