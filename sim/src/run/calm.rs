@@ -13,7 +13,7 @@ use crate::oracle::{LIVENESS, Violation, images};
 use crate::outcome::Outcome;
 use crate::outcome::cause::{Cause, Part, headline};
 
-/// A few elections, reconnections and retries at their slowest, and the replay of what was missed.
+/// The time to converge: a few slow elections, reconnections and retries, and the replay of missed entries.
 pub(super) fn recovery_time(cluster: &Cluster) -> Duration {
     let has_lost = !lost(cluster).is_empty();
     let options = cluster.options();
@@ -77,7 +77,7 @@ pub(super) async fn check_replicas(cluster: &Cluster, hub: &Hub, versions: Versi
     }
 }
 
-/// The finding that something does not end.
+/// The `liveness` violation for a timeout.
 pub(super) fn late(what: &str) -> Violation {
     Violation { oracle: LIVENESS, signature: headline(what).to_string(), evidence: vec![what.to_string()] }
 }

@@ -1,4 +1,5 @@
-//! The clients of a run: sessions by name, statements and loads, and what the client oracle is told of their answers.
+//! The clients of a run. They send statements and loads in named sessions, and report each answer to the oracle
+//! `clients`.
 
 mod pieces;
 mod postgres;
@@ -36,10 +37,10 @@ use crate::run::cluster::{CLIENTS, Cluster};
 use crate::scenario::{Load, data};
 use crate::statement::{Kind, facts, kind};
 
-/// So many characters of a statement are recorded.
+/// The most characters of a statement that are recorded.
 const TOLD: usize = 200;
 
-/// See the module. Clones are the same clients.
+/// All clients of a run. Clones share their state.
 #[derive(Clone)]
 pub struct Clients {
     cluster: Cluster,
@@ -62,7 +63,7 @@ struct Shared {
     refused_as_full: u64,
 }
 
-/// A statement that is under way.
+/// A statement in flight.
 struct Asked<'a> {
     number: u64,
     client: &'a str,
@@ -91,7 +92,7 @@ impl Clients {
         self.shared().sessions.deadline(name)
     }
 
-    /// Where they tell what they were answered.
+    /// The hub that receives their answers.
     pub fn hub(&self) -> &Hub {
         &self.hub
     }
@@ -116,13 +117,13 @@ impl Clients {
         self.shared().answered
     }
 
-    /// The answers of each client in their order, of each a checksum of what it said: how many rows were affected, which
-    /// rows there are (in any order), or the code of the error. What took how long is no part of it.
+    /// A checksum of each answer, by client and in order. It covers the row count, the unordered rows or the error
+    /// code, and no timing.
     pub fn history(&self) -> BTreeMap<String, Vec<u32>> {
         self.shared().history.clone()
     }
 
-    /// The client asks for `what`, of which its beginning is told.
+    /// Records that `client` sends `what`.
     fn asks<'a>(&self, client: &'a str, what: &str) -> Asked<'a> {
         let number = {
             let mut shared = self.shared();
@@ -163,8 +164,8 @@ impl Clients {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `sql` in the session of `client`. It is said again where it changed nothing, for a region without other replicas could not
-    /// read a file for a fault.
+    /// Runs `sql` in the session of `client`. Retries it if it changed nothing because an injected read error hit a
+    /// region's only replica.
     pub async fn execute(&self, client: &str, sql: &str, within: Duration) -> Result<Output> {
         let asked = self.asks(client, sql);
         super::script::sent(client, sql);
@@ -203,7 +204,7 @@ impl Clients {
         !self.hub.state().is_calm() && self.cluster.ids().iter().any(|node| self.cluster.has_failed_to_read(*node))
     }
 
-    /// Executes a statement of the harness whose answer tells of entries and times: it is no part of what clients were answered.
+    /// Runs a statement of the harness. Its answer depends on timing, so it stays out of the clients' history.
     async fn look(&self, sql: &str) -> Result<Output> {
         let output = self.session("oracle").execute_within(sql, Duration::from_secs(60)).await;
         if let (Ok(Output::Rows { batches, .. }), Ok(Statement::ShowJobs)) = (&output, parse(sql)) {
@@ -212,7 +213,7 @@ impl Clients {
         output
     }
 
-    /// A client was told how far the fills are.
+    /// Checks the progress of fills that a client received.
     fn told_of_jobs(&self, batches: &[RecordBatch]) {
         self.hub.check(|state| {
             let jobs: Vec<Job> = batches.iter().flat_map(jobs).collect();
@@ -333,7 +334,7 @@ impl Clients {
         output
     }
 
-    /// Inserts `batch` into `table` below the parser, or ingests it as `file`; the oracle hears of the answer.
+    /// Inserts `batch` into `table` without SQL, or ingests it as `file`. Reports the answer to the oracle.
     pub async fn insert(
         &self,
         client: &str,
@@ -364,7 +365,7 @@ impl Clients {
         inserted
     }
 
-    /// At the end of a client that nobody else's rows have the keys of: nothing that it wrote came back later.
+    /// Checks that no old write of `key` reappeared. Call it when the key's only writer has finished.
     pub fn judge_own(&self, table: &TableDef, key: &Key) {
         self.hub.check(|state| {
             let region = place(&state.model, table, key);
@@ -372,7 +373,7 @@ impl Clients {
         });
     }
 
-    /// The client was answered to a write of `row` (none: a delete) under `key`.
+    /// Reports the answer to a write of `row` under `key`. A delete has no row.
     pub fn told(&self, table: &TableDef, key: &Key, row: Option<&Row>, answer: &Result<()>) {
         self.hub.check(|state| {
             let region = place(&state.model, table, key);
@@ -388,7 +389,7 @@ impl Clients {
         });
     }
 
-    /// What a read of `key` that begins now, and may be so old, must at least see.
+    /// The oldest sequence that a read of `key` may see, if it begins now with this `staleness`.
     pub fn floor(&self, table: &TableDef, key: &Key, staleness: Duration) -> Sequence {
         let state = self.hub.state();
         state.clients.floor(place(&state.model, table, key), key, now().saturating_sub(staleness))
@@ -402,7 +403,7 @@ impl Clients {
         });
     }
 
-    /// At the end: reads each table whole and holds it against the model.
+    /// Reads each whole table at the end, and compares it with the model.
     pub async fn compare_all(&self) -> Result<()> {
         // Of several tables of one name only the newest can be there.
         let tables: BTreeMap<String, TableDef> = {
@@ -456,7 +457,7 @@ impl Clients {
         self.hub.check(|state| state.clients.end_of_keyless(table, &state.model.rows(table), &found));
     }
 
-    /// Has the replicas of each table and view say what they have.
+    /// Compares the checksums of the replicas of each table and view.
     async fn compare_replicas(&self) -> Result<()> {
         let tables: BTreeSet<String> = self.hub.state().model.tables().map(|table| table.name.clone()).collect();
         let beyond_repair = self.hub.state().is_beyond_repair();
@@ -472,7 +473,7 @@ impl Clients {
                 };
                 let rows = rows.map_err(|err| Error::Unknown { message: err.to_string() })?;
                 match judge_checksums(&name, &rows, |node| beyond_repair || is_gone(node)) {
-                    // It may be on its way up.
+                    // The replica may still be starting.
                     Err(silent) if silent.signature == SILENT && attempts < 20 => attempts += 1,
                     judged => break judged,
                 }
@@ -488,7 +489,7 @@ impl Clients {
         err.code() == "unknown_table" && !self.hub.state().is_published(table)
     }
 
-    /// Reads each view that may be read whole, and holds it against the model.
+    /// Reads each readable view, and compares it with the model.
     async fn compare_views(&self) -> Result<()> {
         let views = self.hub.state().views();
         if !views.is_empty() || self.hub.state().indexes.is_due() {
@@ -517,7 +518,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Ends the run if something is wrong.
+    /// Fails the run if `judged` is a violation.
     pub fn fail_on(&self, judged: Result<(), Violation>) {
         self.hub.check(|_| judged);
     }
@@ -535,12 +536,12 @@ fn answer_text(output: &Result<Output>) -> String {
     }
 }
 
-/// The name as SQL takes it, whatever it is.
+/// `name` as a quoted SQL identifier.
 pub(super) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// The region that holds (or held) `key`; any one of the table for a key that nobody ever wrote.
+/// The region that holds or held `key`. For a key that was never written, any region of the table.
 fn place(model: &crate::oracle::model::Model, table: &TableDef, key: &Key) -> RegionId {
     let has = |region: &&engine::catalog::RegionDef| {
         model.region(region.id).is_some_and(|region| region.history(key).next().is_some())
@@ -560,7 +561,7 @@ fn jobs(rows: &RecordBatch) -> Vec<Job> {
         Value::String(text) => text,
         other => panic!("{name} of SHOW JOBS is {other}"),
     };
-    // What it does not say is not judged.
+    // A missing value is not checked.
     let job = |row| {
         Some(Job {
             object: text("object", row),
@@ -580,8 +581,7 @@ pub fn keyed(table: &TableDef, rows: &RecordBatch) -> Vec<(Key, Row)> {
     keys.into_iter().enumerate().map(|(number, key)| (key, row_at(&table.schema, rows, number))).collect()
 }
 
-/// The columns of the table, in its order and types; what the batch lacks is NULL. A cell that its column cannot hold is
-/// an error, and no NULL.
+/// Converts `batch` to the table's columns and types. Missing columns are NULL. A cell that does not fit is an error.
 pub fn as_rows(table: &TableDef, batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let schema = table.schema.to_arrow();
     let columns = schema.fields().iter().map(|field| match batch.column_by_name(field.name()) {

@@ -1,8 +1,8 @@
-//! The simulated cluster: the nodes of the product, each on a machine of madsim's with a disk, a clock and a place in the
-//! network. Starts them, kills them, starts them again; knows nothing of scenarios.
+//! The simulated cluster. Each node runs on a madsim machine with its own disk, clock and network address. This module
+//! starts, kills and restarts nodes.
 //!
-//! A node is killed in this order: its tasks, its network, its disk; so nothing of the dead process has an effect any
-//! more when the kill returns. It is started as the product is: `Node::run` on whatever the disk holds.
+//! A kill stops the node's tasks, then its network, then its disk. The dead process has no effect after the kill
+//! returns. A start calls `Node::run` on the disk's current contents, as the server does.
 
 mod members;
 mod restore;
@@ -71,7 +71,7 @@ fn host_name(host: NodeId) -> String {
 /// The name of each new cluster: no two of them share a network.
 const CLUSTER: &str = "simulated";
 
-/// See the module. Clones are the same cluster.
+/// The machines of a run. Clones share their state.
 #[derive(Clone)]
 pub struct Cluster(Arc<Shared>);
 
@@ -105,12 +105,12 @@ struct Machine {
     state: Mutex<State>,
 }
 
-/// Why a process stands still. It goes on when nothing holds it any more.
+/// A reason why a process is suspended. It resumes when no reason is left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Still {
     /// It was paused.
     Paused,
-    /// It is slow, and this is a moment in which it gets nothing done.
+    /// The fault `slow` suspends it for a moment.
     Slow,
 }
 
@@ -118,18 +118,18 @@ pub enum Still {
 struct State {
     /// The process runs.
     up: bool,
-    /// What holds it.
+    /// The reasons why it is suspended.
     still: BTreeSet<Still>,
-    /// Counts starts, so that what a dead process left behind is told from what is.
+    /// Counts starts, to tell the current process from a dead one.
     start: u64,
     node: Option<Node>,
-    /// What it was last started with.
+    /// The options of its last start.
     options: Option<Options>,
-    /// Starts with other options than the time before.
+    /// The number of starts with changed options.
     reconfigured: u64,
     /// The process ended by itself.
     stopped: Option<Stop>,
-    /// What it has for its store.
+    /// The state of its store.
     store: Store,
 }
 
@@ -199,7 +199,7 @@ impl Cluster {
         let (client_options, client_addresses) = (shared_options.clone(), addresses.clone());
         let client_name = name.clone();
         let made = host.spawn(async move {
-            // Made on the clients' machine, so that its tasks are.
+            // Connect on the clients' machine, so that the connections' tasks run there.
             connect(&client_name, client_net, &client_addresses, client_options, events)
         });
         let (peers, clients) = made.await.map_err(|_| Error::Stopped)?;
@@ -237,7 +237,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Forms the meta group: once in the life of the cluster. Whoever does not answer may be lost for good, then another node is asked.
+    /// Forms the meta group, once for each cluster. A silent node may be lost for good, so the next one is asked.
     pub async fn bootstrap(&self) -> Result<()> {
         let members = Node::meta_members(&self.founding_config(NodeId(1)));
         let request = Request::InitGroup { region: RegionId::META, members };
@@ -274,7 +274,7 @@ impl Cluster {
         self.0.nodes.iter().try_for_each(|(node, machine)| machine.disk.dump(&folder.join(node.to_string())))
     }
 
-    /// Whether the node's disk has failed to read something since the simulation began: files are not damaged for that.
+    /// Whether a read of the node's disk has ever failed. Such a failure damages no file.
     pub fn has_failed_to_read(&self, node: NodeId) -> bool {
         self.disk(node).effects().reads_failed > 0
     }
@@ -327,7 +327,7 @@ impl Cluster {
         self.0.peers.call(to, request, within).await
     }
 
-    /// Asks a node directly: nothing of it passes the network.
+    /// Sends a request to a node directly, bypassing the network.
     pub async fn ask(&self, node: NodeId, request: Request, within: Duration) -> Result<Response> {
         if let Some((_, direct)) = &self.0.real {
             return direct.call(node, request, within).await;
@@ -355,7 +355,7 @@ impl Cluster {
         self.machine(node).state().up
     }
 
-    /// Whether the node stands still.
+    /// Whether the node is suspended.
     pub fn is_paused(&self, node: NodeId) -> bool {
         !self.machine(node).state().still.is_empty()
     }
@@ -379,7 +379,7 @@ impl Cluster {
         let runtime = Handle::current();
         if start > 1 {
             self.tell(node, "down.ends", "");
-            // A killed machine takes no tasks; this one has none of the old ones.
+            // A killed machine accepts no tasks. The restart brings back none of the old ones.
             runtime.restart(machine.id);
         }
         let net = self.0.net.boot(node);
@@ -435,8 +435,8 @@ impl Cluster {
         }
     }
 
-    /// From this moment on the process neither writes nor sends anything: [`Cluster::kill`] follows when its tasks can be ended,
-    /// which none of them can do itself.
+    /// Stops all writes and sends of the process at once. A task cannot kill its own machine, so [`Cluster::kill`]
+    /// follows later.
     pub fn halt(&self, node: NodeId, power: bool) {
         self.real().inspect(|real| real.kill(node));
         if power {
@@ -468,7 +468,7 @@ impl Cluster {
             self.tell(node, "down.begins", if power { " power loss" } else { " crash" });
         }
         if power && was_paused {
-            // Tasks that stand still are dropped at once, and their connections would say goodbye.
+            // Cut the network first. Suspended tasks are dropped at once, which would close their connections cleanly.
             self.0.net.power_loss(node);
         }
         Handle::current().kill(machine.id);
@@ -485,7 +485,7 @@ impl Cluster {
         loss
     }
 
-    /// Stops the process where it is, unless it is down or held for the same reason already.
+    /// Suspends the process, unless it is down or already suspended for this reason.
     pub fn pause(&self, node: NodeId, why: Still) -> bool {
         let machine = self.machine(node);
         let mut state = machine.state();
@@ -499,7 +499,7 @@ impl Cluster {
         is_held
     }
 
-    /// Holds the process no longer for that reason. Whether it did.
+    /// Lifts one reason for a suspension. Returns whether it applied.
     pub fn resume(&self, node: NodeId, why: Still) -> bool {
         let machine = self.machine(node);
         let mut state = machine.state();
@@ -517,7 +517,7 @@ impl Cluster {
         self.0.nodes.values().map(|machine| machine.state().reconfigured).sum()
     }
 
-    /// Nodes whose process ended by itself, and why. Not those that were wiped or removed: they must.
+    /// The nodes that stopped by themselves, and why. Wiped and removed nodes must stop, so they are left out.
     pub fn stopped(&self) -> Vec<(NodeId, Stop)> {
         let stopped = |(id, machine): (&NodeId, &Machine)| {
             let state = machine.state();
@@ -531,7 +531,7 @@ impl Cluster {
         self.0.options.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says what becomes of a machine: see [`crate::trace`].
+    /// Records an event of a machine in the [trace](crate::trace).
     fn tell(&self, node: NodeId, kind: &'static str, text: &str) {
         self.0.hub.trace().event(now(), node.0, kind, text.as_bytes(), format_args!("{text}"));
     }

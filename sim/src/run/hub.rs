@@ -54,7 +54,7 @@ use crate::scenario::durable::Seen;
 use crate::scenario::happened::{Role, Tally};
 use crate::trace::Trace;
 
-/// See the module. Clones are the same hub.
+/// The receiver of a run's events. Clones share their state.
 #[derive(Clone)]
 pub struct Hub(Arc<Shared>);
 
@@ -90,9 +90,9 @@ pub struct State {
     pub views: ViewOracle,
     /// Compares sources with their topics.
     pub sources: SourceOracle,
-    /// What the claims of the scenario need.
+    /// The counts for the scenario's claims.
     pub tally: Tally,
-    /// What reviewers read.
+    /// The milestones for the story snapshot.
     pub story: Story,
     /// How far each fill is, if the plan needs to know.
     pub(super) journal: Option<Journal>,
@@ -125,7 +125,7 @@ struct Progress {
 }
 
 impl Hub {
-    /// A hub for `plan`, the strikes of its rules, and the versions to compare.
+    /// A hub for `plan`, with receivers of the fired rules and of the replicas to scan.
     pub fn new(
         plan: &Plan,
         trace: Trace,
@@ -171,7 +171,7 @@ impl Hub {
         (Hub(Arc::new(shared)), struck, swapped)
     }
 
-    /// What is known now.
+    /// Locks the hub's state.
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -181,12 +181,12 @@ impl Hub {
         &self.0.trace
     }
 
-    /// Hears of every change.
+    /// A receiver that wakes at every event.
     pub fn pulse(&self) -> watch::Receiver<u64> {
         self.0.pulse.subscribe()
     }
 
-    /// Something of the harness's own happened: a fault, a client's answer.
+    /// Records an event of the harness, such as a fault or a client's answer.
     pub fn note(&self, kind: &'static str, text: &str) {
         let at = now();
         self.0.trace.event(at, 0, kind, text.as_bytes(), format_args!("{text}"));
@@ -197,18 +197,18 @@ impl Hub {
         self.0.pulse.send_modify(|count| *count += 1);
     }
 
-    /// The draws of the run; what it decided is put down there.
+    /// The run's random draws and recorded decisions.
     pub fn draws(&self) -> &Draws {
         &self.0.draws
     }
 
-    /// Something that only the run could decide.
+    /// Records a decision that the plan could not make in advance.
     pub fn decide(&self, name: &str, value: &str) {
         self.0.draws.decide(name, value);
         self.note("decided", &format!("{name} = {value}"));
     }
 
-    /// A table exists (again): its regions and replicas are known from now on.
+    /// Registers a table with its regions and replicas.
     pub fn learn(&self, table: &TableDef) {
         self.state().history.record(|| Heard::Learned { table: table.id.0 });
         self.state().learn(table);
@@ -273,18 +273,18 @@ impl Hub {
         self.state().sending(frame)
     }
 
-    /// Has rules that strike at once be carried out by `executor`.
+    /// Sets the executor of the rules that must act within their event.
     pub fn strike_at_once_by(&self, executor: Option<Executor>) {
         *self.0.executor.lock().unwrap_or_else(PoisonError::into_inner) = executor;
     }
 
-    /// Has `strike` carried out beside what happens now.
+    /// Queues `strike` for the injector's task.
     pub fn carry_out(&self, strike: Strike) {
         // The run may be over already.
         let _ = self.0.strikes.send(strike);
     }
 
-    /// All that was on the disk of a node is gone.
+    /// Records that a node's disk was wiped.
     pub fn wiped(&self, node: NodeId) {
         self.notify(Notice::DiskWiped(node));
     }
@@ -299,7 +299,7 @@ impl Hub {
         self.notify(Notice::LogEndLost(node, replica, last));
     }
 
-    /// A node lost its processes, and with `power` what its disk had not synced.
+    /// Records a crash of `node`, or with `power` a power loss.
     pub fn lost(&self, node: NodeId, power: bool) {
         self.notify(Notice::Fault);
         let mut state = self.state();

@@ -1,24 +1,22 @@
-//! Ways in which something gets into a run that no seed decides. Each is one that real code has taken; a self-test takes it on
-//! purpose, and `sim doctor` must find it.
+//! Sources of nondeterminism that real code has had. A self-test uses each on purpose, and `sim doctor` must find it.
 
 use std::collections::HashSet;
 use std::fs::File;
 use std::io::Read;
 use std::time::SystemTime;
 
-/// See the module.
+/// A source of nondeterminism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leak {
-    /// A time that was taken before the simulation had a clock, as a process keeps the time of its start.
+    /// A real time that was read before the simulation, such as the start of the process.
     WallClock,
-    /// Randomness from the system's file, which no simulation stands before.
+    /// Bytes from the system's random device, which the simulation does not intercept.
     Random,
-    /// The order of a map of `std`, after another one was made before the simulation: that one took the thread's keys from the
-    /// system.
+    /// The order of a `HashMap`, if a map from before the simulation has seeded the thread's hash keys.
     MapOrder,
-    /// Which branch `select!` takes of several that are ready, where it is not `biased`: its seed has the same source.
+    /// The branch that an unbiased `select!` takes. Its seed comes from those hash keys too.
     Select,
-    /// Where something lies in memory.
+    /// A memory address.
     Address,
     /// A variable of the environment.
     Environment,
@@ -41,7 +39,7 @@ impl Leak {
         ("environment", Leak::Environment),
     ];
 
-    /// What the thread of the simulation does before it makes its runtime. It should do nothing.
+    /// Prepares the leak on the simulation's thread, before the runtime exists.
     pub fn before(self) -> Before {
         if matches!(self, Leak::MapOrder | Leak::Select) {
             let _keys = std::hash::RandomState::new();
@@ -49,7 +47,7 @@ impl Leak {
         Before { started: SystemTime::now() }
     }
 
-    /// What comes of it in the run.
+    /// The leaked value, as the run sees it.
     pub async fn seen(self, before: Before) -> String {
         match self {
             Leak::WallClock => format!("{:?}", before.started),

@@ -1,4 +1,4 @@
-//! What a run says while it goes: events, for whoever records them, and how far it got, for when it panics.
+//! The output of a run in progress: its recorded events, and a partial report in case it panics.
 
 use std::fmt;
 use std::io::Write;
@@ -11,7 +11,7 @@ use crate::trace::Seen;
 
 type Known = Box<dyn Fn() -> SeedReport + Send>;
 
-/// The ear of the worker.
+/// The worker's link to a run in progress.
 pub struct Live {
     /// Where recorded events go; none: they are not recorded.
     record: Option<Mutex<Box<dyn Write + Send>>>,
@@ -36,13 +36,13 @@ impl Live {
         self.trunk.clone()
     }
 
-    /// Whether events are recorded: else a line need not be made.
+    /// Whether events are recorded. If not, callers can skip formatting them.
     pub fn records(&self) -> bool {
         self.record.is_some()
     }
 
-    /// Records an event as one line: virtual time in seconds, node, kind, half of the payload's digest, and what it is in
-    /// words. Where two runs part is the first line that differs.
+    /// Records an event as one line: virtual seconds, node, kind, half of the payload's digest, and text. Two runs
+    /// diverge at the first line that differs.
     pub fn event(&self, seen: &Seen<'_>) {
         let Some(record) = &self.record else { return };
         let Seen { at, node, kind, payload, text } = seen;
@@ -50,24 +50,24 @@ impl Live {
         let digest = payload.0 as u64;
         let line = format!("{seconds}.{nanos:09} n{node} {kind} {digest:016x} {text}").replace('\n', " ");
         let mut record = record.lock().unwrap_or_else(PoisonError::into_inner);
-        // A runner that does not listen any more kills the worker; there is nobody to tell.
+        // A runner that has stopped reading kills the worker, so the error needs no report.
         let _ = Message::Event(line).write(&mut **record);
     }
 
-    /// Records nothing more, and leaves no line half written: something else is to be said where the events went.
+    /// Stops recording after the current line, so that another message can use the same stream.
     pub fn hush(&self) {
         if let Some(record) = &self.record {
             *record.lock().unwrap_or_else(PoisonError::into_inner) = Box::new(std::io::sink());
         }
     }
 
-    /// Says who knows how far the run got. Called once, early; `known` must not wait for anything that the simulation
-    /// holds while it runs a task.
+    /// Registers the source of the partial report. Call it once, early. `known` must not wait for a lock that a
+    /// simulated task can hold.
     pub fn on_panic(&self, known: impl Fn() -> SeedReport + Send + 'static) {
         *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(known));
     }
 
-    /// How far a run got that panicked.
+    /// The partial report of a run that panicked.
     pub fn known(&self) -> Option<SeedReport> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|known| known())
     }

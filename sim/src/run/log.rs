@@ -1,12 +1,11 @@
-//! The log of a run: what the product and its libraries say by `tracing`, each line with its virtual time and its node.
+//! The `tracing` output of the engine and its libraries. Each line has its virtual time and its node.
 //!
 //! ```text
 //!     3.104512 n2 DEBUG engine::event: event=FlushStarted { .. }
 //! ```
 //!
-//! Whose line it is, is told by madsim's span of the node: so it is right for libraries too, which know of no nodes. What
-//! belongs to no node (the harness, its clients) is `harness` or `clients`. A log is made of what happens and changes
-//! nothing of it: a filter costs time of the processor and no virtual time.
+//! The node comes from madsim's span, so it is right for libraries too. Other lines belong to `harness` or `clients`.
+//! Logging takes no virtual time, and does not change the run.
 
 use std::fmt::{self, Write};
 use std::io;
@@ -19,7 +18,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 use super::hub::now;
 
-/// From now on what passes `filter` (`debug`, `engine::raft=trace`) goes to the standard error.
+/// Sends the lines that pass `filter`, such as `engine::raft=trace`, to standard error.
 pub fn to_stderr(filter: &str) -> Result<(), String> {
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(parse(filter)?)
@@ -30,14 +29,14 @@ pub fn to_stderr(filter: &str) -> Result<(), String> {
     tracing::subscriber::set_global_default(subscriber).map_err(|err| err.to_string())
 }
 
-/// The filter that `text` means. The nodes' spans are madsim's: they pass whatever it says.
+/// Parses a filter. madsim's spans always pass it, because they name the nodes.
 pub fn parse(text: &str) -> Result<EnvFilter, String> {
     EnvFilter::builder()
         .parse(format!("madsim=error,{}", engine::log_filter(text)))
         .map_err(|err| format!("no filter: {text}: {err}"))
 }
 
-/// The node that said `line`; none for a line that is not of a log.
+/// The node that logged `line`. None: it is not a log line.
 pub fn node_of(line: &str) -> Option<&str> {
     let (time, rest) = line.trim_start().split_once(' ')?;
     let is_time = time.contains('.') && time.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
@@ -61,7 +60,7 @@ where
             let fields = extensions.get::<FormattedFields<N>>().map_or("", |fields| fields.fields.as_str());
             match (span.name(), span.metadata().target().starts_with("madsim")) {
                 ("node", true) => node = name(fields).unwrap_or(node),
-                // Of which task it is, nobody ever asked.
+                // Leave out the task's span.
                 (_, true) => {}
                 (name, false) if fields.is_empty() => write!(spans, " {name}")?,
                 (name, false) => write!(spans, " {name}{{{fields}}}")?,

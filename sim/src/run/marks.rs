@@ -1,5 +1,5 @@
-//! Situations that a sweep should reach, because bugs live in them: counted as they occur, and named in the summary when
-//! no seed of a sweep reached them. They judge nothing.
+//! Marks are bug-prone situations that a sweep should reach. The summary names those that no seed reached. A mark never
+//! fails a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ marks! {
     ElectionUnderWrites = "an election was won while writes were unanswered",
     /// By power loss or crash.
     LeaderLostUnderWrites = "a leader was lost while writes were unanswered",
-    /// The one that was asked to stand has won.
+    /// The target of the transfer won the election.
     HandedOver = "leadership was handed over as asked",
     /// See [`Mark::HandedOver`].
     HandedOverUnderWrites = "leadership was handed over while writes were unanswered",
@@ -43,15 +43,15 @@ marks! {
     SnapshotUnderWrites = "a snapshot was installed while writes were unanswered",
     /// Its first answer was lost.
     WriteRepeated = "a resent write was answered from the session",
-    /// It saw rows that another one has changed since.
+    /// Another writer changed the rows after they were read.
     WriteConflict = "a write was refused because its rows had changed",
-    /// The frontend makes it anew for the columns that there are.
+    /// The frontend rebuilds the write for the new schema.
     WriteOutdated = "a write met a table that was altered since it was made",
     /// The frontend asked the wrong node.
     StaleRoute = "a stale route was refreshed",
     /// Their outcome is unknown.
     RequestsCutOff = "requests were cut off with a connection",
-    /// The last batch was there in part.
+    /// The last batch was only partly written.
     TornTail = "a torn tail was cut when a log was opened",
     /// Its rows come from files and its log, not from memory.
     OpenedFromFiles = "a replica was opened from its files",
@@ -69,25 +69,25 @@ marks! {
     VersionsDropped = "versions that nobody can read were dropped",
     /// What was flushed is not in the log any more.
     LogPurged = "a log was purged",
-    /// Nothing of the store was trusted until it was read again.
+    /// The replica discarded its state in memory, and read its files again.
     Reopened = "a replica was opened anew after a failed write",
-    /// Every one.
+    /// No node was running.
     AllDown = "all nodes were down at the same time",
-    /// Nothing of the view's was complete.
+    /// The leg had completed no round.
     ResumedFirstRound = "a fill was resumed in its first round",
-    /// Differences to the round before are sent.
+    /// The leg was sending the changes since its previous round.
     ResumedLaterRound = "a fill was resumed in a later round",
-    /// What is written is sent as it comes.
+    /// The leg was forwarding new writes.
     ResumedLive = "a live view was resumed",
-    /// It begins elsewhere than the region is, or its leader is not heard any more.
+    /// The batch does not start at the region's position, or its sender is fenced.
     BatchRefused = "a batch for a view was refused",
     /// Its first answer was lost.
     BatchSentAgain = "a batch for a view came again and was ignored",
-    /// Of a region that a leg reads which is not live.
+    /// A leg that is not live yet reads the region.
     SnapshotAtFeeder = "a snapshot was installed at a feeder in the middle of a fill",
-    /// Of a region of a view that is not READY.
+    /// The region belongs to a view that is not ready.
     SnapshotAtView = "a snapshot was installed at a view in the middle of its fill",
-    /// Of the region that sent it, or of the one that it was for.
+    /// The election was in the batch's feeder region or target region.
     ElectionUnderBatch = "an election was won while a batch was in flight",
 }
 
@@ -99,7 +99,7 @@ pub struct Marks {
     flushing: BTreeSet<(NodeId, ReplicaId)>,
     flush_failed: BTreeSet<ReplicaId>,
     compacting: BTreeSet<(NodeId, ReplicaId)>,
-    /// Who was asked to take over.
+    /// The target of each leader transfer.
     asked: BTreeMap<RegionId, ReplicaId>,
     /// Regions whose leader was lost with writes unanswered, until another one leads.
     orphaned: BTreeSet<RegionId>,
@@ -109,7 +109,7 @@ pub struct Marks {
     in_flight: BTreeMap<(RegionId, String, RegionId), u64>,
 }
 
-/// What the event does not say by itself.
+/// The context of an event.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Scene {
     /// Clients wait for rows of the event's region.
@@ -123,7 +123,7 @@ pub struct Scene {
 }
 
 impl Marks {
-    /// Something happened on `node`.
+    /// Counts the marks that an event of `node` reaches.
     pub fn hear(&mut self, node: NodeId, event: &Event, scene: Scene) {
         match event {
             Event::NodeStarted { .. } => drop(self.up.insert(node)),
@@ -181,7 +181,7 @@ impl Marks {
         }
     }
 
-    /// A node lost its processes (with `power`: its machine). It led the regions `led` whose writes were unanswered.
+    /// Records a crash, or with `power` a power loss. `led` has the node's regions with unanswered writes.
     pub fn lost(&mut self, node: NodeId, power: bool, led: &[RegionId]) {
         self.reached(Mark::LeaderLostUnderWrites, !led.is_empty());
         self.orphaned.extend(led);
@@ -203,7 +203,7 @@ impl Marks {
         Mark::ALL.iter().map(|(mark, name)| ((*name).to_string(), count(mark))).collect()
     }
 
-    /// A batch that was not taken; what has it already says so.
+    /// Counts a batch that was not applied. Its outcome tells a repeat from a refusal.
     fn refused(&mut self, command: &Bytes, outcome: &Bytes) {
         let (Ok(Command::Absorb(batch)), Ok(answer)) = (Command::decode(command), decode_answer(outcome)) else {
             return;

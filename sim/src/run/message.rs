@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 
-/// What a worker says.
+/// A message of a worker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Message {
     /// A recorded event.
     Event(String),
-    /// The end.
+    /// The final report.
     Report(Box<SeedReport>),
     /// The system refused a limit or a setting. The run goes on without it.
     Warning(String),

@@ -1,4 +1,4 @@
-//! How the harness is tried: a worker that runs a small cluster as any other, and misbehaves in the middle of it.
+//! Tests of the harness itself. A worker runs a small cluster as usual, and misbehaves in the middle of the run.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -20,11 +20,11 @@ use crate::scenario::{Action, Cluster, Disks, Expect, Statement, Step, default_o
 /// What a worker does instead of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SelfTest {
-    /// Nothing more than its small run.
+    /// No misbehaviour.
     Quiet,
     /// A task panics.
     Panic,
-    /// A task panics and somebody catches it.
+    /// A task panics, and the panic is caught.
     CaughtPanic,
     /// The process aborts.
     Abort,
@@ -32,9 +32,9 @@ pub enum SelfTest {
     Overflow,
     /// A task never yields.
     Hang,
-    /// A task yields and asks again, for ever: virtual time hardly goes on.
+    /// A task yields in an endless loop, so virtual time hardly advances.
     Spin,
-    /// As [`SelfTest::Spin`], and each time something happens.
+    /// As [`SelfTest::Spin`], with an event in each iteration.
     Flood,
     /// Memory grows without end.
     Memory,
@@ -46,17 +46,17 @@ pub enum SelfTest {
     Safety,
     /// The virtual budget ends.
     Liveness,
-    /// Nothing was shown.
+    /// The run is vacuous.
     Vacuous,
     /// An event has a payload that no seed decides.
     Flaky,
-    /// So it has, by a way that is taken by mistake.
+    /// As [`SelfTest::Flaky`], through a realistic mistake.
     Leak(Leak),
     /// A call leaves the simulation.
     Escape(Escape),
 }
 
-/// A self-test on its way into the simulation.
+/// A self-test that is prepared to run.
 #[derive(Clone, Copy, Debug)]
 pub struct Trial {
     test: SelfTest,
@@ -94,7 +94,7 @@ impl SelfTest {
 }
 
 impl Trial {
-    /// To be called where the simulation is about to begin.
+    /// Prepares `test`. Call it just before the simulation starts.
     pub fn of(test: SelfTest) -> Trial {
         let before = if let SelfTest::Leak(leak) = test { Some(leak.before()) } else { None };
         Trial { test, before }
@@ -119,8 +119,8 @@ impl FromStr for SelfTest {
 
 as_text!(SelfTest);
 
-/// The run that the misbehaviour happens in: one node, one table, two rows. Made here and not read from text: nothing is
-/// parsed on the thread of a simulation.
+/// The run of a self-test: one node, one table, two rows. It is built in code, because the simulation's thread must not
+/// parse a scenario.
 pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
     let sql = |sql: &str| {
         Action::Sql(Statement {
@@ -139,7 +139,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
     let mut actions = vec![
         sql("CREATE TABLE t (k BIGINT PRIMARY KEY, v BIGINT)"),
         sql("INSERT INTO t VALUES (1, 10), (2, 20)"),
-        // What misbehaves does so now.
+        // The misbehaviour happens during this sleep.
         Action::Sleep(Period::ms(500)),
     ];
     if test == SelfTest::Liveness {
@@ -192,7 +192,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
     Setup { plan, directory: PathBuf::from("/"), until: None, disks: None }
 }
 
-/// Does it, once the rows are written.
+/// Misbehaves once the rows are written.
 pub(super) async fn misbehave(trial: Trial, seed: u64, hub: Hub) {
     while hub.state().rows() < 2 {
         madsim::time::sleep(Duration::from_millis(10)).await;

@@ -1,7 +1,7 @@
-//! The story of a run, as reviewers read it: what came of each step, whom each fault hit, and how each region fared.
+//! The story snapshot: the outcome of each step, the victim of each fault, and the history of each region.
 //!
-//! Equal for two runs that did the same, whatever the scheduler did between: no time, id, term or node is in it, nothing
-//! of how objects interleave, and no election; counts are 0, 1 or many. What a fault hit has the fault's name.
+//! A story must not depend on the schedule. So it has no times, ids, terms, nodes, elections or order between objects.
+//! Counts are 0, 1 or many. A victim is named after its fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,32 +11,31 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 /// Collects milestones while the run goes on.
 #[derive(Clone, Debug, Default)]
 pub struct Story {
-    /// What each step came to, by its line in the scenario: one that is repeated may come to several things.
+    /// The outcomes of each step, by its line in the scenario. A repeated step can have several.
     steps: BTreeMap<u32, BTreeMap<String, u64>>,
     /// By name.
     faults: BTreeMap<String, FaultStory>,
     regions: BTreeMap<RegionId, Milestones>,
     tables: BTreeMap<u32, String>,
-    /// By the name that they had when something happened to them.
+    /// By the view's name at the time of the event.
     views: BTreeMap<String, ViewStory>,
     /// Replicas that were opened once.
     known: BTreeSet<ReplicaId>,
-    /// The entry that a replica must apply next, since it was opened or got another's state.
+    /// The entry that each replica must apply next, after an open or a snapshot install.
     next: BTreeMap<ReplicaId, u64>,
     /// Whether a fault makes clients resend what was applied.
     answers_are_lost: bool,
     repeated: u64,
     /// In any region: which follower lags too far behind is the scheduler's choice.
     snapshots: u64,
-    /// How many replicas that were opened again, or got another's state, began with another entry than the one past what
-    /// they had in files.
+    /// How often a replica continued at any other entry than the one after its files.
     resumed_elsewhere: u64,
 }
 
 #[derive(Clone, Debug, Default)]
 struct FaultStory {
     what: String,
-    /// Regions that it was aimed at by the event of its rule, and how they were hit.
+    /// The regions that its rule aimed it at, and their states.
     hit: BTreeSet<String>,
 }
 
@@ -53,24 +52,24 @@ struct ViewStory {
     is_read: bool,
     is_ready: bool,
     has_failed: bool,
-    /// Another leader went on, and whether it always did where the view was.
+    /// Set once another leader has resumed the fill. True if every resume was at the stored position.
     resumed: Option<bool>,
 }
 
 impl Story {
-    /// The step of that line came to `what`.
+    /// Records an outcome of the step on `line`.
     pub fn step(&mut self, line: u32, what: String) {
         *self.steps.entry(line).or_default().entry(what).or_default() += 1;
     }
 
-    /// The fault `name` struck; `hit` says whom and how, in words that are the same in every run.
+    /// Records an injection of the fault `name`. `hit` describes the victim, in the same words in every run.
     pub fn fault(&mut self, name: &str, what: String, hit: Option<String>) {
         let story = self.faults.entry(name.to_string()).or_default();
         story.what = what;
         story.hit.extend(hit);
     }
 
-    /// Another leader went on to fill a region of a view; `at_position`: where that was.
+    /// Records that another leader resumed the fill of a view's region, and whether it did so at the stored position.
     pub fn resumed(&mut self, region: RegionId, at_position: bool) {
         let Some(name) = self.tables.get(&region.table().0) else { return };
         let view = self.views.entry(name.clone()).or_default();
@@ -82,7 +81,7 @@ impl Story {
         self.answers_are_lost = true;
     }
 
-    /// Notes what is a milestone.
+    /// Records the event if it is a milestone.
     pub fn hear(&mut self, _node: NodeId, event: &Event, table: &dyn Fn(u32) -> Option<String>) {
         let Some(region) = event.region().filter(|region| *region != RegionId::META) else { return };
         if let Some(name) = table(region.table().0) {

@@ -9,16 +9,16 @@ use engine::types::NodeId;
 
 use super::Cluster;
 
-/// How long a node tries to join before it tries anew.
+/// The timeout of one attempt to join.
 const JOINING: Duration = Duration::from_secs(10);
 
 /// What a machine has on its disk.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Store {
-    /// Its own, from the beginning on or since it has joined again.
+    /// A store, from the bootstrap or from a join.
     #[default]
     There,
-    /// Nothing any more.
+    /// Nothing: the disk was wiped.
     Lost {
         /// It is going to get another disk.
         returns: bool,
@@ -50,7 +50,7 @@ impl Cluster {
         config
     }
 
-    /// Makes the disk of a machine that has a new one the store of its node.
+    /// Creates the node's store on a new disk, by joining the cluster.
     pub(super) async fn join(&self, node: NodeId, config: &NodeConfig, seams: &Seams, start: u64) {
         while self.machine(node).state().store == Store::Joins {
             match Node::join(config, seams, JOINING).await {
@@ -105,7 +105,7 @@ impl Cluster {
         matches!(self.machine(node).state().store, Store::Lost { .. })
     }
 
-    /// Whether that is so for good.
+    /// Whether the node's store is lost for good.
     pub fn is_gone(&self, node: NodeId) -> bool {
         self.machine(node).state().store == Store::Lost { returns: false }
     }

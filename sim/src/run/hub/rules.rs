@@ -17,22 +17,22 @@ use crate::scenario::fault::Fault;
 use crate::scenario::{Each, Rule, Trigger};
 use crate::text::counted;
 
-/// A rule has met its event: its fault is to be carried out.
+/// A rule that has fired, with the fault to inject.
 #[derive(Clone, Debug)]
 pub struct Strike {
     /// Which rule, for reports.
     pub rule: String,
-    /// After this.
+    /// The delay before the injection.
     pub after: Duration,
-    /// Before whatever caused it goes on.
+    /// Inject before the code that caused the event continues.
     pub at_once: bool,
-    /// What.
+    /// The fault to inject.
     pub fault: Fault,
     /// What `it` stands for.
     pub it: It,
-    /// For whom the rule counted the event.
+    /// The node or region for which the rule counted the event.
     pub by: It,
-    /// How the event's region stood at the event: the fault strikes later, and others maybe before it.
+    /// The region's state at the event. Other faults may change it before this one is injected.
     pub seen: Option<String>,
 }
 
@@ -45,7 +45,7 @@ pub struct It {
     pub region: Option<RegionId>,
 }
 
-/// Carries out a strike before whatever caused it goes on.
+/// Injects a fault before the code that caused the event continues.
 pub type Executor = Arc<dyn Fn(Strike) + Send + Sync>;
 
 /// Looks up the name of a table by its id.
@@ -164,7 +164,7 @@ impl State {
         })
     }
 
-    /// What the rules want done of which `is_met` says that it has happened, on `node`.
+    /// Counts an occurrence on `node` for each rule that `is_met` accepts. Returns those that fire.
     fn meet(
         &mut self,
         node: NodeId,
@@ -180,7 +180,7 @@ impl State {
         strikes
     }
 
-    /// Begins to count the events of `condition`; answers the counter.
+    /// Starts to count the events of `condition`. Returns the counter's number.
     pub fn count(&mut self, condition: &Condition) -> usize {
         if let Some(at) = self.rules.waits.iter().position(|(known, _)| known == condition) {
             return at;
@@ -194,7 +194,7 @@ impl State {
         self.rules.waits[counter].1
     }
 
-    /// How often the rule of that name struck.
+    /// How often the named rule has fired.
     pub fn struck(&self, rule: &str) -> u64 {
         self.rules.armed.iter().filter(|armed| armed.rule.name == rule).map(|armed| armed.struck).sum()
     }
@@ -204,8 +204,7 @@ impl State {
         self.journal.iter_mut().for_each(|journal| journal.injected(rule));
     }
 
-    /// A strike came too late: whom it was for had died of something else. The next event of the rule counts in its
-    /// place.
+    /// Takes back a firing whose victim was already dead. The rule's next event counts instead.
     pub fn missed(&mut self, strike: &Strike) {
         if let (Some(journal), Some(source)) = (&mut self.journal, strike.it.region) {
             journal.missed(source, &strike.rule);
@@ -247,7 +246,7 @@ impl Armed {
         }
     }
 
-    /// What it waits for has happened on `node`, in `region` if it is of one.
+    /// Counts one occurrence of the rule's trigger.
     fn count(&mut self, node: NodeId, region: Option<RegionId>, table: TableNames) -> Option<Strike> {
         let it = It { node: Some(node), region };
         let by = match &self.rule.each {

@@ -13,7 +13,7 @@ use crate::outcome::report::Stall;
 use crate::run::logbook::{Entry, Focus, Statement, What, mentions};
 use crate::text::{counted, seconds};
 
-/// What happened this shortly before the end is still going on.
+/// An event this close to the end counts as ongoing.
 const LATELY: Duration = Duration::from_secs(10);
 /// A region that has lately had this many elections keeps no leader.
 const ELECTIONS: usize = 4;

@@ -47,7 +47,7 @@ impl State {
         self.verdict.failure = Some((failure, format!("{oracle}: {signature}")));
     }
 
-    /// Takes the finding of an oracle that is exempt; false if it is not.
+    /// Records a violation if its oracle is exempt. Returns whether it is.
     pub fn excuse(&mut self, violation: &Violation) -> bool {
         let Some(exempted) = self.verdict.exempted.get_mut(violation.oracle) else { return false };
         exempted.findings += 1;

@@ -40,7 +40,7 @@ const PORT: u16 = 9092;
 /// The time between two batches of a producer.
 const PRODUCER_PAUSE: Duration = Duration::from_millis(50);
 
-/// See the module. Clones are the same cluster.
+/// The brokers of a run. Clones share their state.
 #[derive(Clone)]
 pub struct Kafka(Arc<Shared>);
 

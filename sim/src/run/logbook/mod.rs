@@ -28,7 +28,7 @@ const LOG_EVENTS: usize = 200;
 /// How many characters of a statement are kept.
 const STATEMENT_CHARS: usize = 200;
 
-/// See the module.
+/// The events, statements and writes that a failure can show.
 #[derive(Debug, Default)]
 pub struct Logbook {
     /// Empty unless the run is recorded.
