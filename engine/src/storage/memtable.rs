@@ -2,6 +2,9 @@
 //!
 //! A memtable has one writer and any number of readers. It only grows, and each write has higher sequences than the
 //! last, so a read at a fixed sequence is stable. A *frozen* memtable takes no more writes.
+//!
+//! A bulk write enters the index only when a read meets its keys. In a load or a fill that read is often the flush, and
+//! one sort then replaces a search for each row.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -36,6 +39,10 @@ pub struct Memtable {
 #[derive(Debug, Default)]
 struct Content {
     index: BTreeMap<InternalKey, Slot>,
+    /// The versions of bulk writes that are not in `index` yet.
+    pending: Vec<(InternalKey, Slot)>,
+    /// The least and the greatest of those.
+    pending_bounds: Option<(InternalKey, InternalKey)>,
     batches: Vec<Arc<RecordBatch>>,
     /// The sequence of each batch's first row.
     firsts: Vec<Sequence>,
@@ -67,6 +74,32 @@ impl InternalKey {
     /// The place before all versions of a key.
     fn newest(key: Key) -> InternalKey {
         InternalKey::new(key, Sequence(u64::MAX))
+    }
+}
+
+impl Content {
+    fn defer(&mut self, entries: impl Iterator<Item = (InternalKey, Slot)>) {
+        let start = self.pending.len();
+        self.pending.extend(entries);
+        // The keys are still in the processor's cache. The final sort only merges these runs.
+        let run = &mut self.pending[start..];
+        run.sort_by(|(a, _), (b, _)| a.cmp(b));
+        let (first, last) = (run[0].0.clone(), run[run.len() - 1].0.clone());
+        self.pending_bounds = Some(match self.pending_bounds.take() {
+            Some((least, greatest)) => (least.min(first), greatest.max(last)),
+            None => (first, last),
+        });
+    }
+
+    fn index_pending(&mut self) {
+        self.pending_bounds = None;
+        let pending = std::mem::take(&mut self.pending);
+        if pending.len() >= self.index.len() / 2 {
+            // Builds the tree again from two sorted sequences, without a search for each key.
+            self.index.append(&mut pending.into_iter().collect());
+        } else {
+            self.index.extend(pending);
+        }
     }
 }
 
@@ -127,20 +160,14 @@ impl Memtable {
         });
         if count < BULK_ROWS {
             content.index.extend(entries);
-        } else if count >= content.index.len() / 2 {
-            // Builds the tree again from two sorted sequences, without a search for each key.
-            content.index.append(&mut entries.collect());
         } else {
-            // In key order, each search finds most of its path in the processor's cache.
-            let mut entries: Vec<(InternalKey, Slot)> = entries.collect();
-            entries.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-            content.index.extend(entries);
+            content.defer(entries);
         }
     }
 
     /// The newest version of `key` that is not newer than `upto`.
     pub fn newest(&self, key: &Key, upto: Sequence) -> Option<(Sequence, Op)> {
-        let content = self.content();
+        let content = self.indexed(key, Some(key));
         let (found, slot) = content.index.range(InternalKey::new(key.clone(), upto)..).next()?;
         (found.key == *key).then_some((found.sequence.0, slot.op))
     }
@@ -163,7 +190,8 @@ impl Memtable {
 
     /// The number of versions.
     pub fn rows(&self) -> usize {
-        self.content().index.len()
+        let content = self.content();
+        content.index.len() + content.pending.len()
     }
 
     /// Whether it has no versions.
@@ -183,7 +211,7 @@ impl Memtable {
 
     /// The least and the greatest key in it.
     pub fn keys(&self) -> Option<(Key, Key)> {
-        let content = self.content();
+        let content = self.indexed(&Key::default(), None);
         let (first, _) = content.index.first_key_value()?;
         let (last, _) = content.index.last_key_value()?;
         Some((first.key.clone(), last.key.clone()))
@@ -191,7 +219,7 @@ impl Memtable {
 
     /// Whether it has a key from `first` to `last`, both included.
     pub fn has_any(&self, first: &Key, last: &Key) -> bool {
-        let content = self.content();
+        let content = self.indexed(first, Some(last));
         let next = content.index.range(InternalKey::newest(first.clone())..).next();
         next.is_some_and(|(next, _)| next.key <= *last)
     }
@@ -216,6 +244,21 @@ impl Memtable {
             timestamps(batch.column(at)).iter().zip(first.0..).map(|(time, sequence)| (*time, Sequence(sequence)))
         });
         versions.filter(|(time, sequence)| !hidden.hides(*sequence, Some(*time))).map(|(time, _)| time).min()
+    }
+
+    /// The content, with all earlier writes of the keys from `first` to `last` in its index.
+    fn indexed(&self, first: &Key, last: Option<&Key>) -> RwLockReadGuard<'_, Content> {
+        let content = self.content();
+        let is_pending = content
+            .pending_bounds
+            .as_ref()
+            .is_some_and(|(least, greatest)| *first <= greatest.key && last.is_none_or(|last| least.key <= *last));
+        if !is_pending {
+            return content;
+        }
+        drop(content);
+        self.lock().index_pending();
+        self.content()
     }
 
     // A panic while the lock is held leaves at worst a batch that no index entry names.
@@ -303,7 +346,8 @@ impl MemtableScan {
     /// The next versions in the key range.
     fn find_all(&self) -> Found {
         let batch_rows = self.batch_rows();
-        let (content, mut found) = (self.memtable.content(), Found::default());
+        let content = self.memtable.indexed(&self.plan.range.from, self.plan.range.below.as_ref());
+        let mut found = Found::default();
         let before = self.taken();
         let mut ranges = self.plan.ranges_from(&self.lower_bound()).unwrap_or_default();
         let mut versions = content.index.range((self.from.clone(), Bound::Unbounded));
@@ -335,7 +379,8 @@ impl MemtableScan {
     /// The next versions of the keys in `only`, with one lookup for each key.
     fn find(&self, only: &[Key]) -> Found {
         let batch_rows = self.batch_rows();
-        let (content, mut found) = (self.memtable.content(), Found::default());
+        let content = self.memtable.indexed(&self.plan.range.from, self.plan.range.below.as_ref());
+        let mut found = Found::default();
         let (from, is_behind) = match &self.from {
             Bound::Included(from) => (only.partition_point(|one| *one < from.key), false),
             Bound::Excluded(from) => (only.partition_point(|one| *one < from.key), true),

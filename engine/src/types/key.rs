@@ -37,6 +37,11 @@ impl Key {
         self.0.last_chunk::<8>().map(|time| (u64::from_be_bytes(*time) ^ (1 << 63)) as i64)
     }
 
+    /// A copy that is kept for long. A clone would keep the keys of its whole batch in memory.
+    pub(crate) fn detached(&self) -> Key {
+        Key(Bytes::copy_from_slice(&self.0))
+    }
+
     /// The encoding of a TINYINT UNSIGNED cell.
     pub(crate) fn of_byte(cell: u8) -> [u8; 2] {
         [VALUE, cell]
@@ -145,6 +150,8 @@ impl FlatKeys {
             }
             starts.push(bytes.len());
         }
+        // Memtables and the cache do not count spare capacity.
+        bytes.shrink_to_fit();
         FlatKeys { bytes: bytes.into(), starts }
     }
 
@@ -217,6 +224,10 @@ impl<'a> Cells<'a> {
             DataType::Utf8 => {
                 let offsets = column.as_string::<i32>().value_offsets();
                 (offsets[column.len()] - offsets[0]) as usize
+            }
+            DataType::Binary => {
+                let offsets = column.as_binary::<i32>().value_offsets();
+                (offsets[column.len()] - offsets[0]) as usize * 3 / 2
             }
             other => column.len() * other.primitive_width().unwrap_or(16),
         };
@@ -400,10 +411,16 @@ fn put(out: &mut Vec<u8>, value: &Value, column_type: ColumnType) {
 
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     if bytes.contains(&0) {
+        // Ids of joins have many zeros. A zero skips one prefilled escape, which needs no branch.
+        let start = out.len();
+        out.resize(start + 2 * bytes.len(), 0xFF);
+        let escaped = &mut out[start..];
+        let mut len = 0;
         for byte in bytes {
-            out.push(*byte);
-            out.extend((*byte == 0).then_some(0xFF));
+            escaped[len] = *byte;
+            len += 1 + usize::from(*byte == 0);
         }
+        out.truncate(start + len);
     } else {
         out.extend_from_slice(bytes);
     }

@@ -288,7 +288,7 @@ impl Encoder {
                     let with = if group.blocks.is_empty() { self.index.groups.last_mut() } else { Some(&mut *group) };
                     with.expect("a row stands before").mix();
                 }
-                group.blocks.push(key.clone());
+                group.blocks.push(key.detached());
             }
             if has_another || rows.ops[row] != Op::Put {
                 self.dead += u64::from(is_replaced);
@@ -299,7 +299,7 @@ impl Encoder {
             group.last_sequence = group.last_sequence.max(sequence);
             before = Some(key);
         }
-        group.last_key = before.cloned().unwrap_or_default();
+        group.last_key = before.map(Key::detached).unwrap_or_default();
     }
 
     fn end_group(&mut self) -> Result<Bytes, ParquetError> {

@@ -29,3 +29,27 @@ fn a_galloping_search_counts_the_lesser_keys() {
         assert_eq!(less_than(&keys[..len], &[byte]), expected, "{byte} among {len} keys");
     }
 }
+
+#[test]
+fn a_read_finds_both_ends_of_bulk_writes() {
+    let key = |time| {
+        encode_key(&key_cells_of("a", time), &[ColumnType::String, ColumnType::Timestamp(TimeUnit::Millisecond)])
+    };
+    let row = |time| (Op::Put, vec![Value::Null, Value::Timestamp(time), Value::String("a".into()), Value::Null]);
+    let written = || {
+        let memtable = Arc::new(Memtable::new(schema()));
+        for (times, first) in [(5_000..10_000, 1), (0..5_000, 5_001)] {
+            write(&memtable, &times.rev().map(row).collect::<Vec<_>>(), Sequence(first));
+        }
+        assert_eq!(memtable.rows(), 10_000);
+        memtable
+    };
+
+    // Each read is the first of its memtable.
+    assert_eq!(written().keys(), Some((key(0), key(9_999))));
+    for (time, sequence) in [(0, 10_000), (9_999, 1)] {
+        assert_eq!(written().newest(&key(time), Sequence(u64::MAX)), Some((Sequence(sequence), Op::Put)));
+    }
+    let all = collect(Merge::all_versions(&rules(&schema()), [written()], [], 1_000));
+    assert!(all.into_iter().map(|(key, ..)| key).eq((0..10_000).map(key)));
+}
