@@ -79,19 +79,19 @@ impl Encoder {
         let values = flat(values);
 
         let can_match = |row: &usize| self.keeps_nulls || key_columns.iter().all(|column| column.is_valid(*row));
-        let by_start = |row: usize| (u128::from_be_bytes(start(keys.get(row))), row);
-        let mut order: Vec<(u128, usize)> = (0..ids.len()).filter(can_match).map(by_start).collect();
-        let whole = |row: usize| (keys.get(row), ids[row]);
-        order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| (whole(a.1), a.1).cmp(&(whole(b.1), b.1))));
+        // The rows are encoded in the feeder's order, which reads memory sequentially.
+        let mut order: Vec<usize> = (0..ids.len()).filter(can_match).collect();
+        order.sort_by(|a, b| ids[*a].cmp(&ids[*b]).then_with(|| keys.get(*a).cmp(keys.get(*b))));
 
         let mut taken = Vec::with_capacity(order.len());
         let mut changes = BinaryBuilder::with_capacity(order.len(), 0);
         let [mut id, mut change, mut candidate] = [const { Vec::new() }; 3];
-        for versions in order.chunk_by(|a, b| a.0 == b.0 && whole(a.1) == whole(b.1)) {
-            let first = versions[0].1;
+        for versions in order.chunk_by(|a, b| ids[*a] == ids[*b] && keys.get(*a) == keys.get(*b)) {
+            let first = versions[0];
             let was = Some(first).filter(|row| passed.signs[*row] < 0);
-            let is = Some(versions[versions.len() - 1].1).filter(|row| passed.signs[*row] > 0);
-            if sorted.iter().chain([&values]).all(|all| was.map(|row| all.get(row)) == is.map(|row| all.get(row))) {
+            let is = Some(versions[versions.len() - 1]).filter(|row| passed.signs[*row] > 0);
+            let is_same = |all: &FlatKeys| was.map(|row| all.get(row)) == is.map(|row| all.get(row));
+            if is_same(&values) && sorted.iter().all(is_same) {
                 continue;
             }
 
@@ -114,9 +114,10 @@ impl Encoder {
             taken.push(first as u32);
         }
 
-        let taken = UInt32Array::from(taken);
-        let columns =
-            key_columns.iter().map(|column| cells(column, &taken)).chain([Arc::new(changes.finish()) as ArrayRef]);
+        let by_key = key_order(&keys, &taken);
+        let taken = UInt32Array::from_iter_values(by_key.values().iter().map(|at| taken[*at as usize]));
+        let changes: ArrayRef = Arc::new(changes.finish());
+        let columns = key_columns.iter().map(|column| cells(column, &taken)).chain([cells(&changes, &by_key)]);
         let options = RecordBatchOptions::new().with_row_count(Some(taken.len()));
         RecordBatch::try_new_with_options(delta.clone(), columns.collect(), &options).expect("the columns of the key")
     }
@@ -129,6 +130,25 @@ impl Encoder {
             id.extend_from_slice(&sequence.0.to_be_bytes());
         }
     }
+}
+
+/// The positions in `rows`, in the order of their keys. Equal keys keep their order.
+fn key_order(keys: &FlatKeys, rows: &[u32]) -> UInt32Array {
+    /// One number holds so many bytes of a key, and then its position.
+    const PREFIX: usize = 12;
+    let key = |at: u32| keys.get(rows[at as usize] as usize);
+    let packed = |at: u32| u128::from_be_bytes(start(key(at))) >> u32::BITS << u32::BITS | u128::from(at);
+    let all = 0..rows.len() as u32;
+    let mut order: Vec<u128> = all.clone().map(packed).collect();
+    order.sort_unstable();
+
+    // No key is a prefix of another, so only longer keys can differ after an equal prefix.
+    if all.map(key).any(|key| key.len() > PREFIX) {
+        for tied in order.chunk_by_mut(|a, b| a >> u32::BITS == b >> u32::BITS) {
+            tied.sort_by_key(|packed| key(*packed as u32));
+        }
+    }
+    UInt32Array::from_iter_values(order.into_iter().map(|packed| packed as u32))
 }
 
 fn put_candidate<'a>(

@@ -17,6 +17,7 @@ use crate::view::entry::{Item, Scanned, encoded};
 use crate::view::layout::Layout;
 use crate::view::{Effect, Ranges, Stop};
 
+const SHOWN: u8 = 0;
 const STATE: u8 = 1;
 const CANDIDATES: u8 = 2;
 /// A delta is applied in slices of this many partitions. That bounds the memory for decoded ones.
@@ -60,14 +61,12 @@ pub(super) async fn apply(
             partitions.push(Partition::new(items, old.unwrap_or_default(), limit, layout)?);
         }
 
-        let crowded = partitions.iter().filter(|one| one.excess > 0);
-        let ranges = crowded.map(|one| layout.row_key(one.key, CANDIDATES, &[])..one.after_bound(layout)).collect();
-        let mut winners = stored.scan(ranges, PAGE_ROWS)?;
+        let mut evictions = evictions(&partitions, limit, stored, layout).await?;
         let mut output = Output::new(keyed, partitions.iter().map(|one| one.key).collect());
         for (group, one) in (0..).zip(&partitions) {
             let (moved, bound) = match one.excess {
                 0 => (BTreeSet::new(), Some(one.old.bound.to_vec())),
-                1.. => one.evicted(&mut winners, layout).await?,
+                1.. => evictions.remove(one.key).unwrap_or_default(),
                 _ => one.promoted(stored, limit, layout).await?,
             };
             let is_sound = one.candidates >= 0 && moved.len() as u64 == one.excess.unsigned_abs();
@@ -82,13 +81,45 @@ pub(super) async fn apply(
 /// The candidates that the bound passes, and the new bound.
 type Moved = (BTreeSet<Vec<u8>>, Option<Vec<u8>>);
 
+/// Moves the bound of each partition that has too many winners.
+///
+/// In part 2 the winners lie among the losers, so reading them decodes most of the view. Part 0 has them side by side. It
+/// lacks those that a filter or an error hides, and only their partitions read part 2.
+async fn evictions<'a>(
+    partitions: &[Partition<'a>],
+    limit: i64,
+    stored: &dyn Ranges,
+    layout: &Layout,
+) -> Result<BTreeMap<&'a [u8], Moved>> {
+    let mut evictions = BTreeMap::new();
+    let mut crowded: Vec<&Partition> = partitions.iter().filter(|one| one.excess > 0).collect();
+    for part in [SHOWN, CANDIDATES] {
+        if crowded.is_empty() {
+            break;
+        }
+        let range = |one: &&Partition| layout.row_key(one.key, part, &[])..one.after_bound(part, layout);
+        let ranges: Vec<_> = crowded.iter().map(range).collect();
+        let mut winners = stored.scan(ranges.clone(), PAGE_ROWS)?;
+        for (one, range) in std::mem::take(&mut crowded).into_iter().zip(ranges) {
+            let (moved, found) = one.evicted(&mut winners, &range.end).await?;
+            if found == one.old.candidates.min(limit) {
+                evictions.insert(one.key, moved);
+            } else {
+                crowded.push(one);
+            }
+        }
+    }
+    Ok(evictions)
+}
+
 impl<'a> Partition<'a> {
     fn new(items: &[Item<'a>], old: State, limit: i64, layout: &Layout) -> Result<Partition<'a>> {
-        let mut changes = BTreeMap::new();
+        let mut changes = Vec::with_capacity(items.len());
         for item in items {
             let Change { was, is, .. } = Change::decode(item, layout)?;
             changes.extend(was.zip(Some(-1)).into_iter().chain(is.zip(Some(1))));
         }
+        let changes = BTreeMap::from_iter(changes);
         let candidates = old.candidates + changes.values().sum::<i64>();
         let within: i64 =
             changes.iter().take_while(|(candidate, _)| **candidate <= &old.bound[..]).map(|(_, sign)| sign).sum();
@@ -96,9 +127,9 @@ impl<'a> Partition<'a> {
         Ok(Partition { key: items[0].0, old, changes, candidates, excess })
     }
 
-    /// The least row key that a loser can have.
-    fn after_bound(&self, layout: &Layout) -> Key {
-        layout.row_key(self.key, CANDIDATES, &[&self.old.bound[..], &[0]].concat())
+    /// The least row key of `part` that no winner can have.
+    fn after_bound(&self, part: u8, layout: &Layout) -> Key {
+        layout.row_key(self.key, part, &[&self.old.bound[..], &[0]].concat())
     }
 
     /// The new candidates on one side of the old bound, in order.
@@ -108,12 +139,13 @@ impl<'a> Partition<'a> {
         self.changes.iter().filter(is_it).map(|(candidate, _)| candidate.to_vec())
     }
 
-    /// Moves the bound before the last `excess` winners.
-    async fn evicted(&self, winners: &mut Scanned, layout: &Layout) -> Result<Moved> {
+    /// Moves the bound before the last `excess` winners. Also returns the number of stored winners, which end at `end`.
+    async fn evicted(&self, winners: &mut Scanned, end: &Key) -> Result<(Moved, i64)> {
         let wanted = self.excess as usize + 1;
-        let end = self.after_bound(layout);
+        let mut found = 0;
         let mut last: BTreeSet<Vec<u8>> = self.added(true).rev().take(wanted).collect();
-        while let Some((winner, _)) = winners.next_below(&end).await? {
+        while let Some((winner, _)) = winners.next_below(end).await? {
+            found += 1;
             if !self.changes.contains_key(winner) {
                 last.insert(winner.to_vec());
             }
@@ -122,7 +154,7 @@ impl<'a> Partition<'a> {
             }
         }
         let bound = last.pop_first();
-        Ok((last, bound))
+        Ok(((last, bound), found))
     }
 
     /// Moves the bound past the first `-excess` losers.
@@ -131,7 +163,8 @@ impl<'a> Partition<'a> {
         let mut first = BTreeSet::new();
         if self.old.candidates > limit {
             let end = layout.ranges(&[self.key], CANDIDATES).remove(0).end;
-            let mut losers = stored.scan(vec![self.after_bound(layout)..end.clone()], wanted.clamp(8, PAGE_ROWS))?;
+            let mut losers =
+                stored.scan(vec![self.after_bound(CANDIDATES, layout)..end.clone()], wanted.clamp(8, PAGE_ROWS))?;
             while first.len() < wanted
                 && let Some((loser, _)) = losers.next_below(&end).await?
             {
