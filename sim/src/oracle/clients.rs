@@ -94,7 +94,7 @@ impl ClientOracle {
     /// A write of `row` was sent, whatever came of it.
     pub fn sent(&mut self, region: RegionId, key: &Key, row: Option<&Row>) {
         let Some(row) = row else { return };
-        let rows = self.sent.entry((region, key.clone())).or_default();
+        let rows = self.sent.entry((region, key.clone())).or_insert_with(|| Vec::with_capacity(1));
         match rows.iter_mut().find(|(known, _)| known == row) {
             Some((_, times)) => *times += 1,
             None => rows.push((row.clone(), 1)),
@@ -199,6 +199,9 @@ impl ClientOracle {
     ) -> Result<(), Violation> {
         self.evaluations += 1;
         let diff = || rows_diff(schema, pairs(expected), pairs(rows));
+        if are_same(mode, expected, rows) {
+            return Ok(());
+        }
         // A table that appends may have several rows for a key.
         let by_key = |rows: &[(Key, Row)]| {
             let mut by_key: BTreeMap<Key, Vec<Row>> = BTreeMap::new();
@@ -261,11 +264,19 @@ impl ClientOracle {
     }
 
     fn raise(&mut self, now: Duration, region: RegionId, key: &Key, sequence: Sequence) {
-        let floors = self.floors.entry((region, key.clone())).or_default();
+        let floors = self.floors.entry((region, key.clone())).or_insert_with(|| Vec::with_capacity(1));
         if floors.last().is_none_or(|(_, newest)| *newest < sequence) {
             floors.push((now, sequence));
         }
     }
+}
+
+/// Whether both have the same rows, and no key twice unless `mode` allows it. It copies no row.
+fn are_same(mode: MergeMode, expected: &[(Key, Row)], found: &[(Key, Row)]) -> bool {
+    let [mut expected, mut found] = [expected, found].map(Vec::from_iter);
+    expected.sort();
+    found.sort();
+    expected == found && (mode == MergeMode::Append || found.is_sorted_by(|a, b| a.0 < b.0))
 }
 
 /// Whether a version equals the client's row, which may have an older schema. None is a tombstone.

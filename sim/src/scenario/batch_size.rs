@@ -24,6 +24,8 @@ const WINDOWS_AFTER_OTHERS: u64 = 10;
 const DERIVED: u64 = 8;
 /// More batches than this make a fill take too long.
 const BATCHES_MAX: u64 = 1_000;
+/// An aggregate combines pages of so many rows, so its whole fill can be one batch.
+const COMBINED_PAGE_ROWS: u64 = 32_768;
 /// The assumed size of a row that no file holds.
 const ROW_BYTES: u64 = 64;
 
@@ -190,14 +192,16 @@ impl Estimate<'_> {
             _ => return None,
         };
         let leaves_a_batch = wanted.div_ceil(*batch).saturating_mul(*batch) < rows;
-        if wanted >= rows || leaves_a_batch || size.bytes / regions > options.fill_chunk_bytes {
+        let has_several_pages = leaves_a_batch || size.bytes / regions > options.fill_chunk_bytes;
+        let may_combine = *batch >= COMBINED_PAGE_ROWS && rows > *batch;
+        if wanted >= rows || has_several_pages && !may_combine {
             return None;
         }
 
         let windows = if rule.at_once { WINDOWS_AFTER_A_DEATH } else { WINDOWS_AFTER_OTHERS };
         let fewer = if size.is_view || place.progress.round() > Some(1) { DERIVED } else { 1 };
         let most = (rows - wanted) / fewer / windows / options.fill_window.max(1);
-        Some(1 << most.max(1).ilog2())
+        Some(1 << most.clamp(1, COMBINED_PAGE_ROWS - 1).ilog2())
     }
 }
 
