@@ -1,4 +1,4 @@
-//! A cluster of one node: what a statement's whole way costs, without a network.
+//! A node and its session. It runs alone, or with two peers in the same process.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -34,6 +34,7 @@ pub fn one_file() -> Options {
 pub struct One {
     pub node: Node,
     pub session: Session,
+    peers: Vec<Node>,
     // (It ends before its folder goes.)
     runtime: Runtime,
     folder: PathBuf,
@@ -53,9 +54,37 @@ impl One {
     /// Starts it in `folder`, which is empty or holds the store of an earlier start.
     pub fn start_in(folder: &Path, options: Options, events: Events) -> One {
         let runtime = Runtime::new().unwrap();
-        let node = runtime.block_on(node(folder, options, events));
+        // It calls only itself.
+        let nodes = BTreeMap::from([(NODE, "127.0.0.1:1".to_string())]);
+        let config = NodeConfig { cluster: "bench".into(), node: NODE, listen: "127.0.0.1:0".into(), nodes, options };
+        let node = runtime.block_on(node(folder, config, events));
         let session = node.frontend().session();
-        One { node, session, runtime, folder: folder.to_path_buf(), _own: None }
+        One { node, session, peers: Vec::new(), runtime, folder: folder.to_path_buf(), _own: None }
+    }
+
+    /// Starts it with two peers on loopback.
+    pub fn of_three(options: &Options) -> One {
+        let runtime = Runtime::new().unwrap();
+        let own = tempfile::tempdir().unwrap();
+        let ports = [1, 2, 3].map(|id| (NodeId(id), std::net::TcpListener::bind("127.0.0.1:0").unwrap()));
+        let nodes = BTreeMap::from(ports.map(|(id, port)| (id, port.local_addr().unwrap().to_string())));
+        let start = |(&id, listen): (&NodeId, &String)| {
+            let folder = own.path().join(id.to_string());
+            std::fs::create_dir(&folder).unwrap();
+            let config = NodeConfig {
+                cluster: "bench".into(),
+                node: id,
+                listen: listen.clone(),
+                nodes: nodes.clone(),
+                options: options.clone(),
+            };
+            runtime.block_on(node(&folder, config, Events::of(id)))
+        };
+        // The first node bootstraps the cluster, so it starts last.
+        let mut peers: Vec<Node> = nodes.iter().rev().map(start).collect();
+        let node = peers.pop().unwrap();
+        let session = node.frontend().session();
+        One { node, session, peers, runtime, folder: own.path().to_path_buf(), _own: Some(own) }
     }
 
     /// Runs `work` to its end.
@@ -156,20 +185,14 @@ impl One {
 impl Drop for One {
     fn drop(&mut self) {
         self.node.stop();
+        self.peers.iter().for_each(Node::stop);
     }
 }
 
-async fn node(folder: &Path, options: Options, events: Events) -> Node {
+async fn node(folder: &Path, config: NodeConfig, events: Events) -> Node {
     let is_new = folder.read_dir().unwrap().next().is_none();
     let disk = Arc::new(OsDisk::new(folder));
-    let config = NodeConfig {
-        cluster: "bench".into(),
-        node: NODE,
-        listen: "127.0.0.1:0".into(),
-        // It calls nobody but itself.
-        nodes: BTreeMap::from([(NODE, "127.0.0.1:1".to_string())]),
-        options,
-    };
+    let bootstraps = is_new && config.node == NODE;
     if is_new {
         Node::init(&config, &*disk).await.unwrap();
     }
@@ -181,7 +204,7 @@ async fn node(folder: &Path, options: Options, events: Events) -> Node {
     }));
     let node: Node = node.await.unwrap();
     let within = Duration::from_secs(10);
-    while is_new
+    while bootstraps
         && node
             .handle(NodeId(0), Request::InitGroup { region: RegionId::META, members: members.clone() }, within)
             .await

@@ -1,13 +1,16 @@
 //! How fast a view is filled: from its CREATE to the moment when it may be read.
 
+use std::cell::Cell;
 use std::time::Instant;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::util::pretty::pretty_format_batches;
 use engine::event::Events;
+use engine::options::Options;
 
 use super::files::datafusion_over;
+use super::growth::numbers;
 use super::{Turns, note, rate};
 use crate::flights;
 use crate::one::{NODE, One, one_file};
@@ -92,6 +95,37 @@ pub fn group_by() {
         note(format_args!("{rows} rows {what}: {groups} groups"));
         turns.print("rows", "fill of a view", "DataFusion over the files", Some(0.2));
     }
+}
+
+/// A fill on three nodes, against the same with one batch in flight. Batches can overtake each other only between nodes.
+pub fn three_nodes() {
+    const BATCH_ROWS: usize = 1_024;
+    let year = flights::year();
+    let [wide, narrow] = [4, 1].map(|fill_window| {
+        let one = One::of_three(&Options { fill_window, ..one_file() });
+        one.sql(&flights::create("flights", 1));
+        one.load("flights", &year);
+        one.sql("ADMIN FLUSH TABLE flights");
+        one
+    });
+    let create = format!(
+        "CREATE MATERIALIZED VIEW v WITH (regions = 2, fill_chunk_rows = {BATCH_ROWS}) AS
+         SELECT origin, carrier, flight, sched_dep, distance FROM flights"
+    );
+    let most_entries = Cell::new(0.0);
+    let fill = |one: &One| {
+        let took = one.fill(&create, "v");
+        assert_eq!(numbers(&one.sql("SELECT count(*) FROM v")[0]).next(), Some(year.num_rows() as f64));
+        let logs = one.sql("SELECT count(*), max(applied) FROM sys.regions WHERE table_name = 'v'");
+        let logs: Vec<f64> = numbers(&logs[0]).collect();
+        assert_eq!(logs[0], 6.0, "each region has three replicas");
+        most_entries.set(logs[1].max(most_entries.get()));
+        one.sql("DROP MATERIALIZED VIEW v");
+        rate(year.num_rows(), took)
+    };
+    Turns::of(|| fill(&wide), || fill(&narrow)).print("rows", "fill_window = 4", "fill_window = 1", Some(1.0));
+    let batches = year.num_rows().div_ceil(BATCH_ROWS);
+    note(format_args!("{batches} batches, and at most {} entries in the log of a region", most_entries.get()));
 }
 
 /// A table `flights` of two regions, a file each; how many rows it has.

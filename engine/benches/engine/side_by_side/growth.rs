@@ -257,7 +257,7 @@ fn batch(ids: std::ops::Range<u64>, rows: u64) -> RecordBatch {
 }
 
 /// The cells of the first row.
-fn numbers(batch: &RecordBatch) -> impl Iterator<Item = f64> {
+pub(super) fn numbers(batch: &RecordBatch) -> impl Iterator<Item = f64> {
     batch
         .columns()
         .iter()

@@ -23,7 +23,7 @@ use nix::sys::time::TimeValLike;
 /// Pairs of turns that count.
 const PAIRS: usize = 7;
 
-const BENCHES: [(&str, fn()); 11] = [
+const BENCHES: [(&str, fn()); 12] = [
     ("side_by_side::ingest", ingest::run),
     ("side_by_side::point_read", reads::point),
     ("side_by_side::ordered_scan", reads::ordered),
@@ -31,6 +31,7 @@ const BENCHES: [(&str, fn()); 11] = [
     ("side_by_side::compaction", compaction::run),
     ("side_by_side::fill_filter", fill::filter),
     ("side_by_side::fill_group_by", fill::group_by),
+    ("side_by_side::fill_three_nodes", fill::three_nodes),
     ("side_by_side::fill_growth", growth::run),
     ("side_by_side::steady_state", steady::run),
     ("side_by_side::freshness", freshness::run),
