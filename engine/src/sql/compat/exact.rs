@@ -39,15 +39,12 @@ use self::functions::pattern;
 pub(super) use self::times::unit;
 use self::times::{Time, compared, finer, in_unit, is_span, parsed, span_beside};
 use super::conversions::converted;
-use super::subquery::{refuse_condition, refuse_correlated, refuse_lateral};
+use super::subquery::{refuse_condition, refuse_correlated, refuse_lateral, renamed, with_unknown_in};
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
 use crate::sql::budget::Budget;
 use crate::sql::text::Number;
 use crate::types::{ColumnType, widens};
-
-/// The alias of the subquery in `a = ANY (SELECT ..)`.
-const COMPARED: &str = "__compared";
 
 /// Rewrites `plan` so that constants have the types of the columns that they are compared with. An expression of the
 /// current time is a constant if `context` has that time.
@@ -77,7 +74,7 @@ pub(in crate::sql) fn exact(
         };
         let schema = merge_schema(&plan.inputs());
         match &plan {
-            LogicalPlan::Filter(filter) => refuse_condition(filter, &schema)?,
+            LogicalPlan::Filter(filter) => refuse_condition(filter)?,
             LogicalPlan::Subquery(lateral) => refuse_lateral(lateral)?,
             LogicalPlan::Join(join) => refuse_keys(join)?,
             _ => {}
@@ -89,9 +86,11 @@ pub(in crate::sql) fn exact(
             let written = expr.transform_up(|expr| budget.check_time().and_then(|()| of.written(expr)))?;
             Ok(written.update_data(|expr| name.restore(expr)))
         };
+        let is_filter = matches!(plan, LogicalPlan::Filter(_));
         let mut written = plan.map_expressions(|expr| match expr {
             // A grouping set has no name, but its members do.
             Expr::GroupingSet(_) => expr.map_children(written),
+            expr if is_filter => with_unknown_in(expr, &schema)?.transform_data(written),
             expr => written(expr),
         })?;
         if version > PlanVersion::FIFTH {
@@ -271,11 +270,9 @@ impl Sides<'_> {
                 }
                 Ok(Transformed::new_transformed(Expr::WindowFunction(call), is_other))
             }
-            // Alias the subquery. If its column has the name of an outer one, DataFusion compares it with itself.
             Expr::SetComparison(mut comparison) => {
                 self.compare_doubles(&mut comparison.expr, &mut comparison.subquery)?;
-                let subquery = LogicalPlanBuilder::from(comparison.subquery.subquery);
-                comparison.subquery.subquery = Arc::new(subquery.alias(COMPARED)?.build()?);
+                comparison.subquery.subquery = Arc::new(renamed(&comparison)?);
                 Ok(Transformed::yes(Expr::SetComparison(comparison)))
             }
             Expr::InSubquery(mut of) => {

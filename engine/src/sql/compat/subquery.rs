@@ -1,17 +1,20 @@
-//! Refuses subqueries that give wrong results once DataFusion rewrites them to joins.
+//! Corrects or refuses subqueries that give wrong results once DataFusion rewrites them to joins.
 
-use datafusion::common::tree_node::TreeNode;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, JoinType};
 use datafusion::error::Result;
-use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
-use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, Join, LogicalPlan, Operator, Subquery};
+use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, ExprSchemable, Filter, Join, LogicalPlan, LogicalPlanBuilder, Operator, Subquery,
+};
 
-use super::exact::{NARROW_CAST, refused, split, unsupported};
-use crate::error::Invalid;
+use super::exact::{NARROW_CAST, split, unsupported};
 
-/// Checks the condition of `filter`, whose input has the columns of `schema`.
-pub(super) fn refuse_condition(filter: &Filter, schema: &DFSchema) -> Result<()> {
-    refuse_not_in(&filter.predicate, schema)?;
+/// The name of the subquery in `a = ANY (SELECT ..)`, or of its column.
+const COMPARED: &str = "__compared";
+
+/// Checks the condition of `filter`.
+pub(super) fn refuse_condition(filter: &Filter) -> Result<()> {
     let mut conditions = Vec::new();
     split(&filter.predicate, false, &mut conditions);
     let is_value = |expr: &Expr| Ok(matches!(expr, Expr::ScalarSubquery(of) if of.outer_ref_columns.is_empty()));
@@ -183,8 +186,36 @@ fn may_lack_outer(join: &Join) -> bool {
         || right && names_outer(&join.right)
 }
 
+/// The subquery of ANY or ALL under another name. If its column has the name of an outer one, DataFusion compares it
+/// with itself.
+pub(super) fn renamed(SetComparison { expr, subquery, .. }: &SetComparison) -> Result<LogicalPlan> {
+    let tested = expr.column_refs();
+    let hides_tested = |node: &LogicalPlan| Ok(node.schema().columns().iter().any(|column| tested.contains(column)));
+    let rows = LogicalPlanBuilder::from(subquery.subquery.clone());
+    if subquery.outer_ref_columns.is_empty() || subquery.subquery.exists(hides_tested)? {
+        return rows.alias(COMPARED)?.build();
+    }
+
+    // DataFusion loses the correlated columns below an alias of the whole subquery.
+    let columns = rows.schema().columns();
+    rows.project(columns.into_iter().map(|column| Expr::Column(column).alias(COMPARED)))?.build()
+}
+
+/// Writes each IN of `predicate` as `= ANY`, if DataFusion would lose an unknown result. It keeps that of ANY.
+pub(super) fn with_unknown_in(predicate: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    if !loses_unknown(&predicate, schema)? {
+        return Ok(Transformed::no(predicate));
+    }
+    predicate.transform_up(|part| {
+        let Expr::InSubquery(InSubquery { expr, subquery, negated }) = part else { return Ok(Transformed::no(part)) };
+        let (op, quantifier) =
+            if negated { (Operator::NotEq, SetQuantifier::All) } else { (Operator::Eq, SetQuantifier::Any) };
+        Ok(Transformed::yes(Expr::SetComparison(SetComparison { expr, subquery, op, quantifier })))
+    })
+}
+
 /// NOT IN is unknown if either side has a NULL. DataFusion handles that only when NOT IN is a whole condition.
-fn refuse_not_in(predicate: &Expr, schema: &DFSchema) -> Result<()> {
+fn loses_unknown(predicate: &Expr, schema: &DFSchema) -> Result<bool> {
     let may_be_unknown = |of: &InSubquery| {
         let found = of.subquery.subquery.schema().fields().first().is_none_or(|field| field.is_nullable());
         found || of.expr.nullable(schema).unwrap_or(true)
@@ -208,9 +239,8 @@ fn refuse_not_in(predicate: &Expr, schema: &DFSchema) -> Result<()> {
             expr => has_unknown(expr),
         };
         if is_negated && has_unknown(condition) || condition.exists(|expr| Ok(counts(expr)))? {
-            let message = "IN (SELECT ..) over values that may be NULL is supported only as a condition or under AND and OR; NOT IN is supported only as a whole condition, on a column, with a subquery that names no outer columns; write [NOT] EXISTS";
-            return Err(refused(Invalid::Unsupported, message.into()));
+            return Ok(true);
         }
     }
-    Ok(())
+    Ok(false)
 }
