@@ -188,13 +188,15 @@ impl PlanVersion {
     pub const FOURTH: PlanVersion = PlanVersion(4);
     /// Version 5 computes the same as version 4. Its regions count errors, and can defer work.
     pub(crate) const FIFTH: PlanVersion = PlanVersion(5);
-    /// New views get this one. It differs from version 5 in four things:
+    /// Version 6 differs from version 5 in four things:
     ///
     /// - All readers of one top-N get the same winners.
     /// - -0.0 and 0.0 tie in an order.
     /// - USING compares a DATE with a TIMESTAMP as ON does.
     /// - A LEFT JOIN whose padded rows all fail WHERE is an inner join.
-    pub const CURRENT: PlanVersion = PlanVersion(6);
+    pub(crate) const SIXTH: PlanVersion = PlanVersion(6);
+    /// New views get this one. It has subqueries, and its joins take keys and filters out of an OR.
+    pub const CURRENT: PlanVersion = PlanVersion(7);
 
     /// The [`ViewDef::query`] of a view of `sql` that has this version.
     pub fn mark(self, sql: &str) -> String {

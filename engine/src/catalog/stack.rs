@@ -48,9 +48,18 @@ impl ViewDef {
         self.words().find_map(|word| word.strip_prefix("stage=")?.parse().ok())
     }
 
-    /// The scans of the whole query, in their order. They differ from the legs only in a stack.
+    /// The scans of all stages, from left to right. They differ from the legs only in a stack.
     pub fn scans(&self) -> Vec<LegDef> {
         self.stack().map_or_else(|| self.legs.clone(), |stack| scans(&stack.0))
+    }
+
+    /// The most regions that one of its stages is hashed into. None: it has only one stage, or none is hashed.
+    pub(crate) fn stage_regions(&self) -> Option<u32> {
+        let hashed = |stage: &Stage| match stage.partition {
+            PartitionRule::Hash { regions, .. } => Some(regions),
+            PartitionRule::Expressions { .. } => None,
+        };
+        self.stack()?.0.iter().filter_map(hashed).max()
     }
 
     fn stack(&self) -> Option<Stack> {
@@ -101,10 +110,7 @@ impl CreateTable {
             }
             PartitionRule::Expressions { .. } => Err("PARTITION ON COLUMNS defines its regions"),
         };
-        resize(&mut self.partition).map_err(|why| {
-            Error::invalid(Invalid::PartitionRule, format!("view {} cannot have regions = {count}: {why}", self.name))
-        })?;
-
+        let resized = resize(&mut self.partition);
         if let Some(view) = &mut self.view
             && let Some(mut stack) = view.stack()
         {
@@ -113,7 +119,16 @@ impl CreateTable {
             view.query =
                 ViewDef::marked(view.sql(), view.plan_version(), view.heals(), Some((&stack, stack.0.len() - 1)));
         }
-        Ok(self)
+
+        let has_spread = matches!(self.partition, PartitionRule::Hash { .. })
+            && self.view.as_ref().and_then(|view| view.stage_regions()) == Some(count);
+        match resized {
+            Err(why) if !has_spread => {
+                let message = format!("view {} cannot have regions = {count}: {why}", self.name);
+                Err(Error::invalid(Invalid::PartitionRule, message))
+            }
+            _ => Ok(self),
+        }
     }
 
     /// The request for another stage of the same stack, if there is such a stage.

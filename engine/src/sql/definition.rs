@@ -36,8 +36,10 @@ pub fn create_statement_with_replicas(table: &TableDef, replicas: Option<usize>)
     let mut options = Vec::new();
     let mut clauses = String::new();
     match &table.partition {
-        PartitionRule::Hash { regions: 1, .. } => {}
-        PartitionRule::Hash { regions, .. } => options.push(format!("regions = {regions}")),
+        PartitionRule::Hash { regions, .. } => {
+            let regions = table.view.as_ref().and_then(|view| view.stage_regions()).unwrap_or(*regions);
+            options.extend((regions > 1).then(|| format!("regions = {regions}")));
+        }
         PartitionRule::Expressions { columns, expressions } => {
             let expressions: Vec<String> =
                 expressions.iter().map(|expr| show_with(expr, schema, &quote_name, &literal)).collect();

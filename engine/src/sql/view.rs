@@ -4,12 +4,14 @@
 //! time: it depends on the text of the query and the columns of its feeders as they were at CREATE, on no catalog, clock or option.
 //! What a new release does with a view whose plan it would make differently is in [`version`].
 
+mod condition;
 mod explain;
 mod join;
 mod plan;
 mod refuse;
 mod resolve;
 mod restate;
+mod rewrite;
 mod stages;
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,7 @@ use datafusion::logical_expr::Expr;
 use crate::types::ColumnType;
 
 pub use explain::explain;
+pub(crate) use plan::as_staged;
 pub use plan::plan;
 pub use resolve::{CreateView, redefine};
 pub use restate::restated;

@@ -8,6 +8,7 @@ use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{self as logical, BinaryExpr, Case, Expr, ExprSchemable, JoinType, lit};
 
+use super::condition::{factors, implied};
 use super::plan::{Walk, column, unqualified};
 use super::refuse::unsupported;
 use super::stages::{Leg, Relation, Select, Stage, Work, key_types, shown_keys, types_of};
@@ -39,9 +40,8 @@ impl Walk<'_> {
         let keeps_left = match join.join_type {
             JoinType::Inner => false,
             JoinType::Left => true,
-            JoinType::Right => return Err(unsupported("RIGHT JOIN", "swap its sides, and write LEFT JOIN")),
             JoinType::Full => return Err(unsupported("FULL JOIN", "write a UNION ALL of two left joins")),
-            _ => return Err(unsupported("a SEMI or ANTI JOIN", "write JOIN or LEFT JOIN")),
+            _ => return Err(unsupported("a SEMI or ANTI JOIN", "write EXISTS or NOT EXISTS")),
         };
         let mut legs = self.legs(&join.left)?;
         let left_legs = legs.len();
@@ -67,10 +67,14 @@ impl Walk<'_> {
         let (left, right) = select.input.fields().split_at(left_columns);
         let sides = [unqualified(left.into())?, unqualified(right.into())?];
 
+        let splits_or = self.version > PlanVersion::SIXTH;
         let mut conditions = Conditions::default();
         for (all, is_on) in [(on, true), (take(&mut select.filters), false)] {
             for condition in all.into_iter().flat_map(split_conjunction_owned) {
-                conditions.add(condition, [&sides[0], &sides[1]], keeps_left, is_on)?;
+                let is_of_pairs = side_of(&condition, &sides).is_none();
+                for part in if splits_or && is_of_pairs { factors(condition) } else { vec![condition] } {
+                    conditions.add(part, &sides, keeps_left, is_on)?;
+                }
             }
         }
         let Conditions { mut keys, mut of_rows, of_matching, mut of_pairs } = conditions;
@@ -82,8 +86,15 @@ impl Walk<'_> {
             of_rows[1].extend(of_pairs.extract_if(.., is_of_right));
         }
 
+        // A row that no branch of an OR wants is not stored. But a right row may be needed to prevent a padded one.
+        if splits_or {
+            for (filters, side) in of_rows.iter_mut().zip(&sides).take(if pads { 1 } else { 2 }) {
+                filters.extend(of_pairs.iter().filter_map(|filter| implied(filter, side)));
+            }
+        }
+
         let Some(first) = keys[0].first_mut() else {
-            let instead = "each table needs an equality with the tables before it, as in ON a.k = b.k";
+            let instead = "equalities must link all tables, as in ON a.k = b.k";
             return Err(unsupported("a JOIN without an equality, or a CROSS JOIN,", instead));
         };
         if let Some(matches) = of_matching.into_iter().reduce(Expr::and) {
@@ -129,13 +140,16 @@ impl Walk<'_> {
     }
 }
 
+/// The first side that has all columns of `expr`.
+fn side_of(expr: &Expr, sides: &[Arc<DFSchema>; 2]) -> Option<usize> {
+    let columns = expr.column_refs();
+    sides.iter().position(|side| columns.iter().all(|column| side.has_column(column)))
+}
+
 impl Conditions {
     /// `is_on`: the condition is from ON, and not from WHERE. That matters only in a left join.
-    fn add(&mut self, condition: Expr, sides: [&DFSchema; 2], keeps_left: bool, is_on: bool) -> Result<()> {
-        let side_of = |expr: &Expr| {
-            let columns = expr.column_refs();
-            sides.iter().position(|side| columns.iter().all(|column| side.has_column(column)))
-        };
+    fn add(&mut self, condition: Expr, sides: &[Arc<DFSchema>; 2], keeps_left: bool, is_on: bool) -> Result<()> {
+        let side_of = |expr: &Expr| side_of(expr, sides);
         let key = match &condition {
             Expr::BinaryExpr(BinaryExpr { left, op: logical::Operator::Eq, right }) => {
                 side_of(left).zip(side_of(right)).map(|(a, b)| [(a, left.clone()), (b, right.clone())])
@@ -150,7 +164,7 @@ impl Conditions {
             (Some(_), _) => self.of_rows[1].push(condition),
             (None, Some(key)) => key.into_iter().for_each(|(side, expr)| self.keys[side].push(*expr)),
             (None, None) if keeps_left => {
-                let what = format!("the condition {} in the ON of a LEFT JOIN", condition.human_display());
+                let what = format!("the condition {} in the ON of an outer join", condition.human_display());
                 return Err(unsupported(what, "only equalities can compare its two sides"));
             }
             (None, None) => self.of_pairs.push(condition),

@@ -1,7 +1,8 @@
 //! From the text of a view's query to its plan.
 //!
-//! DataFusion plans the query over empty tables and coerces its types; it does not optimize. Its tree is taken apart from
-//! the scans upwards. Each expression is rewritten over the columns of the nearest scan, aggregate, join or top-N below it.
+//! DataFusion plans the query over empty tables and coerces its types; it does not optimize. Its tree is
+//! [rewritten](super::rewrite), and then taken apart from the scans upwards. Each expression is written out over the columns
+//! of the nearest scan, aggregate, join or top-N below it.
 //! [`stages`](super::stages) then finishes the result from the top down.
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::config::ConfigOptions;
 use datafusion::datasource::empty::EmptyTable;
 use datafusion::error::DataFusionError;
+use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::utils::{conjunction, grouping_set_to_exprlist};
@@ -21,8 +23,9 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::sql::sqlparser::ast;
 
 use super::refuse::{allowed, named_twice, refuse_by_name, refused, unsupported};
+use super::rewrite::{rewritten, without_idle_sorts};
 use super::stages::{Feeder, Leg, Relation, Select, Stage, Stages, Work};
-use super::top::{shared_ties, with_order};
+use super::top::{break_ties, shared_ties, tops, with_order};
 use super::version::stored_plan;
 use super::{Call, Function, LegPlan, StagePlan, ViewPlan};
 use crate::catalog::{PlanVersion, ViewDef, columns};
@@ -93,16 +96,42 @@ pub(super) fn take_apart(
     let state = planner.timeless();
     let plan = planner.plan_within(&state, query, &tables, budget).map_err(|err| named_twice(err, has_join))?;
     let config = state.config_options();
-    let plan = state.analyzer().execute_and_check(with_order(plan, Vec::new())?, config, |_, _| {}).map_err(invalid)?;
+    let written = analyzed(with_order(without_idle_sorts(plan).map_err(invalid)?, Vec::new())?, &state)?;
+    let rewrite = |plan| if version > PlanVersion::SIXTH { rewritten(plan, &state).map_err(invalid) } else { Ok(plan) };
+    let plan = rewrite(written.clone())?;
     let walk = |shared| {
         let mut walk = Walk { config, version, budget, nodes: 0, shared, stages: Stages::default() };
         let relation = walk.relation(&plan)?;
         walk.finish(&plan, relation)
     };
 
-    let stages = walk(Vec::new())?;
-    let shared = shared_ties(&plan, &stages.ties);
-    if version <= PlanVersion::FIFTH || shared == stages.ties { Ok(stages) } else { walk(shared) }
+    let mut stages = walk(Vec::new())?;
+    let staged = tops(&plan);
+    let shared = shared_ties(&staged, &staged, &stages.ties);
+    if version > PlanVersion::FIFTH && shared != stages.ties {
+        stages = walk(shared)?;
+    }
+
+    // The rewrite moves and copies top-Ns. Sharing their ties also holds an older view to one winner.
+    let wanted = tops(&written).into_iter().map(rewrite).collect::<Result<Vec<_>>>()?;
+    stages.written_ties = shared_ties(&wanted, &staged, &stages.ties);
+    Ok(stages)
+}
+
+/// `plan` with one scan for each of [`ViewDef::scans`], in their order, and with the winners of `view` among tied rows.
+/// `plan` is the view's query, and is not analyzed yet.
+pub(crate) fn as_staged(view: &ViewDef, plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
+    let plan = break_ties(view, plan)?;
+    if view.plan_version() <= PlanVersion::SIXTH {
+        return Ok(plan);
+    }
+    let analyzed = analyzed(plan.clone(), state)?;
+    let staged = rewritten(analyzed.clone(), state).map_err(invalid)?;
+    Ok(if staged == analyzed { plan } else { staged })
+}
+
+fn analyzed(plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
+    state.analyzer().execute_and_check(plan, state.config_options(), |_, _| {}).map_err(invalid)
 }
 
 /// What SELECT shows of a feeder.

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, Volatility};
-use datafusion::sql::sqlparser::ast::{self, LimitClause, SetExpr, SetOperator, SetQuantifier, TableFactor, Visitor};
+use datafusion::sql::sqlparser::ast::{self, LimitClause, SetExpr, SetOperator, TableFactor, Visitor};
 
 use crate::error::{Error, Invalid, Result};
 use crate::sql::error::invalid;
@@ -33,7 +33,7 @@ pub(super) fn named_twice(err: Error, has_join: bool) -> Error {
 }
 
 /// Refuses what DataFusion would leave out of the plan, or turn into something that is called differently.
-/// Returns whether the query has a join.
+/// Returns whether the query has a join, or a subquery that becomes one.
 pub(super) fn refuse_by_name(query: &ast::Query) -> Result<bool> {
     let mut visitor = ByName { has_join: false };
     match visit(query, &mut visitor) {
@@ -49,17 +49,11 @@ struct ByName {
 impl ByName {
     fn body(body: &SetExpr) -> Result<()> {
         match body {
-            SetExpr::SetOperation { op: SetOperator::Union, set_quantifier, left, right } => {
-                if !matches!(set_quantifier, SetQuantifier::All | SetQuantifier::AllByName) {
-                    let instead = "write UNION ALL, and SELECT DISTINCT .. FROM (.. UNION ALL ..) to remove duplicates";
-                    return Err(unsupported("UNION without ALL", instead));
-                }
+            SetExpr::SetOperation { op: SetOperator::Union, left, right, .. } => {
                 ByName::body(left)?;
                 ByName::body(right)
             }
-            SetExpr::SetOperation { op, .. } => {
-                Err(unsupported(op, "create a view of each side, and combine them when you SELECT"))
-            }
+            SetExpr::SetOperation { op, .. } => Err(unsupported(op, "write SELECT DISTINCT with EXISTS or NOT EXISTS")),
             SetExpr::Values(_) => Err(unsupported("VALUES", "INSERT the rows into a table and read that")),
             // A query in parentheses is visited by itself.
             _ => Ok(()),
@@ -95,10 +89,8 @@ impl ByName {
         if query.fetch.is_some() {
             return Err(unsupported("FETCH", "write ORDER BY with LIMIT"));
         }
-        match (query.order_by.is_some(), has_limit) {
-            (true, false) => return Err(order_without_limit()),
-            (false, true) => return Err(limit_without_order()),
-            _ => {}
+        if has_limit && query.order_by.is_none() {
+            return Err(limit_without_order());
         }
         if !query.pipe_operators.is_empty() {
             return Err(unsupported("|>", "write a subquery in FROM"));
@@ -122,6 +114,12 @@ impl Visitor for ByName {
             !table.joins.is_empty() || matches!(table.relation, TableFactor::NestedJoin { .. })
         };
         self.has_join |= select.from.len() > 1 || select.from.iter().any(is_join);
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &ast::Expr) -> ControlFlow<Box<Error>> {
+        self.has_join |=
+            matches!(expr, ast::Expr::Subquery(_) | ast::Expr::Exists { .. } | ast::Expr::InSubquery { .. });
         ControlFlow::Continue(())
     }
 
@@ -158,10 +156,6 @@ pub(super) fn allowed(expr: &Expr) -> Result<()> {
     .map_err(invalid)
 }
 
-pub(super) fn order_without_limit() -> Error {
-    unsupported("ORDER BY without LIMIT", "a view has no order; write it where you SELECT from the view")
-}
-
 pub(super) fn limit_without_order() -> Error {
     unsupported("LIMIT without ORDER BY", "add an ORDER BY that chooses the rows")
 }
@@ -176,11 +170,11 @@ pub(super) fn refused(plan: &LogicalPlan) -> Error {
         LogicalPlan::Values(_) => unsupported("VALUES", "INSERT the rows into a table and read that"),
         LogicalPlan::Unnest(_) => unsupported("UNNEST", "a row of a table gives one row of the view, or none"),
         LogicalPlan::RecursiveQuery(_) => unsupported("WITH RECURSIVE", LATER),
-        LogicalPlan::Subquery(_) => unsupported("a subquery in an expression", LATER),
+        LogicalPlan::Subquery(_) => unsupported("LATERAL", "write a JOIN, or a scalar subquery"),
         other => {
             let text = other.display().to_string();
             let operator = text.split([':', ' ']).next().unwrap_or_default().to_string();
-            unsupported(operator, "a view has WHERE, JOIN, GROUP BY, HAVING, UNION ALL and ORDER BY with LIMIT")
+            unsupported(operator, "a view has WHERE, JOIN, GROUP BY, HAVING, UNION and ORDER BY with LIMIT")
         }
     }
 }

@@ -102,7 +102,11 @@ impl CreateView {
         let heals = self.heals(heals, &scanned)?;
 
         let ranges = self.partition.as_ref().map(|partition| partition.expressions.len() as u32);
-        let partition = |plan: &ViewPlan, layout: &Layout| self.partition(plan, layout, regions, evaluator);
+        let can_spread = stages.planned.iter().any(|(stage, _)| has_keys(stage));
+        let partition = |plan: &ViewPlan, layout: &Layout| {
+            let is_for_stages = can_spread && layout.has_one_group();
+            self.partition(plan, layout, if is_for_stages { None } else { regions }, evaluator)
+        };
         let feeder = |name: &str| (feeders[name].id, &feeders[name].schema);
         let stack = stacked(view, &stages, &feeder, regions.or(ranges).unwrap_or(1), &partition)?;
         let (query, Stage { name, schema, partition, legs }) = last_stage(stack, &text, heals);
@@ -204,6 +208,12 @@ impl CreateView {
     }
 }
 
+/// Whether the stage has a join key, GROUP BY or PARTITION BY.
+fn has_keys(stage: &StagePlan) -> bool {
+    stage.plan.aggregate.as_ref().is_some_and(|aggregate| aggregate.groups > 0)
+        || stage.keyed.as_ref().is_some_and(|keyed| !keyed.keys.is_empty())
+}
+
 /// The stack of the view `name`. Hidden stages are hashed into `regions`, and the last one follows `partition`.
 fn stacked<'a>(
     name: &str,
@@ -269,7 +279,8 @@ pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
     let scans = view.scans();
     let feeders: BTreeMap<&str, _> = scans.iter().map(|leg| (leg.name.as_str(), (leg.feeder, &leg.schema))).collect();
     let stages = stages_as(view, PlanVersion::CURRENT)?;
-    let stack = stacked(&table.name, &stages, &|name| feeders[name], table.regions.len() as u32, &partition)?;
+    let regions = view.stage_regions().unwrap_or(1).max(table.regions.len() as u32);
+    let stack = stacked(&table.name, &stages, &|name| feeders[name], regions, &partition)?;
     let (query, Stage { schema, partition, legs, .. }) = last_stage(stack, view.sql(), view.heals());
     let view = ViewDef { query, legs, ..view.clone() };
     Ok(catalog::CreateTable {

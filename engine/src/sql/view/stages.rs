@@ -21,17 +21,19 @@ use crate::sql::error::invalid;
 use crate::types::ColumnType;
 
 /// The most stages of one view.
-const STAGES: usize = 16;
+pub(super) const STAGES: usize = 16;
 
 /// A planned query.
 #[derive(Default)]
 pub(super) struct Stages {
     /// Each stage with the feeders of its legs, after the stages that it reads.
     pub planned: Vec<(StagePlan, Vec<Feeder<usize>>)>,
-    /// The tables that the query scans, in order.
+    /// The tables that the rewritten query scans, in order.
     pub scans: Vec<String>,
     /// For each top-N, from the scans upwards: the positions of the input columns that break its ties.
     pub ties: Vec<Vec<usize>>,
+    /// The same for each top-N of the query as it is written.
+    pub written_ties: Vec<Vec<usize>>,
 }
 
 /// What a part of the query gives.
@@ -191,8 +193,7 @@ impl Walk<'_> {
         }
 
         if self.stages.planned.len() == STAGES {
-            let message = format!("a view can have {STAGES} joins, aggregates and top-Ns in all; make several views");
-            return Err(Error::invalid(Invalid::QueryTooLarge, message));
+            return Err(too_many_stages());
         }
         self.stages.planned.push((StagePlan { plan, keyed, outdated: None }, feeders));
         Ok(self.stages.planned.len() - 1)
@@ -211,6 +212,11 @@ impl Walk<'_> {
         }
         self.finish_stage(Relation::Stage(stage), output_columns(&reader.input)?)
     }
+}
+
+pub(super) fn too_many_stages() -> Error {
+    let message = format!("a view can have {STAGES} joins, aggregates and top-Ns in all; make several views");
+    Error::invalid(Invalid::QueryTooLarge, message)
 }
 
 pub(super) fn types_of(schema: &DFSchema) -> impl Iterator<Item = DataType> {

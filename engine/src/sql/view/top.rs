@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::compute::SortOptions;
 use arrow::datatypes::DataType;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{
@@ -14,11 +14,12 @@ use datafusion::logical_expr::{
 };
 
 use super::plan::{Walk, column, stages_as};
-use super::refuse::{LATER, limit_without_order, order_without_limit, unsupported};
+use super::refuse::{LATER, limit_without_order, unsupported};
+use super::rewrite::without_idle_sorts;
 use super::stages::{Leg, Relation, Select, Stage, Work, key_types, shown_keys, types_of};
 use super::{KeyedPlan, Operator};
 use crate::catalog::ViewDef;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::sql::error::invalid;
 
 /// A top-N whose limit may not be known yet.
@@ -45,7 +46,7 @@ impl Walk<'_> {
         else {
             return Err(limit_without_order());
         };
-        let fetch = limit.fetch.as_deref().ok_or_else(order_without_limit)?;
+        let fetch = limit.fetch.as_deref().ok_or_else(no_limit)?;
         top.limit = match self.simplified(fetch.clone(), &Arc::new(DFSchema::empty()))? {
             Expr::Literal(ScalarValue::Int64(Some(rows @ 0..)), _) => Some(rows.unsigned_abs()),
             other => return Err(unsupported(format!("LIMIT {}", other.human_display()), "write a number of rows")),
@@ -85,8 +86,7 @@ impl Walk<'_> {
 
     pub(super) fn finish_top(&mut self, mut top: Top, legs: &mut [Leg], mut select: Select) -> Result<KeyedPlan> {
         let input = select.input.clone();
-        let limit =
-            if top.has_rank { self.take_limit(&mut select)? } else { top.limit.ok_or_else(order_without_limit)? };
+        let limit = if top.has_rank { self.take_limit(&mut select)? } else { top.limit.ok_or_else(no_limit)? };
         let keys = key_types(&mut top.partition, &input)?;
         key_types(&mut top.sorted, &input)?;
         self.stages.ties[top.number] = select.prune(self.shared.get(top.number).map_or(&[], Vec::as_slice))?;
@@ -136,6 +136,10 @@ impl Walk<'_> {
     }
 }
 
+fn no_limit() -> Error {
+    unsupported("a top-N without a number of rows", "write LIMIT n")
+}
+
 /// The n for which `filter` means `rank <= n`, if there is one.
 fn greatest_rank(filter: &Expr, rank: &Expr) -> Option<u64> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = filter else { return None };
@@ -161,29 +165,33 @@ fn greatest_rank(filter: &Expr, rank: &Expr) -> Option<u64> {
 
 /// Makes each top-N of `plan` choose among tied rows as `view` does. `plan` is the view's query, and is not optimized yet.
 pub fn break_ties(view: &ViewDef, plan: LogicalPlan) -> Result<LogicalPlan> {
+    let plan = without_idle_sorts(plan).map_err(invalid)?;
     if tops(&plan).is_empty() {
         return Ok(plan);
     }
-
-    // This also holds an older view to one winner.
-    let ties = shared_ties(&plan, &stages_as(view, view.plan_version())?.ties);
-    with_order(plan, ties)
+    with_order(plan, stages_as(view, view.plan_version())?.written_ties)
 }
 
-/// Gives all copies of a top-N the columns that any of them has in `ties`. A WITH query is copied for each reader.
-pub(super) fn shared_ties(plan: &LogicalPlan, ties: &[Vec<usize>]) -> Vec<Vec<usize>> {
-    let tops = tops(plan);
-    let of_copies = |top: &&LogicalPlan| {
+/// For each of `wanted`: the columns that any copy of it among `tops` has in `ties`. A WITH query is copied for each reader.
+pub(super) fn shared_ties(wanted: &[LogicalPlan], tops: &[LogicalPlan], ties: &[Vec<usize>]) -> Vec<Vec<usize>> {
+    let of_copies = |top: &LogicalPlan| {
         let copies = tops.iter().zip(ties).filter(|(other, _)| *other == top);
         Vec::from_iter(BTreeSet::from_iter(copies.flat_map(|(_, columns)| columns.iter().copied())))
     };
-    tops.iter().map(of_copies).collect()
+    wanted.iter().map(of_copies).collect()
 }
 
-/// The top-Ns of `plan`, from the scans upwards.
-fn tops(plan: &LogicalPlan) -> Vec<&LogicalPlan> {
-    let own = matches!(plan, LogicalPlan::Sort(_) | LogicalPlan::Window(_)).then_some(plan);
-    plan.inputs().into_iter().flat_map(tops).chain(own).collect()
+/// The top-Ns of `plan`, from the scans upwards. A node's subqueries come before its inputs.
+pub(super) fn tops(plan: &LogicalPlan) -> Vec<LogicalPlan> {
+    let mut all = Vec::new();
+    let visited = plan.apply_subqueries(|subquery| {
+        all.extend(tops(subquery));
+        Ok(TreeNodeRecursion::Continue)
+    });
+    visited.expect("no visit fails");
+    all.extend(plan.inputs().into_iter().flat_map(tops));
+    all.extend(matches!(plan, LogicalPlan::Sort(_) | LogicalPlan::Window(_)).then(|| plan.clone()));
+    all
 }
 
 /// Appends the columns in `ties` to the order of each top-N. It also gives `row_number()` a frame of ROWS: the function
@@ -194,7 +202,7 @@ pub(super) fn with_order(plan: LogicalPlan, ties: Vec<Vec<usize>>) -> Result<Log
         let columns = input.schema().columns();
         ties.next().into_iter().flatten().map(move |at| Expr::Column(columns[at].clone()).sort(true, true))
     };
-    let broken = plan.transform_up(|node| match node {
+    let broken = plan.transform_up_with_subqueries(|node| match node {
         LogicalPlan::Sort(mut sort) => {
             sort.expr.extend(next_keys(&sort.input));
             Ok(Transformed::yes(LogicalPlan::Sort(sort)))
