@@ -21,6 +21,7 @@ mod compute;
 mod float_sum;
 mod flush;
 mod health;
+mod nested;
 mod query;
 mod stage;
 #[cfg(test)]
@@ -307,13 +308,10 @@ impl ViewOracle {
         let Ok(Statement::Query(query)) = parse(def.sql()) else { return Err(Skip::Failed) };
         let schemas: BTreeMap<_, _> = scans.iter().map(|leg| (leg.name.clone(), &leg.schema)).collect();
         let prepared = self.reference().prepare(&query, &schemas, Sums::Exact, tally)?;
-        if !prepared.scans().iter().eq(scans.iter().map(|leg| &leg.name)) {
-            return Err(Skip::Failed);
-        }
-
-        let legs = || (0..).zip(&scans);
+        let leg_of = |name: &String| scans.iter().find(|leg| leg.name == *name).ok_or(Skip::Failed);
+        let legs = prepared.scans().iter().map(leg_of).collect::<Result<Vec<_>, _>>()?;
         let inputs = |_: usize| -> Vec<Vec<Row>> {
-            legs().map(|(number, leg)| read(model, number, leg, &|source| newest(model, source))).collect()
+            legs.iter().map(|leg| read(model, 0, leg, &|source| newest(model, source))).collect()
         };
         let columns: Vec<&Column> = shown_columns(&view.schema).collect();
         let rows = view.regions.iter().flat_map(|region| content(model, view, region.id));

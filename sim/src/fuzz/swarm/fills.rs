@@ -99,6 +99,10 @@ impl Walk {
             |name: &String| self.catalog.get(name).is_some_and(|one| one.is_writable() && one.merge != Merge::Append);
         match number.filter(|_| regions > 1 && query.feeders.iter().all(has_key)) {
             Some(number) => partition = self.ranges(&number.sql, regions),
+            // Only the join gets them.
+            None if query.has_one_row && query.shapes.contains(&"join") => {
+                options.push(format!("regions = {}", self.regions(true)))
+            }
             None => options.push(format!("regions = {regions}")),
         }
         if !self.is_large() && self.dice.percent(25) {

@@ -44,6 +44,7 @@ mod script;
 mod sizes;
 mod sources;
 mod stutter;
+mod subqueries;
 mod tables;
 #[cfg(test)]
 mod tests;

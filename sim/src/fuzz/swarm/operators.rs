@@ -1,5 +1,5 @@
-//! The items of a FROM clause that keep state in a view: joins, top-Ns and aggregates. Under another such operator, each
-//! becomes a hidden stage.
+//! The items of a FROM clause that keep state in a view: joins, subqueries, top-Ns and aggregates. Under another such
+//! operator, each becomes a hidden stage.
 
 use super::catalog::{Merge, Relation};
 use super::queries::{Query, names, qualified, select};
@@ -22,6 +22,8 @@ impl Walk {
             self.dice.any(self.catalog.relations.iter().filter(|table| table.is_writable() && !may_repeat(table)));
         let shape = self.dice.weighted(&[
             ("join", if table.is_some() { 6 } else { 0 }),
+            ("subquery in an expression", if table.is_some() { 5 } else { 0 }),
+            ("any order", u64::from(depth == 1 && table.is_some_and(|table| table.merge != Merge::Append))),
             ("rank", 3),
             ("limit", 2),
             ("inner groups", 1),
@@ -35,6 +37,15 @@ impl Walk {
         }
 
         let prefix = format!("s{depth}c");
+        if let ("subquery in an expression" | "any order", Some(table)) = (shape, table) {
+            query.feeders.insert(table.name.clone());
+            let (sql, columns) = match shape {
+                "any order" => self.in_any_order(from, &terms, table, &prefix),
+                _ => self.with_subquery(&from, &terms, table, &prefix),
+            };
+            return (format!("({sql}) AS s{depth}"), columns);
+        }
+
         let from = format!("FROM {from}{}", self.filter(&terms, 20));
         let limit = self.dice.pick(&[1, 1, 2, 3, 5, 20]);
         let (sql, columns) = match shape {
@@ -73,20 +84,19 @@ impl Walk {
             let other = self.dice.any(others.iter().filter(|other| other.of == term.of))?;
             Some(format!("{} = {}", term.sql, other.sql))
         };
-        let by_number = || {
-            let key = match self.dice.any(terms.iter().filter(|term| term.of.is_integer() && term.has_room())) {
-                Some(term) if self.dice.percent(30) => term.sql.clone(),
-                Some(term) => {
-                    format!("CAST({} AS BIGINT) % {} + {}", term.sql, self.dice.pick(&[1, 2, 5]), self.row_number())
-                }
-                None => format!("CASE WHEN {} THEN {} END", self.condition(&terms, 0), self.row_number()),
-            };
-            format!("{key} = {alias}.{}", table.number())
-        };
+        let by_number = || self.by_number(&terms, table, &alias);
         let mut on = vec![equality().filter(|_| may_multiply && self.dice.percent(50)).unwrap_or_else(by_number)];
         on.extend(equality().filter(|_| self.dice.percent(15)));
         for side in [&terms, &others] {
             on.extend(self.dice.percent(15).then(|| format!("({})", self.condition(side, 1))));
+        }
+
+        // An inner join can have its key in each branch of an OR.
+        let verb = self.dice.pick(&[" JOIN ", " JOIN ", " LEFT JOIN ", " RIGHT JOIN "]);
+        let mut on = on.join(" AND ");
+        if verb == " JOIN " && self.dice.percent(25) {
+            let branch = || format!("({on} AND {} AND {})", self.condition(&terms, 0), self.condition(&others, 0));
+            on = format!("{} OR {}", branch(), branch());
         }
 
         let mut sides = [from, format!("{} AS {alias}", table.name)];
@@ -94,8 +104,33 @@ impl Walk {
         if (depth == 1 || !sides[0].contains(" JOIN ")) && self.dice.percent(40) {
             sides.reverse();
         }
-        let verb = self.dice.pick(&[" JOIN ", " LEFT JOIN "]);
-        (format!("{} ON {}", sides.join(verb), on.join(" AND ")), [terms, others].concat())
+        (format!("{} ON {on}", sides.join(verb)), [terms, others].concat())
+    }
+
+    /// A query that joins an item with `table` twice. Only the item links the two scans, and it may come last.
+    fn in_any_order(&self, from: String, terms: &[Term], table: &Relation, prefix: &str) -> (String, Vec<Term>) {
+        let mut items = vec![from];
+        let mut links = Vec::new();
+        let mut all = terms.to_vec();
+        for alias in ["o1", "o2"] {
+            items.push(format!("{} AS {alias}", table.name));
+            links.push(self.by_number(terms, table, alias));
+            all.extend(qualified(alias, &table.terms()));
+        }
+        let tail = format!("FROM {} WHERE {}", self.dice.shuffled(items).join(", "), links.join(" AND "));
+        select("SELECT", &self.projection(&all), prefix, &tail)
+    }
+
+    /// An equality between an expression over `terms` and the row number of `table`.
+    fn by_number(&self, terms: &[Term], table: &Relation, alias: &str) -> String {
+        let key = match self.dice.any(terms.iter().filter(|term| term.of.is_integer() && term.has_room())) {
+            Some(term) if self.dice.percent(30) => term.sql.clone(),
+            Some(term) => {
+                format!("CAST({} AS BIGINT) % {} + {}", term.sql, self.dice.pick(&[1, 2, 5]), self.row_number())
+            }
+            None => format!("CASE WHEN {} THEN {} END", self.condition(terms, 0), self.row_number()),
+        };
+        format!("{key} = {alias}.{}", table.number())
     }
 
     fn order_by(&self, terms: &[Term]) -> String {

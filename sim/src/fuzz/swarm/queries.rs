@@ -23,7 +23,7 @@ pub(super) struct Query {
 }
 
 impl Walk {
-    /// A query over `relation`. A UNION ALL may also read another relation.
+    /// A query over `relation`. A UNION may also read another relation.
     pub(super) fn query(&self, relation: &Relation, is_view: bool) -> Query {
         let mut query = Query { feeders: BTreeSet::from([relation.name.clone()]), ..Query::default() };
         let shape = self.dice.weighted(&[
@@ -63,6 +63,9 @@ impl Walk {
             }
         };
         query.has_one_row |= shape == "total";
+        if is_view && self.dice.percent(5) {
+            query.sql += " ORDER BY 1";
+        }
         query
     }
 
@@ -138,7 +141,8 @@ impl Walk {
         let (left, columns) =
             select("SELECT", &left, prefix, &format!("FROM {}{}", relation.name, self.filter(&terms, 30)));
         let (right, _) = select("SELECT", &right, prefix, &format!("FROM {}{}", other.name, self.filter(&others, 50)));
-        (format!("{left} UNION ALL {right}"), columns)
+        let all = if self.is_large() || self.dice.percent(80) { " ALL" } else { "" };
+        (format!("{left} UNION{all} {right}"), columns)
     }
 
     /// The items and the last clauses of a query with aggregates. Keys and aggregates may repeat, and a key need not be selected.

@@ -16,7 +16,7 @@ use datafusion::scalar::ScalarValue;
 
 /// `plan` with each SUM and AVG of floats computed exactly.
 pub(in crate::oracle) fn with_exact_sums(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let rewritten = plan.transform_up(|node| {
+    let rewritten = plan.transform_up_with_subqueries(|node| {
         let LogicalPlan::Aggregate(aggregate) = &node else { return Ok(Transformed::no(node)) };
         let input = aggregate.input.schema().clone();
         node.map_expressions(|expr| {

@@ -1,4 +1,4 @@
-//! The query of a view, run by DataFusion over rows of the model.
+//! The query of a view as its user wrote it, run by DataFusion over rows of the model.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -7,11 +7,11 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::datasource::empty::EmptyTable;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::memory_pool::GreedyMemoryPool;
-use datafusion::logical_expr::LogicalPlan;
+use datafusion::logical_expr::{Join, JoinType, LogicalPlan};
 use datafusion::physical_plan::execution_plan::reset_plan_states;
 use datafusion::physical_plan::{ExecutionPlan, collect};
 use engine::catalog::{LegDef, TableDef, ViewDef};
@@ -21,11 +21,12 @@ use futures::executor::block_on;
 
 use super::compute::batch_of;
 use super::float_sum::with_exact_sums;
+use super::nested::with_nested_loops;
 use crate::oracle::model::Row;
 use crate::oracle::reference::{Feed, Reference, rows};
 
 /// The memory that a query may use, in bytes.
-const MEMORY: usize = 1 << 30;
+pub(super) const MEMORY: usize = 1 << 30;
 
 /// Runs the queries of views.
 #[derive(Default)]
@@ -42,13 +43,15 @@ pub(super) struct Prepared {
 }
 
 impl Queries {
-    /// Runs the view's whole query. Its n-th scan reads the n-th of `contents`.
+    /// Runs the view's whole query. `contents` has the rows of each of [`ViewDef::scans`].
+    ///
+    /// A stack may reorder and repeat the query's scans, so all its scans of one table must have the same rows.
     pub(super) fn run(&mut self, view: &TableDef, contents: &[Vec<Row>]) -> Result<RecordBatch> {
         let (prepared, legs) = match self.prepared.entry(view.id) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(vacant) => {
                 let def = view.view.as_deref().expect("it is a view");
-                let legs = def.scans();
+                let legs = with_shared_columns(def.scans());
                 let scans: Vec<_> = legs.iter().map(|leg| (leg.name.clone(), rows::shown(&leg.schema))).collect();
                 vacant.insert((Prepared::new(&self.reference, def.sql(), &scans, Some(def))?, legs))
             }
@@ -83,16 +86,17 @@ impl Prepared {
         }
 
         let feeds: Vec<Arc<Feed>> = scans.iter().map(|(_, schema)| Feed::new(schema.clone())).collect();
-        let mut rest = feeds.iter().zip(scans);
-        let plan = with_exact_sums(plan)?.transform_down(|node| {
-            let LogicalPlan::TableScan(mut scan) = node else { return Ok(Transformed::no(node)) };
-            let (feed, (name, _)) = rest.next().expect("a query has as many scans as its view has legs");
-            assert_eq!(scan.table_name.table(), name, "the legs stand in the order of the scans");
-            scan.source = feed.source()?;
+        let mut rest: Vec<_> = feeds.iter().zip(scans).collect();
+        let feed = |node| {
+            let LogicalPlan::TableScan(mut scan) = node else { return Ok(swap_right_join(node)) };
+            let leg = rest.iter().position(|(_, (name, _))| name == scan.table_name.table());
+            scan.source = rest.remove(leg.ok_or_else(|| failed("a scan has no leg"))?).0.source()?;
             Ok(Transformed::yes(LogicalPlan::TableScan(scan)))
-        })?;
-        assert!(rest.next().is_none(), "a view has as many legs as its query has scans");
-        Ok(Prepared { plan: block_on(planner.physical(&state, &plan.data)).map_err(failed)?, scans: feeds })
+        };
+        let plan = with_exact_sums(plan)?.transform_down_up_with_subqueries(feed, |node| Ok(swap_right_join(node)))?;
+        let physical = |plan: &LogicalPlan| block_on(planner.physical(&state, plan)).map_err(failed);
+        let plan = physical(&plan.data).or_else(|_| physical(&with_nested_loops(plan.data)?))?;
+        Ok(Prepared { plan, scans: feeds })
     }
 
     pub(super) fn run(&self, reference: &Reference, inputs: Vec<RecordBatch>) -> Result<RecordBatch> {
@@ -101,6 +105,23 @@ impl Prepared {
         let batches = block_on(collect(reset_plan_states(self.plan.clone())?, task))?;
         Ok(concat_batches(&self.plan.schema(), &batches)?)
     }
+}
+
+/// The legs of a right join begin with its right side. A second call restores the node.
+fn swap_right_join(mut node: LogicalPlan) -> Transformed<LogicalPlan> {
+    if let LogicalPlan::Join(Join { left, right, join_type: JoinType::Right, .. }) = &mut node {
+        std::mem::swap(left, right);
+    }
+    Transformed::yes(node)
+}
+
+/// Gives each scan the columns that any scan of its table uses.
+fn with_shared_columns(scans: Vec<LegDef>) -> Vec<LegDef> {
+    let shared = |leg: &LegDef| {
+        let uses = scans.iter().filter(|other| other.feeder == leg.feeder).flat_map(|other| &other.uses);
+        LegDef { uses: uses.copied().collect(), ..leg.clone() }
+    };
+    scans.iter().map(shared).collect()
 }
 
 pub(super) fn failed(why: impl ToString) -> DataFusionError {
