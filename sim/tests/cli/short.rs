@@ -91,3 +91,17 @@ fn check_warns_of_a_missing_wait_and_of_too_many_rows() {
     let said = project(&format!("step = [{steps}, {{ wait.ready = 'v' }}]\n{RULE}")).sim("check x", 0);
     assert!(!said.contains("warning"), "{said}");
 }
+
+#[test]
+fn the_reference_checks_each_statement_of_a_script() {
+    let compared = |ops: u64| {
+        let workload = format!("workload = [{{ ops = {ops}, sql = 'script.sql' }}]");
+        let project = project(&format!("sql = 'schema.sql'\ncluster.nodes = 1\n{workload}\nexpect.fills = 'bounds'"));
+        let script =
+            "\\set k value_of(t.k)\r\nUPDATE t SET v = v || 'x' WHERE k = :k;\r\nSELECT v FROM t WHERE k = :k;";
+        project.write("scenarios/script.sql", script);
+        let (_, summary) = project.json("run x --seeds 1..1", 0);
+        summary["marks"]["a result was compared with the reference"].as_u64().unwrap_or_default()
+    };
+    assert_eq!(compared(4) - compared(1), 6);
+}

@@ -48,7 +48,9 @@ pub(super) struct Checkers {
 
 impl Checkers {
     pub(super) fn new(plan: &Plan) -> Checkers {
-        let workloads = plan.workloads.iter().map(|workload| workload.name.clone()).collect();
+        // A built-in workload checks its own results. The reference checks those of a script.
+        let built_in = plan.workloads.iter().filter(|workload| workload.kind.script().is_none());
+        let workloads = built_in.map(|workload| workload.name.clone()).collect();
         Checkers { statements: Statements::new(workloads), ..Checkers::default() }
     }
 }
