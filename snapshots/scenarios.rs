@@ -282,8 +282,10 @@ fn assert_snapshot(snapshot: &Snapshot, report: &SeedReport) -> Result<(), Faile
     settings.set_prepend_module_to_snapshot(false);
     settings.set_omit_expression(true);
     settings.set_description(format!("cargo sim {}", snapshot.arguments));
-    if snapshot.kind != Kind::Story && *found == snapshot.kind.text(report) {
-        settings.set_raw_info(&snapshot::FORMAT.into());
+    if let Some(format) = snapshot.kind.format()
+        && *found == snapshot.kind.text(report)
+    {
+        settings.set_raw_info(&format.into());
     }
     let _one = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
     // insta says what differs, and how to review it, by a panic.

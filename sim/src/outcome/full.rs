@@ -44,7 +44,7 @@ pub(crate) struct Observed {
     /// Of a run that met its limit of real time: whether its virtual time stood still.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stood_still: Option<bool>,
-    /// The result with quotes around each cell that could be mistaken for another, if there is one.
+    /// The result in the query's order and with ambiguous cells quoted, if that differs from `result`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quoted_result: Option<Vec<ResultRows>>,
     /// The engine's blocks that the run reached, on request.

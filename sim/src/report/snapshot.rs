@@ -9,8 +9,8 @@
 //! The files have insta's format. A pending file has `.new` after its name, and waits for `sim review` or
 //! `cargo insta review`.
 //!
-//! The header of a fill or a result names its format. A file without that line is of format 1, and passes if it has the
-//! text that the run gives in that format.
+//! The header of a fill or a result names its format. A file without that line is of format 1. A file of an earlier
+//! format passes if it has the text that the run gives in that format.
 
 use std::fmt;
 use std::fs;
@@ -19,7 +19,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use super::diff::is_same;
-use super::text::{result_text, story_text};
+use super::text::{RESULT_ROWS, result_text, story_text, tables};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
@@ -31,8 +31,10 @@ use crate::text::{near, printable_line, quoted};
 /// The end of a pending file's name.
 pub const PENDING: &str = ".snap.new";
 
-/// The value of `info` in the header of a fill or result snapshot.
+/// The value of `info` in the header of a fill snapshot. [`Kind::format`] has that of each kind.
 pub const FORMAT: &str = "format 2";
+/// Results of this format keep the query's order, and list more rows.
+const RESULT_FORMAT: &str = "format 3";
 
 /// The most characters of a cell's name in a file name.
 const CELL_NAME_MAX: usize = 60;
@@ -82,17 +84,34 @@ impl Kind {
     pub(crate) fn text_full(self, report: &FullReport) -> String {
         match self {
             Kind::Fill => story_text(&report.fills),
-            Kind::Result => result_text(report.observed.quoted_result.as_ref().unwrap_or(&report.result)),
+            Kind::Result => tables(report.observed.quoted_result.as_ref().unwrap_or(&report.result), RESULT_ROWS),
             Kind::Story => story_text(&report.story),
         }
     }
 
-    /// The same in format 1.
-    fn former_text(self, report: &FullReport) -> String {
+    /// The value of `info` in the header of a new file. Stories have only one format, and no such line.
+    pub fn format(self) -> Option<&'static str> {
         match self {
-            Kind::Fill => story_text(report.observed.former_fills.as_ref().unwrap_or(&report.fills)),
-            Kind::Result => result_text(&report.result),
-            Kind::Story => self.text_full(report),
+            Kind::Fill => Some(FORMAT),
+            Kind::Result => Some(RESULT_FORMAT),
+            Kind::Story => None,
+        }
+    }
+
+    /// The run's text as an earlier release would have written it into the `reviewed` file, if one could have.
+    pub(crate) fn former_text(self, report: &FullReport, reviewed: &Stored) -> Option<String> {
+        let observed = &report.observed;
+        match self {
+            Kind::Fill if reviewed.has_format(FORMAT) => observed.earlier_fills.as_deref().map(story_text),
+            Kind::Fill => observed.former_fills.as_deref().map(story_text),
+            Kind::Result if reviewed.has_format(RESULT_FORMAT) => None,
+            Kind::Result if reviewed.has_format(FORMAT) => {
+                let mut result = observed.quoted_result.as_ref().unwrap_or(&report.result).clone();
+                result.iter_mut().for_each(|one| one.rows.sort());
+                Some(result_text(&result))
+            }
+            Kind::Result => Some(result_text(&report.result)),
+            Kind::Story => None,
         }
     }
 
@@ -166,16 +185,8 @@ pub fn of_run(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedRep
 pub(crate) fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
     let mut all = to_record(snapshots, scenario, seed, report);
     for snapshot in &mut all {
-        let former = snapshot.kind.former_text(report);
-        let earlier = report
-            .observed
-            .earlier_fills
-            .as_ref()
-            .filter(|_| snapshot.kind == Kind::Fill)
-            .map(|lines| story_text(lines));
-        if (former != snapshot.text || earlier.is_some())
-            && let Ok(Some(reviewed)) = Stored::read(&snapshot.file)
-            && let Some(text) = if reviewed.is_outdated(snapshot.kind) { Some(former) } else { earlier }
+        if let Ok(Some(reviewed)) = Stored::read(&snapshot.file)
+            && let Some(text) = snapshot.kind.former_text(report, &reviewed)
             && is_same(&reviewed.text, &text)
         {
             snapshot.text = text;
@@ -255,7 +266,8 @@ impl Snapshot {
         let new = || new_header(source, &self.arguments);
         let mut stored = Stored { header: header.unwrap_or_else(new), text: self.text.clone() };
         if stored.is_outdated(self.kind) {
-            stored.header.push(yaml("info", FORMAT));
+            stored.header.retain(|line| !line.starts_with("info:"));
+            stored.header.extend(self.kind.format().map(|format| yaml("info", format)));
         }
         stored
     }
@@ -284,9 +296,13 @@ impl Stored {
         }
     }
 
-    /// Whether it is a fill or a result of format 1. Stories have only one format.
+    /// Whether it has an earlier format than new files of its kind.
     pub(crate) fn is_outdated(&self, kind: Kind) -> bool {
-        kind != Kind::Story && !self.header.iter().any(|line| line.starts_with("info:") && line.contains(FORMAT))
+        kind.format().is_some_and(|format| !self.has_format(format))
+    }
+
+    fn has_format(&self, format: &str) -> bool {
+        self.header.iter().any(|line| line.starts_with("info:") && line.contains(format))
     }
 
     fn parse(content: &str) -> Stored {
@@ -337,6 +353,7 @@ pub fn remove(file: &Path) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::outcome::report::ResultRows;
 
     fn scenario(rest: &str) -> Scenario {
         let text = format!("# Goal.\ntitle = \"x\"\nseeds = [1]\n{rest}\n[expect]\nresult = [\"SELECT 1\"]\n");
@@ -353,6 +370,18 @@ mod tests {
     fn a_run_has_a_fill_snapshot_only_if_it_reports_a_fill() {
         assert_eq!(files(&scenario(""), 1, &[]), ["x.snap", "x@seed-1.snap"]);
         assert_eq!(files(&scenario(""), 2, &["v <- t/0"]), ["x.fill.snap", "x.snap"]);
+    }
+
+    #[test]
+    fn a_result_lists_2000_rows_and_format_2_keeps_its_digest() {
+        let report = |count: usize| {
+            let rows = vec![vec!["x".to_string()]; count];
+            let result = vec![ResultRows { query: "q".into(), columns: vec!["a".into()], rows }];
+            SeedReport { result, ..SeedReport::new(Outcome::Pass) }
+        };
+        assert_eq!([2_000, 2_001].map(|count| Kind::Result.text(&report(count)).lines().count()), [2_003, 14]);
+        let former = Kind::Result.former_text(&report(41).into(), &Stored::parse("---\ninfo: format 2\n---"));
+        assert!(former.unwrap().contains(".. 41 rows, digest "));
     }
 
     #[test]

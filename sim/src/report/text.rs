@@ -11,19 +11,26 @@ use crate::outcome::Outcome;
 use crate::outcome::report::ResultRows;
 pub use crate::text::{counted, region_name, seconds, with_region_names};
 
-/// Rows of a result that are shown; of a longer one a digest and the first of them.
-const RESULT_ROWS: usize = 40;
+/// The most rows that a result lists. A longer one has its first [`SAMPLE_ROWS`] rows and a digest of all.
+pub(super) const RESULT_ROWS: usize = 2_000;
+/// That limit in the formats 1 and 2.
+const FORMER_RESULT_ROWS: usize = 40;
 const SAMPLE_ROWS: usize = 10;
 
-/// The rows of the `result` queries, as they are reviewed.
+/// The rows of the `result` queries, as snapshots of the formats 1 and 2 list them.
 pub fn result_text(result: &[ResultRows]) -> String {
+    tables(result, FORMER_RESULT_ROWS)
+}
+
+/// Each query, with a table of at most `rows_max` rows.
+pub(super) fn tables(result: &[ResultRows], rows_max: usize) -> String {
     let mut text = String::new();
     for (at, one) in result.iter().enumerate() {
         if at > 0 {
             text.push('\n');
         }
         let _ = writeln!(text, "{}", one.query.trim());
-        let long = one.rows.len() > RESULT_ROWS;
+        let long = one.rows.len() > rows_max;
         let shown = if long { &one.rows[..SAMPLE_ROWS] } else { &one.rows[..] };
         let mut widths: Vec<usize> = one.columns.iter().map(|column| column.chars().count()).collect();
         for row in shown {

@@ -1,20 +1,46 @@
 //! The cells of a result snapshot. Different values of a column have different texts.
 
-use arrow::array::{Array, RecordBatch};
+use std::cmp::Ordering;
+
+use arrow::array::{Array, RecordBatch, make_comparator};
+use arrow::compute::{SortOptions, concat};
+use arrow::datatypes::Schema;
 use arrow::error::ArrowError;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 
+use crate::scenario::answer::sort_columns;
+
 const NULL: &str = "NULL";
 
-/// The rows as text, sorted.
-pub(super) fn quoted_rows(batches: &[RecordBatch]) -> Result<Vec<Vec<String>>, ArrowError> {
-    let mut rows: Vec<Vec<String>> = Vec::new();
-    for batch in batches {
-        let columns = batch.columns().iter().map(|column| cells(column.as_ref())).collect::<Result<Vec<_>, _>>()?;
-        rows.extend((0..batch.num_rows()).map(|row| columns.iter().map(|cells| cells[row].clone()).collect()));
+/// The rows of `query` as text, in its order. Rows that ORDER BY leaves tied are sorted by value.
+pub(super) fn quoted_rows(
+    query: &str,
+    schema: &Schema,
+    batches: &[RecordBatch],
+) -> Result<Vec<Vec<String>>, ArrowError> {
+    let mut texts = Vec::new();
+    let mut comparators = Vec::new();
+    for at in 0..batches.first().map_or(0, RecordBatch::num_columns) {
+        let parts: Vec<&dyn Array> = batches.iter().map(|batch| batch.column(at).as_ref()).collect();
+        let column = concat(&parts)?;
+        texts.push(cells(&column)?);
+        comparators.extend(make_comparator(&column, &column, SortOptions::default().nulls_last()).ok());
     }
-    rows.sort();
-    Ok(rows)
+    let count = batches.iter().map(RecordBatch::num_rows).sum();
+    let rows: Vec<Vec<String>> = (0..count).map(|row| texts.iter().map(|cells| cells[row].clone()).collect()).collect();
+
+    // Ties can be found only if the result shows the sort keys.
+    let Some(keys) = sort_columns(query, schema) else { return Ok(rows) };
+    let is_tie = |a: &usize, b: &usize| keys.iter().all(|key| rows[*a].get(*key) == rows[*b].get(*key));
+
+    // The text decides for a type that has no order.
+    let by_value = |a: &usize, b: &usize| {
+        let order = comparators.iter().fold(Ordering::Equal, |order, compare| order.then_with(|| compare(*a, *b)));
+        order.then_with(|| rows[*a].cmp(&rows[*b]))
+    };
+    let mut order: Vec<usize> = (0..count).collect();
+    order.chunk_by_mut(is_tie).for_each(|ties| ties.sort_by(by_value));
+    Ok(order.into_iter().map(|row| rows[row].clone()).collect())
 }
 
 fn cells(column: &dyn Array) -> Result<Vec<String>, ArrowError> {

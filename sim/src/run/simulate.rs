@@ -592,6 +592,6 @@ async fn rows_of(clients: &Clients, query: &str) -> Result<(ResultRows, ResultRo
     let columns = schema.fields().iter().map(|field| field.name().clone()).collect();
     let rows = as_text(&batches).map_err(|err| wrong(err.to_string()))?;
     let plain = ResultRows { query: query.to_string(), columns, rows };
-    let rows = quoted_rows(&batches).map_err(|err| wrong(err.to_string()))?;
+    let rows = quoted_rows(query, &schema, &batches).map_err(|err| wrong(err.to_string()))?;
     Ok((plain.clone(), ResultRows { rows, ..plain }))
 }

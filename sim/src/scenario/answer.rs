@@ -115,7 +115,7 @@ pub fn difference(expected: &Rows, sql: &str, schema: &Schema, batches: &[Record
 }
 
 /// The result's columns that ORDER BY sorts by; none if it sorts by something that the result does not show.
-fn sort_columns(sql: &str, schema: &Schema) -> Option<Vec<usize>> {
+pub(crate) fn sort_columns(sql: &str, schema: &Schema) -> Option<Vec<usize>> {
     let Ok(engine::sql::Statement::Query(query)) = engine::sql::parse(sql) else { return Some(Vec::new()) };
     let mut query: &Query = &query;
     while let (None, SetExpr::Query(inner)) = (&query.order_by, query.body.as_ref()) {

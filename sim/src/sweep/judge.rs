@@ -52,7 +52,7 @@ fn judge_kinds(report: FullReport, scenario: &Scenario, seed: u64, snapshots: &P
     let mut produced = snapshot::to_compare(snapshots, scenario, seed, &report);
     produced.retain(|one| kinds.contains(&one.kind));
     let (kinds, evidence): (Vec<String>, Vec<Vec<String>>) =
-        produced.iter().filter_map(|one| Some((one.kind.to_string(), difference(one)?))).unzip();
+        produced.iter().filter_map(|one| Some((one.kind.to_string(), difference(one, &report)?))).unzip();
     let what = match kinds.as_slice() {
         [] => return report,
         [kind] => format!("the {kind} differs from its reviewed snapshot"),
@@ -65,13 +65,17 @@ fn judge_kinds(report: FullReport, scenario: &Scenario, seed: u64, snapshots: &P
 }
 
 /// How a snapshot differs from its reviewed file. A file that cannot be read differs.
-fn difference(snapshot: &Snapshot) -> Option<Vec<String>> {
+fn difference(snapshot: &Snapshot, report: &FullReport) -> Option<Vec<String>> {
     let reviewed = match Stored::read(&snapshot.file) {
         Ok(reviewed) => reviewed.filter(|reviewed| !is_same(&reviewed.text, &snapshot.text))?,
         Err(err) => return Some(vec![err]),
     };
+
+    // An earlier format has another order of rows, which would hide the row that changed.
+    let former = if snapshot.kind == Kind::Result { snapshot.kind.former_text(report, &reviewed) } else { None };
+    let found = former.as_ref().unwrap_or(&snapshot.text);
     let mut lines = vec![format!("{} (- reviewed, + this run)", near(&snapshot.file))];
-    lines.extend(bounded(diff(&reviewed.text, &snapshot.text, 0), EVIDENCE_LINES));
+    lines.extend(bounded(diff(&reviewed.text, found, 0), EVIDENCE_LINES));
     Some(lines)
 }
 

@@ -29,7 +29,7 @@ pub struct Produced<'a> {
     covered: BTreeSet<PathBuf>,
     /// The first disagreement.
     disagreement: Option<String>,
-    /// Whether files of format 1 are recorded again even if they pass.
+    /// Whether files of an earlier format are recorded again even if they pass.
     upgrades: bool,
 }
 
