@@ -49,8 +49,9 @@ const COMMANDS: &[(&str, &[Example], &str)] = &[
         &[
             ("review", "ask about each pending snapshot"),
             ("review 'fill_*' --accept", "accept those of some scenarios"),
+            ("review --unused", "remove the snapshots that no scenario uses"),
         ],
-        "Exit codes: 0 no snapshot is pending any more, 15 some still are, 2 the command is wrong, 16 a file could not be \
+        "Exit codes: 0 no snapshot is pending any more, 15 some still are (or are unused), 2 the command is wrong, 16 a file could not be \
          read or written.",
     ),
     (

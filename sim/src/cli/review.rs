@@ -1,24 +1,24 @@
-//! `sim review`: shows the diff of each pending snapshot, and accepts, rejects or skips it.
+//! `sim review`: shows the diff of each pending snapshot, and accepts, rejects or skips it. It also removes unused ones.
+
+mod answers;
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, Receiver};
-use std::time::Duration;
 
 use clap::Args;
 
-use super::{Ended, Failure, note, project_for, say};
+use self::answers::{Answer, Answers};
+use super::{Ended, Failure, note, project, project_for, say, scenarios};
 use crate::outcome::Outcome;
-use crate::report::diff::diff;
+use crate::report::diff::{coloured, diff};
 use crate::report::snapshot::{self, PENDING, Stored, is_pending_of};
+use crate::sweep::orphans;
 use crate::sweep::project::{Project, absolute, files_below};
-use crate::text::{command, near, printable, printable_line};
+use crate::text::{command, near, printable_line};
 
 /// Unchanged lines around each difference.
 const CONTEXT: usize = 3;
-/// How long a pipe may take to give an answer. A CI job may leave the standard input open for ever.
-const PIPE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(super) struct Review {
@@ -34,27 +34,17 @@ pub(super) struct Review {
     /// Only show the diffs.
     #[arg(long, group = "answer")]
     show: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
-    Accept,
-    Reject,
-    Skip,
-    Quit,
-}
-
-/// Where the answers come from.
-#[derive(Debug)]
-enum Answers {
-    Always(Answer),
-    Terminal,
-    /// The lines of a standard input that is no terminal.
-    Piped(Receiver<String>),
+    /// Review the snapshots that no scenario uses, instead of the pending ones. Accepting removes the file.
+    #[arg(long, conflicts_with_all = ["scenarios", "reject"])]
+    unused: bool,
 }
 
 impl Review {
     pub(super) fn run(self) -> Ended {
+        if self.unused { self.remove_unused() } else { self.review_pending() }
+    }
+
+    fn review_pending(&self) -> Ended {
         let files = self.pending()?;
         if files.is_empty() {
             let (run, update) = (command(&["run"]), command(&["run", "--update-snapshots"]));
@@ -72,8 +62,8 @@ impl Review {
             let state = if old.is_some() { "changed (- reviewed, + pending)" } else { "new" };
             say(format!("[{}/{}] {}: {state}", at + 1, files.len(), printable_line(&near(&file))));
             show(&diff(&old.unwrap_or_default().text, &new.text, CONTEXT));
-            match answers.ask()? {
-                Answer::Accept => {
+            match answers.ask("[a]ccept, [r]eject, [s]kip, accept [A]ll or [q]uit? ")? {
+                Answer::Accept | Answer::AcceptAll => {
                     new.accept(&file).map_err(Failure::harness)?;
                     accepted += 1;
                 }
@@ -91,11 +81,35 @@ impl Review {
         if left == 0 {
             return Ok(Outcome::Pass);
         }
-        if !matches!(answers, Answers::Terminal) {
-            let words = [vec!["review".to_string()], self.scenarios, vec!["--accept".to_string()]].concat();
+        if self.show || !io::stdin().is_terminal() {
+            let words = [vec!["review".to_string()], self.scenarios.clone(), vec!["--accept".to_string()]].concat();
             note(format!("to accept without a terminal: {} (or --reject)", command(&words)));
         }
         Ok(Outcome::Snapshot)
+    }
+
+    fn remove_unused(&self) -> Ended {
+        // An invalid scenario is an error, because its snapshots are unknown.
+        let project = project()?;
+        let scenarios = scenarios(&project, &[])?;
+        let files = orphans::snapshots(&project, &Vec::from_iter(scenarios.iter().map(|one| &one.base)));
+
+        let mut answers = self.answers();
+        let mut removed = 0;
+        for (at, (file, why)) in files.iter().enumerate() {
+            say(printable_line(&format!("[{}/{}] {} {why}", at + 1, files.len(), near(file))));
+            match answers.ask("remove it? [y]es, [n]o, [A]ll or [q]uit? ")? {
+                Answer::Accept | Answer::AcceptAll => {
+                    snapshot::remove(file).map_err(Failure::harness)?;
+                    snapshot::remove(&snapshot::pending(file)).map_err(Failure::harness)?;
+                    removed += 1;
+                }
+                Answer::Reject | Answer::Skip => {}
+                Answer::Quit => break,
+            }
+        }
+        say(format!("{removed} removed, {} still unused", files.len() - removed));
+        Ok(if removed == files.len() { Outcome::Pass } else { Outcome::Snapshot })
     }
 
     /// The pending files that the arguments name, sorted.
@@ -131,51 +145,7 @@ impl Review {
         if let Some((_, answer)) = flags.into_iter().find(|(is_set, _)| *is_set) {
             return Answers::Always(answer);
         }
-        if io::stdin().is_terminal() {
-            return Answers::Terminal;
-        }
-        let (sender, lines) = mpsc::sync_channel(0);
-        std::thread::spawn(move || io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Answers::Piped(lines)
-    }
-}
-
-impl Answers {
-    fn ask(&mut self) -> Result<Answer, Failure> {
-        match self {
-            Answers::Always(answer) => Ok(*answer),
-            Answers::Piped(lines) => {
-                let Ok(line) = lines.recv_timeout(PIPE_TIMEOUT) else {
-                    *self = Answers::Always(Answer::Skip);
-                    return Ok(Answer::Skip);
-                };
-                let wrong = || Failure::usage(format!("expected accept, reject, skip or quit, found \"{line}\""));
-                Answer::parse(&line).ok_or_else(wrong)
-            }
-            Answers::Terminal => loop {
-                let _ = write!(io::stderr(), "[a]ccept, [r]eject, [s]kip or [q]uit? ");
-                let mut line = String::new();
-                if io::stdin().read_line(&mut line).map_err(Failure::harness)? == 0 {
-                    note("");
-                    return Ok(Answer::Quit);
-                }
-                if let Some(answer) = Answer::parse(&line) {
-                    return Ok(answer);
-                }
-            },
-        }
-    }
-}
-
-impl Answer {
-    fn parse(line: &str) -> Option<Answer> {
-        match line.trim().to_lowercase().as_str() {
-            "a" | "accept" | "y" | "yes" => Some(Answer::Accept),
-            "r" | "reject" | "n" | "no" => Some(Answer::Reject),
-            "s" | "skip" => Some(Answer::Skip),
-            "q" | "quit" => Some(Answer::Quit),
-            _ => None,
-        }
+        Answers::of_input()
     }
 }
 
@@ -191,15 +161,9 @@ fn show(diff: &[String]) {
         return say("  no line differs");
     }
     let is_coloured = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    for line in diff {
-        let colour = match line.chars().next() {
-            Some('-') if is_coloured => "31",
-            Some('+') if is_coloured => "32",
-            _ => {
-                say(line);
-                continue;
-            }
-        };
-        let _ = writeln!(io::stdout(), "\x1b[{colour}m{}\x1b[0m", printable(line));
+    if is_coloured {
+        let _ = writeln!(io::stdout(), "{}", coloured(diff).join("\n"));
+    } else {
+        diff.iter().for_each(say);
     }
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::project::{Project, file_of, files_below};
 use crate::report::snapshot::{Kind, cost_file, is_of};
 use crate::scenario::Scenario;
+use crate::text::command;
 
 /// A warning for each TOML file that is no scenario, and for each unused snapshot.
 pub(crate) fn warnings(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
@@ -14,11 +15,18 @@ pub(crate) fn warnings(project: &Project, scenarios: &[&Scenario]) -> Vec<String
     let skipped = others
         .iter()
         .map(|file| format!("warning: {} is skipped, because it has no key of a scenario", project.shown(file)));
-    skipped.chain(of_snapshots(project, scenarios)).collect()
+    let remove = command(&["review", "--unused"]);
+    let unused = snapshots(project, scenarios).into_iter().map(|(file, why)| {
+        format!(
+            "warning: the snapshot {} {why}; rename it, move it, or remove it with `{remove}`",
+            project.shown(&file)
+        )
+    });
+    skipped.chain(unused).collect()
 }
 
-/// A warning for each snapshot whose scenario does not exist, or is one of `scenarios` and does not use it.
-fn of_snapshots(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
+/// Each unused snapshot, with the reason: its scenario does not exist, or is one of `scenarios` and does not use it.
+pub(crate) fn snapshots(project: &Project, scenarios: &[&Scenario]) -> Vec<(PathBuf, String)> {
     let folder = project.snapshots();
     let (Ok(mut snapshots), Ok(sources)) = (files_below(&folder, "snap"), project.files()) else { return Vec::new() };
     snapshots.sort();
@@ -33,7 +41,7 @@ fn of_snapshots(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
     let read: BTreeSet<PathBuf> = scenarios.iter().map(|scenario| file_of(scenario)).collect();
     let sources: Vec<(&str, &PathBuf)> = sources.iter().map(|file| (stem(file), file)).collect();
 
-    let mut warnings = Vec::new();
+    let mut unused = Vec::new();
     for file in snapshots.iter().filter(|file| !used.contains(*file)) {
         let name = stem(file);
         let problem = match sources.iter().filter(|source| is_of(name, source.0)).max_by_key(|source| source.0.len()) {
@@ -41,9 +49,9 @@ fn of_snapshots(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
             Some((_, source)) if read.contains(*source) => format!("is not used by {}", project.shown(source)),
             Some(_) => continue,
         };
-        warnings.push(format!("warning: the snapshot {} {problem}; delete, rename or move it", project.shown(file)));
+        unused.push((file.clone(), problem));
     }
-    warnings
+    unused
 }
 
 fn stem(file: &Path) -> &str {

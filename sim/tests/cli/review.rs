@@ -39,7 +39,7 @@ fn a_changed_snapshot_fails_and_is_pending_until_it_is_reviewed() {
     assert_eq!(snapshots(&project), ["one.snap", "one@seed-1.snap"]);
     let reviewed = read();
     assert!(
-        reviewed.starts_with("---\nsource: scenarios/one.toml\ndescription: sim run one\ninfo: format 2\n---\nSELECT"),
+        reviewed.starts_with("---\nsource: scenarios/one.toml\ndescription: sim run one\ninfo: format 3\n---\nSELECT"),
         "{reviewed}"
     );
 
@@ -79,6 +79,30 @@ fn a_result_tells_values_apart_once_it_is_recorded_in_the_current_format() {
 }
 
 #[test]
+fn a_result_keeps_the_order_of_its_query_and_an_earlier_file_still_applies() {
+    let project = Project::new();
+    let query = "SELECT k % 2 AS o, k FROM t ORDER BY o DESC";
+    let write = |values: &str| {
+        let text = sum_of(values).replace("SELECT sum(k) AS k FROM t\", \"SELECT max(k) AS k FROM t", query);
+        project.write("scenarios/one.toml", &text);
+    };
+    let file = |format: u32, rows: &str| format!("---\ninfo: format {format}\n---\n{query}\n  o  k\n  -  --\n{rows}");
+    let as_text = "  0  10\n  0  8\n  1  11\n  1  9\n";
+
+    project.write("snapshots/one.snap", &file(2, as_text));
+    write("(8), (9), (10), (13)");
+    assert_eq!(project.sim("run one --seeds 2..2", 15).matches("+   ").count(), 1);
+    write("(8), (9), (10), (11)");
+    project.sim("run one --seeds 2..2", 0);
+    project.sim("run one --seeds 2..2 --update-snapshots", 0);
+    let recorded = fs::read_to_string(project.path("snapshots/one.snap")).unwrap();
+    assert_eq!(recorded, file(3, "  1  9\n  1  11\n  0  8\n  0  10\n"));
+
+    project.write("snapshots/one.snap", &file(3, as_text));
+    project.sim("run one --seeds 2..2", 15);
+}
+
+#[test]
 fn a_snapshot_that_no_run_is_compared_with_is_reported() {
     let project = Project::new();
     for name in ["gone.fill", "one@seed-1", "one@seed-2", "elsewhere/one"] {
@@ -91,6 +115,15 @@ fn a_snapshot_that_no_run_is_compared_with_is_reported() {
         }
         assert_eq!(output.matches("warning: the snapshot").count(), 3, "{output}");
     }
+
+    // Only --unused removes them, and only if every scenario can be read.
+    project.sim("review --accept", 0);
+    project.write("scenarios/gone.toml", "broken");
+    project.refusal("review --unused --accept");
+    fs::remove_file(project.path("scenarios/gone.toml")).unwrap();
+    assert!(project.sim("review --unused --show", 15).contains("0 removed, 3 still unused"));
+    assert!(project.sim("review --unused --accept", 0).contains("3 removed"));
+    assert_eq!(snapshots(&project), ["elsewhere", "one.snap", "one@seed-1.snap"]);
 }
 
 #[test]
@@ -106,6 +139,10 @@ fn a_review_takes_its_answers_from_a_pipe_and_does_not_wait_for_a_silent_one() {
     assert_eq!(output.status.code(), Some(15), "{}", all(&output));
     assert_eq!(snapshots(&project), ["a.snap", "b.snap.new", "d.snap.new"]);
     assert_eq!(fs::read_to_string(project.path("snapshots/a.snap")).unwrap(), "---\nsource: x\n---\nnew\n");
+
+    project.write("answers", "all\n");
+    let output = project.command("review").stdin(fs::File::open(project.path("answers")).unwrap()).output().unwrap();
+    assert_eq!(snapshots(&project), ["a.snap", "b.snap", "d.snap"], "{}", all(&output));
 }
 
 #[test]
