@@ -23,15 +23,18 @@ pub struct Edit<'a> {
     pub is_present: bool,
 }
 
-/// Text around the diffs, such as a commit message, is ignored.
+/// Text around the diffs, such as a commit message, is ignored. So are colours.
 pub fn parse(text: &str) -> Result<Patch, String> {
+    let text = console::strip_ansi_codes(text);
     let mut patch = Patch::new();
+    let mut old_name = "";
     let mut path = None;
     let mut lines = (1_usize..).zip(text.lines());
     while let Some((number, line)) = lines.next() {
-        if let Some(name) = line.strip_prefix("+++ ") {
-            let name = name.split('\t').next().unwrap_or(name).trim().trim_matches('"');
-            path = Some(name.strip_prefix("b/").unwrap_or(name));
+        if let Some(header) = line.strip_prefix("--- ") {
+            old_name = file_name(header);
+        } else if let Some(header) = line.strip_prefix("+++ ") {
+            path = Some(without_prefix(old_name, file_name(header)));
         }
         let Some(path) = path.filter(|_| line.starts_with("@@")) else { continue };
         let ((_, mut old), (start, mut new)) =
@@ -54,10 +57,24 @@ pub fn parse(text: &str) -> Result<Patch, String> {
         patch.entry(path.to_string()).or_default().push(hunk);
     }
 
-    if patch.is_empty() && !text.trim().is_empty() && !text.contains("diff --git ") {
+    // A diff of renamed or binary files has no hunk.
+    let has_only_headers = text.lines().any(|line| line.starts_with("diff --git ")) && !text.contains("@@ -");
+    if patch.is_empty() && !text.trim().is_empty() && !has_only_headers {
         return Err("expected a unified diff, as from `git diff`".to_string());
     }
     Ok(patch)
+}
+
+fn file_name(header: &str) -> &str {
+    header.split('\t').next().unwrap_or(header).trim().trim_matches('"')
+}
+
+/// The `new` name without its prefix: one of git's, or a first folder in which alone the two names differ.
+fn without_prefix<'a>(old: &str, new: &'a str) -> &'a str {
+    let Some((prefix, path)) = new.split_once('/') else { return new };
+    let is_of_git = matches!(prefix, "a" | "b" | "c" | "i" | "o" | "w" | "1" | "2");
+    let is_same_below = old.split_once('/').is_some_and(|(_, old_path)| old_path == path);
+    if old != new && (is_of_git || is_same_below) { path } else { new }
 }
 
 /// The start and the length of both sides.
@@ -108,6 +125,17 @@ mod tests {
         assert_eq!(patch["f"][0].locate(&["x", "a", "++ new", ""]), (applied, true));
         let unapplied = vec![edit(1, "old", true), edit(2, "++ new", false)];
         assert_eq!(patch["f"][0].locate(&["a", "old", ""]), (unapplied, false));
+    }
+
+    #[test]
+    fn prefixes_and_colours_do_not_change_the_path() {
+        for (old, new) in [("i/d/f", "w/d/f"), ("/dev/null", "i/d/f"), ("old/d/f", "new/d/f"), ("d/f", "d/f")] {
+            let plain = format!("diff --git {old} {new}\n--- {old}\n+++ {new}\n@@ -0,0 +1 @@\n+a\n");
+            for text in [plain.replace('\n', "\x1b[m\n\x1b[1m"), plain.clone()] {
+                assert_eq!(Vec::from_iter(parse(&text).unwrap().into_keys()), ["d/f"], "{text}");
+            }
+            assert!(parse(&plain.replace('\n', "\n> ")).is_err());
+        }
     }
 
     #[test]
