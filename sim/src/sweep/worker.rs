@@ -119,6 +119,7 @@ fn work() -> Result<(), String> {
     }
     let heard = live.clone();
     let work = job.work;
+    let is_real = requests.servers.is_some();
     let mut warnings = messages.try_clone().map_err(|err| err.to_string())?;
     // Never written to: it closes when the thread ends, however it ends.
     let (running, over) = channel();
@@ -132,8 +133,11 @@ fn work() -> Result<(), String> {
         }
         work.run(requests, &live)
     });
-    let thread = thread.map_err(|err| format!("the simulation's thread cannot be started: {err}"))?;
-    let report = match endless(&over, &heard, Duration::from_millis(job.wall_ms)) {
+    let thread = thread.map_err(|err| {
+        let limit = job.memory_mb;
+        format!("the simulation's thread cannot be started: {err}; --memory-mb {limit} may be too little address space")
+    })?;
+    let report = match endless(&over, &heard, Duration::from_millis(job.wall_ms), is_real) {
         Some(report) => Some(report),
         None => thread.join().ok(),
     };
@@ -210,7 +214,7 @@ fn decode(input: &str) -> serde_json::Result<(Job, Requests)> {
 
 /// Waits until the simulation is over. Of one that is not within `wall` it tells how far it got; nothing that is decided by
 /// the real clock becomes part of a run.
-fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration) -> Option<FullReport> {
+fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration, is_real: bool) -> Option<FullReport> {
     let full = |base, stood_still| FullReport {
         base,
         observed: Observed { stood_still: Some(stood_still), ..Observed::default() },
@@ -230,8 +234,11 @@ fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration) -> Option<Full
         return Some(full(SeedReport::failed(Outcome::Harness, WALL_LIMIT, what), true));
     };
     let went_by = Duration::from_millis(report.virtual_ms.saturating_sub(before));
-    let why = if went_by < half {
+    // On real processes, virtual time never runs faster than real time.
+    let why = if went_by.is_zero() {
         "a task may be looping without ever waiting"
+    } else if went_by < half && !is_real {
+        "a task may be looping without ever waiting, or the run needs more time (--wall raises the limit)"
     } else {
         "the run needs more time (--wall raises the limit)"
     };
