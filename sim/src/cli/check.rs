@@ -54,6 +54,8 @@ impl Check {
         for scenario in &scenarios {
             warnings::of(scenario, &project.shown(&file_of(scenario)), self.wall).iter().for_each(say);
         }
+        let known = super::empty_summary(&project, &[], false)?;
+        known.expiries().iter().for_each(|expiry| say(format!("warning: {expiry}")));
         super::snapshots::remarks(&project, &Vec::from_iter(scenarios.iter().map(|full| &full.base)))
             .iter()
             .for_each(say);

@@ -168,7 +168,7 @@ impl Doctor {
             say(format!("{} had the fingerprint of the same plan in a fresh process", counted(equal_forks, "fork")));
         }
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
-        self.work.end(&summary, &run, &directory, started.elapsed())?;
+        self.work.end(&summary.clone().into(), &run, &directory, started.elapsed())?;
         if run.interrupted {
             note("interrupted");
             return Ok(Outcome::Interrupted);

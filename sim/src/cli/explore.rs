@@ -7,7 +7,7 @@ use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use super::search::{Reporter, outcome};
+use super::search::{Deny, Reporter, outcome};
 use super::shrink::AfterSweep;
 use super::{Ended, Failure, Work, here, note, project_for, report_file, stop_on_signals};
 use crate::explore::trial::{Explorer, FullKind, Kind, Settings};
@@ -62,6 +62,8 @@ pub(super) struct Explore {
     junit: Option<PathBuf>,
     #[command(flatten)]
     shrink: AfterSweep,
+    #[command(flatten)]
+    deny: Deny,
     #[command(flatten)]
     work: Work,
 }
@@ -125,7 +127,7 @@ impl Explore {
                 "warning: {name} destroys durable data. One more fault may lose data that no replica can restore"
             ));
         }
-        let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit)?;
+        let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit, &self.deny)?;
 
         let started = Instant::now();
         let explorer = Explorer::new(base, self.settings()).with_kinds(&self.faults);
@@ -150,7 +152,7 @@ impl Explore {
                 let ran = exploration.run(&sweep, &stop, may_start, |trial, done| {
                     reporter.add(done, json!({ "faults": trial.lines() }))
                 });
-                reporter.summary.explored = exploration.totals();
+                reporter.summary.base.explored = exploration.totals();
                 ran
             }
             _ => {

@@ -15,7 +15,7 @@ const SEEDS: &str =
 
 #[derive(Debug, Args)]
 #[command(mut_arg("scenarios", |arg| arg.hide(true)), mut_arg("pinned", |arg| arg.hide(true)))]
-#[command(mut_arg("update_snapshots", |arg| arg.hide(true)), mut_arg("deny", |arg| arg.hide(true)))]
+#[command(mut_arg("update_snapshots", |arg| arg.hide(true)))]
 #[command(mut_arg("seeds", |arg| arg.help(SEEDS)), mut_arg("real", |arg| arg.hide(true)))]
 pub(super) struct Fuzz {
     /// Print the scenario of this seed and run nothing.

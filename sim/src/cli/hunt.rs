@@ -10,7 +10,7 @@ use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use super::search::{Reporter, outcome};
+use super::search::{Deny, Reporter, outcome};
 use super::shrink::AfterSweep;
 use super::{Ended, Failure, Format, Work, corpus, here, note, project_for, report_file, say, stop_on_signals};
 use crate::hunt::corpus::store::Store;
@@ -41,6 +41,8 @@ const SHRINK_MIN: Duration = Duration::from_secs(30);
 const LONG_HUNT: Duration = Duration::from_secs(600);
 /// Up to this many scenarios are read and checked before the first run.
 const READ_AT_START: usize = 40;
+/// A hunt with fewer runs has shown little.
+const FEW_RUNS: u64 = 10;
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, mut_arg("jobs", |arg| arg.help("Runs at a time [default: one per core]")))]
@@ -48,7 +50,7 @@ pub(super) struct Hunt {
     /// The written scenarios that take part, by name, by pattern ('fill_*') or by path [default: all].
     #[arg(value_name = "SCENARIO")]
     scenarios: Vec<String>,
-    /// How long to search. Shrinking comes after that.
+    /// How long to search, from the first run on. Shrinking comes after that.
     #[arg(long = "for", value_name = "TIME", default_value = "2m")]
     time: Period,
     /// The number that all seeds follow from, or `git` for one derived from the commit [default: a fresh one].
@@ -78,6 +80,8 @@ pub(super) struct Hunt {
     /// Also write a JUnit report, with a test case for each scenario and each generator.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
+    #[command(flatten)]
+    deny: Deny,
     #[command(flatten)]
     work: Work,
 }
@@ -149,8 +153,12 @@ impl Hunt {
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
         let sweep = self.work.sweep(&project, &[], &directory)?;
-        let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit)?;
-        reporter.summary.scenarios.extend(start.library.names().into_iter().map(|name| (name, Default::default())));
+        let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit, &self.deny)?;
+        reporter
+            .summary
+            .base
+            .scenarios
+            .extend(start.library.names().into_iter().map(|name| (name, Default::default())));
         let names: Vec<String> = (sources.iter())
             .map(|source| match source {
                 Source::Scenarios => counted(start.library.names().len() as u64, "scenario"),
@@ -161,21 +169,23 @@ impl Hunt {
 
         let settings =
             Settings { time: self.time.duration(), seed, shard: self.shard, sources, fail_fast: self.fail_fast };
+        let start = Start { excused: reporter.summary.excused(), ..start };
         let hunt = hunt::Hunt::starting_from(start, &sweep, settings, &stop);
         let ran = hunt.run(|news| report(news, &hunt, &mut reporter));
         let named = name_dropped_checks(&hunt, &sweep, &reporter);
         let saved = self.conclude(&hunt, &store, &reporter).and(named);
-        reporter.summary.hunted = hunt.totals();
-        if reporter.summary.seeds == 0 && !stop.load(Ordering::Relaxed) {
-            reporter.summary.gaps.push(format!("any result: no run ended within {}. Raise --for", self.time));
+        reporter.summary.base.hunted = hunt.totals();
+        if !stop.load(Ordering::Relaxed) {
+            self.check_effort(&mut reporter);
         }
         // A hunt must not pass because an invalid scenario had no turn.
-        if outcome(&reporter.summary, &stop) == Outcome::Pass {
+        if outcome(&reporter.summary.decisive(), &stop) == Outcome::Pass {
             hunt.library.read_all();
         }
         let checked = check(&hunt.library);
         reporter
             .summary
+            .base
             .gaps
             .extend(checked.is_err().then(|| "the rest of the hunt: a scenario is invalid".to_string()));
         let summary = reporter.close(ran, &stop)?;
@@ -185,6 +195,17 @@ impl Hunt {
             self.shrink(&sweep, &summary, &stop);
         }
         Ok(outcome(&summary, &stop))
+    }
+
+    /// A hunt without a run fails. One that passes after few runs gets a warning.
+    fn check_effort(&self, reporter: &mut Reporter<'_>) {
+        let runs = reporter.summary.seeds();
+        if runs == 0 {
+            reporter.summary.base.gaps.push(format!("any result: no run ended within {}. Raise --for", self.time));
+        } else if runs < FEW_RUNS && reporter.summary.worst() == Outcome::Pass {
+            let runs = counted(runs, "run");
+            reporter.note(&format!("warning: only {runs} ended within {}; raise --for or --jobs", self.time));
+        }
     }
 
     fn uses(&self, source: Source, start: &Start) -> bool {
@@ -286,6 +307,7 @@ impl Hunt {
             words.extend(["--sources".to_string(), names.join(",")]);
         }
         words.extend(self.diff.iter().flat_map(|diff| ["--diff".to_string(), diff.clone()]));
+        words.extend(self.corpus.iter().flat_map(|folder| ["--corpus".to_string(), folder.display().to_string()]));
         words.extend(self.fail_fast.then(|| "--fail-fast".to_string()));
         words
     }

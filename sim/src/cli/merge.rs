@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{Detail, Ended, Failure, Format, Strictness, note, report_file, show, write_junit};
+use super::{DENY_KNOWN, Detail, Ended, Failure, Format, Strictness, note, report_file, show, write_junit};
 use crate::outcome::Outcome;
-use crate::report::directory::{RUN, RunFile, read_run, read_sum};
+use crate::report::directory::{RUN, RunFile, read_run, read_sum_full};
+use crate::report::full::FullSummary;
 use crate::report::index;
 use crate::report::policy::Policy;
 use crate::report::program::Program;
 use crate::report::summary::Summary;
 use crate::sweep::seeds::Shard;
-use crate::text::recalled;
+use crate::text::{quoted, recalled};
 
 #[derive(Debug, Args)]
 pub(super) struct Merge {
@@ -46,7 +47,8 @@ struct Part {
     path: PathBuf,
     run: RunFile,
     program: Program,
-    /// Its command without `--shard`, `--allow` and `--deny`, and with the present name of the program: the same for all parts of a sweep.
+    /// Its command without `--shard`, `--corpus`, `--allow` and `--deny`, and with the present name of the program.
+    /// It is the same for all parts of a sweep.
     whole: String,
     shard: Shard,
 }
@@ -60,16 +62,24 @@ impl Merge {
         if !self.any_build {
             same_code(&parts).map_err(Failure::usage)?;
         }
-        let mut summary = Summary { gaps: gaps(&parts).map_err(Failure::usage)?, ..Summary::default() };
+        let mut summary = FullSummary::default();
+        summary.base.gaps = gaps(&parts).map_err(Failure::usage)?;
+        summary.denies_known = self.strictness.denies_known();
+        let revisions: BTreeSet<String> = parts.iter().map(|part| part.program.revision()).collect();
+        summary.seedbed = Vec::from_iter(revisions).join(", ");
+
         let junit = report_file("--junit", self.junit.as_deref())?;
         report_file("--html", self.html.as_deref())?;
         let mut wall_ms = 0;
         for part in parts.iter().filter(|part| part.run.summary.is_some()) {
-            let sum = read_sum(&part.path).map_err(Failure::usage)?;
-            wall_ms = wall_ms.max(sum.wall_ms);
-            summary.merge(found_again(sum.summary, &part.path));
+            let (mut sum, own_ms) = read_sum_full(&part.path).map_err(Failure::usage)?;
+            wall_ms = wall_ms.max(own_ms);
+            for runs in sum.parts_mut() {
+                *runs = found_again(std::mem::take(runs), &part.path);
+            }
+            summary.merge(sum);
         }
-        summary.apply(self.strictness.policy());
+        summary.base.apply(self.strictness.policy());
         let of = |what: fn(&Part) -> &str| {
             let all: BTreeSet<&str> = parts.iter().map(what).collect();
             all.into_iter().collect::<Vec<_>>()
@@ -83,17 +93,17 @@ impl Merge {
             summary: None,
         };
         if self.format == Format::Json {
-            for (done, _) in summary.failures.values() {
+            for (done, _) in summary.base.failures.values().chain(summary.met().map(|(_, failure)| failure)) {
                 self.format.seed(&done.clone().convert())?;
             }
-            summary.gaps.iter().for_each(|gap| note(format!("missing: {gap}")));
+            summary.base.gaps.iter().for_each(|gap| note(format!("missing: {gap}")));
         }
         let json = summary.json(&run.build, &run.command).map_err(Failure::harness)?;
         self.format.tell(&summary, &run, &json, Some(wall_ms), Detail::new(self.verbose, self.html.as_deref()));
         write_junit(junit, &summary, &run)?;
         if let Some(page) = &self.html {
             let parts: Vec<&Path> = parts.iter().map(|part| part.path.as_path()).collect();
-            index::write(page, &parts, &run, &summary, wall_ms).map_err(Failure::harness)?;
+            index::write_full(page, &parts, &run, &summary, wall_ms).map_err(Failure::harness)?;
         }
         Ok(if run.interrupted { Outcome::Interrupted } else { summary.worst() })
     }
@@ -103,7 +113,12 @@ impl Part {
     fn read(path: PathBuf) -> Result<Part, String> {
         let file = path.join(RUN);
         let run = read_run(&path).ok_or_else(|| format!("{} is not the report of a run", file.display()))?;
-        let flags = Policy { allow_vacuous: true, deny_unreviewed: true }.arguments();
+        let mut flags = Policy { allow_vacuous: true, deny_unreviewed: true }.arguments();
+        flags.extend(DENY_KNOWN);
+        let words = shlex::split(&run.command).unwrap_or_default();
+        let corpus = words.windows(2).find(|pair| pair[0] == "--corpus").map(|pair| quoted(&pair[1]).to_string());
+        flags.extend(corpus.iter().flat_map(|folder| ["--corpus", folder.as_str()]));
+
         let without = |command: String, flag: &[&str]| command.replace(&format!(" {}", flag.join(" ")), "");
         let command = flags.chunks(2).fold(recalled(&run.command), without);
         let (whole, shard) = match command.split_once(" --shard ") {

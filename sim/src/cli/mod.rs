@@ -36,11 +36,12 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::report::annotations;
-use crate::report::directory::{RunDirectory, RunFile, SumFile};
+use crate::report::directory::{RunDirectory, RunFile};
+use crate::report::full::FullSummary;
 use crate::report::index::{self, INDEX};
 use crate::report::policy::Policy;
 use crate::report::summary::{Done, Summary};
-use crate::report::{junit, markdown};
+use crate::report::{junit, known, markdown};
 use crate::scenario::FullScenario;
 use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
@@ -78,7 +79,7 @@ enum Command {
     Explore(explore::Explore),
     /// Begin each run with the simulator of an earlier release, and finish its fills with this one.
     Upgrade(upgrade::Upgrade),
-    /// Search for bugs for a given time with scenarios, generated runs and exploration, and shrink what fails.
+    /// Search for bugs for a given time with a corpus, scenarios, generated runs and exploration, and shrink what fails.
     Hunt(hunt::Hunt),
     /// Describe, merge or distil the corpora that hunts have grown.
     Corpus(corpus::Corpus),
@@ -161,6 +162,8 @@ struct Strictness {
 enum Denied {
     /// A scenario lacks a reviewed snapshot: exit code 15.
     Unreviewed,
+    /// A failure is listed in known-failures.toml: the exit code of its outcome.
+    Known,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -170,12 +173,25 @@ enum Allowed {
 }
 
 impl Strictness {
+    fn denies_known(&self) -> bool {
+        self.deny.contains(&Denied::Known)
+    }
+
     fn policy(&self) -> Policy {
         Policy {
             allow_vacuous: self.allow.contains(&Allowed::Vacuous),
             deny_unreviewed: self.deny.contains(&Denied::Unreviewed),
         }
     }
+}
+
+/// The arguments that make known failures fail.
+const DENY_KNOWN: [&str; 2] = ["--deny", "known"];
+
+/// The summary of a sweep that has not begun, with the project's list of known failures.
+fn empty_summary(project: &Project, scenarios: &[Scenario], denies_known: bool) -> Result<FullSummary, Failure> {
+    let entries = known::read(&project.root).map_err(Failure::usage)?;
+    Ok(FullSummary::new(Summary::of(scenarios), entries, &known::today(), denies_known))
 }
 
 /// How a command ends when it does not end well.
@@ -288,8 +304,8 @@ fn report_file(option: &str, path: Option<&Path>) -> Result<Option<File>, Failur
     file.map(Some).map_err(|err| Failure::usage(format!("{option}: {} cannot be written: {err}", path.display())))
 }
 
-fn write_junit(file: Option<File>, summary: &Summary, run: &RunFile) -> Result<(), Failure> {
-    let written = file.map_or(Ok(()), |mut file| file.write_all(junit::report(summary, run).as_bytes()));
+fn write_junit(file: Option<File>, summary: &FullSummary, run: &RunFile) -> Result<(), Failure> {
+    let written = file.map_or(Ok(()), |mut file| file.write_all(junit::report_full(summary, run).as_bytes()));
     written.map_err(|err| Failure::harness(format!("--junit: the report cannot be written: {err}")))
 }
 
@@ -384,14 +400,20 @@ impl Work {
     }
 
     /// All seeds are over: the sum, then the failures, the one that names the exit code last.
-    fn end(&self, summary: &Summary, run: &RunFile, directory: &RunDirectory, wall: Duration) -> Result<(), Failure> {
+    fn end(
+        &self,
+        summary: &FullSummary,
+        run: &RunFile,
+        directory: &RunDirectory,
+        wall: Duration,
+    ) -> Result<(), Failure> {
         self.close(summary, run, directory, Some(wall))
     }
 
     /// As [`Work::end`]; without a time there was one seed, of which nothing is summed up.
     fn close(
         &self,
-        summary: &Summary,
+        summary: &FullSummary,
         run: &RunFile,
         directory: &RunDirectory,
         wall: Option<Duration>,
@@ -402,9 +424,8 @@ impl Work {
         let page = directory.path.join(INDEX);
         let mut written = directory.write_run(&RunFile { summary: Some(value), ..run.clone() });
         if let Some(wall_ms) = wall_ms {
-            let sum = SumFile { v: 1, wall_ms, summary: summary.clone() };
-            written = written.and_then(|()| directory.write_sum(&sum));
-            written = written.and_then(|()| index::write(&page, &[&directory.path], run, summary, wall_ms));
+            written = written.and_then(|()| directory.write_sum_full(summary, wall_ms));
+            written = written.and_then(|()| index::write_full(&page, &[&directory.path], run, summary, wall_ms));
         }
         let detail = Detail::new(self.verbose, written.is_ok().then_some(&page));
         self.format.tell(summary, run, &json, wall_ms, detail);
@@ -445,15 +466,20 @@ impl Format {
     }
 
     /// Says the sum and the failures.
-    fn tell(self, summary: &Summary, run: &RunFile, json: &str, wall_ms: Option<u64>, detail: Detail<'_>) {
+    fn tell(self, full: &FullSummary, run: &RunFile, json: &str, wall_ms: Option<u64>, detail: Detail<'_>) {
         if self == Format::Json {
             return say(json);
         }
+        let summary = &full.base;
+        full.overview().iter().for_each(say);
         if let Some(wall_ms) = wall_ms {
-            detail.lines(summary, wall_ms).iter().for_each(say);
+            detail.lines(&full.all(), wall_ms).iter().for_each(say);
             if self == Format::Github {
-                add_step_summary(&markdown::page(summary, run, wall_ms));
+                add_step_summary(&markdown::page_full(full, run, wall_ms));
             }
+        }
+        for expiry in full.expiries() {
+            say(if self == Format::Github { annotations::warning(&expiry) } else { format!("warning: {expiry}") });
         }
         for finding in summary.findings() {
             say(if self == Format::Github { finding.github() } else { finding.line() });
@@ -467,6 +493,7 @@ impl Format {
         failures.sort_by_key(|(done, count)| (done.report.outcome == worst, *count));
         if self == Format::Github {
             annotations::of(summary).iter().for_each(say);
+            full.known_findings().iter().for_each(|finding| say(finding.github()));
             failures.clear();
         }
         for (at, (done, count)) in failures.iter().enumerate() {

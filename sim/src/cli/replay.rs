@@ -199,7 +199,7 @@ impl Replay {
         };
         let mut summary = Summary::default();
         summary.add(done.convert());
-        self.work.close(&summary, &run, &directory, None)?;
+        self.work.close(&summary.clone().into(), &run, &directory, None)?;
         answered?;
 
         drop(reference);

@@ -13,22 +13,24 @@ use clap::Args;
 use self::again::Again;
 use super::snapshots::Collector;
 use super::{
-    Ended, Failure, Format, Strictness, Work, here, note, project_for, report_file, say, scenarios, stop_on_signals,
-    write_junit,
+    DENY_KNOWN, Ended, Failure, Format, Strictness, Work, empty_summary, here, note, project_for, report_file, say,
+    scenarios, stop_on_signals, write_junit,
 };
 use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::plan::tolerance::dropped_checks;
 use crate::report::directory::RunFile;
+use crate::report::full::FullSummary;
 use crate::report::progress::Progress;
-use crate::report::summary::{Done, Summary};
+use crate::report::summary::Done;
 use crate::report::text::counted;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
 use crate::scenario::{FullScenario, Scenario};
 use crate::sweep::batch::{self, Snapshots, Sweep};
 use crate::sweep::mode::Mode;
+use crate::sweep::process::total_cpu_ms;
 use crate::sweep::project::{Project, absolute};
 use crate::sweep::seeds::{self, Seeds, Shard, Wanted};
 use crate::sweep::update::Destination;
@@ -70,7 +72,7 @@ pub(super) struct Run {
     #[arg(long, conflicts_with = "shard")]
     pub(super) update_snapshots: bool,
     /// Run the nodes as processes of this `seedbed` program, in real time. Result and fill snapshots still apply.
-    #[arg(long, value_name = "SEEDBED", conflicts_with_all = ["failed", "update_snapshots", "shrink", "profile", "deny"])]
+    #[arg(long, value_name = "SEEDBED", conflicts_with_all = ["failed", "update_snapshots", "shrink", "profile"])]
     pub(super) real: Option<PathBuf>,
     #[arg(skip)]
     pub(super) mode: Mode,
@@ -103,6 +105,9 @@ impl Run {
     pub(super) fn run(mut self) -> Ended {
         if let Some(server) = &self.real {
             self.mode = Mode::Real(program("--real", server)?);
+        }
+        if self.strictness.policy().deny_unreviewed && !matches!(self.mode, Mode::Simulated) {
+            return Err(Failure::usage("--deny unreviewed cannot be used with --real or `upgrade`"));
         }
         if let Some(named) = self.failed.clone() {
             return self.repeat(named);
@@ -182,6 +187,9 @@ impl Run {
         let writes_snapshots = self.generator.is_none() && matches!(self.mode, Mode::Simulated);
         let mut collector = Collector::new(&project, if writes_snapshots { &scenarios } else { &[] }, destination);
         collector.check().map_err(Failure::usage)?;
+        // An update must not pass without the snapshots of a scenario that failed.
+        let mut summary = empty_summary(&project, &scenarios, self.strictness.denies_known() || self.update_snapshots)?;
+        let excused = summary.excused();
         let junit = report_file("--junit", self.junit.as_deref())?;
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
@@ -218,42 +226,51 @@ impl Run {
         let has_run: Vec<AtomicBool> = choice.seeds.iter().map(|_| AtomicBool::new(false)).collect();
         let goes_on = |index: usize, done: &Done<FullReport>| {
             has_run[index].store(done.report.outcome != Outcome::Interrupted, Ordering::Relaxed);
-            !self.fail_fast || !self.fails(done, &scenarios)
+            let is_excused = excused.iter().any(|entry| entry.matches(&done.report.signature));
+            !self.fail_fast || is_excused || !self.fails(done, &scenarios)
         };
 
-        let mut summary = Summary::of(&scenarios);
+        let is_upgrade = matches!(self.mode, Mode::Upgrade(_));
+        let cpu_ms_before = total_cpu_ms();
         let mut progress = Progress::new(total, format.is_quiet());
         let mut said = Ok(());
         let ran = sweep.run_cases(&mut cases, &self.mode, &case, &goes_on, &stop, &mut |done: Done<FullReport>| {
-            // What was cut off in the middle is no seed that ran.
+            // An interrupted seed does not count.
             if done.report.outcome == Outcome::Interrupted {
                 return;
+            }
+            if is_upgrade {
+                collector.add_upgrade(&done);
             }
             let done = collector.add(done);
             if said.is_ok() {
                 said = format.seed(&done);
             }
             summary.add(done.convert());
-            progress.tick(summary.seeds, summary.failed());
+            progress.tick(summary.seeds(), summary.base.failed());
         });
         progress.finish();
+        if is_upgrade {
+            // A seed reports only the cost of its second half.
+            summary.base.cpu_ms += (total_cpu_ms() - cpu_ms_before).saturating_sub(summary.all().cpu_ms);
+        }
 
         // A failure that did not run again stays on the list.
         let repeated = again.iter().flat_map(|again| &again.failures).zip(&has_run);
         let mut unrun = repeated.filter(|(_, has_run)| !has_run.load(Ordering::Relaxed));
         let ran = ran.and(unrun.try_for_each(|((failed, _), _)| sweep.list(failed)));
         if let Err(err) = &ran {
-            // Whoever reads the files, or merges them, is to know it too.
-            summary.gaps.push(err.clone());
+            // The reports and a later merge must show the error too.
+            summary.base.gaps.push(err.clone());
         }
-        summary.unrun = total.map_or(0, |total| total.saturating_sub(summary.seeds));
+        summary.base.unrun = total.map_or(0, |total| total.saturating_sub(summary.seeds()));
         said?;
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
         let policy = self.strictness.policy();
         let may_write = !run.interrupted && ran.is_ok() && self.work.profile == Profile::Default;
         let mut files = collector.finish(&mut summary, policy, may_write);
         files.lines = [picked, collector.remarks(self.work.verbose), files.lines].concat();
-        let has_stopped = self.fail_fast && summary.failed() > 0;
+        let has_stopped = self.fail_fast && summary.decisive().failed() > 0;
         if writes_snapshots && may_write && !has_stopped && self.shard.is_none_or(|shard| shard.part == 1) {
             for (index, (scenario, phases)) in scenarios.iter().zip(&phases).enumerate() {
                 self.check_costs(
@@ -267,20 +284,21 @@ impl Run {
             }
         }
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
-        summary.apply(policy);
+        summary.base.apply(policy);
         if format == Format::Json {
             files.lines.iter().for_each(note);
         } else {
-            let listed = if self.work.verbose { summary.by_scenario() } else { summary.by_scenario_briefly() };
+            let all = summary.all();
+            let listed = if self.work.verbose { all.by_scenario() } else { all.by_scenario_briefly() };
             listed.iter().chain(&files.lines).for_each(say);
         }
         if run.interrupted {
-            summary.gaps.push(format!("the rest of {}: it was interrupted", run.command));
+            summary.base.gaps.push(format!("the rest of {}: it was interrupted", run.command));
         }
         let written = write_junit(junit, &summary, &run);
         self.work.end(&summary, &run, &directory, started.elapsed())?;
         written?;
-        self.shrink.run(&sweep, &summary, format, &stop);
+        self.shrink.run(&sweep, &summary.decisive(), format, &stop);
         if stop.load(Ordering::Relaxed) {
             note("interrupted");
             return Ok(Outcome::Interrupted);
@@ -375,6 +393,9 @@ impl Run {
         words.extend(self.fail_fast.then(|| "--fail-fast".to_string()));
         words.extend(self.update_snapshots.then(|| "--update-snapshots".to_string()));
         words.extend(self.strictness.policy().arguments().into_iter().map(str::to_string));
+        if self.strictness.denies_known() {
+            words.extend(DENY_KNOWN.map(String::from));
+        }
         // The failures of a sweep bring their profile.
         let profile = if self.failed.is_some() { Profile::Default } else { self.work.profile };
         command(&words) + &batch::argument(profile) + &self.work.self_test.clone().unwrap_or_default().argument()

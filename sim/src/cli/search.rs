@@ -5,11 +5,13 @@ use std::fs::File;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use clap::Args;
 use serde_json::{Map, Value};
 
-use super::{Failure, Format, Work, note, say, write_junit};
+use super::{DENY_KNOWN, Failure, Format, Work, empty_summary, note, say, write_junit};
 use crate::outcome::Outcome;
 use crate::report::directory::RunFile;
+use crate::report::full::FullSummary;
 use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
 use crate::report::text::seconds;
@@ -18,9 +20,17 @@ use crate::sweep::batch::{Sweep, argument};
 use crate::sweep::seeds::Shard;
 use crate::text::command;
 
+/// What fails a search.
+#[derive(Debug, Args)]
+pub(super) struct Deny {
+    /// Also fail on the failures that known-failures.toml lists.
+    #[arg(long, value_name = "WHAT", value_parser = ["known"])]
+    deny: Option<String>,
+}
+
 /// The report of a search that is running.
 pub(super) struct Reporter<'a> {
-    pub(super) summary: Summary,
+    pub(super) summary: FullSummary,
     work: &'a Work,
     sweep: &'a Sweep<'a>,
     run: RunFile,
@@ -39,7 +49,12 @@ impl<'a> Reporter<'a> {
         mut words: Vec<String>,
         shard: Option<Shard>,
         junit: Option<File>,
+        deny: &Deny,
     ) -> Result<Reporter<'a>, Failure> {
+        let summary = empty_summary(sweep.project, sweep.scenarios, deny.deny.is_some())?;
+        if summary.denies_known {
+            words.extend(DENY_KNOWN.map(String::from));
+        }
         words.extend(shard.iter().flat_map(|shard| ["--shard".to_string(), format!("{}/{}", shard.part, shard.of)]));
         let run = RunFile {
             v: 1,
@@ -50,7 +65,7 @@ impl<'a> Reporter<'a> {
             summary: None,
         };
         sweep.begin(&run).map_err(Failure::harness)?;
-        let (summary, progress) = (Summary::of(sweep.scenarios), Progress::new(None, true));
+        let progress = Progress::new(None, true);
         Ok(Reporter { summary, work, sweep, run, junit, started: Instant::now(), progress, announced: BTreeSet::new() })
     }
 
@@ -75,9 +90,9 @@ impl<'a> Reporter<'a> {
     /// Adds the cells and pinned seeds of a scenario that was read after the start.
     pub(super) fn introduce(&mut self, scenario: &Scenario) {
         for (name, cells) in Summary::of(std::slice::from_ref(scenario)).cells {
-            self.summary.cells.entry(name).or_insert(cells);
+            self.summary.base.cells.entry(name).or_insert(cells);
         }
-        self.summary.scenarios.entry(scenario.name.clone()).or_default().pinned.clone_from(&scenario.seeds);
+        self.summary.base.scenarios.entry(scenario.name.clone()).or_default().pinned.clone_from(&scenario.seeds);
     }
 
     /// Adds a run. Its JSON line also gets the fields of the object `more`.
@@ -89,29 +104,31 @@ impl<'a> Reporter<'a> {
             say(Value::Object(line));
         } else if done.report.outcome != Outcome::Pass && self.announced.insert(done.report.signature.clone()) {
             let after = seconds(self.started.elapsed().as_millis() as u64);
+            let label = if self.summary.is_known(&done.report.signature) { "KNOWN" } else { "FOUND" };
             self.progress
-                .suspend(|| say(format!("FOUND after {after}: {}\n      {}", done.report.signature, done.replay)));
+                .suspend(|| say(format!("{label} after {after}: {}\n      {}", done.report.signature, done.replay)));
         }
         self.summary.add(done);
-        self.progress.tick(self.summary.seeds, self.summary.failed());
+        self.progress.tick(self.summary.seeds(), self.summary.base.failed());
     }
 
     /// Writes and prints the reports. `ran` says whether the files of all failures could be written.
+    /// Returns the runs that decide the exit code.
     pub(super) fn close(mut self, ran: Result<(), String>, stop: &AtomicBool) -> Result<Summary, Failure> {
         self.progress.finish();
         self.run.interrupted = stop.load(Ordering::Relaxed);
-        self.summary.gaps.extend(ran.clone().err());
+        self.summary.base.gaps.extend(ran.clone().err());
         if self.run.interrupted {
-            self.summary.gaps.push(format!("the rest of {}: it was interrupted", self.run.command));
+            self.summary.base.gaps.push(format!("the rest of {}: it was interrupted", self.run.command));
         }
         if self.work.verbose && self.work.format != Format::Json {
-            self.summary.by_scenario().iter().for_each(say);
+            self.summary.all().by_scenario().iter().for_each(say);
         }
         let written = write_junit(self.junit, &self.summary, &self.run);
         self.work.end(&self.summary, &self.run, self.sweep.directory, self.started.elapsed())?;
         written?;
         ran.map_err(|err| Failure::harness(format!("{err}; make room, or name another place with --out")))?;
-        Ok(self.summary)
+        Ok(self.summary.decisive())
     }
 }
 

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::outcome::full::FullReport;
+use crate::report::full::FullSummary;
 use crate::report::policy::{Policy, unreviewed};
 use crate::report::resumes::Resumes;
-use crate::report::summary::{Done, OfScenario, Summary};
+use crate::report::summary::{Done, OfScenario};
 use crate::scenario::Scenario;
 use crate::sweep::orphans;
 use crate::sweep::project::{Project, file_of};
@@ -65,8 +66,7 @@ impl<'a> Collector<'a> {
         self.thinned.extend(done.report.thinning().map(|how| format!("{}: {how}", done.scenario)));
         let produced = self.scenarios.get_mut(done.scenario.as_str());
         if produced.is_some() {
-            let cell = done.cell.as_ref().map(|cell| format!(" ({cell})")).unwrap_or_default();
-            self.resumes.add(&format!("{}{cell}", done.scenario), &done.report);
+            self.resumes.add(&done, "another fault");
         }
         match produced.and_then(|produced| produced.add_full(done.seed, &done.report)) {
             Some(disagreement) if self.destination == Destination::Reviewed => {
@@ -74,6 +74,11 @@ impl<'a> Collector<'a> {
             }
             _ => done,
         }
+    }
+
+    /// Adds the resumes of a seed of `sim upgrade`. A resume names its cause only if that is a `progress` rule.
+    pub(super) fn add_upgrade(&mut self, done: &Done<FullReport>) {
+        self.resumes.add(done, "the upgrade or another fault");
     }
 
     /// The ranges of the resumes, and the snapshots without a scenario.
@@ -88,12 +93,14 @@ impl<'a> Collector<'a> {
     }
 
     /// Writes the new and changed snapshots if `may_write`, and records in `summary` which files are missing.
-    pub(super) fn finish(&self, summary: &mut Summary, policy: Policy, may_write: bool) -> Written {
+    pub(super) fn finish(&self, summary: &mut FullSummary, policy: Policy, may_write: bool) -> Written {
         let mut written = Written::default();
         let (mut pending, mut to_review, mut to_update) = (0, Vec::new(), Vec::new());
+        let mut decisive = summary.decisive();
         for (name, produced) in &self.scenarios {
-            let totals = summary.scenarios.entry((*name).to_string()).or_default();
-            let count = match may_write.then(|| self.write(produced, totals, policy, &mut written.lines)) {
+            let ran = decisive.scenarios.remove(*name).unwrap_or_default();
+            let totals = summary.base.scenarios.entry((*name).to_string()).or_default();
+            let count = match may_write.then(|| self.write(produced, &ran, policy, &mut written.lines)) {
                 None => 0,
                 Some(Ok(count)) => count,
                 Some(Err(err)) => {
@@ -115,7 +122,7 @@ impl<'a> Collector<'a> {
             if self.destination == Destination::Pending && count > 0 {
                 pending += count;
                 to_review.push(produced.scenario);
-            } else if is_missing && produced.project.is_some() && produced.obstacle(totals, policy).is_none() {
+            } else if is_missing && produced.project.is_some() && produced.obstacle(&ran, policy).is_none() {
                 to_update.push(self.project.argument(produced.scenario));
             }
         }

@@ -89,6 +89,7 @@ impl Hunt<'_> {
             Ok(attempt) => attempt,
             Err(Unprepared::Skipped) => return None,
             Err(Unprepared::Invalid(done)) => {
+                self.note_failure(&done.report.signature);
                 count(Hunted { runs: 1, failed: 1, ..Hunted::default() });
                 return Some(News::Ran { source, faults: Vec::new(), done });
             }
@@ -116,6 +117,9 @@ impl Hunt<'_> {
 
         let verdict = attempt.assess(&mut report);
         let new_coverage = self.learn(&attempt, &mut report, blocks, verdict, scenario);
+        if report.outcome != Outcome::Pass {
+            self.note_failure(&report.signature);
+        }
         let failed = (report.outcome != Outcome::Pass).into();
         count(Hunted {
             runs: 1,

@@ -37,6 +37,7 @@ use self::guide::Guide;
 use self::library::Library;
 use self::schedule::{Scheduler, Source, Ticket};
 use self::supply::{Supply, Task};
+use crate::report::known::Entry;
 use crate::report::reach::Reach;
 use crate::report::search::Hunted;
 use crate::report::summary::Done;
@@ -94,7 +95,9 @@ pub struct Hunt<'a> {
     sweep: &'a Sweep<'a>,
     settings: Settings,
     stop: &'a AtomicBool,
-    started: Instant,
+    /// The start of the first run, moved on by the time in which no run could start.
+    started: Mutex<Instant>,
+    excused: Vec<Entry>,
     keeper: Keeper,
     /// Only its run directory can repeat a variant, so each gets one.
     keeper_of_variants: Keeper,
@@ -114,6 +117,8 @@ pub(crate) struct Start {
     pub changed: Vec<String>,
     /// Whether the corpus is saved afterwards.
     pub is_saved: bool,
+    /// The known failures that [`Settings::fail_fast`] ignores.
+    pub excused: Vec<Entry>,
 }
 
 #[derive(Debug)]
@@ -129,7 +134,7 @@ struct State {
 }
 
 impl<'a> Hunt<'a> {
-    /// A hunt whose time starts now. It starts from the shipped corpus.
+    /// A hunt whose time starts with its first run. It starts from the shipped corpus.
     pub fn new(sweep: &'a Sweep<'a>, settings: Settings, stop: &'a AtomicBool) -> Hunt<'a> {
         let library = Library::of_scenarios(sweep.scenarios);
         let (_, corpus) = Store::open(&[], &|name| library.has(name)).expect("a test reads the shipped corpus");
@@ -142,7 +147,7 @@ impl<'a> Hunt<'a> {
         settings: Settings,
         stop: &'a AtomicBool,
     ) -> Hunt<'a> {
-        let Start { library, corpus, change, changed, is_saved } = start;
+        let Start { library, corpus, change, changed, is_saved, excused } = start;
         let measures_all = is_saved || change.touches_engine();
         let shard = settings.shard.unwrap_or(Shard { part: 1, of: 1 });
         let guide = Guide::new(corpus, change, settings.seed, shard, &|name| library.has(name));
@@ -159,7 +164,8 @@ impl<'a> Hunt<'a> {
             sweep,
             settings,
             stop,
-            started: Instant::now(),
+            started: Mutex::new(Instant::now()),
+            excused,
             keeper: Keeper::new(1, WRITTEN),
             keeper_of_variants: Keeper::new(1, u64::MAX),
             library,
@@ -171,6 +177,11 @@ impl<'a> Hunt<'a> {
 
     /// Runs until the time is over, no source has a run left, or `stop` is set. `hear` is called on this thread.
     pub fn run(&self, mut hear: impl FnMut(News)) -> Result<(), String> {
+        if self.measures_all {
+            self.code();
+        }
+        *self.started() = Instant::now();
+
         let tasks = std::iter::from_fn(|| self.next_task());
         let work = |(ticket, task): (Ticket, Task)| self.work(ticket, task);
         pool::each(self.sweep.jobs, tasks, work, |news| news.into_iter().for_each(&mut hear));
@@ -235,23 +246,35 @@ impl<'a> Hunt<'a> {
     /// The map of the engine's code, if the hunt measures it by now. The caller must not hold the state.
     fn code(&self) -> Option<&CodeMap> {
         let read = || {
+            let began = Instant::now();
             let map = match checkout(self.sweep.project) {
                 _ if blocks::count() == 0 => Err("this build has no counters".to_string()),
                 None => Err("its sources are not here".to_string()),
                 Some(checkout) => CodeMap::read(&self.sweep.workers.program, &checkout),
             };
+            // Every job waits for the map, so this time does not count.
+            *self.started() += began.elapsed();
+
             let mut state = self.state();
             if let Some(why) = map.as_ref().err().filter(|_| state.guide.change.touches_engine()) {
                 state.warnings.push(format!("the engine's lines are not measured: {why}"));
             }
             map.ok()
         };
-        let is_due = self.measures_all || self.started.elapsed() >= MEASURES_AFTER;
+        let is_due = self.measures_all || self.started().elapsed() >= MEASURES_AFTER;
         is_due.then(|| self.code.get_or_init(read))?.as_ref()
     }
 
+    fn note_failure(&self, signature: &str) {
+        self.state().has_failed |= !self.excused.iter().any(|entry| entry.matches(signature));
+    }
+
     fn left(&self) -> Duration {
-        self.settings.time.saturating_sub(self.started.elapsed())
+        self.settings.time.saturating_sub(self.started().elapsed())
+    }
+
+    fn started(&self) -> MutexGuard<'_, Instant> {
+        self.started.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -265,7 +288,6 @@ impl State {
         if let Some(scenario) = scenario {
             self.supply.charge(ticket.source, scenario, counts.cpu_ms);
         }
-        self.has_failed |= counts.failed > 0;
         self.totals.entry(ticket.source.name().to_string()).or_default().merge(counts);
     }
 }

@@ -3,11 +3,8 @@
 //! GitHub keeps ten errors of a step and cuts each at 4,096 characters. So the worst failure comes first, and the replay command
 //! is at the top of each.
 
-use std::cmp::Reverse;
-
 use super::screen::FailureScreen;
-use super::summary::{Done, Summary};
-use crate::outcome::Outcome;
+use super::summary::Summary;
 use crate::text::printable;
 
 /// How GitHub shows an annotation.
@@ -21,10 +18,7 @@ pub enum Level {
 
 /// An annotation for each signature: the worst outcome first, and within an outcome the most frequent.
 pub fn of(summary: &Summary) -> Vec<String> {
-    let mut failures: Vec<&(Done, u64)> = summary.failures.values().collect();
-    let is_worse = |a: Outcome, b: Outcome| a != b && Outcome::worst([a, b]) == a;
-    let rank = |outcome: Outcome| Outcome::ALL.iter().filter(|(other, ..)| is_worse(*other, outcome)).count();
-    failures.sort_by_key(|(done, count)| (rank(done.report.outcome), Reverse(*count)));
+    let failures = summary.worst_first();
     failures.iter().map(|(done, count)| annotation(Level::Error, &done.file, &done.screen(*count))).collect()
 }
 
@@ -50,6 +44,11 @@ pub(crate) fn at_lines(file: &str, first: usize, last: usize, text: &str) -> Str
     format!("::warning file={file},line={first},endLine={last}::{}", message(text))
 }
 
+/// A warning that belongs to no file.
+pub(crate) fn warning(text: &str) -> String {
+    format!("::warning::{}", message(text))
+}
+
 fn message(text: &str) -> String {
     text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A")
 }
@@ -61,7 +60,9 @@ fn property(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::outcome::Outcome;
     use crate::outcome::report::SeedReport;
+    use crate::report::summary::Done;
 
     #[test]
     fn the_worst_is_first_and_each_is_one_line_with_the_replay_command_on_top() {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::faults;
+use super::full::FullSummary;
 use super::program::{self, Program};
 use super::snapshot::Kind;
 use super::summary::Summary;
@@ -49,6 +50,16 @@ pub struct SumFile {
     pub wall_ms: u64,
     /// The sum.
     pub summary: Summary,
+}
+
+/// The successor of [`SumFile`].
+#[derive(Serialize)]
+struct FullSumFile {
+    #[serde(flatten)]
+    base: SumFile,
+    /// The same runs with the known failures apart, if the project lists any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    split: Option<FullSummary>,
 }
 
 /// What a kept seed was: `repro.json`.
@@ -202,6 +213,11 @@ impl RunDirectory {
         write_json(&self.path.join(SUM), sum)
     }
 
+    pub(crate) fn write_sum_full(&self, summary: &FullSummary, wall_ms: u64) -> Result<(), String> {
+        let base = SumFile { v: 1, wall_ms, summary: summary.all() };
+        write_json(&self.path.join(SUM), &FullSumFile { base, split: summary.has_entries().then(|| summary.clone()) })
+    }
+
     /// Where a seed's files go, if any are kept.
     pub fn place(&self, scenario: &str, seed: u64) -> PathBuf {
         self.path.join(format!("{scenario}@{seed}"))
@@ -233,6 +249,23 @@ pub fn read_run(directory: &Path) -> Option<RunFile> {
 
 /// What the sweep in `directory` adds up to.
 pub fn read_sum(directory: &Path) -> Result<SumFile, String> {
+    read_sum_as(directory)
+}
+
+/// The summary of the sweep in `directory`, and its real time in milliseconds.
+pub(crate) fn read_sum_full(directory: &Path) -> Result<(FullSummary, u64), String> {
+    // `flatten` cannot read a map whose keys are numbers.
+    #[derive(Deserialize)]
+    struct Flat {
+        wall_ms: u64,
+        summary: Summary,
+        split: Option<FullSummary>,
+    }
+    let Flat { wall_ms, summary, split } = read_sum_as(directory)?;
+    Ok((split.unwrap_or_else(|| summary.into()), wall_ms))
+}
+
+fn read_sum_as<T: serde::de::DeserializeOwned>(directory: &Path) -> Result<T, String> {
     let path = directory.join(SUM);
     let text = fs::read_to_string(&path).map_err(|err| format!("{} cannot be read: {err}", path.display()))?;
     serde_json::from_str(&text).map_err(|err| format!("{}: {err}", path.display()))

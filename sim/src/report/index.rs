@@ -1,7 +1,6 @@
 //! What a sweep came to, for the browser: `index.html` of a run directory, or a page of many. It needs nothing else but the
 //! timelines that it links to. Of each kind of failure it has one example, so that it is small however many seeds there are.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{self, Path, PathBuf};
@@ -10,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::directory::RunFile;
 use super::faults;
+use super::full::FullSummary;
 use super::summary::{Done, Summary};
 use super::timeline::{TIMELINE, in_a_page};
-use crate::outcome::Outcome;
 
 /// The page of a run directory.
 pub const INDEX: &str = "index.html";
@@ -27,6 +26,16 @@ type Timelines = BTreeMap<String, BTreeMap<String, PathBuf>>;
 
 /// Writes the page of a sweep to `page`. Its files are in the run directories `parts`.
 pub fn write(page: &Path, parts: &[&Path], run: &RunFile, summary: &Summary, wall_ms: u64) -> Result<(), String> {
+    write_full(page, parts, run, &summary.clone().into(), wall_ms)
+}
+
+pub(crate) fn write_full(
+    page: &Path,
+    parts: &[&Path],
+    run: &RunFile,
+    summary: &FullSummary,
+    wall_ms: u64,
+) -> Result<(), String> {
     let data = data(run, summary, wall_ms, &timelines(page, parts));
     let text = PAGE.replacen(HERE, &in_a_page(&data.to_string()), 1);
     fs::write(page, text).map_err(|err| format!("{} cannot be written: {err}", page.display()))
@@ -49,15 +58,8 @@ fn timelines(page: &Path, parts: &[&Path]) -> Timelines {
     found
 }
 
-/// The failures in the order in which their outcomes decide the exit code, then the most frequent first.
-fn worst_first(summary: &Summary) -> Vec<&(Done, u64)> {
-    let rank = |outcome| Outcome::ALL.iter().filter(|(other, ..)| Outcome::worst([outcome, *other]) != outcome).count();
-    let mut failures: Vec<_> = summary.failures.values().collect();
-    failures.sort_by_key(|(done, count)| (rank(done.report.outcome), Reverse(*count)));
-    failures
-}
-
-fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -> Value {
+fn data(run: &RunFile, full: &FullSummary, wall_ms: u64, timelines: &Timelines) -> Value {
+    let summary = full.all();
     let failure = |(done, count): &(Done, u64)| {
         let report = &done.report;
         let failure = report.failure.clone().unwrap_or_default();
@@ -87,6 +89,7 @@ fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -
         "command": run.command,
         "build": run.build,
         "commit": run.commit,
+        "seedbed": full.seedbed,
         "interrupted": run.interrupted,
         "seeds": summary.seeds,
         "outcomes": summary.outcomes,
@@ -95,9 +98,12 @@ fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -
         "virtual_ms": summary.virtual_ms,
         "rows": summary.rows,
         "peak_memory_kb": summary.peak_memory_kb,
-        "failures": worst_first(summary).into_iter().map(failure).collect::<Vec<_>>(),
-        "findings": summary.findings(),
-        "unlisted": summary.unlisted,
+        "failures": full.base.worst_first().into_iter().map(failure).collect::<Vec<_>>(),
+        "headline": full.headline(),
+        "known": full.met().map(|(entry, first)| (entry, failure(first))).collect::<Vec<_>>(),
+        "expiries": full.expiries(),
+        "findings": full.base.findings(),
+        "unlisted": full.base.unlisted,
         "scenarios": summary.scenarios.iter().map(scenario).collect::<Vec<_>>(),
         "exemptions": summary.exemptions.iter().map(exemption).collect::<Vec<_>>(),
         "cells": summary.cells,
@@ -113,6 +119,7 @@ fn data(run: &RunFile, summary: &Summary, wall_ms: u64, timelines: &Timelines) -
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::outcome::Outcome;
     use crate::outcome::report::SeedReport;
 
     fn run() -> RunFile {
@@ -170,7 +177,7 @@ mod tests {
         ] {
             (0..seeds).for_each(|seed| summary.add(done(seed, outcome, signature)));
         }
-        let order: String = worst_first(&summary).iter().map(|(done, _)| done.report.signature.as_str()).collect();
+        let order: String = summary.worst_first().iter().map(|(done, _)| done.report.signature.as_str()).collect();
         assert_eq!(order, "dcba");
     }
 

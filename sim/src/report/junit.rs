@@ -4,6 +4,8 @@
 use std::fmt::Write;
 
 use super::directory::RunFile;
+use super::full::FullSummary;
+use super::policy::Finding;
 use super::summary::{Done, OfScenario, Summary};
 use super::text::{counted, outcomes};
 use crate::outcome::Outcome;
@@ -27,10 +29,15 @@ enum Said {
 
 /// The report. Its times are those of processors: seeds run side by side.
 pub fn report(summary: &Summary, run: &RunFile) -> String {
+    report_full(&summary.clone().into(), run)
+}
+
+pub(crate) fn report_full(full: &FullSummary, run: &RunFile) -> String {
+    let (summary, decisive, known) = (full.all(), full.decisive(), full.known_findings());
     let mut cases: Vec<(&str, &str, u64, Said)> = summary
         .scenarios
         .iter()
-        .map(|(name, one)| (name.as_str(), one.file.as_str(), one.cpu_ms, said(name, one, summary)))
+        .map(|(name, one)| (name.as_str(), one.file.as_str(), one.cpu_ms, said(name, &decisive, &known)))
         .collect();
     cases.extend(summary.gaps.iter().map(|gap| {
         let message = format!("missing: {gap}");
@@ -52,7 +59,10 @@ pub fn report(summary: &Summary, run: &RunFile) -> String {
         "<testsuites name=\"sim\" {counts}>\n  <testsuite name=\"scenarios\" {counts} skipped=\"{skipped}\">"
     );
     xml += "    <properties>\n";
-    for (name, value) in [("command", &run.command), ("build", &run.build), ("seeds", &summary.seeds.to_string())] {
+    let seeds = summary.seeds.to_string();
+    for (name, value) in
+        [("command", &run.command), ("build", &run.build), ("seeds", &seeds), ("seedbed", &full.seedbed)]
+    {
         let _ = writeln!(xml, "      <property name=\"{name}\" value=\"{}\"/>", escaped(value));
     }
     xml += "    </properties>\n";
@@ -78,8 +88,10 @@ pub fn report(summary: &Summary, run: &RunFile) -> String {
     xml + "  </testsuite>\n</testsuites>\n"
 }
 
-fn said(name: &str, one: &OfScenario, summary: &Summary) -> Said {
-    let findings = summary.policy.findings(name, one);
+fn said(name: &str, summary: &Summary, known: &[Finding]) -> Said {
+    let one: &OfScenario = &summary.scenarios.get(name).cloned().unwrap_or_default();
+    let mut findings = summary.policy.findings(name, one);
+    findings.extend(known.iter().filter(|finding| finding.scenario == name).cloned());
     let notes: String = findings.iter().map(|finding| finding.line() + "\n").collect();
     let worst = summary.policy.outcome(one);
     let denied = findings.iter().find(|finding| finding.is_error && finding.outcome == worst);
@@ -89,9 +101,9 @@ fn said(name: &str, one: &OfScenario, summary: &Summary) -> Said {
             format!("{} of {of} failed; with seed {}: {}", one.failed(), example.seed, example.signature)
         }
         (None, Some(denied)) => denied.message.clone(),
+        (None, None) if !notes.is_empty() => return Said::Warning(notes),
         (None, None) if one.seeds() == 0 => return Said::Skipped("no seed of it ran"),
-        (None, None) if notes.is_empty() => return Said::Nothing,
-        (None, None) => return Said::Warning(notes),
+        (None, None) => return Said::Nothing,
     };
     let mut text = format!("{}\n{notes}", outcomes(&one.outcomes));
     for (outcome, example) in &one.examples {

@@ -3,9 +3,9 @@
 use std::fmt::Write;
 
 use super::directory::RunFile;
-use super::summary::{Done, Summary};
+use super::full::FullSummary;
+use super::summary::Summary;
 use super::text::{counted, outcomes};
-use crate::outcome::Outcome;
 
 /// Screens on the page.
 const SCREENS: usize = 10;
@@ -16,11 +16,17 @@ const ROOM: usize = 512 << 10;
 
 /// The page of a sweep that took `wall_ms`.
 pub fn page(summary: &Summary, run: &RunFile, wall_ms: u64) -> String {
-    let mut page = format!("### {}: {}\n\n", counted(summary.seeds, "seed"), told(summary));
-    let _ = writeln!(page, "To repeat: {}, build {}\n", code(&run.command), code(&run.build));
-    let mut failures: Vec<&(Done, u64)> = summary.failures.values().collect();
-    let worst = Outcome::worst(summary.failures.keys().map(|(outcome, _)| *outcome));
-    failures.sort_by_key(|(done, count)| (done.report.outcome != worst, u64::MAX - count));
+    page_full(&summary.clone().into(), run, wall_ms)
+}
+
+pub(crate) fn page_full(full: &FullSummary, run: &RunFile, wall_ms: u64) -> String {
+    let (summary, all) = (&full.base, full.all());
+    let headline = full.headline().map(|headline| headline + ". ").unwrap_or_default();
+    let mut page = format!("### {headline}{}: {}\n\n", counted(all.seeds, "seed"), told(&all));
+    let (command, build) = (code(&run.command), code(&run.build));
+    let _ = writeln!(page, "To repeat: {command}, build {build}, Seedbed at {}\n", plain(&full.seedbed));
+
+    let failures = summary.worst_first();
     if !failures.is_empty() {
         page += "| outcome | seeds | signature | to replay one |\n|---|---|---|---|\n";
         for (done, count) in &failures {
@@ -29,7 +35,11 @@ pub fn page(summary: &Summary, run: &RunFile, wall_ms: u64) -> String {
         }
         page.push('\n');
     }
-    let mut findings = summary.findings();
+
+    for expiry in full.expiries() {
+        let _ = writeln!(page, "**warning:** {}\n", plain(&expiry));
+    }
+    let mut findings = [summary.findings(), full.known_findings()].concat();
     findings.sort_by_key(|finding| !finding.is_error);
     for finding in findings.iter().take(FINDINGS) {
         let _ = writeln!(page, "**{}:** {}\n", finding.level(), plain(&finding.message));
@@ -47,8 +57,8 @@ pub fn page(summary: &Summary, run: &RunFile, wall_ms: u64) -> String {
             let _ = writeln!(page, "{screen}");
         }
     }
-    let mut lines = summary.lines(wall_ms);
-    lines.extend(summary.by_scenario());
+    let mut lines = all.lines(wall_ms);
+    lines.extend(all.by_scenario());
     page + &folded("counts", &lines.join("\n")) + "\n"
 }
 
@@ -90,6 +100,7 @@ fn html(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::outcome::Outcome;
     use crate::report::summary::tests::done;
 
     fn run() -> RunFile {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::summary::Done;
 use crate::outcome::full::FullReport;
 use crate::text::{counted, seconds};
 
@@ -21,10 +22,13 @@ struct Ranges {
 struct Range(Option<(u64, u64)>);
 
 impl Resumes {
-    /// Adds a run of the scenario or cell `name`.
-    pub(crate) fn add(&mut self, name: &str, report: &FullReport) {
-        for resumed in &report.observed.resumes {
-            let ranges = self.0.entry((format!("{name}: {}", resumed.subject()), resumed.round)).or_default();
+    /// Adds a run. `cause` describes the interruptions that no `progress` rule injected.
+    pub(crate) fn add(&mut self, done: &Done<FullReport>, cause: &str) {
+        let cell = done.cell.as_ref().map(|cell| format!(" ({cell})")).unwrap_or_default();
+        for resumed in &done.report.observed.resumes {
+            let subject =
+                if resumed.rule.is_some() { resumed.subject() } else { format!("{} after {cause}", resumed.fill) };
+            let ranges = self.0.entry((format!("{}{cell}: {subject}", done.scenario), resumed.round)).or_default();
             ranges.count += 1;
             ranges.row.add(resumed.row);
             ranges.rows_resent.add(resumed.rows_resent);

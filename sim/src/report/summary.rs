@@ -1,5 +1,6 @@
 //! What a sweep adds up to: counts, and of each kind of failure the first. Flat in memory however many seeds there are.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -191,6 +192,8 @@ struct SummaryLine<'a> {
     explored: Vec<Explored>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     hunted: &'a BTreeMap<String, Hunted>,
+    #[serde(flatten)]
+    more: Option<serde_json::Value>,
 }
 
 impl<R> Done<R> {
@@ -357,6 +360,15 @@ impl Summary {
         }
     }
 
+    /// The failures in the order in which their outcomes decide the exit code, then the most frequent first.
+    pub(super) fn worst_first(&self) -> Vec<&(Done, u64)> {
+        let rank =
+            |outcome| Outcome::ALL.iter().filter(|(other, ..)| Outcome::worst([outcome, *other]) != outcome).count();
+        let mut failures: Vec<_> = self.failures.values().collect();
+        failures.sort_by_key(|(done, count)| (rank(done.report.outcome), Reverse(*count)));
+        failures
+    }
+
     /// Seeds that did not pass.
     pub fn failed(&self) -> u64 {
         self.seeds - self.outcomes.get(&Outcome::Pass).copied().unwrap_or(0)
@@ -373,6 +385,16 @@ impl Summary {
 
     /// The line of `--format json`.
     pub fn json(&self, build: &str, command: &str) -> Result<String, serde_json::Error> {
+        self.json_with(build, command, None)
+    }
+
+    /// That line with the fields of the object `more`.
+    pub(super) fn json_with(
+        &self,
+        build: &str,
+        command: &str,
+        more: Option<serde_json::Value>,
+    ) -> Result<String, serde_json::Error> {
         serde_json::to_string(&SummaryLine {
             v: 1,
             r#type: "summary",
@@ -390,6 +412,7 @@ impl Summary {
             coverage: (!self.coverage.is_empty()).then(|| self.coverage.json()),
             explored: self.explored.clone(),
             hunted: &self.hunted,
+            more,
         })
     }
 

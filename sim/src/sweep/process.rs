@@ -274,6 +274,11 @@ pub fn cpu_ms_of_children() -> u64 {
     getrusage(UsageWho::RUSAGE_CHILDREN).map_or(0, |usage| cpu_ms(&usage))
 }
 
+/// The CPU time of this process and of its children that have ended.
+pub(crate) fn total_cpu_ms() -> u64 {
+    cpu_ms_of_children() + getrusage(UsageWho::RUSAGE_SELF).map_or(0, |usage| cpu_ms(&usage))
+}
+
 /// User and system time.
 pub fn cpu_ms(usage: &Usage) -> u64 {
     u64::try_from((usage.user_time() + usage.system_time()).num_milliseconds()).unwrap_or(0)

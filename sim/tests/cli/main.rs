@@ -15,6 +15,7 @@ mod forks;
 mod hunt;
 mod init;
 mod inputs;
+mod known;
 mod language;
 mod machine;
 mod planted;

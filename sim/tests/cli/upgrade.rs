@@ -16,7 +16,9 @@ fn project() -> Project {
 
 #[test]
 fn a_fill_is_handed_over_with_its_oracles() {
-    let (seeds, _) = project().json("upgrade resume --from old --seeds 1..2", 0);
+    let (seeds, summary) = project().json("upgrade resume --from old --seeds 1..2", 0);
+    let second_halves: u64 = seeds.iter().filter_map(|line| line["cpu_ms"].as_u64()).sum();
+    assert!(summary["cpu_ms"].as_u64() > Some(second_halves), "{summary}");
     assert_eq!(seeds.len(), 4);
     for line in seeds {
         let oracles = if line["scenario"] == VIEW { ["fills", "views"] } else { ["indexes", "raft"] };
@@ -47,7 +49,8 @@ fn a_release_that_refuses_the_short_form_gets_the_long_one() {
 fn another_result_fails_and_its_run_replays_without_the_old_program() {
     let project = project();
     project.write(&format!("snapshots/resume/{VIEW}.snap"), "---\n---\nother rows\n");
-    project.sim(&format!("upgrade {VIEW} --from old --seeds 1..1 --out found"), 15);
+    let output = project.sim(&format!("upgrade {VIEW} --from old --seeds 1..1 --out found"), 15);
+    assert!(output.contains("after the upgrade"), "{output}");
     fs::remove_file(project.path("old")).unwrap();
     project.sim("replay found --out again", 0);
     let events = fs::read_to_string(project.path(&format!("again/{VIEW}@1/events"))).unwrap();

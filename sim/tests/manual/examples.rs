@@ -7,8 +7,8 @@ use crate::page::{Block, Page, read, root};
 
 const TUTORIAL: &str = "sim/docs/tutorial.md";
 
-/// Tables that only a node's configuration or a Cargo manifest has.
-const OTHER_TOML: [&str; 5] = ["[nodes]", "[brokers.", "[options]", "[dependencies]", "[patch."];
+/// Tables that only a node's configuration, a Cargo manifest or the list of known failures has.
+const OTHER_TOML: [&str; 6] = ["[[failure]]", "[nodes]", "[brokers.", "[options]", "[dependencies]", "[patch."];
 
 /// The table and the view that a fragment of a scenario may refer to.
 const FRAGMENT_STEPS: &str = r#"

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
 
-use super::{Done, Failure, Format, FullReport, Outcome, Run, Summary, Sweep, say};
+use super::{Done, Failure, Format, FullReport, FullSummary, Outcome, Run, Sweep, say};
 use crate::cli::snapshots::Written;
 use crate::report::snapshot::{pending, remove};
 use crate::sweep::costs::CostSnapshot;
@@ -19,11 +19,12 @@ impl Run {
         (index, project): (usize, Option<&Project>),
         phases: &[(usize, String)],
         stop: &AtomicBool,
-        summary: &mut Summary,
+        summary: &mut FullSummary,
         files: &mut Written,
     ) -> Result<(), Failure> {
         let scenario = &sweep.scenarios[index];
-        let mut failures = summary.scenarios.get(&scenario.name).into_iter().flat_map(|totals| totals.examples.keys());
+        let mut failures =
+            summary.base.scenarios.get(&scenario.name).into_iter().flat_map(|totals| totals.examples.keys());
         if !phases.is_empty() && failures.any(|outcome| !matches!(outcome, Outcome::Snapshot | Outcome::Vacuous)) {
             files.lines.push(format!("the costs of {} were not measured, because a seed failed", scenario.name));
             return Ok(());
@@ -61,7 +62,7 @@ impl Run {
             (Some(difference), _) => fail(difference)?,
             (None, None) => {
                 files.lines.push(format!("{shown} is not reviewed, so the costs were not compared"));
-                summary.scenarios.entry(scenario.name.clone()).or_default().unreviewed.extend([shown]);
+                summary.base.scenarios.entry(scenario.name.clone()).or_default().unreviewed.extend([shown]);
             }
         }
         // A plain run adds no folder to a project.

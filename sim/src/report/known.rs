@@ -1,0 +1,88 @@
+//! A project's list of known failures. Until its last day, a listed signature does not fail a sweep.
+
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+use std::{fs, io};
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+use toml::Spanned;
+use toml::value::Datetime;
+
+use crate::text::near;
+
+/// The list's file, beside `scenarios/`.
+pub(crate) const FILE: &str = "known-failures.toml";
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct List {
+    #[serde(default)]
+    failure: Vec<Spanned<Entry>>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Entry {
+    #[serde(deserialize_with = "text")]
+    pub signature: String,
+    #[serde(deserialize_with = "text")]
+    pub reason: String,
+    /// The last day, in UTC. As `2027-01-31`, days sort like their texts.
+    #[serde(deserialize_with = "day")]
+    pub until: String,
+}
+
+impl Entry {
+    pub(crate) fn matches(&self, signature: &str) -> bool {
+        self.signature == signature.trim()
+    }
+}
+
+/// The entries of the project in `root`. A project without the file has none.
+pub(crate) fn read(root: &Path) -> Result<Vec<Entry>, String> {
+    let file = root.join(FILE);
+    match fs::read(&file) {
+        Ok(bytes) => parse(&encoding_rs::UTF_8.decode(&bytes).0, &near(&file)),
+        Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(err) => Err(format!("{} cannot be read: {err}", near(&file))),
+    }
+}
+
+/// Today, in the form of [`Entry::until`].
+pub(crate) fn today() -> String {
+    (chrono::DateTime::UNIX_EPOCH + UNIX_EPOCH.elapsed().unwrap_or_default()).date_naive().to_string()
+}
+
+fn parse(text: &str, file: &str) -> Result<Vec<Entry>, String> {
+    let error = |offset: usize, message: &str| {
+        let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
+        format!("{file}:{line}: {message}")
+    };
+    let list: List = toml::from_str(text).map_err(|err| error(err.span().unwrap_or_default().start, err.message()))?;
+
+    let mut entries: Vec<Entry> = Vec::new();
+    for entry in list.failure {
+        if entries.iter().any(|earlier| earlier.matches(&entry.get_ref().signature)) {
+            return Err(error(entry.span().start, "an earlier entry has the same signature"));
+        }
+        entries.push(entry.into_inner());
+    }
+    Ok(entries)
+}
+
+fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    match String::deserialize(deserializer)?.trim() {
+        "" => Err(D::Error::custom("expected a text that is not empty")),
+        text => Ok(text.to_string()),
+    }
+}
+
+/// Reads a date, with or without quotes.
+fn day<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    let value = toml::Value::deserialize(deserializer)?;
+    match value.as_datetime().copied().or_else(|| value.as_str()?.trim().parse().ok()) {
+        Some(Datetime { date: Some(date), time: None, .. }) => Ok(date.to_string()),
+        _ => Err(D::Error::custom("expected the last day as year-month-day, such as 2027-01-31")),
+    }
+}
