@@ -1,4 +1,4 @@
-//! A sweep: seeds of scenarios, each in a worker, each judged, failures run again with everything recorded.
+//! Runs the seeds of a sweep in workers, and checks each report. A failure runs again to record its events and logs.
 
 use std::fmt;
 use std::path::Path;
@@ -27,49 +27,50 @@ use crate::scenario::period::Period;
 use crate::sweep::worker::{Job, Work};
 use crate::text::{command, quoted};
 
-/// Failures of one signature whose files are kept; further ones are only counted.
+/// The failures of one signature that get a run directory. Later ones are only counted.
 pub const KEPT: u64 = 10;
 
-/// What the log of a kept failure has: not what the events say too, nor what raft says of each message, which is some 100 MB.
+/// The log filter of a recorded failure. It omits the events, which have their own file, and raft's debug lines,
+/// which take about 100 MB.
 pub const TRACE: &str = "debug,openraft=info,engine::event=off";
 
-/// What all seeds of a sweep have in common.
+/// The settings that all seeds of a sweep share.
 #[derive(Debug)]
 pub struct Sweep<'a> {
-    /// Where things are.
+    /// The project.
     pub project: &'a Project,
-    /// What is run.
+    /// The scenarios.
     pub scenarios: &'a [Scenario],
     /// Each seed runs a generated scenario. The names of `scenarios` then choose the [`Generator`].
     pub generated: bool,
-    /// In which processes.
+    /// The settings of the worker processes.
     pub workers: Workers,
-    /// How many at a time.
+    /// The number of workers that run at a time.
     pub jobs: usize,
-    /// Memory of each.
+    /// The memory limit of each worker.
     pub memory_mb: u64,
-    /// Seeds that try the harness instead.
+    /// The seeds that run a test of the harness instead of their scenario.
     pub self_tests: SelfTests,
-    /// How far the faults of storms go.
+    /// How much damage storms may do.
     pub profile: Profile,
     /// Where failures are kept.
     pub directory: &'a RunDirectory,
-    /// What fingerprints belong to.
+    /// The build's name. Fingerprints can be compared only within one build.
     pub build: String,
-    /// The commit.
+    /// The project's commit.
     pub commit: String,
 }
 
-/// What one run of a seed is to leave behind, beside its report.
+/// The files that a run writes in addition to its report.
 #[derive(Clone, Debug, Default)]
 pub struct Recording<'a> {
-    /// Where events and log go.
+    /// The folder for the events and the log.
     pub directory: Option<&'a Path>,
     /// Filter of the log.
     pub trace: Option<String>,
-    /// Where virtual time ends.
+    /// The virtual time at which the run stops.
     pub until: Option<Period>,
-    /// Whether the files of the nodes are kept, as they are at the end.
+    /// Whether the nodes' disks are saved at the end.
     pub disks: bool,
 }
 
@@ -82,12 +83,12 @@ pub enum Snapshots {
     Ignore,
 }
 
-/// `panic@3,hang@*`: seeds that do something else than their scenario.
+/// The seeds that run a self-test instead of their scenario, written as `panic@3,hang@*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SelfTests(Vec<(SelfTest, Option<u64>)>);
 
 impl Sweep<'_> {
-    /// Runs `cases` (scenario, seed) until there are none or `stop` is set; `done` hears each on this thread.
+    /// Runs each pair of a scenario's index and a seed, until `stop` is set. Calls `done` on this thread for each.
     pub fn run(
         &self,
         cases: impl Iterator<Item = (usize, u64)> + Send,
@@ -134,7 +135,7 @@ impl Sweep<'_> {
         let ended = AtomicBool::new(false);
         let cases = cases.take_while(|_| !stop.load(Ordering::Relaxed) && !ended.load(Ordering::Relaxed));
         let work = |(index, seed): (usize, u64)| {
-            // Where failures cannot be kept there is no use in finding more.
+            // The sweep ends if the files of a failure cannot be written.
             let fails = |message| {
                 ended.store(true, Ordering::Relaxed);
                 trouble.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(message);
@@ -171,13 +172,13 @@ impl Sweep<'_> {
         }
     }
 
-    /// Runs one seed, as it is.
+    /// Runs one seed. The report is not checked against the expected outcome or the snapshots.
     pub fn report(&self, scenario: &Scenario, seed: u64, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
         let plan = Plan::resolve_as(scenario, seed, self.profile);
         self.run_plan(plan, &scenario.directory, recording, stop)
     }
 
-    /// Runs a plan, as it is.
+    /// Runs a plan. The report is not checked against the expected outcome or the snapshots.
     pub fn run_plan(&self, plan: Plan, directory: &Path, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
         self.run_full(plan, directory, recording, &Requests::default(), stop).into()
     }
@@ -190,7 +191,7 @@ impl Sweep<'_> {
         }
     }
 
-    /// Writes what is known of a seed.
+    /// Writes a seed's plan, report and timeline into `directory`.
     pub fn write(
         &self,
         directory: &Path,
@@ -241,13 +242,13 @@ impl Sweep<'_> {
         command(&["replay", &name, "--seed", &seed.to_string()]) + &argument(self.profile) + &self.self_tests.argument()
     }
 
-    /// The scenario's file, as people read it.
+    /// The path of the scenario's file, for display.
     pub fn source(&self, scenario: &Scenario) -> String {
         self.project.shown(&file_of(scenario))
     }
 
     fn work(&self, plan: Plan, directory: &Path, recording: &Recording<'_>) -> Work {
-        // The worker runs elsewhere.
+        // The worker has another working directory.
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         let disks = recording.directory.filter(|_| recording.disks).map(|kept| absolute(&kept.join(DISKS)));
         Work::Run(Box::new(Setup { plan, directory: absolute(directory), until: recording.until, disks }))
@@ -276,15 +277,15 @@ impl Sweep<'_> {
     }
 }
 
-/// The argument that asks for the profile; empty for the usual one.
+/// The `--profile` argument; empty for the default.
 pub fn argument(profile: Profile) -> String {
     if profile == Profile::Default { String::new() } else { format!(" --profile {profile}") }
 }
 
-/// The first report, or that the second is another one.
+/// Compares two runs of one seed. Returns the first report, as nondeterminism if they differ.
 pub fn compared(first: SeedReport, second: &SeedReport) -> SeedReport {
     let is = |outcome: Outcome| [&first, second].iter().any(|report| report.outcome == outcome);
-    // One that was killed has no fingerprint, and what is reviewed may have changed in between.
+    // A killed run has no fingerprint. A snapshot file may have changed between the runs.
     let is_other = first.signature != second.signature && !is(Outcome::Snapshot);
     if is(Outcome::Harness) || first.fingerprint == second.fingerprint && !is_other {
         return first;
@@ -304,7 +305,7 @@ pub fn compared(first: SeedReport, second: &SeedReport) -> SeedReport {
     report
 }
 
-/// Between which events, and when, two runs part, as far as their checkpoints tell.
+/// Names the two checkpoints between which the runs diverge.
 pub fn where_they_part(first: &SeedReport, second: &SeedReport) -> String {
     let (same, same_ms) = last_in_common(first, second);
     let next = first.checkpoints.iter().find(|point| point.events > same);
@@ -315,14 +316,14 @@ pub fn where_they_part(first: &SeedReport, second: &SeedReport) -> String {
     }
 }
 
-/// The last checkpoint that two runs have in common: events before it, and its virtual time.
+/// The event count and the virtual time of the last checkpoint that both runs share.
 fn last_in_common(first: &SeedReport, second: &SeedReport) -> (u64, u64) {
     let pairs = first.checkpoints.iter().zip(&second.checkpoints);
     pairs.take_while(|(a, b)| a == b).last().map_or((0, 0), |(a, _)| (a.events, a.virtual_ms))
 }
 
 impl SelfTests {
-    /// The argument that asks for them; empty if there are none.
+    /// The `--self-test` argument; empty if there is no self-test.
     pub fn argument(&self) -> String {
         if self.0.is_empty() { String::new() } else { format!(" --self-test {}", quoted(&self.to_string())) }
     }

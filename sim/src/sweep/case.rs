@@ -30,9 +30,9 @@ pub struct Case<'a> {
     pub scenario: Cow<'a, Scenario>,
     /// The generator of the scenario, if it has no file.
     pub generator: Option<Generator>,
-    /// What is run.
+    /// The plan to run.
     pub plan: Plan,
-    /// Set if the plan is not the one that the scenario gives for its seed. It ends the name of the run directory.
+    /// A suffix for the run directory's name. It is set if the plan differs from the scenario's plan for this seed.
     pub variant: Option<String>,
     /// Whether the reviewed snapshots count.
     pub snapshots: Snapshots,
@@ -54,7 +54,7 @@ impl Keeper {
         Keeper { recorded, written, started: SystemTime::now(), counts: Mutex::default() }
     }
 
-    /// Counts a failure and returns its number within its signature. None: a summary lists no further signature.
+    /// Counts a failure, and returns its number within its signature. None if there are too many signatures.
     fn count(&self, signature: &str) -> Option<u64> {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         if counts.len() >= SIGNATURES && !counts.contains_key(signature) {
@@ -93,7 +93,7 @@ impl Sweep<'_> {
 
     /// Checks a worker's report of a case against its expected outcome and its snapshots.
     pub(crate) fn checked(&self, case: &Case<'_>, mut report: FullReport) -> FullReport {
-        // The run itself reports the faults that really hit.
+        // A drawn fault may hit nothing, so only the run's own report lists faults.
         let drawn = case.generator.into_iter().flat_map(|generator| generator.features(case.plan.seed));
         report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
         match case.snapshots {
@@ -142,7 +142,7 @@ impl Sweep<'_> {
         }
     }
 
-    /// The command that runs a case again. Only its run directory has the plan of a variant; without one, the command explores again.
+    /// The command that repeats a case. A variant without a run directory can only be found by exploring again.
     pub fn command(&self, case: &Case<'_>, directory: Option<&Path>) -> String {
         let name = match case.generator {
             Some(generator) => generator.name().to_string(),
@@ -198,7 +198,7 @@ impl Sweep<'_> {
                     data,
                     keeper.started,
                 );
-                // Only a recorded run has them.
+                // Only a recorded run has curves.
                 report.curves = again.curves;
             }
         }

@@ -114,7 +114,7 @@ impl Failed {
         }
     }
 
-    /// None if only a run directory could give the plan, and there is none.
+    /// The source of this failure's plan. None if it needs a run directory and has none.
     pub(crate) fn origin(&self, project: &Project) -> Option<Origin> {
         let by_seed = match &self.source {
             _ if self.variant.is_some() => None,
@@ -130,7 +130,7 @@ pub(crate) fn last_sweep(project: &Project) -> Option<PathBuf> {
     Some(project.root.join(fs::read_to_string(project.root.join(LAST)).ok()?))
 }
 
-/// The failures of the sweep in `directory`, by scenario and seed. A vacuous seed that the sweep allowed is none.
+/// The failures of the sweep in `directory`, sorted by scenario and seed. Allowed vacuous seeds are left out.
 pub(crate) fn read(directory: &Path) -> Result<Vec<Failed>, String> {
     let path = directory.join(LIST);
     let text = fs::read_to_string(&path).map_err(|err| {

@@ -85,7 +85,7 @@ pub fn judge_alone(report: SeedReport, expected: Outcome) -> SeedReport {
 }
 
 fn canary(report: SeedReport, expected: Outcome) -> SeedReport {
-    // What no oracle found is a mistake of the scenario's: a statement that the engine does not take, say.
+    // A safety failure counts only if an oracle found it. Any other is a mistake in the scenario.
     let is_found = report.failure.as_ref().is_some_and(|failure| !failure.oracle.is_empty());
     match report.outcome {
         outcome if outcome == expected && (is_found || expected != Outcome::Safety) => {
@@ -99,12 +99,12 @@ fn canary(report: SeedReport, expected: Outcome) -> SeedReport {
     }
 }
 
-/// The file of the reviewed result: one for all seeds.
+/// The file of the result snapshot, which all seeds share.
 pub fn result_file(snapshots: &Path, scenario: &Scenario) -> Option<PathBuf> {
     Kind::Result.file(snapshots, scenario, 0)
 }
 
-/// The file of the reviewed story: of a pinned seed, in a scenario without storms.
+/// The file of the story snapshot. Only a pinned seed of a scenario without storms has one.
 pub fn story_file(snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
     Kind::Story.file(snapshots, scenario, seed)
 }

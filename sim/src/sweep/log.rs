@@ -1,4 +1,4 @@
-//! The log of a worker as it comes: all of it in one file, and what each node said in a file of its own beside it.
+//! Writes a worker's log to one file, and copies each node's lines to a file of that node.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -7,19 +7,19 @@ use std::path::{Path, PathBuf};
 
 use crate::run::log::node_of;
 
-/// See the module. What cannot be written is left out: a full disk must not turn a found bug into a lost one.
+/// The open log files. Write errors are ignored, so that a full disk does not hide the run's failure.
 #[derive(Debug)]
 pub struct LogFiles {
     path: PathBuf,
     all: File,
     nodes: BTreeMap<String, File>,
-    /// The line that is not whole yet.
+    /// The incomplete last line.
     line: Vec<u8>,
-    /// Who said the line before: what is no line of a log goes on with it.
+    /// The node of the previous line. A line without a header continues that line.
     last: Option<String>,
 }
 
-/// The file beside the log that has what `node` said.
+/// The path of a node's log, beside the whole `log`.
 pub fn node_file(log: &Path, node: &str) -> PathBuf {
     log.with_file_name(format!("{node}.log"))
 }
@@ -32,7 +32,7 @@ impl LogFiles {
         Ok(LogFiles { path, all, nodes, line: Vec::new(), last: None })
     }
 
-    /// Adds what came.
+    /// Appends output of the worker. It may end within a line.
     pub fn write(&mut self, bytes: &[u8]) {
         let _ = self.all.write_all(bytes);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -46,7 +46,7 @@ impl LogFiles {
     fn end_line(&mut self) {
         let line = std::mem::take(&mut self.line);
         if let Some(node) = node_of(&String::from_utf8_lossy(&line)) {
-            // Only nodes: a name becomes the name of a file.
+            // The name becomes a file name, so it must have the form `n1`.
             let is_node = node.strip_prefix('n').is_some_and(|number| number.parse::<u32>().is_ok());
             self.last = is_node.then(|| node.to_string());
         }
@@ -73,7 +73,7 @@ mod tests {
         let text = "said before\n    1.000000 n1 DEBUG a: one\n  goes on\n    1.000001 n12 INFO b: two\n\
                     1.000002 harness INFO c: three\n  and on\n1.1 n/../x INFO d: four\n    2.000000 n1 DEBUG a: five\n";
         let mut files = LogFiles::create(&path).unwrap();
-        // However it is cut.
+        // The pieces end within lines.
         text.as_bytes().chunks(7).for_each(|piece| files.write(piece));
         let read = |path: &Path| std::fs::read_to_string(path).unwrap();
         assert_eq!(read(&path), text);

@@ -1,4 +1,14 @@
 //! A sweep: many runs, each in a worker process. It chooses the seeds, starts the workers and checks their reports.
+//!
+//! | step | modules |
+//! |---|---|
+//! | Find the scenarios, and choose their seeds | [`project`], [`seeds`] |
+//! | Give each seed to a thread | [`batch`], [`pool`] |
+//! | Run it in a process | [`process`] in the runner, [`worker`] in the child, [`log`] |
+//! | Or run it in another way | `mode`, `real`, `upgrade`, `forks` |
+//! | Check its report | [`judge`], `costs` |
+//! | Keep a failure | [`case`], `inputs`, `failed` |
+//! | Maintain the snapshot files | [`update`], `orphans` |
 
 pub mod batch;
 pub mod case;

@@ -1,10 +1,9 @@
-//! Cases are handed to threads, each thread has one worker at a time. Nothing is kept but what is under way.
+//! A pool of threads that each run one case at a time. Only the cases in flight are in memory.
 
 use std::sync::mpsc::sync_channel;
 use std::sync::{Mutex, PoisonError};
 
-/// Runs `work` on each case on `jobs` threads; `done` hears the results on the caller's thread, in the order in which
-/// they come. `work` may return nothing, for a case that was given up.
+/// Runs `work` for each case on `jobs` threads. Calls `done` on the caller's thread, in the order of completion.
 pub fn each<C: Send, R: Send>(
     jobs: usize,
     cases: impl Iterator<Item = C> + Send,
@@ -13,7 +12,7 @@ pub fn each<C: Send, R: Send>(
 ) {
     let cases = Mutex::new(cases);
     std::thread::scope(|scope| {
-        // Bounded: a slow reader slows the workers and not the machine.
+        // The channel is bounded, so results cannot pile up behind a slow `done`.
         let (sender, results) = sync_channel(jobs.max(1) * 2);
         for _ in 0..jobs.max(1) {
             let (sender, cases, work) = (sender.clone(), &cases, &work);

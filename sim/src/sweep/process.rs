@@ -1,5 +1,5 @@
-//! A worker seen from outside: started, fed, heard, and seen to die. Everything that can go wrong with a child process is
-//! here and becomes an outcome of its seed.
+//! The runner's side of a worker process: starts it, sends the job, reads its messages and waits for its exit.
+//! Each failure of the process becomes an outcome of its seed.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
@@ -25,45 +25,45 @@ use crate::run::Requests;
 use crate::run::message::FullMessage;
 use crate::sweep::worker::{self, ARGUMENT, Job, WALL_LIMIT};
 
-/// How workers are started. The same for all of a sweep; only `doctor` varies it, to show that nothing depends on it.
+/// The settings of a sweep's workers. Only `doctor` varies them, to check that no run depends on them.
 #[derive(Clone, Debug)]
 pub struct Workers {
     /// The program.
     pub program: PathBuf,
-    /// A worker that has not given up by itself is killed [`GRACE`] after this time of the real clock.
+    /// The limit on a run's real time. A worker that overruns it by [`GRACE`] is killed.
     pub wall: Duration,
     /// Whether addresses are random.
     pub aslr: bool,
-    /// The environment, else empty.
+    /// The environment variables. A worker does not inherit the runner's.
     pub environment: Vec<(String, String)>,
-    /// Where they run.
+    /// The working directory.
     pub directory: PathBuf,
 }
 
-/// Where what a worker says beside its report is kept.
+/// The files for a worker's events and log.
 #[derive(Debug, Default)]
 pub struct Keep<'a> {
     /// Recorded events, a line each.
     pub events: Option<&'a Path>,
-    /// The standard error; what each node said of it is beside it.
+    /// The standard error. Each node's lines also go to a file beside it.
     pub log: Option<&'a Path>,
 }
 
-/// The end of the standard error that is looked at for the cause of a death.
+/// The last bytes of the standard error, which are searched for the cause of a crash.
 const TAIL_BYTES: usize = 64 << 10;
-/// What a worker has to say how far it got.
+/// The time that a worker has to report its progress after the limit.
 const GRACE: Duration = Duration::from_secs(5);
-/// The signature of a seed that the runner itself could not run, or not hear out.
+/// The signature of a seed whose worker could not be started, or whose output could not be saved.
 pub const NO_WORKER: &str = "harness: no worker";
 /// The variable that tells a program built with `-C instrument-coverage` where to write its counters.
 const PROFILE_FILE: &str = "LLVM_PROFILE_FILE";
-/// How often a waiting runner looks whether it was told to stop.
+/// How often a waiting runner checks the stop flag.
 pub(super) const GLANCE: Duration = Duration::from_millis(50);
 
 /// A line from a worker.
 pub(super) enum Heard {
     Message(FullMessage),
-    /// Not a message: the worker (or something in it) wrote to the pipe.
+    /// A line that is not a message.
     Noise(String),
     Closed,
 }
@@ -74,7 +74,7 @@ enum Death {
     Stopped,
 }
 
-/// What became of a worker.
+/// How a worker ended, and what it sent.
 struct Attended {
     death: Death,
     status: ExitStatus,
@@ -83,12 +83,12 @@ struct Attended {
 }
 
 impl Workers {
-    /// Workers that run this program, without any of the conditions that a doctor varies.
+    /// Workers that run `program` with the default settings.
     pub fn new(program: PathBuf, wall: Duration) -> Workers {
         Workers { program, wall, aslr: false, environment: Vec::new(), directory: PathBuf::from("/") }
     }
 
-    /// Runs one job to its end, or until `stop` is set. Whatever happens to the worker is in the report.
+    /// Runs one job to its end, or until `stop` is set. A crash of the worker gives a report too.
     pub fn run(&self, job: &Job, keep: &Keep<'_>, stop: &AtomicBool) -> SeedReport {
         self.run_full(job, &Requests::default(), keep, stop).into()
     }
@@ -104,11 +104,11 @@ impl Workers {
         let mut child = self.start(Stdio::piped())?;
         let died = std::thread::scope(|scope| {
             let stdin = child.stdin.take();
-            // A worker may die before it has read its job: then the pipe breaks, and its death says why.
+            // The write fails if the worker has died. Its exit status then gives the cause.
             scope.spawn(move || stdin.map(|mut pipe| pipe.write_all(&job)));
             let stderr = child.stderr.take();
             let tail = scope.spawn(|| stderr.map(|pipe| tail_of(pipe, log.as_mut())).unwrap_or_default());
-            // Bounded: events wait in the pipe, and then in the worker, and not in our memory.
+            // The channel is bounded, so a fast worker blocks instead of filling the runner's memory.
             let (sender, messages) = sync_channel(256);
             let stdout = child.stdout.take();
             scope.spawn(move || stdout.map(|pipe| hear(pipe, &sender)));
@@ -127,7 +127,7 @@ impl Workers {
         let gave_up = report.as_ref().is_some_and(|report| report.signature == WALL_LIMIT);
         let report = match (death, report) {
             (Death::Stopped, _) => SeedReport::failed(Outcome::Interrupted, "interrupted", "stopped by the user"),
-            // How it went away then is no matter.
+            // The worker reported its timeout, so its exit status does not matter.
             (_, Some(report)) if gave_up => report,
             (Death::WallLimit, _) => {
                 let what = format!(
@@ -141,7 +141,7 @@ impl Workers {
         Ok(FullReport { base: report, observed: observed.unwrap_or_default() })
     }
 
-    /// Hears a worker until it is gone, and sees to it that it goes.
+    /// Reads a worker's messages until it exits. Kills it at the deadline, or when `stop` is set.
     fn attend(
         &self,
         child: &mut Child,
@@ -173,7 +173,7 @@ impl Workers {
                 break;
             }
         }
-        // It closed its output and may yet hang on its way out.
+        // The worker may still hang after it has closed its output.
         let status = loop {
             if let Some(status) = child.try_wait().map_err(|err| format!("waiting for the worker failed: {err}"))? {
                 break status;
@@ -220,9 +220,9 @@ impl Workers {
             .arg0("sim")
             .arg(ARGUMENT)
             .env_clear()
-            // The allocator takes address space in pieces of so many KiB; by itself it takes a GiB, which a worker may not have.
+            // Reserve address space in steps of 64 MiB. The default of 1 GiB may exceed the worker's limit.
             .env("MIMALLOC_ARENA_RESERVE", "65536")
-            // Queues of raft are allocated for thousands of entries and hold a few: in huge pages all of that would be memory in use.
+            // Raft's queues are large and mostly empty. Huge pages would make all of them resident.
             .env("MIMALLOC_ALLOW_THP", "0")
             .envs(std::env::var(PROFILE_FILE).ok().map(|pattern| (PROFILE_FILE, shared_profile(&pattern))))
             .envs(self.environment.iter().map(|(name, value)| (name, value)))
@@ -243,7 +243,7 @@ fn shared_profile(pattern: &str) -> PathBuf {
     std::path::absolute(&pattern).unwrap_or_else(|_| pattern.into())
 }
 
-/// Runs a program and all that it starts for at most `time`; none: it was killed then.
+/// Runs a program. After `time`, kills its process group and returns none.
 pub fn run_within(command: &mut Command, time: Duration) -> Result<Option<ExitStatus>, String> {
     run_until(command, time, &AtomicBool::new(false))
 }
@@ -269,7 +269,7 @@ pub(super) fn run_until(
     }
 }
 
-/// Time of processor that programs took which this one started and saw end.
+/// The CPU time of the child processes that have ended.
 pub fn cpu_ms_of_children() -> u64 {
     getrusage(UsageWho::RUSAGE_CHILDREN).map_or(0, |usage| cpu_ms(&usage))
 }
@@ -315,7 +315,7 @@ fn create(path: &Path) -> Result<File, String> {
     File::create(path).map_err(|err| format!("{} cannot be written: {err}", path.display()))
 }
 
-/// The worker and whatever it may have started.
+/// Kills the worker's process group.
 fn kill(child: &Child) {
     signal(child, Signal::SIGKILL);
 }
@@ -348,7 +348,7 @@ pub(super) fn hear(pipe: impl Read, to: &SyncSender<Heard>) {
     }
 }
 
-/// Reads to the end, so that the worker never waits for us, and keeps the last of it; all of it goes to `log`.
+/// Copies the pipe to `log`, and returns its last [`TAIL_BYTES`]. It drains the pipe, so the worker never blocks.
 fn tail_of(mut pipe: impl Read, mut log: Option<&mut LogFiles>) -> String {
     let mut tail = VecDeque::new();
     let mut piece = [0; 8192];
@@ -367,7 +367,7 @@ fn tail_of(mut pipe: impl Read, mut log: Option<&mut LogFiles>) -> String {
     String::from_utf8_lossy(&tail.into_iter().collect::<Vec<u8>>()).into_owned()
 }
 
-/// What became of a worker that nobody killed.
+/// The report of a worker that the runner did not kill. `tail` is the end of its standard error.
 fn after_death(status: ExitStatus, report: Option<SeedReport>, noise: Option<String>, tail: &str) -> SeedReport {
     let base = |report: Option<SeedReport>| report.unwrap_or_else(|| SeedReport::new(Outcome::Pass));
     let evidence: Vec<String> = tail.lines().rev().take(8).map(str::to_string).collect();

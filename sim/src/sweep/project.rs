@@ -22,7 +22,7 @@ pub struct Project {
 }
 
 impl Project {
-    /// The nearest one at or above `from`.
+    /// The nearest project at or above `from`.
     pub fn find(from: &Path) -> Result<Project, String> {
         let root = from.ancestors().find(|directory| directory.join(SCENARIOS).is_dir());
         match root {
@@ -182,7 +182,7 @@ impl Project {
         format!("{one} and {other} have the same name: rename one, because snapshots and reports go by the name")
     }
 
-    /// Reads scenario files; all problems of all of them.
+    /// Reads scenario files. The error has the problems of all of them.
     pub fn read(&self, files: &[PathBuf]) -> Result<Vec<Scenario>, Problems> {
         Ok(self.read_full(files)?.into_iter().map(|full| full.base).collect())
     }
@@ -199,7 +199,7 @@ impl Project {
         if problems.is_empty() { Ok(scenarios) } else { Err(Problems(problems)) }
     }
 
-    /// A path for people: relative to the project if they work in it, else as seen from their working directory.
+    /// A path for display. It is relative to the project if the working directory is inside it.
     pub fn shown(&self, path: &Path) -> String {
         let works_inside = std::env::current_dir().is_ok_and(|here| here.starts_with(&self.root));
         if works_inside { self.relative(path) } else { near(path) }
@@ -210,7 +210,7 @@ impl Project {
         path.strip_prefix(&self.root).unwrap_or(path).display().to_string()
     }
 
-    /// Whether the scenario is one of the project's: a copy elsewhere is another one, whatever its name.
+    /// Whether the scenario's file is in this project.
     pub fn has(&self, scenario: &Scenario) -> bool {
         Project::of(scenario).is_some_and(|own| is_same(&self.root, &own.root))
     }
@@ -221,7 +221,7 @@ impl Project {
             .is_ok_and(|here| Project::find(&here).is_ok_and(|found| is_same(&self.root, &found.root)))
     }
 
-    /// What names the scenario in a command that is typed in the working directory: its name, or else its path.
+    /// The argument that selects the scenario from the working directory: its name, or else its path.
     pub fn argument(&self, scenario: &Scenario) -> String {
         let (name, file) = (&scenario.name, file_of(scenario));
         let is_plain = !name.starts_with('-') && crate::fuzz::Generator::named(name).is_none();
@@ -249,7 +249,7 @@ impl Project {
         format!("{commit}{}-{}", if changed { "+" } else { "" }, program::digest())
     }
 
-    /// What git prints.
+    /// Runs git in the project, and returns its standard output.
     pub fn git(&self, arguments: &[&str]) -> Result<String, String> {
         let output = Command::new("git").arg("-C").arg(&self.root).args(arguments).output();
         let output = output.map_err(|err| format!("git cannot be started: {err}"))?;

@@ -25,7 +25,7 @@ pub struct Produced<'a> {
     pub project: Option<Project>,
     /// By reviewed file: the first seed that produced it.
     first: BTreeMap<PathBuf, (u64, Snapshot)>,
-    /// The files that the seeds could have had, whether they had them or not.
+    /// The possible snapshot files of the seeds that ran.
     covered: BTreeSet<PathBuf>,
     /// The first disagreement.
     disagreement: Option<String>,
@@ -50,7 +50,7 @@ pub struct Disagreement {
     evidence: Vec<String>,
 }
 
-/// A snapshot that is not what its reviewed file holds.
+/// A snapshot that is new, or differs from its reviewed file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The run's snapshot.
@@ -60,7 +60,7 @@ pub struct Change {
 }
 
 impl<'a> Produced<'a> {
-    /// Nothing yet.
+    /// An empty collection.
     pub fn new(scenario: &'a Scenario) -> Produced<'a> {
         Produced {
             scenario,

@@ -1,9 +1,8 @@
 //! The worker's side: one process, one seed.
 //!
-//! Standard input holds the [`Job`], the first standard output takes [`Message`]s and nothing else: the worker's own
-//! prints go to the standard error. The simulation runs on a fresh thread with a stack of fixed size, and nothing is
-//! parsed there. A panic is an outcome, even one that somebody caught; an abort, a stack overflow and the limits end
-//! the process, and the runner sees it.
+//! The worker reads a [`Job`] from its standard input, and writes only [`Message`]s to its standard output. Prints
+//! are redirected to the standard error. The job is parsed first, and the simulation then runs on a fresh thread.
+//! Any panic fails the run, even a caught one. The runner detects an abort, a stack overflow or a lack of memory.
 
 pub(crate) mod trunk;
 
@@ -32,10 +31,10 @@ pub use crate::text::without_numbers;
 /// The only argument of a worker.
 pub const ARGUMENT: &str = "worker";
 
-/// The signature of a run that had no end in the time that it was given.
+/// The signature of a run that exceeded its limit of real time.
 pub const WALL_LIMIT: &str = "harness: wall limit";
 
-/// The stack of the simulation's thread: fixed, so that a recursion overflows everywhere or nowhere.
+/// The stack of the simulation's thread. Its size is fixed, so that an overflow repeats on every machine.
 const STACK_BYTES: usize = 32 << 20;
 
 /// macOS counts the peak of a process in bytes, Linux in KiB.
@@ -46,9 +45,9 @@ const RSS_UNITS_PER_KB: u64 = if cfg!(target_os = "macos") { 1024 } else { 1 };
 pub struct Job {
     /// The run.
     pub work: Work,
-    /// Memory that the process may have, beyond which it ends.
+    /// The limit on the process's address space.
     pub memory_mb: u64,
-    /// Time of the real clock after which it gives up and says how far it got.
+    /// The real time after which the worker reports its progress and exits.
     pub wall_ms: u64,
     /// Sends each event as it happens.
     pub record: bool,
@@ -56,16 +55,16 @@ pub struct Job {
     pub trace: Option<String>,
 }
 
-/// What is run.
+/// The kind of run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Work {
     /// A scenario.
     Run(Box<Setup>),
-    /// A trial of the harness.
+    /// A test of the harness.
     SelfTest {
-        /// Which.
+        /// The test.
         test: SelfTest,
-        /// With which seed.
+        /// The seed.
         seed: u64,
     },
 }
@@ -79,7 +78,7 @@ struct Panicked {
     message: String,
 }
 
-/// The life of a worker. What goes wrong before the run is said on the standard error and by the exit code.
+/// The entry point of a worker. An error outside the run goes to the standard error, with exit code 16.
 pub fn main() -> ExitCode {
     match work() {
         Ok(()) => ExitCode::SUCCESS,
@@ -121,7 +120,7 @@ fn work() -> Result<(), String> {
     let work = job.work;
     let is_real = requests.servers.is_some();
     let mut warnings = messages.try_clone().map_err(|err| err.to_string())?;
-    // Never written to: it closes when the thread ends, however it ends.
+    // This channel carries nothing. It closes when the thread returns or panics.
     let (running, over) = channel();
     let thread = simulation_thread().spawn(move || {
         let _running = running;
@@ -212,8 +211,7 @@ fn decode(input: &str) -> serde_json::Result<(Job, Requests)> {
     Ok((job, requests.unwrap_or_default()))
 }
 
-/// Waits until the simulation is over. Of one that is not within `wall` it tells how far it got; nothing that is decided by
-/// the real clock becomes part of a run.
+/// Waits for the simulation to end. If it takes longer than `wall`, returns a report of its progress.
 fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration, is_real: bool) -> Option<FullReport> {
     let full = |base, stood_still| FullReport {
         base,
@@ -243,7 +241,7 @@ fn endless(over: &Receiver<()>, live: &Arc<Live>, wall: Duration, is_real: bool)
         "the run needs more time (--wall raises the limit)"
     };
     let what = format!("{told}. In the second half, {:.3} s of virtual time passed: {why}", went_by.as_secs_f64());
-    // How far it got depends on the machine: it is no run that another one could be held against.
+    // The progress depends on the machine, so the fingerprint must not be compared.
     let report = SeedReport { fingerprint: String::new(), checkpoints: Vec::new(), ..report };
     Some(full(report.turned(Outcome::Harness, WALL_LIMIT, what), went_by.is_zero()))
 }
@@ -256,16 +254,16 @@ pub fn stood_still(report: &SeedReport) -> bool {
     report.signature == WALL_LIMIT && (what.contains(" 0.000 s of virtual time") || !what.contains("of virtual time"))
 }
 
-/// What is known of a simulation that goes on; none: it holds what is needed to tell.
+/// The report of a running simulation so far. None if the simulation holds the report's lock for a second.
 fn how_far(live: &Arc<Live>) -> Option<SeedReport> {
     let (sender, told) = channel();
     let live = live.clone();
-    // It may wait for ever.
+    // Taking the lock may block for ever.
     std::thread::spawn(move || drop(sender.send(live.known())));
     told.recv_timeout(Duration::from_secs(1)).ok().flatten()
 }
 
-/// The first standard output, for messages; what anyone prints from now on goes to the standard error.
+/// Returns the standard output for messages, and redirects later prints to the standard error.
 fn take_stdout() -> Result<File, String> {
     let messages = io::stdout().as_fd().try_clone_to_owned().map_err(|err| err.to_string())?;
     nix::unistd::dup2_stdout(io::stderr()).map_err(|err| err.to_string())?;
@@ -308,11 +306,11 @@ fn keep_panic(info: &PanicHookInfo<'_>) -> Panicked {
 }
 
 impl Panicked {
-    /// The same for two panics of one cause: numbers in the message do not count.
+    /// The place and the message without its numbers, so that panics of one cause share a signature.
     fn signature(&self) -> String {
         let line: String = self.message.lines().next().unwrap_or_default().chars().take(100).collect();
         let text = without_numbers(&line);
-        // A path below a registry or a toolchain says where that is on one machine.
+        // The path starts at the crate's folder, because the part above it differs between machines.
         let place = self.place.rsplit_once("/src/").map_or(self.place.as_str(), |(before, file)| {
             let start = before.rfind('/').map_or(0, |at| at + 1);
             &self.place[start..start + before.len() - start + 5 + file.len()]

@@ -25,7 +25,7 @@ use crate::plan::tolerance::{damages_disks, has_fill, is_inconclusive};
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
 
-/// The parts of a plan whose state a handover lacks.
+/// The parts of a plan that cannot be handed over to another release.
 pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
     let parts = [
         (!has_fill(plan), "no fill"),
@@ -40,7 +40,7 @@ pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
 }
 
 impl Sweep<'_> {
-    /// The error says that the files of a failure could not be written.
+    /// Runs both halves of a seed. The error says that the files of a failure could not be written.
     pub(super) fn run_upgrade(
         &self,
         case: Case<'_>,
