@@ -105,12 +105,16 @@ impl Kind {
             Kind::Fill if reviewed.has_format(FORMAT) => observed.earlier_fills.as_deref().map(story_text),
             Kind::Fill => observed.former_fills.as_deref().map(story_text),
             Kind::Result if reviewed.has_format(RESULT_FORMAT) => None,
-            Kind::Result if reviewed.has_format(FORMAT) => {
+            Kind::Result => {
+                // A file without a format may have the text of format 1 or 2.
+                let unquoted = result_text(&report.result);
+                if !reviewed.has_format(FORMAT) && is_same(&reviewed.text, &unquoted) {
+                    return Some(unquoted);
+                }
                 let mut result = observed.quoted_result.as_ref().unwrap_or(&report.result).clone();
                 result.iter_mut().for_each(|one| one.rows.sort());
                 Some(result_text(&result))
             }
-            Kind::Result => Some(result_text(&report.result)),
             Kind::Story => None,
         }
     }
