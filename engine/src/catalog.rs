@@ -10,7 +10,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::change::ClusterChange;
+pub use self::change::{ClusterChange, WrittenView};
+pub use self::stack::successors;
 pub(crate) use self::stack::{Stack, Stage, stage_name};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{
@@ -22,7 +23,7 @@ use crate::types::{
 pub struct TableDef {
     /// Never reused.
     pub id: TableId,
-    /// Unique among the tables that exist.
+    /// Unique among the tables that exist, apart from [`successors`].
     pub name: String,
     /// Its columns, row key and options.
     pub schema: Schema,

@@ -145,8 +145,8 @@ pub struct Options {
     pub pg_idle_timeout_ms: u64,
     /// How long a node caches the users' roles. A session keeps a right for at most this long after it was revoked.
     pub user_cache_ms: u64,
-    /// Memory limit for the operators (sorts, joins, aggregates) and the result of one query. It also applies to what
-    /// UPDATE, DELETE and INSERT .. SELECT read.
+    /// Memory limit for the operators (sorts, joins, aggregates, windows), expressions and result of one query. It also
+    /// applies to what UPDATE, DELETE and INSERT .. SELECT read.
     pub query_memory_bytes: u64,
     /// Memory limit for all queries on a node together.
     pub queries_memory_bytes: u64,

@@ -1,12 +1,13 @@
-//! An operator's change to the placement of replicas.
+//! An operator's change to the placement of replicas, or to the view that serves a name.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{NodeId, RegionId, ReplicaId};
+use super::CreateTable;
+use crate::types::{NodeId, RegionId, ReplicaId, TableId};
 
-/// A new goal for the placement of replicas. Meta logs it, and then moves replicas in the background.
+/// A new goal for the cluster. Meta logs it, and then works toward it in the background.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ClusterChange {
@@ -43,4 +44,49 @@ pub enum ClusterChange {
         /// The schema that it has applied.
         schema_version: u64,
     },
+    /// `REFILL MATERIALIZED VIEW CONCURRENTLY name [WITH (regions = n)]`. The frontend turns it into `AddSuccessor`.
+    #[non_exhaustive]
+    RefillConcurrently {
+        /// The view.
+        name: String,
+        /// Its new number of regions, if any.
+        regions: Option<u32>,
+    },
+    /// `CREATE OR REPLACE MATERIALIZED VIEW ..`. The frontend turns it into `AddSuccessor`.
+    #[non_exhaustive]
+    ReplaceView {
+        /// The new definition.
+        view: Box<WrittenView>,
+    },
+    /// Creates a view that takes over its name when it is ready.
+    #[non_exhaustive]
+    AddSuccessor {
+        /// The view that the definition was derived from. None: the name may be that of any view, or free.
+        of: Option<TableId>,
+        /// The new view.
+        table: Box<CreateTable>,
+    },
+}
+
+impl ClusterChange {
+    /// The view that the change gives a successor.
+    pub fn replaced_view(&self) -> Option<&String> {
+        match self {
+            ClusterChange::RefillConcurrently { name, .. } => Some(name),
+            ClusterChange::ReplaceView { view } => Some(&view.name),
+            ClusterChange::AddSuccessor { table, .. } => Some(&table.name),
+            _ => None,
+        }
+    }
+}
+
+/// The clauses of a view's statement. Its query and expressions are SQL text, as everywhere in the catalog.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WrittenView {
+    pub(crate) name: String,
+    /// The columns and the expressions of `PARTITION ON COLUMNS`.
+    pub(crate) partition: Option<(Vec<String>, Vec<String>)>,
+    pub(crate) options: Vec<(String, String)>,
+    pub(crate) query: String,
 }

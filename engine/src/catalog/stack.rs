@@ -4,12 +4,14 @@
 //! stage stores the whole query and the whole stack in its plan comment. So any stage can be planned alone, and meta can
 //! create each stage from the one before it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use serde::{Deserialize, Serialize};
 
 use super::{CreateTable, LegDef, PartitionRule, TableDef, ViewDef, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::types::Schema;
+use crate::types::{Schema, TableId};
 
 /// The stages of a view, each after those that it reads.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -33,6 +35,23 @@ pub(crate) fn stage_name(view: &str, number: usize) -> String {
 /// The view that a name from [`stage_name`] belongs to.
 fn owner(name: &str) -> Option<&str> {
     Some(name.strip_prefix("__")?.rsplit_once('_')?.0)
+}
+
+/// The views of `catalog` that are being filled to replace another one, and their stages.
+///
+/// A successor has the name of the view that serves. That view is the last stage of its stack, so all greater ids under its
+/// name belong to the successor.
+pub fn successors<'a>(catalog: impl IntoIterator<Item = &'a TableDef>) -> BTreeSet<TableId> {
+    let by_id: BTreeMap<TableId, &TableDef> = catalog.into_iter().map(|table| (table.id, table)).collect();
+    let mut served = BTreeSet::new();
+    let mut successors = BTreeSet::new();
+    for (id, table) in by_id {
+        if served.contains(table.public_name()) {
+            successors.insert(id);
+        }
+        served.insert(table.name.as_str());
+    }
+    successors
 }
 
 impl Stack {
@@ -89,6 +108,11 @@ impl TableDef {
     /// The name that users know it by. For a hidden stage, that is the name of its view.
     pub fn public_name(&self) -> &str {
         owner(&self.name).filter(|_| self.view.is_some()).unwrap_or(&self.name)
+    }
+
+    /// Whether this can be `view` or a stage of it. Of a view and its successor, the first that fits is the owner.
+    pub(crate) fn is_stage_of(&self, view: &TableDef) -> bool {
+        self.public_name() == view.name && self.id <= view.id
     }
 
     /// Whether this is a hidden stage of a view.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::types::{FillPosition, RegionId, Source};
+use crate::types::{FillPosition, LogId, RegionId, Source};
 
 /// An event that was added later. It reaches [`Listen::on_later_event`](super::Listen::on_later_event) and the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,5 +29,15 @@ pub enum LaterEvent {
         region: RegionId,
         /// The number of rows, or of their changes.
         rows: u64,
+    },
+    /// A replica of a view applied a request to close or reopen its region.
+    #[non_exhaustive]
+    ViewGated {
+        /// The region.
+        region: RegionId,
+        /// The entry.
+        log_id: LogId,
+        /// Whether it now refuses new reads.
+        is_closed: bool,
     },
 }

@@ -35,10 +35,21 @@ impl Frontend {
             let message = format!("materialized view {name} is still being filled; WAIT FOR it first");
             return Err(Error::invalid(Invalid::ViewNotReady, message));
         }
-        let views = self.routes().views(deadline).await?;
         let is_wanted = |status: &&ViewStatus| {
             status.state == "ready" && !status.view.is_hidden() && only.is_none_or(|name| status.view.name == name)
         };
+
+        // A successor may be catching up to an earlier moment than this one. So the statement waits for the outcome of the switch.
+        let mut backoff = self.options().pauses();
+        let mut views = self.routes().serving_views(deadline).await?;
+        while let Some(status) = views.iter().find(|status| is_wanted(status) && status.is_switching()) {
+            if !deadline.pause(&mut backoff).await {
+                return Err(Error::Deadline {
+                    waiting_for: format!("materialized view {} to be replaced", status.view.name),
+                });
+            }
+            views = self.routes().serving_views(deadline).await?;
+        }
         self.flush_all(&views, views.iter().filter(is_wanted).map(|status| status.view.id).collect(), deadline).await?;
         Ok(Output::Done)
     }
@@ -62,14 +73,14 @@ impl Frontend {
         let names = match statement {
             _ if !matches!(err, Error::Invalid { code: Invalid::ViewFailed, .. }) => return Ok(false),
             Statement::WaitFor { what: WaitFor::View(name), .. } | Statement::CheckView { name } => vec![name.clone()],
-            Statement::CreateView(_) => return Ok(false),
+            Statement::CreateView(_) | Statement::ChangeCluster(_) => return Ok(false),
             other => other.relations(),
         };
         let deadline = match statement {
             Statement::WaitFor { timeout: Some(timeout), .. } => Deadline::after(deadline.left().min(*timeout)),
             _ => deadline,
         };
-        let views = self.routes().views(deadline).await?;
+        let views = self.routes().serving_views(deadline).await?;
         let is_wanted = |status: &&ViewStatus| {
             let heals = status.view.view.as_ref().is_some_and(|view| view.heals());
             heals && status.state == "ready" && names.contains(&status.view.name)
@@ -96,7 +107,7 @@ impl Frontend {
             for status in level {
                 let sources =
                     tables.iter().filter(|table| status.view.reads(table.id)).flat_map(|table| &table.regions);
-                let owner = views.iter().find(|owner| owner.view.name == status.view.public_name()).unwrap_or(status);
+                let owner = views.iter().find(|owner| status.view.is_stage_of(&owner.view)).unwrap_or(status);
                 waits.extend(sources.map(|source| self.catch_up(status.view.id, owner, source, deadline)));
             }
             try_join_all(waits).await?;

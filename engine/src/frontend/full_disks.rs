@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::catalog::ClusterChange;
 use crate::error::{Error, IoKind};
 use crate::protocol::Request;
 use crate::protocol::meta::MetaRequest;
@@ -17,6 +18,7 @@ pub(crate) fn added_bytes(request: &Request) -> Option<usize> {
         Request::Absorb { batch, .. } => Some(batch.rows.len()),
         Request::Feed { feed, .. } => feed.delivery().map(|delivery| delivery.write.rows.len()),
         Request::Meta(MetaRequest::CreateTable { .. } | MetaRequest::OpenSession) => Some(0),
+        Request::Meta(MetaRequest::ChangeCluster { change: ClusterChange::AddSuccessor { .. }, .. }) => Some(0),
         _ => None,
     }
 }

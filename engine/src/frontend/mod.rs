@@ -40,6 +40,7 @@ mod parquet_file;
 mod partition;
 mod query;
 mod recover;
+mod replace;
 mod route;
 mod row_id;
 mod running;

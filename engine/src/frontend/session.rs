@@ -193,6 +193,10 @@ impl Session {
             Statement::ChangeCluster(ClusterChange::Recover { without, accepts_loss }) => {
                 Box::pin(self.recover(without, *accepts_loss, deadline)).await
             }
+            Statement::ChangeCluster(ClusterChange::ReplaceView { view }) => self.replace_view(view, deadline).await,
+            Statement::ChangeCluster(ClusterChange::RefillConcurrently { name, regions }) => {
+                self.refill_concurrently(name, *regions, deadline).await
+            }
             Statement::ChangeCluster(change) => self.change_cluster(change, deadline).await,
             Statement::ShowJobs => self.frontend.show_jobs(deadline).await,
             Statement::Job { id, verb } => self.control_job(*id, *verb, deadline).await,

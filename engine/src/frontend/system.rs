@@ -40,9 +40,9 @@ const TABLES: [&str; 14] = [
 ];
 
 impl Frontend {
-    /// The catalog without the hidden stages of views.
+    /// The catalog without the hidden stages and the successors of views.
     pub(super) async fn public_tables(&self, deadline: Deadline) -> Result<Vec<TableDef>> {
-        let mut tables = self.routes().tables(deadline).await?;
+        let mut tables = self.routes().serving_tables(deadline).await?;
         tables.retain(|table| !table.is_hidden());
         Ok(tables)
     }

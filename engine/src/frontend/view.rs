@@ -15,7 +15,7 @@ use super::jobs::Job;
 use super::route::mismatch;
 use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
-use crate::catalog::{CreateTable, PlanVersion, TableDef};
+use crate::catalog::{CreateTable, PlanVersion, TableDef, successors};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::Request;
 use crate::protocol::meta::{Control, MetaAnswer, MetaRequest, ViewStatus};
@@ -32,7 +32,7 @@ impl Session {
     }
 
     pub(super) async fn refill_view(&self, name: &str, deadline: Deadline) -> Result<Output> {
-        let views = self.frontend().routes().views(deadline).await?;
+        let views = self.frontend().routes().serving_views(deadline).await?;
         let is_older =
             |table: &TableDef| table.view.as_ref().is_some_and(|view| view.plan_version() < PlanVersion::CURRENT);
         let older = views.into_iter().map(|status| status.view).find(|view| view.name == name && is_older(view));
@@ -179,13 +179,40 @@ impl Fill {
 impl Frontend {
     /// Whether the view may be read. An error if it never will.
     pub(super) async fn is_view_ready(&self, name: &str, deadline: Deadline) -> Result<bool> {
-        Ok(self.ready_view(name, deadline).await?.is_some())
+        Ok(ready_view(&self.routes().views(deadline).await?, name)?.is_some())
     }
 
     /// As [`Frontend::is_view_ready`], but also fails while a ready view waits for its data to be corrected.
+    /// It is false until a successor has taken over, and fails if that was dropped.
     pub(super) async fn is_view_readable(&self, name: &str, deadline: Deadline) -> Result<bool> {
-        let Some(view) = self.ready_view(name, deadline).await? else { return Ok(false) };
-        self.check_health(&view, deadline).await.map(|()| true)
+        let views = self.routes().views(deadline).await?;
+        let successor = views.iter().filter(|status| status.view.name == name).nth(1);
+        if let Some(successor) = successor {
+            return self.check_successor(successor, deadline).await.map(|()| false);
+        }
+        let Some(status) = ready_view(&views, name)? else { return Ok(false) };
+        if let Some(reason) = &status.failed {
+            let message = format!("materialized view {name} is unchanged, because {reason}");
+            return Err(Error::invalid(Invalid::ViewFailed, message));
+        }
+        self.check_health(&status.view, deadline).await.map(|()| true)
+    }
+
+    /// Fails if a successor cannot take over until its data is corrected.
+    async fn check_successor(&self, successor: &ViewStatus, deadline: Deadline) -> Result<()> {
+        if successor.state != "ready"
+            || successor.is_paused
+            || self.check_health(&successor.view, deadline).await.is_ok()
+        {
+            return Ok(());
+        }
+        // The error may pass with the next batch.
+        match self.until_current(&successor.view, deadline.left()).await {
+            Err(Error::Invalid { code: code @ Invalid::ViewFailed, message }) => {
+                Err(Error::invalid(code, format!("the successor of {message}")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the error of the first region that has one. Only a view that heals has errors for long.
@@ -195,18 +222,6 @@ impl Frontend {
             self.routes().region(region, &Request::Health { region: region.id }, deadline).await.result.map(drop)
         });
         join_all(asked).await.into_iter().collect()
-    }
-
-    async fn ready_view(&self, name: &str, deadline: Deadline) -> Result<Option<TableDef>> {
-        let views = self.routes().views(deadline).await?;
-        let view = views.into_iter().find(|status| status.view.name == name);
-        let unknown = || Error::invalid(Invalid::UnknownTable, format!("there is no materialized view {name:?}"));
-        let view = view.ok_or_else(unknown)?;
-        if let Some(reason) = view.failed.filter(|_| view.state != "ready") {
-            let message = format!("materialized view {name} has failed: {reason}; REFILL or DROP it");
-            return Err(Error::invalid(Invalid::ViewFailed, message));
-        }
-        Ok((view.state == "ready").then_some(view.view))
     }
 
     /// What meta would be asked to create.
@@ -267,11 +282,20 @@ impl Frontend {
         let (stages, mut fills): (Vec<Fill>, Vec<Fill>) =
             fills.into_iter().partition(|fill| fill.status.view.is_hidden());
         for stage in stages {
-            if let Some(fill) = fills.iter_mut().find(|fill| fill.status.view.name == stage.status.view.public_name()) {
+            if let Some(fill) = fills.iter_mut().find(|fill| stage.status.view.is_stage_of(&fill.status.view)) {
                 fill.legs.extend(stage.legs);
                 fill.positions.extend(stage.positions);
                 fill.total += stage.total;
                 fill.error = fill.error.take().or(stage.error);
+            }
+        }
+
+        // The job of a successor ends with the switch.
+        let successors = successors(fills.iter().map(|fill| &fill.status.view));
+        for Fill { status, .. } in &mut fills {
+            if successors.contains(&status.view.id) && status.state == "ready" {
+                status.state = "filling".to_string();
+                status.step = Some("replacing".to_string());
             }
         }
         Ok(fills.iter().map(Fill::job).collect())
@@ -279,7 +303,7 @@ impl Frontend {
 
     /// One row for each view: what it is.
     pub(super) async fn views(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
-        let mut views = self.routes().views(deadline).await?;
+        let mut views = self.routes().serving_views(deadline).await?;
         views.retain(|status| !status.view.is_hidden());
         let tables = self.routes().tables(deadline).await?;
         for status in &mut views {
@@ -360,6 +384,17 @@ impl Frontend {
             ("epoch", false, number(|one| one.epoch)),
         ])
     }
+}
+
+/// The view that serves `name`, if it is ready. An error if it never will be.
+fn ready_view<'a>(views: &'a [ViewStatus], name: &str) -> Result<Option<&'a ViewStatus>> {
+    let unknown = || Error::invalid(Invalid::UnknownTable, format!("there is no materialized view {name:?}"));
+    let view = views.iter().find(|status| status.view.name == name).ok_or_else(unknown)?;
+    if let Some(reason) = view.failed.as_ref().filter(|_| view.state != "ready") {
+        let message = format!("materialized view {name} has failed: {reason}; REFILL or DROP it");
+        return Err(Error::invalid(Invalid::ViewFailed, message));
+    }
+    Ok((view.state == "ready").then_some(view))
 }
 
 /// A view has only the rows that its query gives, and a source only those of its topic.

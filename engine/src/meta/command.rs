@@ -205,6 +205,16 @@ pub enum Reshape {
     Retire(NodeId),
     /// End the rebalancing.
     Balanced,
+    /// End a step of the switch from a view to its successor.
+    #[non_exhaustive]
+    Switch {
+        /// The view that serves.
+        view: TableId,
+        /// The step.
+        step: ProcedureId,
+        /// False: the attempt is aborted.
+        is_complete: bool,
+    },
 }
 
 /// Cluster-wide limits.

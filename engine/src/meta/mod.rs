@@ -46,6 +46,7 @@ pub use procedure::{Action, Move, Next, Procedure, ProcedureState, Subject, Targ
 pub use runner::{Obstacles, Runner};
 pub use service::Service;
 pub use state::{Answer, MetaState};
+pub(crate) use state::{Phase, SwitchStep};
 
 use crate::error::Result;
 use crate::protocol::{Request, Response};

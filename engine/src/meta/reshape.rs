@@ -197,6 +197,7 @@ impl<'a> Planner<'a> {
             Ok(Reshape::Replica { region, .. }) => format!("a change of the replicas of {}", name(region)),
             Ok(Reshape::Retire(node)) => format!("the removal of {node}"),
             Ok(Reshape::Balanced) => "the end of the rebalancing".to_string(),
+            Ok(Reshape::Switch { .. }) => unreachable!("the planner only places replicas"),
             Err(Wait::Majority(region)) => format!("a majority of the replicas of {} to answer", name(region)),
             Err(Wait::Target(region)) => format!("a reachable node for a replica of {}", name(region)),
             Err(Wait::Balance) => "unreachable nodes to take part in the rebalancing".to_string(),

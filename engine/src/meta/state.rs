@@ -19,6 +19,7 @@ mod recover;
 mod sections;
 mod shape;
 mod stages;
+mod successors;
 mod tables;
 mod views;
 
@@ -29,6 +30,8 @@ use serde::{Deserialize, Serialize};
 #[cfg(test)]
 pub(super) use self::sections::Section;
 use self::shape::Shape;
+use self::successors::Successions;
+pub(crate) use self::successors::{Phase, SwitchStep};
 use super::command::{Command, Decision, Entry, Limits, Outcome, Progress, StatementId, Step};
 use super::procedure::{Next, Procedure, ProcedureState};
 use super::view::{Doing, Then, View, ViewState, ViewWork};
@@ -49,7 +52,7 @@ pub struct MetaState {
     next: NextIds,
     /// The visible tables and views.
     tables: BTreeMap<TableId, TableDef>,
-    /// The same by name.
+    /// The same by name, without successors.
     names: BTreeMap<String, TableId>,
     /// The original schemas of altered tables. A new replica may replay its log from there.
     origins: BTreeMap<TableId, Schema>,
@@ -69,6 +72,9 @@ pub struct MetaState {
     /// Stored as a section.
     #[serde(skip)]
     shape: Shape,
+    /// Stored as a section.
+    #[serde(skip)]
+    successions: Successions,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,6 +172,7 @@ impl MetaState {
             forgotten: (SessionId(0), u64::MAX),
             users: Users::default(),
             shape: Shape::default(),
+            successions: Successions::default(),
         }
     }
 
@@ -189,6 +196,7 @@ impl MetaState {
         };
         let before = steps(self);
         let mut outcome = self.run(command);
+        self.settle_successions();
         // An entry may also start or advance other procedures, such as a fill or the drops of CASCADE.
         if let Outcome::Started { reached, .. } | Outcome::Advanced { reached } = &mut outcome {
             let own: BTreeSet<ProcedureId> = reached.iter().map(|reached| reached.procedure).collect();
@@ -248,7 +256,9 @@ impl MetaState {
                 })
             }
             Command::ChangeCluster { change, request } => {
-                self.statement(Verb::Cluster, shape::subject(&change), request, |state| state.change_cluster(change))
+                self.statement(Verb::Cluster, shape::subject(&change), request, |state| {
+                    state.change_cluster(change, request)
+                })
             }
             Command::Reshape(step) => self.reshape(step),
             Command::StartRepartition { of, table, request } => {
@@ -271,9 +281,9 @@ impl MetaState {
         self.tables.get(&id)
     }
 
-    /// The visible tables, by name.
+    /// The visible tables by name, and then the successors of views.
     pub fn tables(&self) -> impl Iterator<Item = &TableDef> {
-        self.names.values().filter_map(|id| self.tables.get(id))
+        self.names.values().chain(self.all_successor_stages()).filter_map(|id| self.tables.get(id))
     }
 
     /// The views and their states.
@@ -474,8 +484,7 @@ impl MetaState {
         let decision = match &procedure.state {
             ProcedureState::Published { .. } => {
                 let table = procedure.subject.table().expect("only a move forgets it").clone();
-                self.names.insert(table.name.clone(), table.id);
-                self.tables.insert(table.id, table.clone());
+                self.publish(&table);
                 if let Some(view) = &table.view {
                     self.fill(&table, view.rate_limit);
                 }

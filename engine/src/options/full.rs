@@ -8,19 +8,33 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::Options;
+use crate::error::{Error, Invalid};
 
 /// All options of a node. A new option is a field here. In a file, its key stands among those of `base`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FullOptions {
     /// The options that programs build by literal.
     #[serde(flatten)]
     pub base: Options,
+    /// Reads of a view wait this long for the switch to its successor. Meta then reopens the view, and tries again later.
+    #[serde(default = "view_switch_ms")]
+    pub view_switch_ms: u64,
+}
+
+fn view_switch_ms() -> u64 {
+    5_000
+}
+
+impl Default for FullOptions {
+    fn default() -> FullOptions {
+        Options::default().into()
+    }
 }
 
 impl From<Options> for FullOptions {
     fn from(base: Options) -> FullOptions {
-        FullOptions { base }
+        FullOptions { base, view_switch_ms: view_switch_ms() }
     }
 }
 
@@ -33,6 +47,14 @@ impl Deref for FullOptions {
 }
 
 impl FullOptions {
+    /// As [`Options::validate`], for all options.
+    pub fn validate(&self) -> Result<(), Error> {
+        if self.view_switch_ms == 0 {
+            return Err(Error::invalid(Invalid::Option, "view_switch_ms = 0: must be at least 1"));
+        }
+        self.base.validate()
+    }
+
     /// Reads the options of a file, for `#[serde(deserialize_with)]`. It refuses unknown keys, and an error has its
     /// position in the file. `flatten` alone does neither.
     pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<FullOptions, D::Error> {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Request;
 use crate::error::{Error, Invalid, Result};
-use crate::types::{ProcedureId, ReplicaId};
+use crate::types::{ProcedureId, RegionId, ReplicaId};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum FullRequest {
@@ -17,6 +17,16 @@ pub(crate) enum FullRequest {
     LastEntry(ReplicaId),
     /// Makes the replica the only member of its group, without the consent of a majority. The answer is `Done`.
     Recover(ReplicaId),
+    /// To the leader of a view's region. The answer is `Done`.
+    Gate { region: RegionId, gate: Gate },
+}
+
+/// Whether a region of a view refuses new reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Gate {
+    /// The step of the switch that asks for it. A later step has a greater id.
+    pub step: ProcedureId,
+    pub is_closed: bool,
 }
 
 impl FullRequest {

@@ -109,7 +109,7 @@ pub enum MetaRequest {
         /// Its name.
         name: String,
     },
-    /// Lists all tables, ordered by name. Linearizable.
+    /// Lists all tables, ordered by name, and then the [successors](crate::catalog::successors) of views. Linearizable.
     Tables,
     /// Lists the unfinished procedures. Linearizable.
     Procedures,
@@ -179,7 +179,7 @@ pub struct ViewStatus {
     pub started_at: Timestamp,
     /// `filling`, `ready` or `failed`.
     pub state: String,
-    /// Why it has failed.
+    /// Why it has failed. For a ready view: why its last successor was dropped.
     pub failed: Option<String>,
     /// Whether its fill is paused.
     pub is_paused: bool,
@@ -187,6 +187,15 @@ pub struct ViewStatus {
     pub rate_limit: Option<u64>,
     /// The current step of meta's procedure for the view, if one is running.
     pub step: Option<String>,
+}
+
+impl ViewStatus {
+    /// The step of a view whose successor is about to take over.
+    pub(crate) const SWITCHING: &str = "switching";
+
+    pub(crate) fn is_switching(&self) -> bool {
+        self.step.as_deref() == Some(ViewStatus::SWITCHING)
+    }
 }
 
 /// A procedure that has not ended.

@@ -618,6 +618,11 @@ impl Request {
     /// The kind for the frame's header.
     pub fn kind(&self) -> Kind {
         match self {
+            Request::Beat { message }
+                if matches!(full::FullRequest::decode(message), Ok(full::FullRequest::Gate { .. })) =>
+            {
+                Kind::View
+            }
             Request::Raft { verb: RaftVerb::Append, .. } | Request::Beat { .. } => Kind::Append,
             Request::Raft { verb: RaftVerb::Vote, .. } => Kind::Vote,
             Request::Raft { verb: RaftVerb::PreVote, .. } => Kind::PreVote,

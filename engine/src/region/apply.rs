@@ -4,7 +4,7 @@ use arrow::array::RecordBatch;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::command::{Command, Outcome, encode_outcome};
+use super::command::{Command, LaterCommand, Outcome, encode_outcome};
 use super::index::Entries;
 use super::sessions::Seen;
 use super::{Region, State};
@@ -61,6 +61,9 @@ pub(super) enum Verdict {
 
 impl Region {
     async fn apply_command(&self, id: LogId, command: Bytes) -> Result<Bytes> {
+        if let Some(LaterCommand::Gate(gate)) = LaterCommand::decode(&command)? {
+            return Ok(self.apply_gate(id, command, gate));
+        }
         let (write, sessions, files) = match Command::decode(&command)? {
             Command::Write { write, sessions, files } => (write, sessions, files),
             Command::Alter { by, schema } => return Ok(self.apply_alter(id, command, by, *schema)),

@@ -10,6 +10,7 @@ use super::fill::progress::{Leg, LegStep};
 use super::index::Chunk;
 use crate::error::Error;
 use crate::format;
+use crate::protocol::full::Gate;
 use crate::protocol::region::{Absorb, ViewChange, WriteAnswer, WriteRequest};
 use crate::protocol::source::Feed;
 use crate::types::{LegId, ProcedureId, Schema, Sequence, Source, Timestamp};
@@ -118,6 +119,27 @@ impl Command {
     /// The command that [`Command::encode`] wrote.
     pub fn decode(bytes: &Bytes) -> Result<Command, Error> {
         format::decode(bytes, "an entry of a region")
+    }
+}
+
+/// The successor of [`Command`], whose variants are frozen.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum LaterCommand {
+    /// Closes or reopens a region of a view.
+    Gate(Gate),
+}
+
+impl LaterCommand {
+    /// The first byte of the entry. It is the number after the last variant of [`Command`].
+    const TAG: u8 = 14;
+
+    pub fn encode(&self) -> Bytes {
+        postcard::to_extend(self, vec![LaterCommand::TAG]).expect("every command has an encoding").into()
+    }
+
+    /// None: the entry is a [`Command`].
+    pub fn decode(bytes: &[u8]) -> Result<Option<LaterCommand>, Error> {
+        bytes.strip_prefix(&[LaterCommand::TAG]).map(|rest| format::decode(rest, "an entry of a region")).transpose()
     }
 }
 

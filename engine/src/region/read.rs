@@ -30,6 +30,9 @@ impl Region {
         self.check_ready()?;
         // Read the sequence first, so that the version has all rows up to it.
         let visible = self.visible();
+        if request.upto.is_none() {
+            self.check_open()?;
+        }
         self.check_health(request.upto.unwrap_or(visible).min(visible))?;
         self.page_of(self.version(), visible, request).await
     }

@@ -14,6 +14,7 @@ use super::fill::progress::{FillState, Filled};
 use super::index::Backfill;
 use crate::error::Error;
 use crate::format;
+use crate::protocol::full::Gate;
 use crate::protocol::source::{Offsets, Track};
 use crate::raft::Membership;
 use crate::storage::range::RangeTombstones;
@@ -67,6 +68,7 @@ enum Section {
     Source(Offsets),
     Tracks(BTreeMap<u32, Track>),
     View(Box<ViewSection>),
+    Gate(Gate),
 }
 
 /// The replicated metadata that was added after format 3. It is stored with the [`Side`], whose public fields are fixed.
@@ -75,6 +77,7 @@ pub(super) struct Sections {
     /// In a region of a source: the leader epoch and the restarts of each partition.
     pub tracks: BTreeMap<u32, Track>,
     pub view: ViewSection,
+    pub gate: Gate,
 }
 
 /// What a region of a view stores beside [`Filled`], from plan version 5 on.
@@ -128,6 +131,7 @@ impl Side {
             (self.source != Offsets::default()).then(|| Section::Source(self.source.clone())),
             (!sections.tracks.is_empty()).then(|| Section::Tracks(sections.tracks.clone())),
             (sections.view != ViewSection::default()).then(|| Section::View(Box::new(sections.view.clone()))),
+            (sections.gate != Gate::default()).then_some(Section::Gate(sections.gate)),
         ];
         let mut bytes = postcard::to_allocvec(self).expect("the replicated metadata has an encoding");
         for section in present.iter().flatten() {
@@ -149,6 +153,7 @@ impl Side {
                 Section::Source(offsets) => side.source = offsets,
                 Section::Tracks(tracks) => sections.tracks = tracks,
                 Section::View(view) => sections.view = *view,
+                Section::Gate(gate) => sections.gate = gate,
             }
         }
         Ok((side, sections))
@@ -182,14 +187,21 @@ fn take<T: DeserializeOwned>(bytes: &mut &[u8]) -> Result<T, Error> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::command::Command;
+    use super::super::command::{Command, LaterCommand};
     use super::*;
     use crate::format::golden::Golden;
 
     /// `Side` contains the table definition, which a manifest also holds on its own.
     #[test]
     fn golden_bytes() {
-        Golden::default().of::<Command>().of::<Side>().of::<Section>().of::<crate::catalog::Stack>().check("region");
+        Golden::default()
+            .of::<Command>()
+            .of::<LaterCommand>()
+            .bytes("LaterCommand with its tag", &LaterCommand::Gate(Gate::default()).encode())
+            .of::<Side>()
+            .of::<Section>()
+            .of::<crate::catalog::Stack>()
+            .check("region");
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod repair;
 mod scripts;
 mod space;
 mod store;
+mod switch;
 #[cfg(test)]
 mod tests;
 

@@ -128,7 +128,15 @@ async fn open_from(first: ReplicaId, world: &Arc<World>, disk: &MemoryDisk, opti
         options: Arc::new(options),
         events: Events::heard_by(NODE, world.clone()),
     };
-    let store = Store::open(&identity, Incarnation(1), &around, Arc::new(OsClock)).await.unwrap();
+    let frontend = crate::frontend::Frontend::new(
+        around.router.clone(),
+        vec![NODE],
+        Arc::new(OsClock),
+        around.options.clone(),
+        around.events.clone(),
+    );
+    let switcher = super::switch::Switcher { frontend, timeout: Duration::from_secs(5) };
+    let store = Store::open(&identity, Incarnation(1), &around, Arc::new(OsClock), switcher).await.unwrap();
     store.serve();
     store
 }

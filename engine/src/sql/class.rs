@@ -67,8 +67,12 @@ impl Statement {
             Statement::AlterTable(_) => ("ALTER TABLE", ReadWrite, Defines),
             Statement::TruncateTable { .. } => ("TRUNCATE TABLE", ReadWrite, Defines),
             Statement::DropTable { .. } => ("DROP TABLE", ReadWrite, Defines),
-            Statement::CreateView(_) => ("CREATE MATERIALIZED VIEW", ReadWrite, Defines),
-            Statement::RefillView { .. } | Statement::RepartitionView { .. } => {
+            Statement::CreateView(_) | Statement::ChangeCluster(ClusterChange::ReplaceView { .. }) => {
+                ("CREATE MATERIALIZED VIEW", ReadWrite, Defines)
+            }
+            Statement::RefillView { .. }
+            | Statement::RepartitionView { .. }
+            | Statement::ChangeCluster(ClusterChange::RefillConcurrently { .. }) => {
                 ("REFILL MATERIALIZED VIEW", ReadWrite, Defines)
             }
             Statement::DropView { .. } => ("DROP MATERIALIZED VIEW", ReadWrite, Defines),

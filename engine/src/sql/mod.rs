@@ -232,7 +232,7 @@ pub enum Statement {
     },
     /// `SHOW USERS`
     ShowUsers,
-    /// `ALTER .. SET (replicas = n)`, `ADMIN REMOVE NODE n`, `ADMIN KEEP NODE n` or `ADMIN REBALANCE`
+    /// `ALTER .. SET (replicas = n)`, `ADMIN REMOVE NODE n`, `CREATE OR REPLACE MATERIALIZED VIEW ..` and the like
     ChangeCluster(ClusterChange),
     /// `REFILL MATERIALIZED VIEW name WITH (regions = n)`
     RepartitionView {

@@ -28,6 +28,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use super::compat::refused::{self, refuse};
 use super::names::{nearest, suggest};
 use super::{Change, Insert, JobVerb, Setting, Source, Statement, Values};
+use crate::catalog::ClusterChange;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::visit::visit;
 use crate::types::SourceControl;
@@ -189,6 +190,9 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
                 return Err(unsupported(format!("EXPLAIN {option}"), "write EXPLAIN and the statement"));
             }
             match statement(parser)? {
+                Statement::ChangeCluster(ClusterChange::ReplaceView { view }) => {
+                    Ok(Statement::Explain(Box::new(Statement::CreateView(Box::new(view.parse()?)))))
+                }
                 Statement::Insert(Insert { source: Source::Values(_), .. }) => {
                     Err(unsupported("EXPLAIN of INSERT .. VALUES", "it reads nothing"))
                 }
@@ -314,7 +318,10 @@ fn create(parser: &mut Parser) -> Result<Statement> {
         return table::create_table(parser, true);
     }
     if parser.parse_keywords(&[Keyword::MATERIALIZED, Keyword::VIEW]) {
-        return view::create_view(parser);
+        return Ok(Statement::CreateView(Box::new(view::create_view(parser)?)));
+    }
+    if parser.parse_keywords(&[Keyword::OR, Keyword::REPLACE, Keyword::MATERIALIZED, Keyword::VIEW]) {
+        return view::replace_view(parser);
     }
     if parser.parse_keyword(Keyword::INDEX) {
         return view::create_index(parser);

@@ -4,6 +4,7 @@ Usage: python postgres.py PATH_OF_SEEDBED [arguments of unittest]
 """
 
 import collections
+import concurrent.futures
 import contextlib
 import csv
 import datetime
@@ -256,6 +257,46 @@ class Crashes(unittest.TestCase):
         self.assertEqual(set(itertools.chain(range(1, 10001), *acknowledged.values())) - stored, set())
         until("the view equals its query", lambda: sorted(run("SELECT * FROM v")) == sorted(run(query)))
         self.assertEqual(run("ADMIN CHECK MATERIALIZED VIEW v"), [])
+
+    def test_a_reader_runs_throughout_a_replacement(self):
+        cluster, stop, seen = Cluster(self, PROGRAM, nodes=3), threading.Event(), []
+        first, *_, last = cluster.nodes
+        query = "SELECT k % 7 AS g, count(*) AS n, {} AS version FROM t GROUP BY k % 7"
+
+        def read():
+            """Each read follows a write and a FLUSH, and must have all rows."""
+            with psycopg.connect(cluster.dsn(last), autocommit=True) as reader:
+                for rows in itertools.count(1001):
+                    is_last = stop.is_set()
+                    reader.execute("INSERT INTO t VALUES (%s)", [rows])
+                    reader.execute("FLUSH")
+                    [(version, found)] = reader.execute("SELECT version, sum(n) FROM v GROUP BY version").fetchall()
+                    self.assertEqual(found, rows)
+                    seen.append(version)
+                    if is_last:
+                        return
+
+        with psycopg.connect(cluster.dsn(first), autocommit=True) as db, concurrent.futures.ThreadPoolExecutor() as pool:
+
+            def fill(statement):
+                db.execute(statement)
+                db.execute("WAIT FOR MATERIALIZED VIEW v TIMEOUT '2m'")
+
+            db.execute("CREATE TABLE t (k BIGINT PRIMARY KEY)")
+            db.execute("INSERT INTO t SELECT value FROM generate_series(1, 1000)")
+            fill(f"CREATE MATERIALIZED VIEW v AS {query.format(1)}")
+            db.pgconn.prepare(b"all", b"SELECT * FROM v")
+            db.pgconn.describe_prepared(b"all")
+            reading = pool.submit(read)
+            try:
+                until("the reader runs", lambda: seen or reading.done())
+                fill("REFILL MATERIALIZED VIEW CONCURRENTLY v WITH (regions = 2)")
+                fill(f"CREATE OR REPLACE MATERIALIZED VIEW v AS {query.format('max(k) AS top, 2')}")
+            finally:
+                stop.set()
+            reading.result()
+            self.assertEqual([version for version, _ in itertools.groupby(seen)], [1, 2])
+            self.assertEqual(db.pgconn.exec_prepared(b"all", []).error_field(psycopg.pq.DiagnosticField.SQLSTATE), b"0A000")
 
     @staticmethod
     def read_view(cluster):

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::error::Error;
 use engine::event::Event;
-use engine::options::Options;
+use engine::options::{FullOptions, Options};
 
 use crate::page::{Page, cell, files, read, table};
 
@@ -13,7 +13,7 @@ fn documented_items(source: &str, opening: &str) -> Vec<(String, String)> {
     let lines = source.lines().skip_while(|line| *line != opening).skip(1).take_while(|line| *line != "}");
     let mut items = Vec::new();
     let mut comment = Vec::new();
-    for line in lines.map(str::trim) {
+    for line in lines.map(str::trim).filter(|line| !line.starts_with("#[")) {
         if let Some(text) = line.strip_prefix("///") {
             comment.push(text.trim());
         } else if let Some((name, _)) = line.trim_start_matches("pub ").split_once([':', ' '])
@@ -49,10 +49,12 @@ fn with_unit(name: &str, value: u64) -> String {
 #[test]
 fn the_options_page_is_current() {
     let values = |options: Options| -> BTreeMap<String, u64> {
-        serde_json::from_value(serde_json::to_value(options).unwrap()).unwrap()
+        serde_json::from_value(serde_json::to_value(FullOptions::from(options)).unwrap()).unwrap()
     };
     let (server, simulator) = (values(Options::default()), values(sim::scenario::default_options()));
-    let options = documented_items(&read("engine/src/options.rs"), "pub struct Options {");
+    let mut options = documented_items(&read("engine/src/options.rs"), "pub struct Options {");
+    let later = documented_items(&read("engine/src/options/full.rs"), "pub struct FullOptions {");
+    options.extend(later.into_iter().filter(|(name, _)| name != "base"));
     assert_eq!(BTreeSet::from_iter(options.iter().map(|(name, _)| name)), server.keys().collect());
     let rows = options.into_iter().map(|(name, meaning)| {
         let (default, simulated) = (server[&name], simulator[&name]);

@@ -11,7 +11,13 @@ use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId};
 impl MetaState {
     /// Panics if the parts contradict each other.
     pub(in crate::meta) fn check(&self) {
-        assert_eq!(self.names.len(), self.tables.len(), "a table without a name, or a name without a table");
+        let successors = crate::catalog::successors(self.tables.values());
+        assert_eq!(successors, self.all_successor_stages().copied().collect(), "frontends see other successors");
+        assert_eq!(
+            self.names.len() + successors.len(),
+            self.tables.len(),
+            "a table without a name, or a name without a table"
+        );
         for (name, id) in &self.names {
             assert_eq!(&self.tables[id].name, name);
         }
@@ -62,7 +68,8 @@ impl MetaState {
             let is_going = matches!(procedure.state, ProcedureState::Unpublished { .. });
             if procedure.state.is_creating() || (is_going && self.locks.get(&name) == Some(id)) {
                 locks.insert(name, *id);
-                assert!(!self.names.contains_key(procedure.subject.name()), "a name in use is another one's");
+                let owner = self.names.get(procedure.whole().public_name());
+                assert!(owner.is_none_or(|view| self.has_successor(*view)), "a name in use is another one's");
             }
             if !procedure.state.is_decided() {
                 let answer = procedure.request.map(|request| self.answer(request));

@@ -36,6 +36,7 @@ impl MetaState {
             for next in [&mut self.next.replica.0, &mut self.next.session.0, &mut self.next.procedure.0] {
                 *next += u64::from(SKIPPED_IDS);
             }
+            self.restart_switches();
         }
 
         self.shape.replicas.entry(table.id).or_insert(def.replicas.len() as u32);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::MetaState;
 use super::shape::Shape;
+use super::successors::Successions;
 use crate::access::Users;
 use crate::error::Result;
 use crate::meta::command;
@@ -17,6 +18,7 @@ use crate::meta::command;
 pub(in crate::meta) enum Section {
     Users(Users),
     Shape(Shape),
+    Successions(Successions),
 }
 
 pub(super) fn encode(state: &MetaState) -> Bytes {
@@ -26,6 +28,9 @@ pub(super) fn encode(state: &MetaState) -> Bytes {
     }
     if state.shape != Shape::default() {
         sections.push(Section::Shape(state.shape.clone()));
+    }
+    if state.successions != Successions::default() {
+        sections.push(Section::Successions(state.successions.clone()));
     }
     if sections.is_empty() { command::encode(state) } else { command::encode(&(state, sections)) }
 }
@@ -41,6 +46,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<MetaState> {
             match section {
                 Section::Users(users) => state.users = users,
                 Section::Shape(shape) => state.shape = shape,
+                Section::Successions(successions) => state.successions = successions,
             }
         }
         Ok(state)

@@ -16,7 +16,7 @@ use super::members::listed;
 use super::{Lock, MetaState, Started};
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::meta::command::{Decision, Outcome, Reshape};
+use crate::meta::command::{Decision, Outcome, Reshape, StatementId};
 use crate::meta::procedure::Procedure;
 use crate::protocol::cluster::{ClusterChange, NodeState};
 use crate::types::{NodeId, RegionId, TableId};
@@ -33,7 +33,9 @@ pub(in crate::meta) struct Shape {
 /// The name under which the statement is remembered.
 pub(super) fn subject(change: &ClusterChange) -> String {
     match change {
-        ClusterChange::SetReplicas { name, .. } => name.clone(),
+        ClusterChange::SetReplicas { name, .. } | ClusterChange::RefillConcurrently { name, .. } => name.clone(),
+        ClusterChange::ReplaceView { view } => view.name.clone(),
+        ClusterChange::AddSuccessor { table, .. } => table.name.clone(),
         ClusterChange::RemoveNode(node) | ClusterChange::KeepNode(node) => node.to_string(),
         ClusterChange::Recovered { region, .. } => region.to_string(),
         ClusterChange::Rebalance | ClusterChange::Recover { .. } => String::new(),
@@ -82,7 +84,7 @@ impl MetaState {
         })
     }
 
-    pub(super) fn change_cluster(&mut self, change: ClusterChange) -> Started {
+    pub(super) fn change_cluster(&mut self, change: ClusterChange, request: StatementId) -> Started {
         let changed = match change {
             ClusterChange::SetReplicas { name, is_view, count } => match self.locks.get(&Lock::Name(name.clone())) {
                 Some(by) => return Started::Held { by: *by },
@@ -96,6 +98,10 @@ impl MetaState {
             ClusterChange::Recover { .. } => {
                 Err(Error::invalid(Invalid::Request, "a frontend carries out ADMIN RECOVER"))
             }
+            ClusterChange::RefillConcurrently { .. } | ClusterChange::ReplaceView { .. } => {
+                Err(Error::invalid(Invalid::Request, "a frontend plans the successor of a view"))
+            }
+            ClusterChange::AddSuccessor { of, table } => return self.start_successor(of, *table, request),
             ClusterChange::Rebalance => {
                 self.shape.is_rebalancing = true;
                 Ok(())
@@ -115,7 +121,7 @@ impl MetaState {
                 format!("{name} cannot have {count} replicas: the range is 1 to {nodes}, the number of active nodes");
             return Err(Error::invalid(Invalid::Option, message));
         }
-        for stage in self.stages(name) {
+        for stage in [&self.stages(name)[..], self.successor_stages(name)].concat() {
             self.shape.replicas.insert(stage, count);
         }
         Ok(())
@@ -188,6 +194,7 @@ impl MetaState {
                 self.shape.removed.insert(node);
                 self.cluster.as_mut().expect("nothing is applied before it is bootstrapped").nodes.remove(&node);
             }
+            Reshape::Switch { view, step, is_complete } => return self.advance_switch(view, step, is_complete),
             Reshape::Balanced => self.shape.is_rebalancing = false,
         }
         Outcome::Advanced { reached: Vec::new() }

@@ -18,6 +18,12 @@ impl MetaState {
         hidden.chain(self.names.get(name)).copied().collect()
     }
 
+    /// The published stages of the stack that `stage` belongs to.
+    pub(super) fn stack_of(&self, stage: &TableDef) -> Vec<TableId> {
+        let name = stage.public_name();
+        if self.is_successor(stage.id) { self.successor_stages(name).to_vec() } else { self.stages(name) }
+    }
+
     /// Called when `procedure` is decided. Returns whether its statement goes on with another stage.
     pub(super) fn continue_with_next_stage(&mut self, procedure: &Procedure, request: StatementId) -> bool {
         let Some(table) = procedure.subject.table() else { return false };
@@ -30,7 +36,7 @@ impl MetaState {
             _ if !table.is_hidden() => return false,
             ProcedureState::Published { .. } => self.create_stage(table, stage + 1, request),
             ProcedureState::View(ViewWork { doing: Doing::Controlling { is_paused, rate_limit }, .. }) => {
-                let next = self.stages(table.public_name())[stage + 1];
+                let next = self.stack_of(table)[stage + 1];
                 let started = self.control(next, is_paused, rate_limit, request);
                 self.hand_on(request, started);
             }
@@ -54,13 +60,18 @@ impl MetaState {
     /// Gives the legs that read stages the ids of those.
     pub(super) fn with_stage_ids(&self, mut table: CreateTable) -> Result<CreateTable> {
         for leg in table.view.iter_mut().flat_map(|view| &mut view.legs).filter(|leg| leg.reads_stage()) {
-            leg.feeder = *self.names.get(&leg.name).ok_or_else(|| missing(&leg.name))?;
+            // The stages of a successor have the names of older ones.
+            let newest = self.tables.values().rfind(|stage| stage.name == leg.name);
+            leg.feeder = newest.ok_or_else(|| missing(&leg.name))?.id;
         }
         Ok(table)
     }
 
-    /// Drops the hidden stages of a view that is not in the catalog.
+    /// Drops the hidden stages of the name `view`, unless a view still has that name.
     pub(super) fn drop_stages(&mut self, view: &str) {
+        if self.names.contains_key(view) {
+            return;
+        }
         for stage in self.stages(view).into_iter().rev() {
             let name = self.tables[&stage].name.clone();
             self.drop_table(stage, None).expect("a published table can be dropped");

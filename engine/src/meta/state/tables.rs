@@ -59,7 +59,10 @@ impl MetaState {
         match table.view.as_ref().and_then(|view| view.stage()) {
             Some(stage) => self.create_stage(&table, stage, request),
             None => {
-                let started = self.start_create(CreateTable::again(table), request);
+                let is_successor = self.names.contains_key(&table.name);
+                let table = CreateTable::again(table);
+                let started =
+                    if is_successor { self.prepare(table, request) } else { self.start_create(table, request) };
                 self.hand_on(request, started);
             }
         }
@@ -159,8 +162,8 @@ impl MetaState {
         match self.dependants(table_id) {
             Dependants::Coming(by) => return Started::Held { by },
             Dependants::There(views) if !views.is_empty() && !cascade => {
-                let names: Vec<&str> = views.iter().filter_map(|id| Some(self.tables.get(id)?.name.as_str())).collect();
-                let message = format!("{name} is read by {}; drop that first, or DROP .. CASCADE", names.join(", "));
+                let message =
+                    format!("{name} is read by {}; drop that first, or DROP .. CASCADE", self.names_of(&views));
                 return Started::Decided(Err(Error::invalid(Invalid::HasDependants, message)));
             }
             Dependants::There(views) => {
@@ -218,7 +221,8 @@ impl MetaState {
             self.end(by);
         }
 
-        self.names.remove(&name);
+        // A successor does not own its name.
+        let has_name = self.names.get(&name) == Some(&table_id);
         self.origins.remove(&table_id);
         self.views.remove(&table_id);
         self.shape.replicas.remove(&table_id);
@@ -232,12 +236,15 @@ impl MetaState {
 
         let id = self.next_procedure();
         self.locks.insert(Lock::Table(table_id), id);
-        self.locks.insert(Lock::Name(name.clone()), id);
         let open = table.regions.iter().flat_map(|region| region.replicas.keys().copied()).collect();
         let state = ProcedureState::Unpublished { open, members };
         self.procedures
             .insert(id, Procedure { id, step: 0, term: 0, request, subject: Subject::Whole(Box::new(table)), state });
-        self.drop_stages(&name);
+        if has_name {
+            self.names.remove(&name);
+            self.locks.insert(Lock::Name(name.clone()), id);
+            self.drop_stages(&name);
+        }
         Ok(id)
     }
 

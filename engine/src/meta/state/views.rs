@@ -19,25 +19,10 @@ impl MetaState {
         redefined: Option<(TableId, CreateTable)>,
         request: StatementId,
     ) -> Started {
-        if let Some(by) = self.locks.get(&Lock::Name(name.to_string())) {
-            return Started::Held { by: *by };
-        }
-        let refused = |kind, message: String| Started::Decided(Err(Error::invalid(kind, message)));
-        let Some(view) = self.table(name).filter(|table| table.view.is_some() && !table.is_hidden()).cloned() else {
-            return refused(Invalid::UnknownTable, format!("there is no materialized view {name:?}"));
+        let view = match self.replaceable(name) {
+            Ok(view) => view,
+            Err(refusal) => return refusal,
         };
-        match self.dependants(view.id) {
-            Dependants::Coming(by) => return Started::Held { by },
-            Dependants::There(views) if views.is_empty() => {}
-            Dependants::There(views) => {
-                let names: Vec<&str> = views.iter().filter_map(|id| Some(self.tables.get(id)?.name.as_str())).collect();
-                return refused(
-                    Invalid::HasDependants,
-                    format!("{name} is read by {}; drop that first", names.join(", ")),
-                );
-            }
-        }
-
         let id = view.id;
         let replicas = Some(self.wanted_replicas(&view.regions[0]) as u32);
         let table = redefined.filter(|(of, _)| *of == id).map_or_else(|| CreateTable::again(view), |(_, table)| table);
@@ -54,6 +39,33 @@ impl MetaState {
             }
             Err(by) => Started::Held { by },
         }
+    }
+
+    /// The view `name`, if another one may take its place now.
+    pub(super) fn replaceable(&self, name: &str) -> Result<TableDef, Started> {
+        if let Some(by) = self.locks.get(&Lock::Name(name.to_string())) {
+            return Err(Started::Held { by: *by });
+        }
+        let refused = |kind, message: String| Err(Started::Decided(Err(Error::invalid(kind, message))));
+        let Some(view) = self.table(name).filter(|table| table.view.is_some() && !table.is_hidden()) else {
+            return refused(Invalid::UnknownTable, format!("there is no materialized view {name:?}"));
+        };
+        match self.dependants(view.id) {
+            Dependants::Coming(by) => Err(Started::Held { by }),
+            Dependants::There(views) if views.is_empty() => Ok(view.clone()),
+            Dependants::There(views) => {
+                refused(Invalid::HasDependants, format!("{name} is read by {}; drop that first", self.names_of(&views)))
+            }
+        }
+    }
+
+    /// The names of `views`, for a message.
+    pub(super) fn names_of(&self, views: &[TableId]) -> String {
+        let name = |id: &TableId| {
+            let role = if self.is_successor(*id) { "the successor of " } else { "" };
+            format!("{role}{}", self.tables[id].name)
+        };
+        views.iter().map(name).collect::<Vec<_>>().join(", ")
     }
 
     pub(super) fn start_repartition(&mut self, of: TableId, table: CreateTable, request: StatementId) -> Started {
@@ -84,6 +96,10 @@ impl MetaState {
             return refused(Invalid::ViewFailed, format!("materialized view {} has failed: {reason}", table.name));
         }
         if control == Control::Cancel {
+            if let Some(old) = self.predecessor(id) {
+                self.abort_successor(old, "its successor was cancelled".to_string());
+                return Started::Decided(Ok(Decision::Controlled));
+            }
             if view.state == ViewState::Ready {
                 let message = format!("materialized view {0} is ready; DROP MATERIALIZED VIEW {0}", table.name);
                 return refused(Invalid::Unsupported, message);
@@ -93,7 +109,7 @@ impl MetaState {
 
         let filling = |procedure: &&Procedure| matches!(&procedure.state, ProcedureState::View(work) if matches!(work.doing, Doing::Beginning | Doing::Attaching));
         // The legs must be attached before they can be controlled.
-        let stages = self.stages(&table.name);
+        let stages = self.stack_of(&table);
         let own = |other: &&Procedure| stages.contains(&other.subject.id());
         let begins = self.procedures.values().filter(own).find(filling).map(|other| other.id);
         if let Some(by) = begins.or(stages.iter().find_map(|id| self.locks.get(&Lock::Rows(*id)).copied())) {
@@ -155,7 +171,7 @@ impl MetaState {
         }
 
         let because = format!("it reads {}, which has failed: {reason}", table.name);
-        let stages = self.stages(table.public_name());
+        let stages = self.stack_of(&table);
         let work = ViewWork::begin(&table, self.feeders(&table), Doing::Detaching(Then::Fail(reason.clone())));
         let procedure = self.next_procedure();
         let state = ProcedureState::View(work);
@@ -201,7 +217,7 @@ impl MetaState {
     }
 
     /// Why a new view cannot read its feeders: one has failed, or has changed since the view was planned, or is
-    /// changing.
+    /// changing, or has a successor.
     pub(super) fn unfit_feeder(&self, view: &ViewDef) -> Option<Error> {
         let is_as_thought = |leg: &LegDef, schema: &Schema| {
             // A column's default does not matter to a view.
@@ -225,7 +241,7 @@ impl MetaState {
             other.and_then(|schema| changed(schema.version))
         };
         let scans = view.scans();
-        self.failed_feeder(&scans).or_else(|| scans.iter().find_map(changed))
+        self.failed_feeder(&scans).or_else(|| scans.iter().find_map(changed)).or_else(|| self.replaced_feeder(view))
     }
 
     fn failed_feeder(&self, legs: &[LegDef]) -> Option<Error> {
@@ -258,7 +274,8 @@ impl MetaState {
         for view in self.tables.values().filter(|def| def.reads(table)) {
             // Visit a view once, even if several paths lead to it.
             if !all.contains(&view.id) {
-                let by = self.add_dependants(view.id, all);
+                let creates_successor = self.locks.get(&Lock::Name(view.name.clone())).copied();
+                let by = creates_successor.or_else(|| self.add_dependants(view.id, all));
                 if by.is_some() {
                     return by;
                 }

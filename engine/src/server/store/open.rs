@@ -345,7 +345,7 @@ impl Store {
         // It must not lead before requests can reach the store.
         group.serve(self.is_serving.load(Ordering::Relaxed));
         if let State::Meta(meta) = &state {
-            meta.serve(group.clone(), self.context.router.clone(), self.clock.clone());
+            meta.serve(group.clone(), self.context.router.clone(), self.clock.clone(), self.switcher.clone());
         }
         let hosted = Arc::new(Replica {
             verification: Default::default(),

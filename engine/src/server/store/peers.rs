@@ -10,6 +10,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::protocol::full::FullRequest;
 use crate::protocol::{Replacement, Response};
 use crate::raft::answer_beat;
+use crate::region::command::{LaterCommand, decode_outcome};
 use crate::types::{ProcedureId, RegionId};
 
 type Verdict = Shared<BoxFuture<'static, Result<()>>>;
@@ -27,6 +28,10 @@ impl Store {
             FullRequest::Verify { replica, by } => self.replica(replica)?.verify(by).await.map(|()| Response::Done),
             FullRequest::LastEntry(replica) => {
                 Ok(Response::ReadIndex(self.replica(replica)?.group.last_entry().unwrap_or_default()))
+            }
+            FullRequest::Gate { region, gate } => {
+                let (group, _) = self.region(region)?;
+                decode_outcome(&group.propose(LaterCommand::Gate(gate).encode()).await?).map(|_| Response::Done)
             }
             FullRequest::Recover(replica) => {
                 self.replica(replica)?.group.become_sole_voter(self.identity.node).await.map(|()| Response::Done)

@@ -27,6 +27,11 @@ pub(in crate::sql) fn expression(text: &str) -> Result<ast::Expr> {
     read(text, |parser| parser.parse_expr().map_err(syntax))
 }
 
+/// The one query in `text`.
+pub(super) fn query(text: &str) -> Result<Box<ast::Query>> {
+    read(text, |parser| parser.parse_query().map_err(syntax))
+}
+
 fn read<T>(text: &str, parse: impl Fn(&mut Parser) -> Result<T>) -> Result<T> {
     let dialect = GenericDialect {};
     parse(&mut Parser::new(&dialect).with_recursion_limit(NESTING).try_with_sql(text).map_err(syntax)?)

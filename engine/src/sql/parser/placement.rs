@@ -1,10 +1,12 @@
 //! The statements that change the number of a table's replicas, or of a view's regions.
 
+use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
+use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::table::{Layout, alterations, layout};
-use super::unsupported;
 use super::view::view_name;
+use super::{syntax, unsupported, words, written_table};
 use crate::catalog::ClusterChange;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::{Statement, Written};
@@ -32,17 +34,25 @@ pub(super) fn alter_view(parser: &mut Parser) -> Result<Statement> {
     set_replicas(&name, true, &changes)?.ok_or_else(|| unsupported("this form of ALTER MATERIALIZED VIEW", instead))
 }
 
-/// After REFILL: `MATERIALIZED VIEW name [WITH (regions = n)]`.
+/// After REFILL: `MATERIALIZED VIEW [CONCURRENTLY] name [WITH (regions = n)]`.
 pub(super) fn refill(parser: &mut Parser) -> Result<Statement> {
-    let name = view_name(parser)?;
+    words(parser, &["MATERIALIZED", "VIEW"])?;
+    // A view may be called `concurrently`.
+    let has_name = matches!(parser.peek_tokens(), [_, Token::Word(_), next] if next != Token::LParen);
+    let is_concurrent = has_name && parser.parse_keyword(Keyword::CONCURRENTLY);
+    let name = written_table(&parser.parse_object_name(false).map_err(syntax)?)?;
+
     let Layout { partition, options } = layout(parser)?;
-    match (partition, options.as_slice()) {
-        (None, []) => Ok(Statement::RefillView { name }),
-        (None, [(option, value)]) if option == "regions" => {
-            Ok(Statement::RepartitionView { regions: count(&name, option, value)?, name })
-        }
-        _ => Err(unsupported("REFILL with a change other than regions", "DROP and CREATE the view")),
-    }
+    let regions = match (partition, options.as_slice()) {
+        (None, []) => None,
+        (None, [(option, value)]) if option == "regions" => Some(count(&name, option, value)?),
+        _ => return Err(unsupported("REFILL with a change other than regions", "DROP and CREATE the view")),
+    };
+    Ok(match regions {
+        _ if is_concurrent => Statement::ChangeCluster(ClusterChange::RefillConcurrently { name, regions }),
+        Some(regions) => Statement::RepartitionView { name, regions },
+        None => Statement::RefillView { name },
+    })
 }
 
 fn count(name: &str, option: &str, value: &str) -> Result<u32> {

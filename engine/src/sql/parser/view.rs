@@ -5,16 +5,17 @@ use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::table::{Layout, layout, option_name, option_value};
-use super::{expected, fold, is_word, source, syntax, unsupported, word, words, written_table};
+use super::{expected, fold, is_word, kept, source, syntax, unsupported, word, words, written_table};
+use crate::catalog::{ClusterChange, WrittenView};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::compat::refused::refuse;
 use crate::sql::names::suggest;
 use crate::sql::setting::duration;
 use crate::sql::view::CreateView;
-use crate::sql::{JobVerb, Statement, WaitFor};
+use crate::sql::{JobVerb, Partition, Statement, WaitFor};
 
 /// Behind CREATE MATERIALIZED VIEW: `[IF NOT EXISTS] name [PARTITION ON COLUMNS ..] [WITH (..)] AS query`.
-pub(super) fn create_view(parser: &mut Parser) -> Result<Statement> {
+pub(super) fn create_view(parser: &mut Parser) -> Result<CreateView> {
     let if_not_exists = parser.parse_keywords(&[Keyword::IF, Keyword::NOT, Keyword::EXISTS]);
     let name = written_table(&parser.parse_object_name(false).map_err(syntax)?)?;
     if parser.peek_token().token == Token::LParen {
@@ -26,7 +27,33 @@ pub(super) fn create_view(parser: &mut Parser) -> Result<Statement> {
     }
     let query = parser.parse_query().map_err(syntax)?;
     refuse(&query)?;
-    Ok(Statement::CreateView(Box::new(CreateView { name, if_not_exists, partition, options, query })))
+    Ok(CreateView { name, if_not_exists, partition, options, query })
+}
+
+/// After CREATE OR REPLACE MATERIALIZED VIEW.
+pub(super) fn replace_view(parser: &mut Parser) -> Result<Statement> {
+    let CreateView { name, if_not_exists, partition, options, query } = create_view(parser)?;
+    if if_not_exists {
+        return Err(unsupported("OR REPLACE together with IF NOT EXISTS", "write one of them"));
+    }
+    let mut view = WrittenView { name, partition: None, options, query: kept::text_of_query(&query)? };
+    if let Some(Partition { columns, expressions }) = partition {
+        view.partition = Some((columns, expressions.iter().map(kept::text_of_expression).collect::<Result<_>>()?));
+    }
+    Ok(Statement::ChangeCluster(ClusterChange::ReplaceView { view: Box::new(view) }))
+}
+
+impl WrittenView {
+    /// The statement without OR REPLACE.
+    pub fn parse(&self) -> Result<CreateView> {
+        let WrittenView { name, partition, options, query } = self.clone();
+        let mut view = CreateView { name, if_not_exists: false, partition: None, options, query: kept::query(&query)? };
+        if let Some((columns, texts)) = partition {
+            let expressions = texts.iter().map(|text| kept::expression(text)).collect::<Result<_>>()?;
+            view.partition = Some(Partition { columns, expressions });
+        }
+        Ok(view)
+    }
 }
 
 /// Behind DROP MATERIALIZED VIEW: `[IF EXISTS] name [CASCADE]`.

@@ -20,10 +20,13 @@ pub use self::restore::Restore;
 pub use self::save::save;
 use crate::client::unexpected_answer;
 
-/// The cluster's tables and views. The statement of a view creates its hidden stages.
+/// The cluster's tables, and the views that serve. The statement of a view creates its hidden stages.
 async fn catalog(frontend: &Frontend, within: Duration) -> Result<Vec<TableDef>> {
     match frontend.ask_meta(MetaRequest::Tables, within).await? {
-        MetaAnswer::Tables(tables) => Ok(tables.into_iter().filter(|table| !table.is_hidden()).collect()),
+        MetaAnswer::Tables(tables) => {
+            let successors = engine::catalog::successors(&tables);
+            Ok(tables.into_iter().filter(|table| !table.is_hidden() && !successors.contains(&table.id)).collect())
+        }
         _ => Err(unexpected_answer()),
     }
 }

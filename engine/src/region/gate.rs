@@ -1,0 +1,36 @@
+//! Closes a region of a view to new reads, while a successor takes the view's place.
+//!
+//! A closed region still applies batches, and serves the later pages of scans that have begun.
+
+use bytes::Bytes;
+
+use super::Region;
+use super::command::encode_outcome;
+use crate::error::{Error, Result};
+use crate::event::LaterEvent;
+use crate::protocol::full::Gate;
+use crate::protocol::region::WriteAnswer;
+use crate::types::LogId;
+
+impl Region {
+    /// Applies `gate`, unless the region knows a later step.
+    pub(super) fn apply_gate(&self, id: LogId, command: Bytes, mut gate: Gate) -> Bytes {
+        let outcome = self.finish(id, command, |state| {
+            if gate.step > state.sections.gate.step {
+                state.sections.gate = gate;
+            }
+            gate = state.sections.gate;
+            encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: state.side.sequence }))
+        });
+        self.spec.events.emit_later(LaterEvent::ViewGated { region: self.id, log_id: id, is_closed: gate.is_closed });
+        outcome
+    }
+
+    /// Refuses a new read of a closed region. Call it after the read has chosen its sequence.
+    ///
+    /// After this error a frontend asks meta. It retries while the view exists, and then looks the name up again.
+    pub(crate) fn check_open(&self) -> Result<()> {
+        let is_closed = self.state.lock().expect("no panic holds the lock").sections.gate.is_closed;
+        if is_closed { Err(Error::RegionNotFound { region: self.id }) } else { Ok(()) }
+    }
+}
