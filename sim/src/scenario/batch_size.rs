@@ -135,6 +135,9 @@ impl Estimate<'_> {
                 let batch = options.fill_chunk_rows.min(options.write_batch_rows);
                 self.fills.insert(name, (self.sizes(&[table]), batch));
             }
+            Statement::ChangeCluster(engine::catalog::ClusterChange::ReplaceView { view, .. }) => {
+                view.parse().into_iter().for_each(|view| self.statement(Statement::CreateView(Box::new(view))));
+            }
             Statement::CreateView(view) => {
                 let largest = sources.iter().map(|(_, size)| *size).max_by_key(|size| size.rows).unwrap_or_default();
                 if number(&view.options, "fill_chunk_rows").is_none() {

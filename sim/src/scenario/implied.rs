@@ -83,6 +83,9 @@ fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
             {
                 (exists, is_awaited) = (true, false);
             }
+            Some(Statement::ChangeCluster(change)) if change.replaced_view().is_some_and(|view| view == name) => {
+                (exists, table, is_awaited) = (true, None, false);
+            }
             Some(Statement::WaitFor { what: WaitFor::View(ready) | WaitFor::Index { name: ready, .. }, .. }) => {
                 is_awaited |= ready == name;
             }

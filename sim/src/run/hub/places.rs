@@ -152,7 +152,10 @@ impl State {
             Region::Meta => Some(RegionId::META),
             Region::It => it.region,
             Region::Of(table, number) => {
-                let id = self.places.tables.iter().filter(|(_, name)| *name == table).map(|(id, _)| *id).max()?;
+                // A successor that was dropped has a greater id than the view that still serves.
+                let existing = self.meta.tables().filter(|known| known.name == *table).map(|known| known.id.0).max();
+                let ever = self.places.tables.iter().filter(|(_, name)| *name == table).map(|(id, _)| *id);
+                let id = existing.or_else(|| ever.max())?;
                 Some(RegionId::new(TableId(id), *number))
             }
         }
@@ -196,7 +199,10 @@ impl State {
 
     /// Names of the views that may be read.
     pub fn ready_views(&self) -> Vec<String> {
-        let ready = self.meta.views().filter(|(_, view)| view.state == ViewState::Ready);
+        let ready = self
+            .meta
+            .views()
+            .filter(|(table, view)| view.state == ViewState::Ready && !self.meta.is_successor(table.id));
         let ready = ready.filter(|(table, _)| !table.is_hidden() && !self.views.is_in_error(table));
         ready.map(|(table, _)| table.name.clone()).collect()
     }

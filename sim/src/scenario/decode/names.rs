@@ -34,6 +34,9 @@ impl Decoder<'_> {
     pub(super) fn makes(&mut self, statement: &Statement) {
         match statement {
             Statement::CreateView(view) => self.names.filled.push(view.name.clone()),
+            Statement::ChangeCluster(engine::catalog::ClusterChange::ReplaceView { view, .. }) => {
+                view.parse().into_iter().for_each(|view| self.makes(&Statement::CreateView(Box::new(view))))
+            }
             Statement::CreateIndex { name, .. } => self.names.filled.push(name.clone()),
             _ => {}
         }

@@ -138,6 +138,11 @@ impl<'a> Catalog<'a> {
                     }
                     self.create(view.resolve(&feeders, &self.evaluator())?)?
                 }
+                // The name gets the new columns at an unknown time, or never.
+                Statement::ChangeCluster(ClusterChange::ReplaceView { view, .. }) => {
+                    let view = sql::CreateView { if_not_exists: true, ..view.parse()? };
+                    self.plan(&Statement::CreateView(Box::new(view))).map(|_| None)?
+                }
                 Statement::DropTable { name, if_exists, cascade }
                 | Statement::DropView { name, if_exists, cascade } => self.drop_table(name, *if_exists, *cascade)?,
                 Statement::DropSource { name, if_exists, cascade } => {
@@ -169,6 +174,7 @@ impl<'a> Catalog<'a> {
                 Statement::WaitFor { what: WaitFor::View(name), .. }
                 | Statement::Flush { view: Some(name), .. }
                 | Statement::RefillView { name }
+                | Statement::ChangeCluster(ClusterChange::RefillConcurrently { name, .. })
                 | Statement::RepartitionView { name, .. }
                 | Statement::CheckView { name } => match self.table(name)? {
                     Some(table) if table.view.is_none() => {
@@ -392,6 +398,9 @@ fn defined_by(statement: &Statement) -> Option<&str> {
             Some(name)
         }
         Statement::AlterTable(alter) => Some(&alter.name),
+        Statement::ChangeCluster(change @ ClusterChange::ReplaceView { .. }) => {
+            change.replaced_view().map(String::as_str)
+        }
         _ => None,
     }
 }
