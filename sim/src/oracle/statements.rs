@@ -171,9 +171,8 @@ impl Ddl {
             | ChangeCluster { change: ClusterChange::SetReplicas { name, .. }, request }
             | StartTruncate { name, request }
             | StartMove { name, request, .. } => (request, Some(name)),
-            StartControl { request, .. } | ChangeUser { request, .. } | ChangeCluster { request, .. } => {
-                (request, None)
-            }
+            ChangeCluster { change, request } => (request, change.replaced_view()),
+            StartControl { request, .. } | ChangeUser { request, .. } => (request, None),
             _ => return None,
         };
         Some(Ddl { name: *name, table: table.cloned(), is_truncate: matches!(command, StartTruncate { .. }) })
@@ -453,6 +452,7 @@ impl Statements {
             is_stale: !staleness.is_zero(),
             writes: &record.writes,
             is_complete: answer.is_ok(),
+            version: None,
         };
         let verdict = match record.is_blurred {
             true => Err(Skip::Unattributed),
@@ -544,6 +544,7 @@ fn subject(statement: Statement) -> Option<Subject> {
         | Statement::CreateIndex { table: name, .. }
         | Statement::DropIndex { table: name, .. }
         | Statement::MoveReplica { table: name, .. } => Subject::Definition(name),
+        Statement::ChangeCluster(change) => Subject::Definition(change.replaced_view()?.clone()),
         _ => return None,
     })
 }

@@ -11,6 +11,7 @@
 //! * At calm, a view equals its query and what SELECT returns. A small view also equals the [plain
 //!   plan](super::reference).
 //! * No SELECT reads a view before one of its regions is READY. A successful FLUSH has waited for it ([`flush`]).
+//! * A successor has caught up when it replaces a view ([`switch`]).
 //! * A view fails only if the scenario claims so, and only for one of the [`CAUSES`]. A view that heals does not
 //!   fail for an error of its own.
 //!
@@ -24,6 +25,7 @@ mod health;
 mod nested;
 mod query;
 mod stage;
+mod switch;
 #[cfg(test)]
 mod tests;
 
@@ -80,6 +82,7 @@ pub struct ViewOracle {
     may_fail: bool,
     is_due: bool,
     flushes: BTreeMap<super::statements::Ticket, flush::Flush>,
+    switches: switch::Switches,
     evaluations: u64,
 }
 
@@ -108,7 +111,13 @@ impl super::Oracle for ViewOracle {
     fn observe(&mut self, context: &super::Context<'_>, event: &Event) -> Result<(), Violation> {
         let fills = context.earlier().expect("the oracle of fills is registered before that of views");
         self.flushes.values_mut().for_each(|flush| flush.follow(context.model, fills));
+        self.switches.follow(context.model, fills);
         self.on_event(context.model, fills, event)
+    }
+
+    fn on_notice(&mut self, _: std::time::Duration, notice: super::Notice<'_>) -> Result<(), Violation> {
+        let super::Notice::MetaApplied(.., meta) = notice else { return Ok(()) };
+        self.switches.check(meta)
     }
 
     fn evaluations(&self) -> u64 {

@@ -491,7 +491,8 @@ impl Clients {
 
     /// Reads each readable view, and compares it with the model.
     async fn compare_views(&self) -> Result<()> {
-        let views = self.hub.state().views();
+        let mut views = self.hub.state().views();
+        views.retain(|(view, _)| !self.hub.state().catalog().is_successor(view.id));
         if !views.is_empty() || self.hub.state().indexes.is_due() {
             self.look("SHOW JOBS").await?;
         }

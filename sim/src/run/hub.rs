@@ -336,6 +336,9 @@ impl Listen for Hub {
             meter.on_later_event(event);
         }
         self.state().journal.iter_mut().for_each(|journal| journal.record_later(node, event));
+        if matches!(event, LaterEvent::ViewGated { .. }) && self.state().knows_history {
+            self.check(|state| state.views.on_later_event(event, &state.meta, &state.model, &state.fills));
+        }
     }
 
     fn on_event(&self, node: NodeId, event: &Event) {

@@ -28,6 +28,7 @@ pub(crate) enum Kind {
     SetReplicas,
     SetRateLimit,
     User,
+    /// REFILL in any form, or CREATE OR REPLACE.
     Refill,
     /// PAUSE, RESUME or CANCEL.
     ControlJob,
@@ -95,6 +96,7 @@ impl Kind {
             Statement::MoveReplica { .. } => AdminMove,
             Statement::ChangeCluster(ClusterChange::SetReplicas { .. }) => SetReplicas,
             Statement::ChangeCluster(ClusterChange::Recover { .. }) => AdminRecover,
+            Statement::ChangeCluster(change) if change.replaced_view().is_some() => Refill,
             Statement::ChangeCluster(_) => AdminReshape,
         }
     }

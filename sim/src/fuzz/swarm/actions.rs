@@ -44,6 +44,7 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("drop view", Walk::drop_view, 5, 1, false),
     ("drop index", Walk::drop_index, 5, 1, false),
     ("refill", Walk::refill, 25, 2, false),
+    ("replace", Walk::replace_view, 15, 1, false),
     ("job", Walk::control_job, 40, 3, false),
     ("lag", Walk::lag, 35, 2, false),
     ("expire", Walk::lag_behind_expiry, 30, 2, false),

@@ -59,6 +59,8 @@ const ALL: &[Drill] = &[
     drill("lag", "view fills", 6, Cluster::OneNode, VIEW, 2),
     drill("expire", "view fills", 5, Cluster::OneNode, VIEW, 1),
     drill("undo", "view fills", 7, Cluster::OneNode, &[], 1),
+    drill("replace", "view fills", 6, Cluster::Spread, VIEW, 2),
+    drill("replace", "view fills", 3, Cluster::Replicated, VIEW, 1),
     drill("watch", "view logic", 14, Cluster::OneNode, &[], 1),
     drill("chain", "view logic", 6, Cluster::OneNode, &[], 1),
     drill("slide", "view logic", 5, Cluster::OneNode, &[], 1),

@@ -81,7 +81,7 @@ impl Walk {
         self.create_view_at(name, query, may_fail, rate);
     }
 
-    /// `rate` limits the fill, in rows a second.
+    /// `rate` limits the fill, in rows a second. A view that has the name is replaced.
     pub(super) fn create_view_at(&mut self, name: String, query: Query, may_fail: bool, rate: Option<u64>) {
         let regions = match query.has_one_row || self.is_large() {
             true => 1,
@@ -125,7 +125,9 @@ impl Walk {
             is_nullable: true,
             default: None,
         };
-        let sql = format!("CREATE MATERIALIZED VIEW {name}{partition}{} AS {}", with(&options), query.sql);
+        let replaces = self.catalog.get(&name).is_some();
+        let verb = if replaces { "CREATE OR REPLACE" } else { "CREATE" };
+        let sql = format!("{verb} MATERIALIZED VIEW {name}{partition}{} AS {}", with(&options), query.sql);
         let view = Relation {
             name: name.clone(),
             columns: (0..).zip(&query.columns).map(column).collect(),
@@ -143,7 +145,8 @@ impl Walk {
         let is_fragile = view.is_fragile;
         self.catalog.put(view);
         self.catalog.put_job(Job { name, is_limited: rate.is_some(), since: self.steps.len(), ..Job::default() });
-        self.define(Statement::new(sql).or_if(is_fragile, VIEW_FAILED));
+        let statement = Statement::new(sql).or_if(is_fragile, VIEW_FAILED);
+        if replaces { self.push(statement) } else { self.define(statement) }
     }
 
     /// Rows a second, so that a fill takes from a tenth of a second to a few seconds.
@@ -237,7 +240,7 @@ impl Walk {
         newest.inspect(|job| self.drop_job(job)).is_some()
     }
 
-    fn drop_job(&mut self, job: &Job) {
+    pub(super) fn drop_job(&mut self, job: &Job) {
         let sql = match &job.index {
             Some((table, _)) => format!("DROP INDEX IF EXISTS {} ON {table}", job.name),
             None => format!("DROP MATERIALIZED VIEW IF EXISTS {} CASCADE", job.name),
@@ -347,7 +350,7 @@ impl Walk {
 
     fn send_flush(&mut self, statement: Statement) {
         // A view may be paused, or may be created and fail, before the statement ends.
-        let pauses = ["job", "lag", "expire", "chain", "carry", OVERLAP];
+        let pauses = ["job", "lag", "expire", "chain", "carry", "replace", OVERLAP];
         let may_pause =
             self.catalog.jobs.iter().any(|job| job.is_paused) || pauses.iter().any(|action| self.has_action(action));
         self.send(statement.or_if(may_pause, &["view_not_ready"]).or(&["view_failed"]));

@@ -39,6 +39,7 @@ mod options;
 mod overlaps;
 mod postgres;
 mod queries;
+mod replace;
 mod rules;
 mod script;
 mod sizes;

@@ -75,6 +75,24 @@ impl Walk {
         }
     }
 
+    /// May add a rule at a step of the switch from `view` to its successor.
+    pub(super) fn aim_at_switch(&mut self, view: &Relation) {
+        if !self.faults.are_injected() || self.faults.only_intrude || !self.adds(70) {
+            return;
+        }
+        let step = self.dice.pick(&["closing", "closing", "catching_up", "switched"]);
+        let mut nodes = vec![Target::It, Target::RandomNode, build::leader(&view.name)];
+        nodes.extend(view.feeders.first().map(|feeder| build::leader(feeder)));
+        let node = self.dice.pick(&nodes);
+        let fault = match self.dice.percent(20) {
+            // It outlasts `view_switch_ms`, so meta may have to reopen the view.
+            true => build::pause(node, 5_500),
+            false => self.rule_fault(&topics::JOB, Place { node, region: Regions::All }).fault,
+        };
+        self.scenario.add_rule(build::rule(named(&format!("ProcedureStep with step = {step}")), 1, fault));
+        self.note("trigger", &format!("switch {step}"));
+    }
+
     /// A fault for a rule. Damage is left to steps and storms, because a rule may fire more than once.
     fn rule_fault(&mut self, topic: &'static topics::Topic, place: Place) -> Drawn {
         let class = match self.dice.pick(&self.faults.classes) {

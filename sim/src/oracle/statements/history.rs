@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use engine::catalog::TableDef;
 use engine::meta::MetaState;
 use engine::types::{RegionId, Schema, Sequence, TableId};
 
@@ -19,6 +20,9 @@ struct Definition {
     schema: Schema,
     /// When the name last got another table, other columns or another merge mode.
     changed: Option<Duration>,
+    successor: Option<TableId>,
+    /// The view that this one has replaced as its successor, with the `changed` of that.
+    former: Option<(TableId, Option<Duration>)>,
 }
 
 impl History {
@@ -46,7 +50,12 @@ impl History {
 
     /// Meta has applied an entry.
     pub(super) fn follow_catalog(&mut self, at: Duration, meta: &MetaState) {
-        for table in meta.tables() {
+        for table in meta.tables().filter(|table| !meta.is_successor(table.id)) {
+            let mut former = None;
+            if let Some(known) = self.definitions.get_mut(&table.name) {
+                former = (known.successor == Some(table.id)).then_some((known.table, known.changed));
+                known.successor = meta.successor(table.id).map(|successor| successor.id);
+            }
             let changed = match self.definitions.get(&table.name) {
                 None => None,
                 Some(known) if known.table != table.id => Some(at),
@@ -54,9 +63,16 @@ impl History {
                 Some(known) if have_same_rows(&known.schema, &table.schema) => known.changed,
                 Some(_) => Some(at),
             };
-            let definition = Definition { table: table.id, schema: table.schema.clone(), changed };
+            let definition =
+                Definition { table: table.id, schema: table.schema.clone(), changed, successor: None, former };
             self.definitions.insert(table.name.clone(), definition);
         }
+    }
+
+    /// The view that `view` has replaced, if that was the only change of their name at or after `since`.
+    pub(super) fn replaced_by(&self, view: &TableDef, since: Duration) -> Option<TableId> {
+        let (former, changed) = self.definitions.get(&view.name)?.former?;
+        (self.was_redefined(&view.name, since) && changed < Some(since)).then_some(former)
     }
 
     /// Whether the table of this name was replaced or got other columns at or after `since`.

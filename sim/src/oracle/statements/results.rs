@@ -3,6 +3,7 @@
 //! - A query reads each region in one state that the region had between the start of the statement and its answer. With
 //!   `read_staleness` the window starts earlier, and each scan may read another state. The result must be that of one
 //!   such choice.
+//! - A query that overlaps a switch reads either the view or its successor. A later one reads the successor.
 //! - An INSERT writes the rows of its VALUES or of its query, and the defaults of the other columns. Of two VALUES with
 //!   one key, the later one is written later.
 //! - An UPDATE or DELETE changes a row only if its WHERE holds of the version that the change replaces, and computes
@@ -57,6 +58,8 @@ pub(super) struct Comparison<'a> {
     pub(super) writes: &'a [Write],
     /// It was acknowledged. Otherwise it may have written only some of its rows.
     pub(super) is_complete: bool,
+    /// Of a view and its successor: the one that is taken to have been read.
+    pub(super) version: Option<&'a TableDef>,
 }
 
 /// A row that the statement wrote.
@@ -121,7 +124,17 @@ impl<'a> Comparison<'a> {
         let convert = |at: usize, cells: &ArrayRef| cast(cells, schema.fields().get(at)?.data_type()).ok();
         let names = schema.fields().iter().map(|field| field.name().clone()).collect();
         let found = Found { names, rows: found, is_ordered: true, is_complete: true, convert: &convert };
-        self.query(query, None, self.scene.now, &found, tally)
+
+        let Scene { meta, model, now, reference } = *self.scene;
+        let versions = reference.tables(query)?.into_iter().find_map(|name| {
+            let view = meta.table(&name)?;
+            Some([view, model.table(self.history.replaced_by(view, self.since)?)?])
+        });
+        let Some(versions) = versions else { return self.query(query, None, now, &found, tally) };
+        match versions.map(|view| Comparison { version: Some(view), ..*self }.query(query, None, now, &found, tally)) {
+            [Ok(None), _] | [_, Ok(None)] => Ok(None),
+            [new, old] => old.and(new),
+        }
     }
 
     fn insert(&self, insert: &Insert, tally: &mut Tally) -> Verdict {
@@ -282,6 +295,9 @@ impl<'a> Comparison<'a> {
 
     /// The table of this name, if the model can say what it held during the whole statement.
     fn table(&self, name: &str) -> Result<&'a TableDef, Skip> {
+        if let Some(view) = self.version.filter(|view| view.name == name) {
+            return Ok(view);
+        }
         let table = self.scene.meta.table(name).ok_or(Skip::NotInModel)?;
         let is_altered = |region: &RegionModel| region.newest().is_some_and(|own| !have_same_rows(own, &table.schema));
         match self.history.was_redefined(name, self.since) || self.regions(table).any(|(_, region)| is_altered(region))

@@ -21,6 +21,7 @@ use crate::oracle::{Violation, fail};
 use crate::statement::{Kind, kind};
 
 /// A FLUSH that has no answer yet.
+#[derive(Clone)]
 pub(super) struct Flush {
     /// The views that it promises.
     promised: BTreeSet<TableId>,
@@ -31,6 +32,22 @@ pub(super) struct Flush {
 }
 
 impl Flush {
+    /// Follows the writes that are committed now.
+    pub(super) fn of_committed(meta: &MetaState, model: &Model, fills: &FillOracle) -> Flush {
+        let regions = meta.tables().filter(|table| table.view.is_none()).flat_map(|table| &table.regions);
+        let mut flush = Flush {
+            promised: BTreeSet::new(),
+            behind: meta.views().map(|(view, _)| (view.id, view.clone())).collect(),
+            due: regions.map(|region| (region.id, fills.sequence(region.id))).collect(),
+        };
+        flush.follow(model, fills);
+        flush
+    }
+
+    pub(super) fn is_behind(&self, view: TableId) -> bool {
+        self.behind.contains_key(&view)
+    }
+
     /// Notes the views that have caught up.
     pub(super) fn follow(&mut self, model: &Model, fills: &FillOracle) {
         let due = &mut self.due;
@@ -61,16 +78,10 @@ impl ViewOracle {
         }
         let Ok(Statement::Flush { view: only, .. }) = parse(sql) else { return };
         let ready = meta.views().filter(|(_, view)| view.state == ViewState::Ready).map(|(table, _)| table);
-        let regions = meta.tables().filter(|table| table.view.is_none()).flat_map(|table| &table.regions);
-        let mut flush = Flush {
-            promised: ready
-                .filter(|view| !view.is_hidden() && only.as_ref().is_none_or(|name| view.name == *name))
-                .map(|view| view.id)
-                .collect(),
-            behind: meta.views().map(|(view, _)| (view.id, view.clone())).collect(),
-            due: regions.map(|region| (region.id, fills.sequence(region.id))).collect(),
-        };
-        flush.follow(model, fills);
+        let serving = ready.filter(|view| !view.is_hidden() && !meta.is_successor(view.id));
+        let promised =
+            serving.filter(|view| only.as_ref().is_none_or(|name| view.name == *name)).map(|view| view.id).collect();
+        let flush = Flush { promised, ..Flush::of_committed(meta, model, fills) };
         self.flushes.insert(ticket, flush);
     }
 
@@ -94,12 +105,13 @@ impl ViewOracle {
                 return fail(NAME, "FLUSH returned before a view had caught up", evidence);
             }
         }
-        Ok(())
+        flush.promised.iter().for_each(|view| self.switches.owe(*view, &flush, "a successful FLUSH began", meta));
+        self.switches.check(meta)
     }
 }
 
 /// Whether the table or view exists, and neither it nor anything that it reads has failed.
-fn is_fed(meta: &MetaState, id: TableId) -> bool {
+pub(super) fn is_fed(meta: &MetaState, id: TableId) -> bool {
     match meta.views().find(|(view, _)| view.id == id) {
         None => meta.tables().any(|table| table.id == id),
         Some((_, view)) if matches!(view.state, ViewState::Failed(_)) => false,

@@ -206,8 +206,14 @@ impl Finale {
         }
         let mut views = self.relations();
         views.retain(|one| victims == 1 && one.view.as_ref().is_some_and(|view| view.rate_limit.is_none()));
-        match views.get(self.draw(2 * views.len())) {
-            Some(view) => self.execute(&format!("REFILL MATERIALIZED VIEW {}", quoted(&view.name))).await.map(drop),
+        let refills = ["", "CONCURRENTLY "]
+            .into_iter()
+            .flat_map(|how| {
+                views.iter().map(move |view| format!("REFILL MATERIALIZED VIEW {how}{}", quoted(&view.name)))
+            })
+            .collect::<Vec<_>>();
+        match refills.get(self.draw(refills.len())) {
+            Some(sql) => self.execute(sql).await.map(drop),
             None => Ok(()),
         }
     }

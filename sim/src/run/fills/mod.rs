@@ -68,6 +68,8 @@ pub(super) struct Journal {
     down: BTreeSet<NodeId>,
     /// The rules that change rows, each with the first table that it writes.
     writers: BTreeMap<String, String>,
+    /// The views that a step replaces. Rules pass over their first fill.
+    replaced: BTreeSet<String>,
     /// The last entry that any replica of a region applied.
     applied: BTreeMap<RegionId, u64>,
     /// By source and destination. A sent batch does not name its leg, so the legs of a view share a link.
@@ -185,6 +187,7 @@ impl Journal {
                 .iter()
                 .filter_map(|rule| Some((rule.name.clone(), outline::first_written(plan, rule)?)))
                 .collect(),
+            replaced: outline::replaced_views(plan),
             applied: BTreeMap::new(),
             links: BTreeMap::new(),
             chunks: BTreeMap::new(),
@@ -281,6 +284,10 @@ impl Journal {
     pub fn due(&self, model: &Model, id: FillId, rule: &Rule) -> Option<u64> {
         let Trigger::Fill(place) = &rule.on else { return None };
         let fill = self.fills.get(&id).filter(|fill| fill.name == place.fill)?;
+        let is_older = |other: &Fill| other.name == fill.name && other.first_stage < fill.first_stage;
+        if self.replaced.contains(&fill.name) && !self.fills.values().any(is_older) {
+            return None;
+        }
         let in_flight = |region| self.links.get(&(id.source, region)).is_some_and(|link| link.in_flight > 0);
         let position = fill.course.reached(place.progress, in_flight)?;
         let is_due = is_watched(model, id, place.region.as_ref(), rule.each.is_some())

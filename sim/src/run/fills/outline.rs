@@ -241,6 +241,21 @@ fn of_workload<'a>(kind: &WorkloadKind) -> Vec<Item<'a>> {
     tables.into_iter().map(|table| Item::Write(Write { table: table.to_string(), ..Write::default() })).collect()
 }
 
+/// The views that a step gives a successor.
+pub(super) fn replaced_views(plan: &Plan) -> BTreeSet<String> {
+    let fills = |read: Read| {
+        let steps = Outline::of(plan, read).steps.into_iter();
+        Vec::from_iter(steps.filter_map(|item| if let Item::Fill(name) = item { Some(name) } else { None }))
+    };
+    let replacing = fills(|sql, _, _| match parse(sql)? {
+        Statement::ChangeCluster(change) => change.replaced_view().cloned().map(Item::Fill),
+        _ => None,
+    });
+    // CREATE OR REPLACE may also create the only view of its name.
+    let is_second = |name: &String| fills(of_statement).iter().filter(|other| *other == name).count() > 1;
+    replacing.into_iter().filter(is_second).collect()
+}
+
 pub(super) fn of_statement(sql: &str, start: Option<String>, may_fail: bool) -> Option<Item<'static>> {
     let statement = parse(sql)?;
     let facts = Facts::of(&statement);
@@ -249,6 +264,7 @@ pub(super) fn of_statement(sql: &str, start: Option<String>, may_fail: bool) -> 
         Statement::Job { .. } => (facts.kind == Kind::SetRateLimit).then_some(Item::Throttle),
         Statement::AlterTable(alter) => facts.sets_ttl.then_some(Item::Expire(alter.name)),
         Statement::CreateView(view) => Some(Item::Fill(view.name)),
+        Statement::ChangeCluster(change) => change.replaced_view().cloned().map(Item::Fill),
         Statement::RefillView { name }
         | Statement::RepartitionView { name, .. }
         | Statement::CreateIndex { name, .. } => Some(Item::Fill(name)),

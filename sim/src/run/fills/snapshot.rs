@@ -130,6 +130,7 @@ impl Ending {
             (Ending::Unfinished, _) => "not ready",
             (Ending::Failed, _) => "failed",
             (Ending::Dropped, _) => "dropped",
+            (Ending::Replaced, _) => "served until the switch to its successor",
         }
     }
 }

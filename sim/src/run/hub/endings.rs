@@ -19,10 +19,15 @@ pub(in crate::run) enum Ending {
     Unfinished,
     Failed,
     Dropped,
+    /// A successor has taken its name.
+    Replaced,
 }
 
 impl State {
     pub(in crate::run) fn ending_of_view(&mut self, id: TableId) -> Ending {
+        if self.views.was_replaced(id) {
+            return Ending::Replaced;
+        }
         let Some((table, view)) = self.meta.views().find(|(table, _)| table.id == id) else { return Ending::Dropped };
         match view.state {
             ViewState::Filling => Ending::Unfinished,

@@ -28,10 +28,16 @@ impl State {
         with_id(sql, |name| self.job_of(name).unwrap_or(0)).into_owned()
     }
 
+    /// Of a view with a successor, the successor's job.
     fn job_of(&self, name: &str) -> Option<u64> {
-        let of_view = self.meta.views().find(|(table, _)| table.name == name).map(|(_, view)| view.job);
+        let of_view = self.meta.views().filter(|(table, _)| table.name == name).last().map(|(_, view)| view.job);
         let of_index = |table: &TableDef| Some(table.indexes.get(&table.schema.index(name)?.id)?.job);
         of_view.or_else(|| self.meta.tables().find_map(of_index)).map(|job| job.0)
+    }
+
+    fn is_creating_view(&self, name: &str) -> bool {
+        let mut creations = self.meta.procedures().filter(|procedure| procedure.state.is_creating());
+        creations.any(|procedure| procedure.whole().view.is_some() && procedure.whole().public_name() == name)
     }
 
     /// Whether `sql` names a view or an index that is being created and has no job yet. A region begins its backfill
@@ -46,7 +52,7 @@ impl State {
                         && procedure.subject.table().is_some_and(|table| table.public_name() == name)
                 }
             });
-            is_early = is_created && self.job_of(name).is_none();
+            is_early = is_created && (self.job_of(name).is_none() || self.is_creating_view(name));
             0
         });
         is_early

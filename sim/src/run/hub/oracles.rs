@@ -207,7 +207,19 @@ impl State {
             }
         }
         self.checkers.due = Some((since, due));
-        behind
+        behind.or_else(|| self.open_switch(has_pause))
+    }
+
+    /// Names a view that is closed, or whose successor could take over.
+    fn open_switch(&self, has_pause: bool) -> Option<String> {
+        let is_due = |view: &TableDef| {
+            let can_switch = self.meta.successor(view.id).is_some_and(|new| !has_pause && !self.may_have_error(new));
+            can_switch || self.meta.may_be_closed(view.id)
+        };
+        self.meta
+            .tables()
+            .find(|view| is_due(view))
+            .map(|view| format!("the switch of view {} has not ended", view.name))
     }
 
     /// At calm: compares each ready view that has caught up with its query.
