@@ -1,4 +1,4 @@
-//! `ADMIN ..`: what a cluster does by itself sooner or later, now.
+//! The `ADMIN` statements. Most of them force work that the cluster would otherwise do in its own time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,8 +43,8 @@ impl Frontend {
         Ok(Output::Done)
     }
 
-    /// Asks every replica of `table`; answers when all have done it. The error names each node that has not, because
-    /// it is silent or too slow. The other nodes have done it then.
+    /// Sends the request to every replica of `table`, and waits for all. An error names the nodes that were silent or
+    /// too slow. The other nodes have done the work.
     async fn each_replica(
         &self,
         table: &TableDef,
@@ -82,7 +82,7 @@ impl Frontend {
         }
     }
 
-    /// Asks the leader of every region of `table`; answers when all have done it.
+    /// Sends the request to the leader of every region of `table`, and waits for all.
     async fn each_region(
         &self,
         table: &TableDef,
@@ -101,9 +101,11 @@ impl Frontend {
         all_answered(join_all(asked).await).map(drop)
     }
 
-    /// Asks whoever leads to hand over, until the replica on `to` says that it leads. It may lose to another one that stands
-    /// at the same time, or be behind: then it is asked again. While it does not answer nobody is asked: a leader that hands over
-    /// does nothing else any more, and there would be none until the others have waited for an election.
+    /// Asks the current leader to hand over, until the replica on `to` reports that it leads. That replica may lag or
+    /// lose the election, so the request is repeated.
+    ///
+    /// No request is sent while `to` is silent. A leader that hands over stops serving, so the region would have no
+    /// leader until the next election.
     async fn transfer(&self, table: &TableDef, region: u32, to: NodeId, deadline: Deadline) -> Result<()> {
         let (def, replica) = replica_on(table, region, to)?;
         let mut pauses = self.options().pauses();
@@ -143,7 +145,7 @@ fn replica_on(table: &TableDef, region: u32, node: NodeId) -> Result<(&RegionDef
     Ok((def, *replica))
 }
 
-/// The region of that number, which must have a replica on `node`; without a number all that have one there.
+/// The given region, which must have a replica on `node`. Without a number, all regions that have one there.
 fn regions_on(table: &TableDef, region: Option<u32>, node: NodeId) -> Result<BTreeSet<RegionId>> {
     if let Some(region) = region {
         return replica_on(table, region, node).map(|(def, _)| [def.id].into());

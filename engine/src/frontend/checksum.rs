@@ -1,4 +1,4 @@
-//! `ADMIN CHECKSUM TABLE t`: what each replica of a table or a view has, all of them as of the same entry of their region's log.
+//! `ADMIN CHECKSUM TABLE t`: a checksum of each replica of a table or view, taken at the same log entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::protocol::region::{Checksum, Moment};
 use crate::task::join_all;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
-/// What a replica says, or why it does not.
+/// A replica's checksum, or its error.
 struct Row {
     region: RegionId,
     replica: ReplicaId,
@@ -24,8 +24,7 @@ struct Row {
 }
 
 impl Frontend {
-    /// One row for each replica. One that is away has an error in the place of its checksum, and the others are answered: half of
-    /// the statement's time is for them.
+    /// One row for each replica. An unreachable replica gets an error in its row after half of the statement's time.
     pub(super) async fn checksum(&self, name: &str, deadline: Deadline) -> Result<Output> {
         // Replicas may have moved.
         let table = self.routes().table_now(name, deadline).await?;

@@ -1,4 +1,4 @@
-//! When a statement gives up.
+//! The deadline of a statement.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use crate::options::{Options, Pauses};
 use crate::sql::Budget;
 
-/// The moment at which nobody waits for a statement any more. Goes by timers, not by the wall clock.
+/// The moment at which a statement times out. It follows the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline {
     at: Instant,
@@ -16,7 +16,7 @@ pub(super) struct Deadline {
 }
 
 impl Deadline {
-    /// `within` from now; what is beyond the range of timers is far away.
+    /// `within` from now. A duration that overflows the timer gives a distant deadline.
     pub fn after(within: Duration) -> Deadline {
         const FAR: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
         Deadline { at: Instant::now() + within.min(FAR), renewal: None }
@@ -42,19 +42,19 @@ impl Deadline {
         self.left().is_zero()
     }
 
-    /// How long a statement that needs a node waits while that is silent: half of the time that is left, so that a restart fits
-    /// into a long deadline. A short deadline is used up, so that an election fits into it.
+    /// How long to wait for a silent node. A long deadline gives half of its remaining time, which leaves room for a
+    /// restart. A short one gives all of it, which leaves room for an election.
     pub fn patience(self, options: &Options) -> Duration {
         let election = Duration::from_millis(options.election_max_ms.saturating_add(options.rpc_timeout_ms));
         (self.left() / 2).max(election.saturating_mul(3)).min(self.left())
     }
 
-    /// What planning may take until then.
+    /// The planner's budget under this deadline.
     pub fn budget(self) -> Budget {
         Budget::until(move || self.is_over())
     }
 
-    /// Waits for the next pause if it ends before the deadline. False, at once: it does not.
+    /// Sleeps for the next backoff. Returns false at once if that would pass the deadline.
     pub async fn pause(self, pauses: &mut Pauses) -> bool {
         let pause = pauses.next_pause();
         let fits = pause < self.left();
@@ -64,7 +64,7 @@ impl Deadline {
         fits
     }
 
-    /// Waits for the next pause, but not beyond the deadline.
+    /// Sleeps for the next backoff, but not beyond the deadline.
     pub async fn pause_at_most(self, pauses: &mut Pauses) {
         sleep(pauses.next_pause().min(self.left())).await;
     }

@@ -51,14 +51,14 @@ impl Session {
         .await
     }
 
-    /// Changes a table as `changes` says of what it is now; not at all, if that is nothing.
+    /// Applies the changes that `changes` computes from the table's current definition, if there are any.
     pub(super) async fn alter(
         &self,
         table: &str,
         deadline: Deadline,
         changes: impl FnOnce(&TableDef) -> Result<Vec<Alteration>>,
     ) -> Result<Output> {
-        // What is done already is done of the table as it is.
+        // A cached definition could make a needed change look done.
         let table = self.frontend().routes().table_now(table, deadline).await?;
         table.check_own()?;
         let alterations = changes(&table)?;
@@ -74,10 +74,10 @@ impl Session {
         self.change_table(request, deadline).await
     }
 
-    /// An error if a region of `table`, which is to be altered, does not answer.
+    /// Fails if a region of `table` does not answer.
     ///
-    /// A region that has the other columns sends back whoever comes with those of before, until all regions have them. So nothing
-    /// begins while one of them cannot follow: the others can be written meanwhile.
+    /// An altered region refuses writes with the old schema, and clients get the new schema only when all regions have
+    /// it. So an ALTER that one region cannot follow would block writes to the others.
     pub(super) async fn all_can_follow(&self, table: &TableDef, deadline: Deadline) -> Result<()> {
         let patience = Deadline::after(deadline.patience(self.frontend().options()));
         let asked = table.regions.iter().map(|region| self.frontend().routes().moment(region, patience));
@@ -103,7 +103,7 @@ impl Frontend {
         Ok(is_ready(&table, known(&table, name)?))
     }
 
-    /// One row for each region: how many rows it has, how many of them the index lacks, and what it has beyond.
+    /// One row for each region: its rows, and the index's missing and stray entries.
     pub(super) async fn check_index(&self, name: &str, table: &str, deadline: Deadline) -> Result<Output> {
         let table = self.routes().table_now(table, deadline).await?;
         let index = known(&table, name)?.id;
@@ -127,7 +127,7 @@ impl Frontend {
         Ok(Output::Rows { schema, batches: vec![batch] })
     }
 
-    /// What `SHOW JOBS` says of the backfills.
+    /// The rows of `SHOW JOBS` for index fills.
     pub(super) async fn index_jobs(&self, deadline: Deadline) -> Result<Vec<Job>> {
         let tables = self.routes().tables(deadline).await?;
         let soon = self.soon(deadline);
@@ -181,7 +181,7 @@ impl Frontend {
     }
 }
 
-/// The row of `SHOW JOBS`: `status` is what those regions say that answered.
+/// One row of `SHOW JOBS`. `status` has the reports of the regions that answered.
 fn job(table: &TableDef, index: &IndexDef, state: IndexState, status: &[&IndexStatus], error: Option<String>) -> Job {
     let total = table.regions.len();
     let sum = |value: fn(&IndexStatus) -> u64| {
@@ -207,7 +207,7 @@ fn job(table: &TableDef, index: &IndexDef, state: IndexState, status: &[&IndexSt
         object: format!("{} on {}", index.name, table.name),
         state: is_of.to_string(),
         phase: (!state.is_ready).then(|| "indexing".to_string()),
-        // There is one, and what is written meanwhile is no concern of it.
+        // An index fill has one round, because concurrent writes update the index themselves.
         round: Some(1),
         regions_done: status.iter().filter(|one| one.is_complete).count() as u64,
         regions_total: total as u64,
@@ -223,14 +223,14 @@ fn job(table: &TableDef, index: &IndexDef, state: IndexState, status: &[&IndexSt
     }
 }
 
-/// The index that narrows most what is read by these conditions; none: no index does more than the row key.
+/// The most selective index for `predicates`. None: no index beats the row key.
 pub(super) fn choose<'a>(table: &'a TableDef, predicates: &[Predicate]) -> Option<&'a IndexDef> {
     let schema = &table.schema;
     let key = schema.key();
     let of_key = narrowed(predicates, key.iter().map(|at| schema.columns()[*at].name.as_str()));
     let ready = schema.indexes().iter().filter(|index| is_ready(table, index));
     let scored = ready.map(|index| (narrowed(predicates, columns(schema, index)), index));
-    // Of equals the one that was there first.
+    // On a tie, the older index wins.
     let best = scored.reduce(|best, other| if other.0 > best.0 { other } else { best })?;
     (best.0 > of_key).then_some(best.1)
 }

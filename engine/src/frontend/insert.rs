@@ -23,16 +23,16 @@ use crate::sql::{Evaluator, Insert, Source, invalid, suggest, to_column};
 use crate::types::{Column, Op, ROW_ID};
 
 impl Session {
-    /// Inserts (or replaces) the rows of `batch`, within the time that the options give; says how many.
+    /// Inserts or replaces the rows of `batch`, with the default timeout. Returns their number.
     ///
-    /// Columns are found by name and cast; those that are missing get their default. Nothing is planned: this is the way to
-    /// load many rows.
+    /// Columns are matched by name and cast. Missing ones get their default. No query is planned, so this is the fast
+    /// way to load rows.
     pub async fn insert(&self, table: &str, batch: RecordBatch) -> Result<u64> {
         let within = Duration::from_millis(self.frontend().options().statement_timeout_ms);
         self.insert_within(table, batch, within).await
     }
 
-    /// Inserts (or replaces) the rows of `batch`, within `within`; says how many.
+    /// As [`Session::insert`], with the timeout `within`.
     pub async fn insert_within(&self, table: &str, batch: RecordBatch, within: Duration) -> Result<u64> {
         let deadline = Deadline::after(within);
         self.again_if_changed(deadline, || self.insert_batch(table, &batch, None, deadline)).await
@@ -70,7 +70,7 @@ impl Session {
     ) -> Result<u64> {
         check_file_name(file)?;
         let batch = without_dictionaries(rows)?;
-        // Of the rows as they are given: defaults may differ from time to time.
+        // The checksum covers only the given columns, because a default may differ between attempts.
         let file = IngestedFile::new(file, &batch, &without_dictionaries(format_1_rows)?)?;
         let deadline = Deadline::after(within);
         self.again_if_changed(deadline, || self.insert_batch(table, &batch, Some(&file), deadline)).await
@@ -95,7 +95,8 @@ impl Session {
         for (at, cells) in positions.iter().zip(batch.columns()) {
             given[*at] = Some(to_column(cells, &table.schema.columns()[*at], &table.name)?);
         }
-        // The region remembers the file, so a row has to find the same one each time; a default may be another one then.
+        // Each region remembers the file, so a row must go to the same region in every attempt. A default could change
+        // that.
         let places = table.partition.columns();
         let is_open = |(column, cells): (&Column, &Option<ArrayRef>)| {
             cells.is_none() && places.contains(&column.name) && column.name != ROW_ID
@@ -220,7 +221,7 @@ pub(super) fn read_rows(
     concat_batches(&schema, &batches).map_err(|err| unreadable(&err))
 }
 
-/// `batch` with what its columns say, where that is said by numbers of a dictionary: what many write for a few texts that come again.
+/// `batch` with its dictionary-encoded columns decoded.
 fn without_dictionaries(batch: &RecordBatch) -> Result<RecordBatch> {
     let (mut columns, mut fields) = (Vec::new(), Vec::new());
     for (column, field) in batch.columns().iter().zip(batch.schema().fields()) {
@@ -236,7 +237,7 @@ fn without_dictionaries(batch: &RecordBatch) -> Result<RecordBatch> {
     plain.map_err(|err| invalid(err.into()))
 }
 
-/// Where the columns called `names` stand in `table`.
+/// The positions in `table` of the columns called `names`.
 fn positions(names: &[String], table: &TableDef) -> Result<Vec<usize>> {
     let mut positions = Vec::with_capacity(names.len());
     for name in names {
@@ -265,7 +266,7 @@ fn width(given: usize, columns: usize, table: &TableDef) -> Result<()> {
     Err(Error::invalid(Invalid::Syntax, message))
 }
 
-/// Whole rows: what was given, and defaults for the rest.
+/// Completes the given columns with the defaults of the others.
 fn complete(table: &TableDef, given: Vec<Option<ArrayRef>>, rows: usize, evaluator: &Evaluator) -> Result<RecordBatch> {
     let mut columns = Vec::with_capacity(given.len());
     for (at, (column, cells)) in table.schema.columns().iter().zip(given).enumerate() {
@@ -293,7 +294,7 @@ fn complete(table: &TableDef, given: Vec<Option<ArrayRef>>, rows: usize, evaluat
     RecordBatch::try_new(table.schema.to_arrow(), columns).map_err(|err| invalid(err.into()))
 }
 
-/// Refuses NULL where the table does.
+/// Refuses NULL in a NOT NULL column.
 pub(super) fn check_nulls(table: &TableDef, columns: &[ArrayRef]) -> Result<()> {
     for (column, cells) in table.schema.columns().iter().zip(columns) {
         if column.nullable || cells.null_count() == 0 {

@@ -1,4 +1,4 @@
-//! What queries take of a node's memory: each so much at most, and all of them so much together.
+//! Limits the memory of each query, and of all queries on a node together.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ pub struct QueryMemory {
 }
 
 impl QueryMemory {
-    /// Of `most` bytes, as long as `all` has them.
+    /// Allows up to `most` bytes, taken from the node's pool `all`.
     pub fn new(most: usize, all: Arc<GreedyMemoryPool>) -> QueryMemory {
         QueryMemory { own: GreedyMemoryPool::new(most), all, is_crowded: AtomicBool::new(false) }
     }
 
-    /// Whether it was refused what it may have: others had it.
+    /// Whether the query was refused memory within its own limit, because other queries held it.
     pub fn is_crowded(&self) -> bool {
         self.is_crowded.load(Ordering::Relaxed)
     }

@@ -1,23 +1,22 @@
-//! Statements of clients: from text to rows, through the regions.
+//! Runs the statements of clients on the regions.
 //!
-//! A statement on its way:
+//! The path of a statement:
 //!
 //! 1. [`Session::execute`] parses it ([`sql::parse`](crate::sql::parse)) and gives it a deadline.
-//! 2. [`Routes::table`](route::Routes::table) finds the tables that it names, in the cache or at meta.
-//! 3. A query is planned by DataFusion over [`RegionTable`](scan::RegionTable)s; each reads pages of its regions, each
-//!    region at one sequence, with projection and filters pushed down and regions that cannot match left out.
-//!    It computes on a thread of its own ([`running`]).
-//! 4. Rows to write are completed (casts, defaults, NOT NULL) and [split](partition::split) by the table's rule; each
-//!    region's rows are sent as parts of the statement, regions at the same time, under ids that make a resent part apply
-//!    once ([`OpenStatement`](session::OpenStatement)).
-//! 5. UPDATE and DELETE read rows with their sequences, and write on condition that nobody wrote since; rows that somebody
-//!    did write are read and decided anew ([`change`]).
+//! 2. [`Routes::table`](route::Routes::table) finds its tables, in the cache or at meta.
+//! 3. DataFusion plans a query over [`RegionTable`](scan::RegionTable)s, and runs it on its own thread ([`running`]).
+//!    A scan skips the regions that cannot match, pushes columns and filters down, and reads each region at one sequence.
+//! 4. A write casts its rows, adds defaults, and [splits](partition::split) them by region. The parts are sent
+//!    concurrently. Each has an id, so a resent part is applied once ([`OpenStatement`](session::OpenStatement)).
+//! 5. UPDATE and DELETE write a row only if it is unchanged since they read it. Otherwise they read it again ([`change`]).
 //!
-//! Invariants: a write that may have been applied is resent under the same id with the same rows, or reported as `Unknown`,
-//! never given a new id. A cached route or table that turns out wrong costs a retry within the deadline, never an answer.
+//! Invariants:
 //!
-//! Not here: what statements mean ([`sql`](crate::sql)), who leads a region, and atomicity over regions: there is none, the
-//! error [`Partial`](crate::Error::Partial) says what was written.
+//! * A write that may have been applied never gets a new id. It is resent unchanged, or reported as `Unknown`.
+//! * A stale route or table in the cache causes a retry, never a wrong answer.
+//!
+//! Not here: the meaning of statements ([`sql`](crate::sql)), and elections. A write to several regions is not atomic:
+//! the error [`Partial`](crate::Error::Partial) names the regions that were written.
 
 mod admin;
 mod change;
@@ -86,7 +85,7 @@ use crate::rpc::router::Router;
 use crate::sql::Planner;
 use crate::types::NodeId;
 
-/// What a statement gave.
+/// The result of a statement.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
     /// The rows of a query.
@@ -102,7 +101,7 @@ pub enum Output {
     Done,
 }
 
-/// Runs the statements of clients. One a node; clones share everything.
+/// Runs the statements of clients. A node has one, and clones share its state.
 #[derive(Clone)]
 pub struct Frontend {
     shared: Arc<Shared>,
@@ -113,7 +112,7 @@ struct Shared {
     planner: Planner,
     clock: Arc<dyn Clock>,
     options: Arc<Options>,
-    /// What all queries may take together.
+    /// The memory pool of all queries.
     memory: Arc<GreedyMemoryPool>,
     /// The names of the brokers in the node's configuration. None: the frontend is a client's, and does not know them.
     brokers: Option<Vec<String>>,
@@ -155,12 +154,12 @@ impl Frontend {
         Session::new(self.clone())
     }
 
-    /// What the leader of `region` answers, wherever it and the region's replicas are by now. Given up after `within`.
+    /// Sends `request` to the current leader of `region`, following moved replicas. Times out after `within`.
     pub async fn ask_leader(&self, region: &RegionDef, request: &Request, within: Duration) -> Result<Response> {
         self.routes().region(region, request, Deadline::after(within)).await.result
     }
 
-    /// What the leader of meta answers. Given up after `within`.
+    /// Sends `request` to the leader of meta. Times out after `within`.
     pub async fn ask_meta(&self, request: MetaRequest, within: Duration) -> Result<MetaAnswer> {
         self.routes().meta(request, Deadline::after(within)).await.result
     }

@@ -17,7 +17,7 @@ pub struct Share {
     pub region: usize,
     /// The rows.
     pub rows: RecordBatch,
-    /// Where each of them stood; none: they are all rows, as they stood.
+    /// Their positions in the input. None: they are the whole input.
     pub positions: Option<UInt32Array>,
 }
 

@@ -42,7 +42,7 @@ use crate::types::{
 /// The column that holds the version of each row.
 pub(super) const SEQUENCE: &str = "__sequence";
 
-/// So many values of a key column are sent.
+/// The most values of a key column that a predicate lists.
 const KEY_VALUES: usize = 64;
 
 /// A table of the catalog in one statement.
@@ -53,7 +53,7 @@ pub(super) struct RegionTable {
     schema: SchemaRef,
     /// Read only the rows with these keys.
     keys: Option<Arc<BTreeSet<Key>>>,
-    /// How old the rows may be; 0: those of now.
+    /// How old the rows may be. Zero reads the current rows.
     staleness: Duration,
     /// Which moment of each region is read.
     snapshot: Arc<Snapshot>,
@@ -104,8 +104,8 @@ impl RegionTable {
         predicates(filter, &self.table)
     }
 
-    /// What all rows with the keys have in common, so that regions and files without them are left out. Each value is compared with
-    /// each row that is read, so of many only the ends count.
+    /// Predicates that all wanted keys satisfy, to prune regions and files. A list costs a comparison per value and
+    /// row, so many values become a range.
     fn key_predicates(&self) -> Result<Vec<Predicate>> {
         let Some(keys) = &self.keys else {
             return Ok(Vec::new());
@@ -124,11 +124,11 @@ impl RegionTable {
     }
 }
 
-/// What all these values of a key column have in common.
+/// Predicates that all these values of a key column satisfy.
 fn among(column: &Column, values: BTreeSet<Value>) -> Vec<Predicate> {
     let conditions = match (values.first(), values.last()) {
         (Some(first), Some(last)) if values.len() > KEY_VALUES => match column.column_type {
-            // Their order need not be that of keys.
+            // Floats may compare in another order than their keys.
             ColumnType::Float32 | ColumnType::Float64 => Vec::new(),
             _ => vec![Condition::GtEq(first.clone()), Condition::LtEq(last.clone())],
         },
@@ -137,12 +137,12 @@ fn among(column: &Column, values: BTreeSet<Value>) -> Vec<Predicate> {
     conditions.into_iter().map(|condition| Predicate { column: column.name.clone(), condition }).collect()
 }
 
-/// The column with what the table says about NULL, so that the optimizer knows.
+/// The column as an Arrow field. The optimizer uses its nullability.
 pub(super) fn field(column: &Column) -> Field {
     Field::new(&column.name, column.column_type.to_arrow(), column.nullable)
 }
 
-/// Of a view with aggregates the rows that are shown.
+/// The predicate that selects the visible rows of a view with aggregates.
 fn shown(table: &TableDef) -> Option<Predicate> {
     table.schema.column(columns::PART)?;
     Some(Predicate { column: columns::PART.to_string(), condition: Condition::Eq(Value::UInt(0)) })
@@ -221,7 +221,7 @@ impl TableProvider for RegionTable {
     }
 }
 
-/// `filter` as conditions that regions understand; none if it is not made of such.
+/// `filter` as predicates for a region. None: it cannot be pushed down.
 fn predicates(filter: &Expr, table: &TableDef) -> Option<Vec<Predicate>> {
     let column = |expr: &Expr| match expr {
         Expr::Column(column) => table.schema.column(&column.name).map(|(_, column)| column.clone()),
@@ -234,7 +234,7 @@ fn predicates(filter: &Expr, table: &TableDef) -> Option<Vec<Predicate>> {
             both.extend(predicates(right, table)?);
             Some(both)
         }
-        // DataFusion writes a short IN so.
+        // DataFusion rewrites a short IN list as ORs.
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => {
             let (mut a, mut b) = (predicates(left, table)?, predicates(right, table)?);
             let (Some(a), Some(b), true) = (a.pop(), b.pop(), a.is_empty() && b.is_empty()) else {
@@ -294,8 +294,8 @@ fn constant(expr: &Expr) -> Option<&datafusion::scalar::ScalarValue> {
     }
 }
 
-/// The constant as a cell of `column`. Not NULL, which no condition compares with, and no zero or NaN of a float: there
-/// the order of keys and DataFusion's comparisons need not agree.
+/// The constant as a cell of `column`. None for NULL, which matches nothing. Also none for a float's zero or NaN, which
+/// keys and DataFusion may order differently.
 fn cell(scalar: &datafusion::scalar::ScalarValue, column: &Column) -> Option<Value> {
     match to_value(scalar, column.column_type)? {
         Value::Null => None,
@@ -304,16 +304,16 @@ fn cell(scalar: &datafusion::scalar::ScalarValue, column: &Column) -> Option<Val
     }
 }
 
-/// Reads a table: the regions one after the other (the first pages of some at the same time), each at one sequence.
+/// Reads a table region by region, each at one sequence. The first pages of several regions are fetched concurrently.
 #[derive(Debug)]
 pub(super) struct RegionScan {
     source: RegionTable,
-    /// Of the rows that come out.
+    /// The columns of the output.
     schema: SchemaRef,
-    /// Of the rows that are asked for: the same, and the key where rows are chosen by it.
+    /// The columns to request: those of the output, and the key if rows are selected by key.
     asked: SchemaRef,
     predicates: Vec<Predicate>,
-    /// The index that is to find them, and its name.
+    /// The index to read by, and its name.
     index: Option<(IndexId, String)>,
     /// Positions of the regions that can have matching rows.
     regions: Vec<usize>,
@@ -338,7 +338,7 @@ impl RegionScan {
                 }
             }
         }
-        // The region appends it behind the columns that are asked for by name.
+        // The region appends the sequence after the named columns.
         if let Some(at) = asked.iter().position(|field| field.name() == SEQUENCE) {
             let sequence = asked.remove(at);
             asked.push(sequence);
@@ -350,7 +350,7 @@ impl RegionScan {
             Boundedness::Bounded,
         );
         let asked = Arc::new(ArrowSchema::new(asked));
-        // What was kept may be of before it was complete.
+        // A kept snapshot may be older than the end of the index's fill.
         let index = (!source.snapshot.is_kept()).then(|| choose(&source.table, &predicates)).flatten();
         let index = index.map(|index| (index.id, index.name.clone()));
         RegionScan { source, schema, asked, predicates, index, regions, limit, properties: Arc::new(properties) }
@@ -382,7 +382,7 @@ impl RegionScan {
         text
     }
 
-    /// The page of `region` that `from` is behind.
+    /// The page of `region` that follows `from`.
     async fn page(&self, region: &RegionDef, from: Option<&ScanAnswer>) -> Result<ScanAnswer> {
         let named = |field: &&Arc<Field>| field.name() != SEQUENCE;
         let with_sequence = self.asked.fields().iter().any(|field| !named(&field));
@@ -395,7 +395,7 @@ impl RegionScan {
             after: from.and_then(|page| page.next.clone()),
             order: match (from, with_sequence || self.limit.is_some()) {
                 (Some(page), _) => page.order,
-                // (Of a few rows those with the least keys, so that it does not depend on files which ones.)
+                // A limited scan takes the least keys, so that its rows do not depend on the layout of files.
                 (None, true) => ReadOrder::Keys,
                 (None, false) => ReadOrder::Slices,
             },
@@ -424,7 +424,7 @@ impl RegionScan {
         }
     }
 
-    /// The rows of a page as they come out.
+    /// Converts a page to output rows.
     fn rows(&self, page: &ScanAnswer) -> Result<Vec<RecordBatch>> {
         let broken = |err: &dyn fmt::Display| {
             Error::invalid(Invalid::Mismatch, format!("cannot decode a page of a scan: {err}"))
@@ -514,7 +514,7 @@ impl ExecutionPlan for RegionScan {
 
 /// The rows of all regions of `scan`.
 fn batches(scan: Arc<RegionScan>) -> impl futures::Stream<Item = Result<RecordBatch>> + Send {
-    // Many regions are asked side by side; the first page of each is in memory until its turn comes.
+    // Fetch the first pages concurrently. Each waits in memory for its region's turn.
     let options = scan.source.frontend.options();
     let together = options.query_memory_bytes / (options.rpc_frame_bytes / 2).max(1);
     let together = usize::try_from(together).unwrap_or(usize::MAX).max(1);
@@ -548,7 +548,7 @@ fn batches(scan: Arc<RegionScan>) -> impl futures::Stream<Item = Result<RecordBa
         .try_flatten()
 }
 
-/// `first` and the pages behind it.
+/// `first` and the pages after it.
 fn region_pages(
     scan: Arc<RegionScan>,
     at: usize,

@@ -350,8 +350,8 @@ async fn a_statement_can_be_spawned() {
     assert!(matches!(task.await.unwrap(), Ok(Output::Rows { .. })));
 }
 
-/// A statement fails by the table as it was, and before it looks at the catalog another one has read the table anew: what it compares
-/// is right by then. One that is wrong itself reads the table anew each time, and must not go on for ever.
+/// A statement fails on a stale definition, and another one refreshes the cache first. The failed statement must still
+/// be retried. A statement that is itself wrong must not be retried forever.
 #[tokio::test]
 async fn a_statement_is_not_refused_by_what_another_one_has_corrected() {
     let cluster = Cluster::new();

@@ -1,11 +1,12 @@
-//! What a statement reads: each region as it was at one moment, however often the statement names its table; and what time it is.
+//! The state that one statement reads: one sequence for each region, and one value of `now()`.
 //!
-//! The moment of a region is that at which its first page is read. Where several scans of the statement read it, as a subquery beside
-//! the rows that are to be deleted, it is asked for before any of them begins: otherwise the one would see what was written after the
-//! other, and the statement do what it does at no moment. UPDATE and DELETE read rows that others changed once more, as they are by
-//! then; all else they read is [kept](Snapshot::kept), for some of what they write is there already.
+//! A region's sequence is that of its first page. If several scans read the region, the sequence is fixed before any of
+//! them starts. Otherwise a subquery could see a write that the outer scan missed.
 //!
-//! Not here: several regions at the same moment. There is none. Nor rows that [may be old](super::scan): each scan takes what it gets.
+//! UPDATE and DELETE read conflicting rows again at the newest sequence. Their other reads [keep](Snapshot::kept) the
+//! old sequences, so that they do not see the statement's own writes.
+//!
+//! Different regions are read at different moments. A [stale read](super::scan) has its own moment for each scan.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,48 +18,48 @@ use crate::error::Result;
 use crate::task::try_join_all;
 use crate::types::{RegionId, Sequence, TableId, Timestamp};
 
-/// See the module.
+/// The sequences and the time at which a statement reads.
 #[derive(Debug)]
 pub(super) struct Snapshot {
     now: Timestamp,
     is_kept: bool,
     regions: Mutex<BTreeMap<RegionId, Reading>>,
-    /// What the names in its queries stand for.
+    /// The table that each name in its queries refers to.
     tables: Mutex<BTreeMap<String, TableId>>,
 }
 
 /// How a region is read.
 #[derive(Debug, Default)]
 struct Reading {
-    /// The scans that read it, as far as they are planned.
+    /// The number of scans planned so far.
     scans: usize,
-    /// Where it is, if there are any.
+    /// The region's definition, once a scan is planned.
     def: Option<RegionDef>,
-    /// Once that is known.
+    /// The sequence to read at, once it is fixed.
     upto: Option<Sequence>,
 }
 
 impl Snapshot {
-    /// Of a statement that begins now.
+    /// The snapshot of a statement that begins now.
     pub fn new(now: Timestamp) -> Snapshot {
         Snapshot { now, is_kept: false, regions: Mutex::default(), tables: Mutex::default() }
     }
 
-    /// What was there at these sequences, and nothing else.
+    /// A snapshot that is fixed at these sequences.
     pub fn as_of(now: Timestamp, upto: BTreeMap<RegionId, Sequence>) -> Snapshot {
         let reading = |(region, upto)| (region, Reading { upto: Some(upto), ..Reading::default() });
         let regions = Mutex::new(upto.into_iter().map(reading).collect());
         Snapshot { now, is_kept: true, regions, tables: Mutex::default() }
     }
 
-    /// The same for whoever reads again, also when some of it is gone: that is an error then.
+    /// A copy that cannot restart. Reading it fails if its versions were dropped.
     pub fn kept(&self) -> Snapshot {
         let known = self.regions().iter().filter_map(|(region, reading)| Some((*region, reading.upto?))).collect();
         let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Snapshot { tables: Mutex::new(tables), ..Snapshot::as_of(self.now, known) }
     }
 
-    /// The statement reads that table by this name. Not if it read another one before, and keeps to that.
+    /// Binds `name` to `table`. Returns false if a kept snapshot has bound it to another table.
     pub fn reads(&self, name: &str, table: TableId) -> bool {
         let mut tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
         let before = tables.insert(name.to_string(), table);
@@ -70,7 +71,7 @@ impl Snapshot {
         self.now
     }
 
-    /// Whether it is one of before.
+    /// Whether the snapshot is fixed, and cannot restart.
     pub fn is_kept(&self) -> bool {
         self.is_kept
     }
@@ -105,12 +106,12 @@ impl Snapshot {
         self.regions().entry(region).or_default().upto.get_or_insert(sequence);
     }
 
-    /// Whether a scan read what the region does not have any more: it can be read from `oldest` on.
+    /// Whether the snapshot needs versions before `oldest`, which the region has dropped.
     pub fn lacks(&self, region: RegionId, oldest: Sequence) -> bool {
         self.regions().get(&region).is_some_and(|reading| reading.scans > 0 && reading.upto < Some(oldest))
     }
 
-    /// What was read is gone: everything is read anew, unless it is kept. Says whether it is.
+    /// Forgets the sequences, so that the statement can restart. Returns false if the snapshot is kept.
     pub fn try_begin_anew(&self) -> bool {
         if !self.is_kept {
             self.regions().clear();

@@ -28,24 +28,24 @@ use crate::types::{
 /// Rows to write: whole rows of a table in the order of its columns.
 #[derive(Clone, Debug)]
 pub(super) struct Images {
-    /// The rows. Of those to delete only the key counts.
+    /// The rows. A delete uses only their keys.
     pub rows: RecordBatch,
     /// Put or delete.
     pub op: Op,
-    /// The sequence that each row was computed from; none: write whatever is there.
+    /// The sequence that each row was computed from. None: the write is unconditional.
     pub expected: Option<UInt64Array>,
-    /// The name of the rows; then those of a region are one write.
+    /// The file that the rows come from. Each region then gets its rows in one write.
     pub file: Option<IngestedFile>,
 }
 
-/// What was written of a statement.
+/// The progress of a statement's writes.
 #[derive(Debug, Default)]
 pub(super) struct Written {
     /// Rows.
     pub rows: u64,
     /// Regions whose part is durable.
     pub regions: BTreeSet<RegionId>,
-    /// Rows that somebody changed since they were read, and that were not written.
+    /// Rows that were not written, because another writer changed them after they were read.
     pub conflicts: BTreeSet<Key>,
 }
 
@@ -55,23 +55,24 @@ struct Chunk {
     encoded: Bytes,
 }
 
-/// The rows of a statement that belong to one region, and what became of them.
+/// A statement's rows for one region, and their progress.
 struct Part<'a> {
     region: &'a RegionDef,
     rows: u64,
     /// Pieces that were written.
     chunks: usize,
-    /// Those that were not, yet.
+    /// Pieces that remain to be written.
     left: VecDeque<Chunk>,
     conflicts: BTreeSet<Key>,
     failure: Option<Error>,
 }
 
 impl Frontend {
-    /// Sends `images` to the regions of `table`, all regions at the same time, and adds what came of it to `written`.
+    /// Sends `images` to the regions of `table` concurrently, and adds the outcome to `written`.
     ///
     /// # Errors
-    /// `Partial` if anything of the statement is written, before or now, and anything is not.
+    ///
+    /// `Partial` if only some of the statement's rows are written. Earlier calls count too.
     pub(super) async fn write(
         &self,
         open: &OpenStatement,
@@ -99,8 +100,8 @@ impl Frontend {
             let sent = parts.into_iter().map(|part| self.write_part(open, now, part, deadline));
             parts = join_all(sent).await;
             let Some(version) = parts.iter().filter_map(Part::outdated).max() else { break };
-            // A statement of which nothing is written is planned anew, by the names and defaults that there are now. Of one
-            // that is begun the rest is written as what its rows are by now: it and the ALTER were under way at the same time.
+            // After a concurrent ALTER, a statement that has written nothing is planned again. One that has written
+            // some rows converts the rest to the new schema.
             let is_open = |failure: &Error| failure.may_have_applied();
             let is_begun = |part: &Part| part.rows > 0 || part.failure.as_ref().is_some_and(is_open);
             if written.regions.is_empty() && !parts.iter().any(is_begun) {
@@ -137,7 +138,7 @@ impl Frontend {
                 Some(failure) => failures.push(failure),
             }
         }
-        // The one that leaves most open is the one to tell.
+        // Report an unknown outcome before a certain failure.
         failures.sort_by_key(|err| !err.may_have_applied());
         match failures.into_iter().next() {
             None => Ok(()),
@@ -200,7 +201,7 @@ impl Frontend {
         Ok(chunks)
     }
 
-    /// Writes what is left of `part`, one piece after the other: of two rows with one key the later must win.
+    /// Writes the remaining pieces of `part` in order, because the later of two rows with one key must win.
     async fn write_part<'a>(
         &self,
         open: &OpenStatement,
@@ -222,7 +223,7 @@ impl Frontend {
         part
     }
 
-    /// What is `left`, as rows of the table as it is.
+    /// Converts the pieces in `left` to the table's new schema.
     fn recut(&self, left: &mut VecDeque<Chunk>, was: &TableDef, is: &TableDef) -> Result<()> {
         let mut recut = VecDeque::new();
         for chunk in left.iter() {
@@ -232,7 +233,7 @@ impl Frontend {
         Ok(())
     }
 
-    /// Writes the rows of `chunk` that nobody changed since they were read; after an error it has those that are left.
+    /// Writes the rows of `chunk` that have no conflict. After an error, `chunk` holds the remaining rows.
     async fn write_chunk(
         &self,
         open: &OpenStatement,
@@ -251,7 +252,7 @@ impl Frontend {
                 Err(Error::Conflict { rows, .. }) => rows,
                 Err(err) => return Err(err),
             };
-            // Nothing of the request was written. What did not change goes again, under another id: it is another request.
+            // The region wrote nothing. The rows without a conflict form a new request, with a new id.
             let changed: BTreeSet<u32> = if rows.is_empty() {
                 return Err(Error::invalid(
                     Invalid::Mismatch,
@@ -272,7 +273,7 @@ impl Frontend {
         }
     }
 
-    /// `table` once clients can know that it has at least `version` of its columns: all its regions have it then.
+    /// Waits until the catalog has at least this schema `version` of `table`. All its regions then have it too.
     async fn altered(&self, table: &TableDef, version: u64, deadline: Deadline) -> Result<TableDef> {
         let mut pauses = self.options().pauses();
         loop {
@@ -290,8 +291,8 @@ impl Frontend {
         }
     }
 
-    /// Rows of the table as it was, as rows of the table as it is: columns are the same by id. A column that is new has its
-    /// default, or in the image of a row that was there what that row reads in it.
+    /// Converts rows from the schema `was` to `is`, matching columns by id. A new column gets its default. In an
+    /// updated row, it gets the value that existing rows show for it.
     fn reshaped(&self, images: &Images, was: &TableDef, is: &TableDef) -> Result<Images> {
         let evaluator = self.planner().evaluator(self.shared.clock.now());
         let rows = images.rows.num_rows();
@@ -373,13 +374,13 @@ fn normalized(rows: RecordBatch) -> RecordBatch {
     RecordBatch::try_new(rows.schema(), columns).expect("the same columns")
 }
 
-/// The table of a statement was dropped, and there is another one of its name.
+/// The error for a table that was dropped and created again during the statement.
 pub(super) fn another_table(name: &str) -> Error {
     Error::invalid(Invalid::UnknownTable, format!("table {name:?} was dropped and created again"))
 }
 
 impl Part<'_> {
-    /// The version of the table that refused what was made for an earlier one.
+    /// The newer schema version for which a region refused the write.
     fn outdated(&self) -> Option<u64> {
         match &self.failure {
             Some(Error::SchemaChanged { version, .. }) => Some(*version),

@@ -1,10 +1,12 @@
-//! Finds the watermarks up to which rows expire, for the regions with a TTL that are led here, and proposes them.
+//! Proposes expiry watermarks for the regions with a TTL that this node leads.
 //!
-//! A watermark is a time before which a quorum's clocks agree that rows are too old: the *median* of the clocks of the
-//! region's voters, of which a majority must answer, less the TTL. So no single wrong clock, the leader's own included, takes
-//! rows away too early. A wrong majority is not caught, but slowed down: a watermark goes on by
-//! [`Options::expire_step_ms`](crate::options::Options::expire_step_ms) at most, but for times of which there are no rows.
-//! What a watermark hides is decided where the entry is applied ([`region::expire`](crate::region::expire)), by no clock at all.
+//! Rows before the watermark have expired. It is the median of the voters' clocks, minus the TTL, and a majority must
+//! answer. So one wrong clock cannot expire rows early, even the leader's.
+//!
+//! A wrong majority is only slowed down. A watermark advances by at most
+//! [`Options::expire_step_ms`](crate::options::Options::expire_step_ms), except across times without rows.
+//!
+//! Applying a watermark ([`region::expire`](crate::region::expire)) reads no clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
@@ -20,7 +22,7 @@ use crate::region::expire::Expiry;
 use crate::task::join_all;
 use crate::types::{NodeId, RegionId, Timestamp};
 
-/// Looks again and again, for as long as the node is there.
+/// Checks for expired rows at intervals, for as long as the node exists.
 pub(super) async fn work(node: Weak<Shared>) {
     loop {
         let Some(interval) = node.upgrade().map(|node| node.options().expire_interval_ms) else { return };
@@ -31,7 +33,7 @@ pub(super) async fn work(node: Weak<Shared>) {
 }
 
 impl Shared {
-    /// Once for each region with a TTL that is led here.
+    /// Checks each region with a TTL that this node leads.
     async fn expire_rows(&self) {
         let Ok(store) = self.store() else { return };
         let expiring = store.expiring();
@@ -54,26 +56,25 @@ impl Shared {
     ) {
         let step = self.options().expire_step_ms;
         let Some(mut before) = watermark(&expiry, clocks.clone(), voters, step) else { return };
-        // Of a file with rows that have expired only the time of those is known. That of the next ones is worth a look where it takes
-        // more steps to get there.
+        // A file's earliest time may be that of an expired row. Look up the earliest live row if that can save steps.
         if let Some(last) = expiry.watermark.filter(|last| expiry.earliest < Some(*last))
             && let Some(too_old) = watermark(&expiry, clocks.clone(), voters, u64::MAX).filter(|end| *end > before)
             && let Ok(Some(next)) = store.next_time(region, last, before).await
         {
             expiry.earliest = Some(next);
-            // Where the next one is not too old there is nothing to go through, and nothing to look for the next time.
+            // If that row is not due yet, skip the gap before it. The next check then needs no lookup.
             before = watermark(&expiry, clocks, voters, step).unwrap_or(too_old);
         }
         let command = Command::Expire { schema_version: expiry.schema_version, before };
         let within = Duration::from_millis(self.options().rpc_timeout_ms);
         let done = timeout(within, store.change(region, command)).await;
         if !matches!(done, Ok(Ok(()))) {
-            // The next time, here or at the next leader.
+            // The next check retries, here or at the next leader.
             tracing::debug!(%region, ?done, "cannot expire rows");
         }
     }
 
-    /// What the clocks of these nodes say, of those that answer.
+    /// The wall clocks of those `nodes` that answer.
     async fn clocks(&self, nodes: BTreeSet<NodeId>) -> BTreeMap<NodeId, Timestamp> {
         let within = Duration::from_millis(self.options().rpc_timeout_ms);
         let ask = |node| async move {
@@ -86,17 +87,17 @@ impl Shared {
     }
 }
 
-/// The next watermark, in the unit of the TIME INDEX; none: no row is too old, or too few clocks are known of `voters`.
+/// The next watermark, in the unit of the TIME INDEX. None: no row is due, or too few of the `voters` reported a clock.
 fn watermark(expiry: &Expiry, mut clocks: Vec<Timestamp>, voters: usize, step_ms: u64) -> Option<i64> {
     if clocks.len() <= voters / 2 {
         return None;
     }
     clocks.sort_unstable();
-    // Of two in the middle the earlier one.
+    // With an even count, take the earlier of the middle two.
     let median = clocks[(clocks.len() - 1) / 2].0;
     let units = |ms: i128| (ms * i128::from(expiry.unit.per_second())).div_euclid(1_000);
     let too_old = units(i128::from(median) - i128::from(expiry.ttl_ms));
-    // What expires is stepped over: times without rows are not gone through.
+    // A step starts at the earliest row, so times without rows cost no steps.
     let earliest = expiry.earliest.map(i128::from).filter(|earliest| *earliest < too_old)?;
     let from = expiry.watermark.map_or(earliest, |last| earliest.max(i128::from(last)));
     let before = i64::try_from(too_old.min(from + units(i128::from(step_ms)).max(1))).ok()?;

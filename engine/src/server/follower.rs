@@ -1,18 +1,17 @@
-//! Reads of a replica that does not lead, for clients that are content with what was committed a while ago.
+//! Reads with bounded staleness, on a follower.
 //!
-//! It asks the leader what is committed, notes by its own timers *when it asked*, and waits until it has applied that. For as
-//! long as the bound of a read allows it answers from what it has without asking again. So an answer has all writes that were
-//! answered before the read began, less the bound: whatever is delayed on the way makes what it knows older, and never younger
-//! than it is; clocks of others play no part.
+//! The follower asks the leader for the commit index, records *when it asked*, and waits until it has applied that
+//! index. It then serves reads until that moment is older than their bound. So a read sees every write that was
+//! acknowledged at least that long ago. A delayed message only makes the index look older, and no other node's clock
+//! matters.
 //!
-//! Timers stand still while a host is suspended, and so would the age of what it knows. Its wall clock is set anew when the host
-//! goes on, so what it heard is as old as the one or the other says, whichever is more. A wall clock that is wrong, or jumps,
-//! makes it ask once more, and never answer by what is older than its timers allow. (A clock that counts suspension, as
-//! CLOCK_BOOTTIME does, would know of a host that sleeps, but not of a virtual machine that its hypervisor stops.) What stays:
-//! until the wall clock of a machine that was stopped from outside is corrected, nothing there tells of the time. (Appends would tell a commit index too. But one that was under way for long tells
-//! an old one, and one of a leader that was deposed and does not know it tells nothing of what the new leader commits.)
+//! The commit index in raft's appends would not do. An append may be delayed, or come from a deposed leader.
 //!
-//! A replica that is cut off answers until the bound is over, and is busy from then on: the frontend asks another one.
+//! Timers stop while a host is suspended, so the age is the greater of those by the timers and by the wall clock. A
+//! wrong wall clock only causes an extra request. CLOCK_BOOTTIME would not notice a hypervisor's pause. One gap
+//! remains: after such a pause, reads can be too old until the wall clock is corrected.
+//!
+//! A follower that is cut off returns `busy` once the bound has passed. The frontend then asks another replica.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -27,7 +26,7 @@ use crate::raft::Group;
 use crate::rpc::router::Router;
 use crate::types::{LogId, Timestamp};
 
-/// What a replica knows of what is committed.
+/// A follower's latest knowledge of the commit index.
 #[derive(Default)]
 pub(super) struct Follower {
     heard: Mutex<Option<Heard>>,
@@ -37,11 +36,11 @@ pub(super) struct Follower {
 struct Heard {
     /// When it asked.
     asked: Moment,
-    /// Everything up to here was committed, and nothing behind it was answered, before it asked.
+    /// A committed entry. No later entry was acknowledged before `asked`.
     committed: LogId,
 }
 
-/// By the timers and by the wall clock of this node.
+/// A moment by this node's timers and by its wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Moment {
     timer: Instant,
@@ -61,8 +60,8 @@ impl Moment {
 }
 
 impl Follower {
-    /// Waits until the replica has applied everything that was answered `bound` ago; for the answer of the leader and for the
-    /// entries half of `within` each at most.
+    /// Waits until the replica has applied every write that was acknowledged `bound` ago. The leader's answer and the
+    /// entries each get half of `within`.
     pub async fn catch_up(
         &self,
         group: &Group,
@@ -94,7 +93,7 @@ impl Follower {
         }
     }
 
-    /// Hears what is committed, and waits until it is applied. Answers how old that is.
+    /// Fetches the commit index, and waits until it is applied. Returns its age.
     async fn ask(&self, group: &Group, router: &Router, clock: &dyn Clock, within: Duration) -> Result<Duration> {
         let region = group.region();
         let Some((_, leader)) = group.standing().leader else { return Err(Error::NotLeader { region, hint: None }) };
@@ -105,7 +104,7 @@ impl Follower {
         };
         {
             let mut heard = self.heard.lock().expect("no panic holds the lock");
-            // One that asked later may have been answered earlier.
+            // A later request may have been answered first.
             if heard.is_none_or(|heard| heard.asked.timer < asked.timer) {
                 *heard = Some(Heard { asked, committed });
             }
@@ -116,7 +115,7 @@ impl Follower {
     }
 }
 
-/// Whether a replica that has applied `applied` may answer at `now` by what it heard.
+/// Whether a replica that has applied `applied` may serve a read at `now` without asking again.
 fn is_enough(heard: Heard, now: Moment, bound: Duration, applied: Option<LogId>) -> bool {
     heard.asked.age(now) <= bound && applied.is_some_and(|applied| applied.index >= heard.committed.index)
 }
@@ -138,7 +137,7 @@ mod tests {
         assert!(!may(501, 500, Some(entry(7))), "too long ago");
         assert!(!may(10, 500, Some(entry(6))), "not there yet");
         assert!(!may(10, 500, None));
-        // The host slept, or its clock was put forward: it cannot know. A clock that was put back says nothing.
+        // A forward jump may be a suspension, so it counts. A backward jump is ignored.
         assert!(!is_enough(heard, at(10, 501), ms(500), Some(entry(7))), "it slept");
         assert!(is_enough(heard, at(500, -90_000), ms(500), Some(entry(7))));
         assert!(!is_enough(heard, at(501, -90_000), ms(500), Some(entry(7))));

@@ -1,7 +1,7 @@
-//! Who a store is: written when the store is made and when it gives up its replicas, read at every start.
+//! The identity of a store. It is written at creation and at a rejoin, and read at every start.
 //!
-//! A store that lost its identity must not vote: an empty disk under a known name would make promises that contradict
-//! those it forgot. So a store is made explicitly ([`Identity::create`]), and a node without one stops.
+//! A store that lost its identity must not vote, because it could contradict the votes that it forgot. So a store is
+//! created explicitly ([`Identity::create`]), and a node without one stops.
 //!
 //! The file `format` beside the identity holds the store's format number as text. It is read before every other file.
 
@@ -25,21 +25,21 @@ const DROPPED: &str = "dropped";
 /// that is not UTF-8, and stops before it changes anything.
 const AFTER_FORMAT_1: [u8; 2] = [1, 0xff];
 
-/// What a store knows of itself.
+/// The cluster and the node that a store belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The name of its cluster.
     pub cluster: String,
-    /// The node that it is the store of.
+    /// The node that owns the store.
     pub node: NodeId,
-    /// The replicas of the meta group and their nodes, as the cluster was set up. None, if the node has joined it later.
+    /// Meta's replicas and their nodes at bootstrap. Empty if the node joined later.
     pub meta: BTreeMap<ReplicaId, NodeId>,
-    /// Replicas with lower ids never run on this store: they were on one before it, that is lost, or were given up.
+    /// Replicas with lower ids never run on this store. They belonged to a lost store, or were discarded.
     pub first: ReplicaId,
 }
 
 impl Identity {
-    /// Makes an empty disk the store of `node`, which `cluster` is set up with. Refuses a disk that is a store already.
+    /// Creates the store of a founding `node` of `cluster` on an empty disk. Refuses an existing store.
     pub async fn create(
         disk: &dyn Disk,
         cluster: &str,
@@ -49,7 +49,7 @@ impl Identity {
         Identity { cluster: cluster.into(), node, meta: meta.clone(), first: ReplicaId(0) }.write(disk).await
     }
 
-    /// Makes an empty disk the store of `node`, which joins `cluster`, that is there. `first`: as meta says.
+    /// Creates the store of a `node` that joins a running `cluster`. Meta assigns `first`.
     pub async fn join(disk: &dyn Disk, cluster: &str, node: NodeId, first: ReplicaId) -> Result<Identity> {
         Identity { cluster: cluster.into(), node, meta: BTreeMap::new(), first }.write(disk).await
     }
@@ -201,7 +201,8 @@ fn with_checksum<T: Serialize>(value: &T) -> Bytes {
     bytes.into()
 }
 
-/// Reads what [`store`] wrote. None: there is no such file. What is read is durable: the process may have died right before it was.
+/// Reads a value that [`store`] wrote. None: the file does not exist. The value is made durable, since its writer may
+/// have died before the fsync.
 pub(super) async fn load<T: DeserializeOwned>(disk: &dyn Disk, path: &str) -> Result<Option<T>> {
     load_content(disk, path).await?.map(|content| format::decode(&content, path)).transpose()
 }

@@ -1,17 +1,17 @@
-//! A node whose log cannot be opened joins its cluster again, and is filled by the others.
+//! A node whose log cannot be opened joins its cluster again, and its peers rebuild its replicas.
 //!
-//! With the log its replicas have lost what they voted and acknowledged, so none of them may speak again: others take their place,
-//! under new ids, as after the loss of a disk. The steps, and what a crash after each leaves:
+//! The log held the replicas' votes and acknowledged entries, so those replicas must never run again. Replicas with new
+//! ids replace them, as after the loss of a disk:
 //!
-//! 1. each region that has a replica here shows by a ReadIndex that it has a leader and a majority without it. Nothing is changed;
-//! 2. meta logs that the replicas of the node are lost, and says which ids are new. Crash: the damage is found again;
-//! 3. the identity says so: older replicas are never opened again. Crash: the damage is found again;
-//! 4. the segments of the log are moved to [`DAMAGED`], for people to look at. Crash: those that are left are damaged, or
-//!    are opened and told to forget the old replicas.
+//! 1. Each region with a replica here proves by a ReadIndex that it has a leader and a majority without it.
+//! 2. Meta logs that the node's replicas are lost, and returns the first new id.
+//! 3. The identity stores that id, so older replicas are never opened again.
+//! 4. The log's segments move to [`DAMAGED`], where an operator can inspect them.
 //!
-//! The files of an old replica stay until meta has made another one, and drops it.
+//! After a crash before step 4, the next start finds the damage again. After one during step 4, the remaining segments
+//! are either damaged too, or they open and forget the old replicas. An old replica's files stay until meta drops it.
 //!
-//! Not here: damage that costs no replica its vote (`repair`), or one of them only (`store::open`).
+//! Not here: damage that loses no vote (`repair`), or only that of one replica (`store::open`).
 
 use std::time::Duration;
 
@@ -26,15 +26,17 @@ use crate::protocol::Request;
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::types::{NodeId, ReplicaId};
 
-/// The folder of segments that were given up, with a folder for each time. Nothing reads it.
+/// The folder of discarded segments, with a subfolder for each rejoin. The engine never reads it.
 const DAMAGED: &str = "damaged";
 
-/// Of fewer members than these the others are no majority.
+/// The smallest group that keeps a majority without one member.
 pub(super) const ENOUGH: usize = 3;
 
-/// Gives up the replicas of a store that cannot be opened for `damage`; afterwards it can, as `identity` is then.
+/// Discards the replicas of a store that `damage` keeps from opening, and updates `identity`. The store can then be
+/// opened.
 ///
-/// [`Error::Damaged`]: that would not help, or lose rows, and nothing was changed. After any other error it may be tried again.
+/// Returns [`Error::Damaged`] and changes nothing if a rejoin would not help, or would lose rows. Any other error can
+/// be retried.
 pub(super) async fn rejoin(
     config: &NodeConfig,
     seams: &Seams,
@@ -61,7 +63,8 @@ pub(super) async fn rejoin(
     set_log_aside(seams.disk.as_ref(), first).await.map_err(|err| Error::io(&err, format!("move {LOG} to {DAMAGED}")))
 }
 
-/// Step 1. A table that cannot do without its replica on `node`; an error where one could, and does not just now.
+/// Step 1: returns a table that has too few replicas to lose the one on `node`. Fails if a region has enough, but no
+/// majority now.
 async fn needed_by(frontend: &Frontend, node: NodeId, within: Duration) -> Result<Option<String>> {
     let tables = match frontend.ask_meta(MetaRequest::Tables, within).await? {
         MetaAnswer::Tables(tables) => tables,
@@ -78,7 +81,7 @@ async fn needed_by(frontend: &Frontend, node: NodeId, within: Duration) -> Resul
     Ok(None)
 }
 
-/// Step 2: tells meta that `node` begins without replicas. Answers the lowest id of those that it is going to get.
+/// Step 2: tells meta that `node` has lost its replicas. Returns the lowest id that its new ones can have.
 pub(super) async fn announce(frontend: &Frontend, node: NodeId, within: Duration) -> Result<ReplicaId> {
     let session = match frontend.ask_meta(MetaRequest::OpenSession, within).await? {
         MetaAnswer::Session(session) => session,
