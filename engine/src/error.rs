@@ -199,7 +199,7 @@ impl Error {
     /// | `duplicate_index` | the table has an index of that name; `IF NOT EXISTS` accepts that |
     /// | `has_dependants` | a view reads the table or the column, or an index uses the column; drop that first, or use DROP .. CASCADE |
     /// | `view_not_ready` | the view is still being filled; WAIT FOR it |
-    /// | `view_failed` | the view cannot be kept up to date; the message says why. REFILL or DROP it |
+    /// | `view_failed` | the view cannot be kept up to date; the message says why. Correct the data of a view that heals; REFILL or DROP any other |
     /// | `source_stopped` | an error has stopped the source; the message names the partition, the offset and the cause |
     /// | `duplicate_column` | a column is defined or given twice |
     /// | `duplicate_file` | a file of that name was already ingested with different rows |
