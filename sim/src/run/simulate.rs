@@ -588,7 +588,7 @@ async fn rows_of(clients: &Clients, query: &str) -> Result<(ResultRows, ResultRo
     let before = Before::now(clients);
     let output = clients.execute("result", query, Duration::from_secs(60)).await;
     let output = output.map_err(|err| before.failure(clients, query, &err, format!("{query}: {err}")))?;
-    let engine::frontend::Output::Rows { schema, batches } = output else { return Err(wrong("is no query".into())) };
+    let engine::frontend::Output::Rows { schema, batches } = output else { return Err(wrong("is not a query".into())) };
     let columns = schema.fields().iter().map(|field| field.name().clone()).collect();
     let rows = as_text(&batches).map_err(|err| wrong(err.to_string()))?;
     let plain = ResultRows { query: query.to_string(), columns, rows };
