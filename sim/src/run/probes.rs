@@ -1,4 +1,4 @@
-//! Looks at the cluster while and after it runs: disks after a power loss, the content of replicas, convergence.
+//! Probes the cluster during and after a run: disk images, the contents of replicas, and convergence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::oracle::model::{Row, scanned_rows};
 use crate::oracle::{IndexOracle, ReplicaOracle, Scanned, images, or_nothing};
 use crate::run::cluster::Cluster;
 
-/// Replicas on a disk that was lost are waited for until they are made elsewhere, if a node counts as dead so soon.
+/// Convergence waits for the rebuild of lost replicas only if `node_dead_ms` is at most this.
 pub const REPLACED_WITHIN_MS: u64 = 60_000;
 
-/// Where not more versions than that can be read beside the newest one, each is read; else the oldest and one between them.
+/// Up to this many older versions are all read. Beyond that, only the oldest and one in between are.
 const FEW: u64 = 8;
 
-/// What looks at one replica waits at most so long for an answer: it may be paused, or its disk may stall.
+/// The timeout of a probe. The replica may be paused, or its disk may stall.
 const LOOK: Duration = Duration::from_secs(5);
 
 /// Opens what a power loss could leave of the node's disk now, and compares it with the node's promises. One image keeps nothing that
@@ -52,7 +52,7 @@ pub async fn look_at_disk(cluster: &Cluster, hub: &Hub, node: NodeId) {
     hub.check(|_| checked);
 }
 
-/// The replica of `region` on `node`, as it says of itself; none if it cannot answer now.
+/// The status of the replica of `region` on `node`. None: it cannot answer now.
 pub async fn status(cluster: &Cluster, node: NodeId, region: RegionId) -> Option<ReplicaStatus> {
     let request = Request::Status { region: Some(region) };
     match cluster.ask(node, request, LOOK).await {
@@ -61,9 +61,8 @@ pub async fn status(cluster: &Cluster, node: NodeId, region: RegionId) -> Option
     }
 }
 
-/// Holds what the replica of `region` on `node` returns for everything against the model: at its newest sequence, at those
-/// that are pinned, and once versions were dropped at those that can still be read, or at some of them. A replica that
-/// cannot answer now is not judged.
+/// Compares full scans of a replica with the model, at its newest sequence and at each pinned one. Once it has dropped
+/// versions, other readable sequences are compared too. A replica that cannot answer now is skipped.
 pub async fn compare(cluster: &Cluster, hub: &Hub, node: NodeId, region: RegionId) {
     compare_versions(cluster, hub, node, region, Versions::All).await;
 }
@@ -131,7 +130,7 @@ pub(super) async fn compare_versions(cluster: &Cluster, hub: &Hub, node: NodeId,
     }
 }
 
-/// Compares the complete indexes of the replica with its rows, and what a read by any index finds with the model.
+/// Compares the replica's complete indexes with its rows, and a lookup by each index with the model.
 async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
     let (region, replica) = (status.region, status.replica);
     let known = hub.state().model.region(region).and_then(|region| region.schema(status.schema_version).cloned());
@@ -157,14 +156,14 @@ async fn compare_indexes(cluster: &Cluster, hub: &Hub, node: NodeId, status: &Re
     }
 }
 
-/// Holds what the replica finds of one value of one field against the model. Of the fields another one each time.
+/// Compares a filter on one column's value with the model. The column changes from call to call.
 async fn compare_some(cluster: &Cluster, hub: &Hub, node: NodeId, status: &ReplicaStatus) {
     let (region, sequence) = (status.region, status.sequence);
     // The model has values in the types of the newest columns.
     let is_newest = |newest: &&Schema| newest.version == status.schema_version;
     let known = hub.state().model.region(region).and_then(|region| region.newest().filter(is_newest).cloned());
     let Some(schema) = known else { return };
-    // (What is equal to a float is a question of its own.)
+    // Floats are left out, because their equality has special cases.
     let can_be_asked = |column: &&Column| !matches!(column.column_type, ColumnType::Float32 | ColumnType::Float64);
     let fields = schema.columns().iter().enumerate().filter(|(at, _)| !schema.is_key(*at));
     let fields: Vec<&Column> = fields.map(|(_, column)| column).filter(can_be_asked).collect();
@@ -221,7 +220,7 @@ async fn pages(
     }
 }
 
-/// Reads the replica at `sequence`: all of it, or what changed behind `since`.
+/// Compares the replica's rows at `sequence`: all of them, or the changes after `since`.
 async fn compare_at(
     cluster: &Cluster,
     hub: &Hub,
@@ -257,15 +256,15 @@ async fn compare_at(
         };
         let page = match cluster.ask(node, Request::Scan { region, scan }, LOOK).await {
             Ok(Response::Scan(page)) => page,
-            // That is what it is to say.
+            // This is the right answer for damage beyond repair.
             Err(engine::Error::Damaged { .. }) if hub.state().is_beyond_repair() => return,
-            // It is alone. After the storm it must have found out that nothing is damaged.
+            // A replica without peers may report a failed read as damage, but only until the calm.
             Err(engine::Error::Damaged { .. }) if cluster.has_failed_to_read(node) && !hub.state().is_calm() => return,
             Err(engine::Error::Damaged { file, message }) => {
                 let violation = hub.state().scans.unreadable(region, node, &format!("{file}: {message}"));
                 return hub.fail(violation);
             }
-            // It is on its way down, waits for a disk, or has compacted that sequence away or was altered meanwhile.
+            // The replica is stopping or waits for its disk, or a compaction or an ALTER has overtaken the read.
             _ => return,
         };
         for batch in &page.batches {
@@ -291,7 +290,7 @@ async fn compare_at(
     });
 }
 
-/// At calm: views are what their queries give, and no region of `regions` has legs that it should not.
+/// At calm: checks that views equal their queries, and that `regions` have no stray legs.
 pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
     if !hub.check(State::judge_whole_views) {
         return;
@@ -301,7 +300,7 @@ pub async fn look_at_views(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) {
     }
     for region in regions.iter().filter(|region| **region != RegionId::META) {
         let Some(leader) = hub.state().leader(*region) else { continue };
-        // (It was there a moment ago; one that leads no more says so.)
+        // The leader may just have changed.
         let Ok(Response::Legs(legs)) = cluster.ask(leader, Request::Legs { region: *region, level: None }, LOOK).await
         else {
             continue;
@@ -331,15 +330,15 @@ pub async fn look_at_pins(cluster: &Cluster, hub: &Hub, region: RegionId) {
     let Some(leader) = hub.state().leader(region) else { return };
     let before = newest();
     let Ok(Response::Pins(pins)) = cluster.ask(leader, Request::Pins { region }, LOOK).await else { return };
-    // (A view may have said meanwhile how far it is.)
+    // A view may have advanced its pin meanwhile.
     if newest() != before {
         return;
     }
     hub.check(|state| state.scans.judge_kept(&state.model, region, pins.iter().map(|pin| pin.sequence).collect()));
 }
 
-/// A replica on a node that is none of its region's any more, and that nobody has dropped, or files of one that is gone; or a node that
-/// runs without a store.
+/// Describes a leftover: a replica that has left its region but was not dropped, the files of a dropped one, or a node
+/// without a store.
 pub async fn stray(cluster: &Cluster, hub: &Hub) -> Option<String> {
     for node in cluster.ids() {
         if cluster.is_wiped(node) || !cluster.members().contains(&node) {
@@ -371,15 +370,17 @@ pub async fn stray(cluster: &Cluster, hub: &Hub) -> Option<String> {
     None
 }
 
-/// Whether a replica of `region` that was lost is made elsewhere: soon, and on a node that has none.
+/// Whether meta will soon rebuild a lost replica of `region` on another node.
 fn is_replaced(cluster: &Cluster, region: RegionId, members: &BTreeMap<ReplicaId, NodeId>) -> bool {
     let dead_after = cluster.options().node_dead_ms;
     let is_free = |node: &NodeId| !cluster.is_wiped(*node) && members.values().all(|place| place != node);
     region != RegionId::META && (1..=REPLACED_WITHIN_MS).contains(&dead_after) && cluster.members().iter().any(is_free)
 }
 
-/// Whether every replica of `regions` runs, can read its files, has applied the same entry, knows the same leader, and knows the
-/// replicas of the catalog as the members of its group, each with a vote, and nobody else. Else: who does not.
+/// Describes a replica of `regions` that has not converged, if there is one.
+///
+/// Converged replicas run, can read their files, and agree on the leader and the last applied entry. Their members are
+/// exactly the catalog's replicas, and all of them vote.
 pub async fn apart(cluster: &Cluster, hub: &Hub, regions: &[RegionId]) -> Option<String> {
     for region in regions {
         let replicas = hub.state().replicas_of(*region);

@@ -15,7 +15,7 @@ const LARGE_SCAN: u64 = 1_000;
 
 /// A large region is scanned again when it has had this many times the writes. All scans then take linear time.
 const GROWTH: u64 = 4;
-/// What a disk takes for a read.
+/// The time of one disk read.
 const READ: Duration = Duration::from_micros(50);
 
 /// The events that scans have caused, and the share of a run's events that they may cause.

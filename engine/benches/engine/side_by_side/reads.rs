@@ -56,7 +56,7 @@ pub fn point() {
     };
     Turns::of(&mut select, theirs).print("rows", "SELECT of a row", "fjall: get", None);
     Turns::of(&mut select, &mut request).print("rows", "SELECT of a row", "request for a row", Some(0.5));
-    note("the same in wall time, which includes waiting for the raft task");
+    note("the same in wall time");
     Turns::of(|| in_wall_time(&mut select), || in_wall_time(&mut request)).print(
         "rows",
         "SELECT of a row",
