@@ -16,8 +16,9 @@
 //! 1. The highest commit index that a leader has sent since the replica was opened. Every append carries it, also one that is
 //!    rejected, so the floor is in place before catching up starts. It costs no availability: with intact logs, a candidate that lacks
 //!    a committed entry cannot win anyway.
-//! 2. The last entry of the most up-to-date log among the other voters, unless a leader has supplied (1) before the replica's first
-//!    vote. The replica asks for it when it opens, because a voter may be unreachable during the election. It asks again before the
+//! 2. The last entry of the most up-to-date log among the other voters, unless a leader of that entry's term or a later one has
+//!    supplied (1) before the replica's first vote.
+//!    The replica asks for it when it opens, because a voter may be unreachable during the election. It asks again before the
 //!    vote, because a voter may start later. That log contains every committed entry that an answering voter has. It may also contain
 //!    uncommitted entries and its owner may fail, so this floor expires [`LONGEST_LOG_TIMEOUTS`] election timeouts after the first vote
 //!    was due.
@@ -35,7 +36,8 @@
 //! * Until the leader sees the rejection, it counts the old acknowledgement. It can commit an entry that has one copy too few, and
 //!   the floor covers that entry only from the next append on.
 //! * The floor is kept in memory. A replica that restarts while it catches up has to learn it again.
-//! * A vote lost with the end of the log is not recovered: the replica can vote twice in that term.
+//! * A vote lost with the end of the log is not recovered: the replica can vote twice in that term. It also takes a deposed
+//!   leader for the current one, unless a voter with a later entry answered when the replica opened.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -202,8 +204,10 @@ impl VoteGuard {
     }
 
     async fn floor(&self) -> Option<LogId> {
-        let is_complete = lock(&self.told).is_complete;
-        if !is_complete {
+        let told = *lock(&self.told);
+        // A replica that has forgotten a later term also follows a deposed leader, which lacks the commits of that term.
+        let term = |entry: Option<LogId>| entry.map(|entry| entry.term);
+        if !told.is_complete || term(told.longest_at_open) > term(told.committed) {
             let ask_again = async {
                 let longest = self.longest_log().await;
                 (longest.max(lock(&self.told).longest_at_open), Instant::now())
