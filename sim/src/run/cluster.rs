@@ -203,7 +203,7 @@ impl Cluster {
             connect(&client_name, client_net, &client_addresses, client_options, events)
         });
         let (peers, clients) = made.await.map_err(|_| Error::Stopped)?;
-        let kafka = kafka.as_ref().map(|wanted| Kafka::start(wanted, net.clone(), hub.clone()));
+        let kafka = kafka.as_ref().map(|wanted| Kafka::start(wanted, net.clone(), hub.clone(), draws.clone()));
         let direct =
             |real| Peers::new(&name, CLIENTS, real, addresses.clone(), shared_options.clone(), Events::of(CLIENTS));
         let real = real.map(|real| (real.clone(), direct(real as Arc<dyn Net>)));

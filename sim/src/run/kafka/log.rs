@@ -43,15 +43,19 @@ struct Batch {
     /// None: it is in no transaction.
     producer: Option<i64>,
     is_marker: bool,
+    /// A fetch reads from one segment only.
+    ends_segment: bool,
     gzip: bool,
     bytes: Bytes,
 }
 
-/// A transaction, which has one batch.
+/// A transaction. Its batches are adjacent.
 #[derive(Clone)]
 struct Span {
     producer: i64,
     first: u64,
+    /// The offset after its messages.
+    end: u64,
     /// The offset of its marker. None: it is open.
     marker: Option<u64>,
     state: Transaction,
@@ -76,10 +80,11 @@ impl Log {
         self.epochs.last().map_or(0, |(epoch, _)| *epoch)
     }
 
-    /// Appends one batch, and the marker of its transaction. Returns the messages if they are committed.
+    /// Appends batches of `batch_len` messages, and the marker of their transaction. Returns the messages if they are committed.
     pub fn append(
         &mut self,
         messages: &[&Message],
+        batch_len: usize,
         gzip: bool,
         transaction: Option<Transaction>,
     ) -> Vec<engine::kafka::Message> {
@@ -96,10 +101,19 @@ impl Log {
 
         let is_idle = |id: &i64| !self.transactions.iter().any(|span| span.producer == *id && span.marker.is_none());
         let producer = transaction.and_then(|_| (FIRST_PRODUCER..).find(is_idle));
-        self.push(Batch { messages: appended.clone(), producer, gzip, ..Batch::default() });
+        for messages in appended.chunks(batch_len) {
+            self.push(Batch { messages: messages.to_vec(), producer, gzip, ..Batch::default() });
+        }
         let Some((producer, state)) = producer.zip(transaction) else { return appended };
-        self.transactions.push(Span { producer, first, marker: None, state: Transaction::Open });
+        self.transactions.push(Span { producer, first, end: self.end(), marker: None, state: Transaction::Open });
         self.close(self.transactions.len() - 1, state)
+    }
+
+    /// Starts a new segment after the batch that holds `offset`.
+    pub fn roll_after(&mut self, offset: u64) {
+        if let Some(batch) = self.batches.iter_mut().rfind(|batch| batch.first() <= offset) {
+            batch.ends_segment = true;
+        }
     }
 
     /// Ends all open transactions. Returns the messages that this commits.
@@ -109,9 +123,11 @@ impl Log {
 
     /// Starts the next leader epoch, in a log that lacks the last `lost` batches.
     ///
-    /// A marker is lost together with its transaction. What retention or compaction has passed is on every replica.
+    /// A transaction and its marker count as one batch. What retention or compaction has passed is on every replica.
     pub fn elect(&mut self, lost: usize) {
-        let splits = |at: u64| self.transactions.iter().any(|span| span.first < at && span.marker >= Some(at));
+        let splits = |at: u64| {
+            self.transactions.iter().any(|span| span.first < at && (at < span.end || span.marker >= Some(at)))
+        };
         let cuts = self.batches.iter().rev().map(Batch::first).take_while(|at| *at >= self.start.max(self.cleaned));
         let end = cuts.filter(|at| !splits(*at)).take(lost).last().unwrap_or(self.end());
 
@@ -137,7 +153,8 @@ impl Log {
     /// Removes each committed message whose key has a later one. Returns their offsets.
     pub fn compact(&mut self) -> BTreeSet<u64> {
         self.cleaned = self.stable();
-        let aborted: BTreeSet<u64> = self.aborted(0).map(|(_, first)| first).collect();
+        let aborted = self.transactions.iter().filter(|span| span.state == Transaction::Abort);
+        let aborted: BTreeSet<u64> = aborted.flat_map(|span| span.first..span.end).collect();
         let counts =
             |batch: &&Batch| !batch.is_marker && batch.end() <= self.cleaned && !aborted.contains(&batch.first());
         let mut latest = BTreeMap::new();
@@ -160,9 +177,9 @@ impl Log {
         let batches = &batches[..batches.partition_point(|batch| batch.end() <= upto)];
         let limit = batches.first().filter(|_| is_first).map_or(limit, |batch| limit.max(batch.bytes.len()));
         let mut bytes = BytesMut::new();
-        for Batch { bytes: batch, .. } in batches {
+        for Batch { bytes: batch, ends_segment, .. } in batches {
             bytes.put_slice(&batch[..batch.len().min(limit - bytes.len())]);
-            if bytes.len() == limit {
+            if bytes.len() == limit || *ends_segment {
                 break;
             }
         }
@@ -177,19 +194,19 @@ impl Log {
 
     /// Appends the marker of a transaction that is open. Returns its messages if it commits.
     fn close(&mut self, at: usize, state: Transaction) -> Vec<engine::kafka::Message> {
-        let Span { producer, first, marker, .. } = self.transactions[at];
+        let Span { producer, first, end, marker, .. } = self.transactions[at];
         if marker.is_some() || state == Transaction::Open {
             return Vec::new();
         }
         let offset = self.end();
-        self.transactions[at] = Span { producer, first, marker: Some(offset), state };
+        self.transactions[at] = Span { producer, first, end, marker: Some(offset), state };
 
         // The key has a version and the marker's type. The value has a version and the coordinator's epoch.
         let key = Some(vec![0, 0, 0, u8::from(state == Transaction::Commit)].into());
         let marker = engine::kafka::Message { offset, key, value: Some(vec![0; 6].into()), ..Default::default() };
         self.push(Batch { messages: vec![marker], producer: Some(producer), is_marker: true, ..Batch::default() });
-        let batch = self.batches.iter().rfind(|batch| batch.first() == first);
-        batch.filter(|_| state == Transaction::Commit).map(|batch| batch.messages.clone()).unwrap_or_default()
+        let committed = |batch: &&Batch| state == Transaction::Commit && (first..end).contains(&batch.first());
+        self.batches.iter().filter(committed).flat_map(|batch| batch.messages.clone()).collect()
     }
 
     fn push(&mut self, mut batch: Batch) {
@@ -276,11 +293,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_transaction_of_several_batches_is_committed_and_lost_whole() {
+        let mut log = Log::new();
+        log.append(&[&Message::default(); 5], 2, false, Some(Transaction::Open));
+        log.roll_after(2);
+        assert_eq!(log.read(0, 5, usize::MAX, true), log.read(0, 4, usize::MAX, true));
+        assert_eq!(log.clone().close_all(Transaction::Commit).len(), 5);
+        log.elect(1);
+        assert_eq!(log.end(), 0);
+    }
+
+    #[test]
     fn a_compacted_batch_keeps_the_offsets_of_its_header() {
         let [a, b, c] = ["a", "b", "c"].map(|key| Message { key: Some(key.repeat(99)), ..Message::default() });
         let mut log = Log::new();
-        log.append(&[&a, &b, &c], false, None);
-        log.append(&[&a, &c], false, None);
+        log.append(&[&a, &b, &c], 3, false, None);
+        log.append(&[&a, &c], 3, false, None);
         assert_eq!(log.compact(), BTreeSet::from([0, 2]));
 
         let mut batch = log.read(2, 3, 1, true);

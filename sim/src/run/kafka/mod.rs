@@ -29,6 +29,7 @@ use tokio::sync::watch;
 use self::faults::{Credit, Spoiler};
 use self::log::Log;
 use super::hub::Hub;
+use crate::draw::Draws;
 use crate::net::SimNet;
 use crate::scenario::kafka::{self, BROKER, Message, Produce};
 
@@ -48,6 +49,7 @@ struct Shared {
     brokers: u32,
     net: SimNet,
     hub: Hub,
+    draws: Draws,
     state: Mutex<State>,
     /// Wakes the fetches that wait.
     changed: watch::Sender<()>,
@@ -87,9 +89,9 @@ struct Partition {
 
 impl Kafka {
     /// Creates the topics and starts the brokers.
-    pub(super) fn start(wanted: &kafka::Kafka, net: SimNet, hub: Hub) -> Kafka {
+    pub(super) fn start(wanted: &kafka::Kafka, net: SimNet, hub: Hub, draws: Draws) -> Kafka {
         let (state, changed) = (Mutex::default(), watch::Sender::new(()));
-        let kafka = Kafka(Arc::new(Shared { brokers: wanted.brokers, net, hub, state, changed }));
+        let kafka = Kafka(Arc::new(Shared { brokers: wanted.brokers, net, hub, draws, state, changed }));
         for (id, (name, partitions)) in (1..).zip(&wanted.topics) {
             let topic = Topic { id, keyed_partitions: *partitions, partitions: Vec::new() };
             kafka.state().topics.insert(name.clone(), topic);
@@ -119,7 +121,16 @@ impl Kafka {
         for (number, messages) in batches {
             let partition = topic.partitions.get_mut(number as usize);
             let log = &mut partition.ok_or_else(|| format!("topic {name} has no partition {number}"))?.log;
-            let appended = log.append(&messages, *gzip, *transaction);
+            // The seed cuts a transaction into batches and segments, so a fetch can begin in its middle.
+            let first = log.end();
+            let draw = |what| {
+                self.0.draws.range(format_args!("kafka/{name}/{number}/{first}/{what}"), 0..messages.len() as u64)
+            };
+            let batch_len = if transaction.is_some() { 1 + draw("batch") as usize } else { messages.len() };
+            let appended = log.append(&messages, batch_len, *gzip, *transaction);
+            if transaction.is_some() {
+                log.roll_after(first + draw("segment"));
+            }
             self.0.hub.state().sources.produced(name, number, appended, log.stable());
         }
         self.0.changed.send_replace(());
