@@ -377,7 +377,9 @@ impl Clients {
     pub fn told(&self, table: &TableDef, key: &Key, row: Option<&Row>, answer: &Result<()>) {
         self.hub.check(|state| {
             let region = place(&state.model, table, key);
-            state.clients.sent(region, key, row);
+            // The oracle keeps each sent row. Sharing an equal one with the model saves a copy.
+            let applied = state.model.region(region).and_then(|region| region.newest_row(key));
+            state.clients.sent(region, key, if applied == row { applied } else { row });
             match answer {
                 Ok(()) => state.clients.acknowledged(&state.model, now(), region, key, row),
                 Err(err) if err.may_have_applied() => Ok(()),
