@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::scenario::{Scenario, parse, write};
+pub(crate) use swarm::options::extreme_options;
 pub(crate) use swarm::vary;
 
 /// The name of every generated scenario, as reports and `sim replay` use it.

@@ -7,6 +7,7 @@
 //! | `code` | names the lines of the engine that it reached |
 //! | `corpus`, `recipe` | keep the runs that reach something new |
 //! | `guide`, `vary` | choose among those, and vary them |
+//! | `settings` | other options, table definitions and nodes for an entry |
 //! | `diff`, `library` | read the change to aim at, and the written scenarios |
 //!
 //! The choice of runs depends on their measured cost, so a failure is repeated by its own replay command.
@@ -19,6 +20,7 @@ mod guide;
 pub(crate) mod library;
 mod recipe;
 pub mod schedule;
+mod settings;
 mod supply;
 mod vary;
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::library::Library;
+use super::settings::Settings;
 use crate::explore::tolerance;
 use crate::fuzz::Generator;
 use crate::hash::Hash128;
@@ -31,6 +32,8 @@ pub struct Recipe {
     /// The seed of an ending that replaces the scenario's.
     pub ending: Option<u64>,
     pub branches: Vec<Branch>,
+    #[serde(default, skip_serializing_if = "Settings::is_empty")]
+    pub settings: Settings,
 }
 
 impl Recipe {
@@ -54,7 +57,11 @@ impl Recipe {
 
     /// Whether it is a written scenario with all its expectations.
     pub fn is_as_written(&self) -> bool {
-        self.text.is_none() && !self.relaxed && self.ending.is_none() && self.branches.is_empty()
+        self.text.is_none()
+            && !self.relaxed
+            && self.ending.is_none()
+            && self.branches.is_empty()
+            && self.settings.is_empty()
     }
 
     pub fn scenario(&self, library: &Library) -> Result<Scenario, String> {
@@ -76,6 +83,9 @@ impl Recipe {
                 ending::set(&mut plan.steps, &ending::draw(seed));
             }
             plan.branches = self.branches.clone();
+            if !self.settings.is_empty() {
+                self.settings.apply(&mut plan)?;
+            }
         }
         if !plan.branches.is_empty() {
             plan.check()?;
@@ -88,6 +98,13 @@ impl Recipe {
 
     /// Whether the run ended at something that the recipe's additions may legally break.
     pub fn is_inconclusive(&self, plan: &Plan, report: &SeedReport) -> bool {
+        // The steps were written for other settings. The oracles hold under any.
+        if !self.settings.is_empty()
+            && matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness)
+            && !matches!(Cause::of(&report.signature), Cause::Oracle(..) | Cause::Convergence(_))
+        {
+            return true;
+        }
         // An added statement may meet a dropped table, and it may change what a step reads.
         let is_explained = |branch: &Branch| match (&branch.fault, Cause::of(&report.signature)) {
             (Some(Fault::Sql(_)), Cause::Step(_) | Cause::Rule(_)) => report.outcome != Outcome::Liveness,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::recipe::{Recipe, takes_faults};
+use super::settings::Settings;
 use crate::draw::Draws;
 use crate::outcome::injected::Point;
 use crate::plan::{At, Branch, Plan};
@@ -25,13 +26,14 @@ pub struct Trail {
     pub points: Vec<Point>,
 }
 
-/// The same scenario under another seed, and perhaps with other options, actions or another ending.
+/// The same scenario under another seed, and perhaps with other settings, actions or another ending.
 pub fn reseeded(recipe: &Recipe, scenario: &Scenario, draws: &Draws) -> Recipe {
     // The seed also selects the cell of a matrix.
     let cells = if draws.chance("same cell", 0.6) { scenario.cells.len().max(1) as u64 } else { 1 };
     let seed = draws.range("seed", 1_000..1_000_000_000) * cells + recipe.seed % cells;
     let mut varied = Recipe { seed, branches: Vec::new(), ..recipe.clone() };
-    let is_open = takes_faults(&Plan::resolve(scenario, seed));
+    let plan = Plan::resolve(scenario, seed);
+    let is_open = takes_faults(&plan);
     let ending = Some(seed).filter(|_| is_open && draws.chance("ending", 0.5));
 
     if recipe.text.is_none() {
@@ -42,6 +44,12 @@ pub fn reseeded(recipe: &Recipe, scenario: &Scenario, draws: &Draws) -> Recipe {
         if draws.chance("edited", 0.6) {
             varied.text = write::text(&crate::fuzz::vary::varied(scenario, seed)).ok().or(varied.text);
         }
+    }
+
+    if !is_open || varied.text.is_none() && !varied.relaxed {
+        varied.settings = Settings::default();
+    } else if draws.chance("settings", 0.6) {
+        varied.settings = Settings::draw(&plan, draws);
     }
     varied
 }

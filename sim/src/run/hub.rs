@@ -41,6 +41,7 @@ use super::fills::Journal;
 use super::handover::Heard;
 use super::logbook::Logbook;
 use super::marks::{Marks, Scene};
+use super::states::States;
 use super::story::Story;
 use crate::draw::Draws;
 use crate::net::Frame;
@@ -120,6 +121,7 @@ struct Progress {
     applied: BTreeMap<RegionId, u64>,
     rows: u64,
     marks: Marks,
+    states: States,
     /// The progress of fills. Only a recorded run follows it.
     curves: Option<Curves>,
 }
@@ -284,6 +286,11 @@ impl Hub {
         let _ = self.0.strikes.send(strike);
     }
 
+    /// The states that events have met, as features for the corpus.
+    pub(super) fn state_features(&self) -> Vec<String> {
+        self.state().progress.states.features().collect()
+    }
+
     /// Records that a node's disk was wiped.
     pub fn wiped(&self, node: NodeId) {
         self.notify(Notice::DiskWiped(node));
@@ -312,6 +319,7 @@ impl Hub {
             regions.into_iter().map(|region| (region, state.unanswered(region))).collect();
         let orphaned = pending.iter().filter(|(region, rows)| *rows > 0 && led.contains(region));
         let orphaned: Vec<RegionId> = orphaned.map(|(region, _)| *region).collect();
+        state.progress.states.on_death(node);
         state.progress.marks.lost(node, power, &orphaned);
         for (region, rows) in pending {
             let follows = state.places.replicas.values().any(|place| *place == (region, node));
@@ -396,6 +404,7 @@ impl State {
         if self.knows_history {
             self.model.on_event(event);
         }
+        self.progress.states.on_event(node, event, &self.model, &self.meta);
         self.keep(at, node, event);
         self.check_event(at, node, event);
 

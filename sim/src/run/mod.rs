@@ -12,7 +12,7 @@
 //! | Actors | Send statements, inject faults and check answers | `steps`, `workload`, `clients`, `answers`, `refusal`, `inject`, `branch`, `calm`, `ending` |
 //! | Hub | Gives events, disks and replicas to the oracles | [`hub`], [`probes`], `scans`, `work` |
 //! | Fills | Follow each fill, for its snapshot and the timeline | `fills`, `curves` |
-//! | Records | Collect the rest of the report | `story`, [`script`], `logbook`, [`log`], `cells`, [`marks`], `meter`, `magnitudes`, `blocks` |
+//! | Records | Collect the rest of the report | `story`, [`script`], `logbook`, [`log`], `cells`, [`marks`], `meter`, `magnitudes`, `states`, `blocks` |
 //! | Process | Connects the run to its worker, and tests that link | [`live`], [`message`], `fork`, `breakpoint`, `escapes`, `self_test`, [`leak`] |
 
 mod answers;
@@ -47,6 +47,7 @@ mod scans;
 pub mod script;
 mod self_test;
 mod simulate;
+mod states;
 mod steps;
 mod story;
 mod work;

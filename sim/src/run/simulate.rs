@@ -541,6 +541,7 @@ fn summary(records: &Records, mut report: SeedReport) -> SeedReport {
     let Records { hub, branches, history, first_step } = records;
     report.faults = history.faults();
     report.features = history.features();
+    report.features.extend(hub.state_features());
     report.features.extend(hub.state().ending_features().iter().cloned());
     report.first_step_us = first_step.get().map_or(0, |at| at.as_micros() as u64);
     report.points = branches.points();

@@ -35,7 +35,7 @@ mod faults;
 mod fills;
 mod focus;
 mod operators;
-mod options;
+pub(super) mod options;
 mod overlaps;
 mod postgres;
 mod queries;

@@ -245,15 +245,26 @@ pub(super) fn usual() -> Table {
     as_table(default_options())
 }
 
-/// `options` with some of [`SIZES`] between half and twice their value, which keeps the cost of a run about the same.
-pub(super) fn with_nearby_sizes(dice: &Dice, options: &Options) -> Options {
-    let mut options = as_table(options.clone());
-    for (name, _, least, _, most) in RANGES.iter().filter(|(name, ..)| SIZES.contains(name) && dice.percent(50)) {
-        let value = number(&options, name);
-        let value = dice.range(value / 2, value.saturating_mul(2) + 1).clamp(*least, *most);
-        options.insert(name.to_string(), Value::Integer(value as i64));
+/// The changes that take one group of `options` to the ends of its ranges.
+///
+/// The groups that are left out legally lose answers or views, or would outlast the waits of a scenario.
+pub(crate) fn extreme_options(options: &Options, seed: u64) -> Table {
+    let dice = Dice::new(seed);
+    let groups = GROUPS.iter().map(|(group, _)| *group);
+    let drawn = dice.any(groups.filter(|group| !matches!(group, Group::Timing | Group::Sessions | Group::Staleness)));
+    // A limit is often reached only if its neighbours move the same way.
+    let low_percent = dice.pick(&[0, 50, 100]);
+
+    let before = as_table(options.clone());
+    let mut after = before.clone();
+    for (name, _, least, reached, most) in RANGES.iter().filter(|(_, group, ..)| Some(*group) == drawn) {
+        if !FIXED_AT_BOOTSTRAP.contains(name) && dice.percent(80) {
+            let value = if dice.percent(low_percent) { dice.spread(*least, *reached) } else { *most };
+            after.insert(name.to_string(), Value::Integer(value as i64));
+        }
     }
-    options.try_into().expect("each range fits the type of its option")
+    put_in_order(&mut after);
+    changes(&before, &after)
 }
 
 /// The options of `to` that differ from `from`.

@@ -7,22 +7,19 @@ use engine::sql;
 use super::activities::recipe;
 use super::admin::{NODE_WITHIN_MS, REPLICA_FAILED};
 use super::dice::Dice;
-use super::options;
 use super::script::{RACED, VIEW_FAILED};
 use crate::scenario::fault::{Activity, Fault};
 use crate::scenario::overlap::intrusion_of;
 use crate::scenario::target::Region;
 use crate::scenario::{Action, Scenario, Statement, Step, build};
 
-/// `scenario` with one to three changes. Its steps get their lines when its text is parsed.
+/// `scenario` with up to three changes. Its steps get their lines when its text is parsed.
 pub(crate) fn varied(scenario: &Scenario, seed: u64) -> Scenario {
     let dice = Dice::new(seed);
     let mut scenario = scenario.clone();
     scenario.expect.may_idle = true;
     for _ in 0..dice.pick(&[1, 1, 2, 3]) {
-        if dice.percent(20) || !(0..8).any(|_| change_a_step(&dice, &mut scenario).is_some()) {
-            scenario.cluster.options = options::with_nearby_sizes(&dice, &scenario.cluster.options);
-        }
+        (0..8).find_map(|_| change_a_step(&dice, &mut scenario));
     }
     scenario
 }

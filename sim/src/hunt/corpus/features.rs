@@ -10,7 +10,7 @@ use crate::outcome::report::SeedReport;
 use crate::report::coverage;
 
 /// The families that a run observes. The others are what a generator has drawn, which a stored scenario does not tell.
-const OBSERVED: &[&str] = &["ending:", "event:", "fault:", "magnitude:", "procedure:", "overlap:"];
+const OBSERVED: &[&str] = &["ending:", "event:", "fault:", "magnitude:", "procedure:", "overlap:", "raft:", "state:"];
 
 /// Code that only parses or prints. It has many lines, but neither faults nor schedules matter to it.
 const SHALLOW: &[&str] = &["error", "event", "frontend/describe", "frontend/system", "metrics", "pg/", "sql/", "tls/"];

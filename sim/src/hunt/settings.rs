@@ -1,0 +1,105 @@
+//! Runs an entry under other options, table definitions or numbers of nodes. Pure.
+//!
+//! A setting that masks a bug would otherwise mask it in all variations of its entry.
+
+use std::collections::BTreeMap;
+
+use engine::sql::{Statement, parse};
+use engine::types::MergeMode;
+use serde::{Deserialize, Serialize};
+
+use crate::draw::Draws;
+use crate::plan::Plan;
+use crate::scenario::steps::each_step;
+use crate::scenario::{Action, WorkloadKind};
+
+/// The values that replace those of the scenario.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Settings {
+    /// Options of the nodes.
+    options: toml::Table,
+    /// Options of each CREATE TABLE.
+    tables: BTreeMap<String, String>,
+    /// The least number of nodes.
+    nodes: u32,
+}
+
+impl Settings {
+    pub fn draw(plan: &Plan, draws: &Draws) -> Settings {
+        let mut settings = Settings::default();
+        // These workloads track their rows by the mode that the scenario gave.
+        let needs_mode = plan.workloads.iter().any(|one| !matches!(one.kind, WorkloadKind::Check { .. }));
+        match draws.range("setting", 0..8) {
+            0 | 1 if !needs_mode => {
+                let modes = [MergeMode::Append, MergeMode::Append, MergeMode::LastNonNull, MergeMode::LastRow];
+                settings.tables.extend(draws.pick("mode", &modes).map(|mode| ("merge_mode".into(), mode.to_string())));
+            }
+            2 => _ = settings.tables.insert("regions".into(), draws.range("regions", 2..5).to_string()),
+            3 if plan.cluster.store.is_none() => {
+                settings.nodes = draws.range("replicas", 1..6) as u32;
+                settings.tables.insert("replicas".into(), settings.nodes.to_string());
+            }
+            _ => settings.options = crate::fuzz::extreme_options(&plan.cluster.options, draws.u64("options")),
+        }
+        settings
+    }
+
+    pub fn is_empty(&self) -> bool {
+        *self == Settings::default()
+    }
+
+    /// An error means that stored settings no longer fit the scenario.
+    pub fn apply(&self, plan: &mut Plan) -> Result<(), String> {
+        let mut options = toml::Table::try_from(&plan.cluster.options).map_err(|err| err.to_string())?;
+        options.extend(self.options.clone());
+        plan.cluster.options = options.try_into().map_err(|err: toml::de::Error| err.to_string())?;
+        plan.cluster.nodes = plan.cluster.nodes.max(self.nodes);
+        if !self.tables.is_empty() {
+            each_step(&mut plan.steps, &mut |step| {
+                if let Action::Sql(statement) = &mut step.action
+                    && let Some(sql) = self.redefined(&statement.sql)
+                {
+                    statement.sql = sql;
+                }
+            });
+        }
+        plan.check()
+    }
+
+    /// `sql` with the options for tables. None: it is no CREATE TABLE that takes them.
+    fn redefined(&self, sql: &str) -> Option<String> {
+        let Ok(Statement::CreateTable(table)) = parse(sql) else { return None };
+        if table.source.is_some() || table.partition.is_some() && self.tables.contains_key("regions") {
+            return None;
+        }
+
+        // The options are the last clause. The parser decides which WITH starts it.
+        let is_bare = |front: &&str| matches!(parse(front), Ok(Statement::CreateTable(it)) if it.options.is_empty());
+        let upper = sql.to_ascii_uppercase();
+        let cuts = upper.rmatch_indices("WITH").map(|(at, _)| &sql[..at]);
+        let front = [sql.trim_end().trim_end_matches(';')].into_iter().chain(cuts).find(is_bare)?;
+
+        let options = BTreeMap::from_iter(table.options.into_iter().chain(self.tables.clone()));
+        let options =
+            Vec::from_iter(options.iter().map(|(name, value)| format!("{name} = '{}'", value.replace('\'', "''"))));
+        Some(format!("{}\nWITH ({})", front.trim_end(), options.join(", ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_keeps_its_other_options() {
+        let settings = Settings { tables: [("regions".into(), "3".into())].into(), ..Settings::default() };
+        let front = "CREATE TABLE t (k INT PRIMARY KEY, s STRING DEFAULT 'with')";
+        assert_eq!(settings.redefined(front), Some(format!("{front}\nWITH (regions = '3')")));
+        assert_eq!(
+            settings.redefined(&format!("{front} with (replicas = 1, regions = 2)")),
+            Some(format!("{front}\nWITH (regions = '3', replicas = '1')"))
+        );
+        assert_eq!(settings.redefined(&format!("{front} PARTITION ON COLUMNS (k) (k < 1, k >= 1)")), None);
+    }
+}

@@ -1,0 +1,176 @@
+//! The states in which a run's events happened. Pure.
+//!
+//! The corpus reaches nearly every line, so lines alone no longer tell its runs apart. Many bugs need a second condition.
+//! These features make the corpus keep a run in which a known event meets a new one.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::event::Event;
+use engine::meta::MetaState;
+use engine::types::{LogId, MergeMode, NodeId, RegionId, ReplicaId};
+
+use crate::oracle::model::Model;
+
+/// A subject and its value.
+type Condition = (&'static str, &'static str);
+
+#[derive(Default)]
+pub(super) struct States {
+    logs: BTreeMap<ReplicaId, Log>,
+    replicas: BTreeMap<RegionId, BTreeSet<ReplicaId>>,
+    down: BTreeSet<NodeId>,
+    /// Each event with each condition of its region.
+    conditions: BTreeSet<(&'static str, Condition)>,
+    /// Each event of raft with each peer of its replica.
+    peers: BTreeSet<(&'static str, Relation)>,
+}
+
+/// The raft state of a replica, as its events have reported it.
+#[derive(Clone, Copy, Default)]
+struct Log {
+    region: Option<RegionId>,
+    term: u64,
+    last: Option<LogId>,
+    purged: Option<LogId>,
+    is_joint: bool,
+}
+
+/// How a peer compares with a replica.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Relation {
+    term: Ordering,
+    last_term: Ordering,
+    last_index: Ordering,
+    needs_snapshot: bool,
+    is_joint: bool,
+}
+
+impl States {
+    pub fn on_death(&mut self, node: NodeId) {
+        self.down.insert(node);
+    }
+
+    pub fn on_event(&mut self, node: NodeId, event: &Event, model: &Model, meta: &MetaState) {
+        self.follow(node, event);
+        // Every run applies entries in all its states, and most events are of this kind.
+        let Some(region) = event.region().filter(|_| !matches!(event, Event::Applied { .. })) else { return };
+        let Some(content) = model.region(region) else { return };
+        let Some(schema) = content.newest() else { return };
+
+        let mode = match content.mode() {
+            MergeMode::LastRow => None,
+            MergeMode::LastNonNull => Some("last_non_null"),
+            MergeMode::Append => Some("append"),
+        };
+        let replicas = match self.replicas.get(&region).map_or(0, BTreeSet::len) {
+            ..3 => Some("few"),
+            3 => None,
+            _ => Some("many"),
+        };
+        let paused = meta.views().filter(|(view, job)| job.is_paused && view.reads(region.table()));
+        let conditions = [
+            ("mode", mode),
+            ("replicas", replicas),
+            ("alters", amount(schema.version.saturating_sub(1) as usize)),
+            ("indexes", amount(schema.indexes().len())),
+            ("pins", amount(content.pins().len())),
+            ("paused readers", amount(paused.count())),
+            ("nodes down", amount(self.down.len())),
+        ];
+        let held = conditions.into_iter().filter_map(|(subject, value)| Some((event.name(), (subject, value?))));
+        self.conditions.extend(held);
+    }
+
+    pub fn features(&self) -> impl Iterator<Item = String> {
+        let conditions =
+            self.conditions.iter().map(|(event, (subject, value))| format!("state:{event} {subject}={value}"));
+        conditions.chain(self.peers.iter().map(|(event, peer)| {
+            let Relation { term, last_term, last_index, needs_snapshot, is_joint } = peer;
+            format!(
+                "raft:{event} term={term:?} last={last_term:?}.{last_index:?} purged={needs_snapshot} joint={is_joint}"
+            )
+        }))
+    }
+
+    /// Tracks the replicas, and compares one with its peers whenever its term or the ends of its log jump.
+    fn follow(&mut self, node: NodeId, event: &Event) {
+        match event {
+            Event::NodeStarted { .. } => _ = self.down.remove(&node),
+            Event::ReplicaOpened { region, replica, .. } => {
+                self.replicas.entry(*region).or_default().insert(*replica);
+                self.compared(event, *replica).region = Some(*region);
+            }
+            Event::ReplicaDropped { region, replica } => _ = self.replicas.entry(*region).or_default().remove(replica),
+            Event::Appended { replica, entries } => {
+                let log = self.logs.entry(*replica).or_default();
+                log.last = entries.last().map(|(id, _)| *id).or(log.last);
+            }
+            Event::VoteSaved { replica, vote } => self.compared(event, *replica).term = vote.term,
+            Event::BecameLeader { replica, term, .. } => self.compared(event, *replica).term = *term,
+            Event::Truncated { replica, last } => self.compared(event, *replica).last = *last,
+            Event::MembershipEffective { replica, voters, .. } => {
+                self.compared(event, *replica).is_joint = voters.len() > 1
+            }
+            Event::Purged { replica, upto } | Event::SnapshotInstalled { replica, last: upto, .. } => {
+                let log = self.compared(event, *replica);
+                log.purged = Some(*upto);
+                log.last = log.last.max(log.purged);
+            }
+            _ => {}
+        }
+    }
+
+    /// Records how the peers compare with `replica` before `event`, and returns its state.
+    fn compared(&mut self, event: &Event, replica: ReplicaId) -> &mut Log {
+        let own = self.logs.get(&replica).copied().unwrap_or_default();
+        let group = own.region.and_then(|region| self.replicas.get(&region)).into_iter().flatten();
+        let term = |id: Option<LogId>| id.map(|id| id.term);
+        let index = |id: Option<LogId>| id.map(|id| id.index);
+        for peer in group.filter(|peer| **peer != replica).filter_map(|peer| self.logs.get(peer)) {
+            let relation = Relation {
+                term: peer.term.cmp(&own.term),
+                last_term: term(peer.last).cmp(&term(own.last)),
+                last_index: index(peer.last).cmp(&index(own.last)),
+                needs_snapshot: index(peer.last) < index(own.purged),
+                is_joint: own.is_joint,
+            };
+            self.peers.insert((event.name(), relation));
+        }
+        self.logs.entry(replica).or_default()
+    }
+}
+
+/// None is the usual state, and no feature.
+fn amount(count: usize) -> Option<&'static str> {
+    match count {
+        0 => None,
+        1 => Some("one"),
+        _ => Some("many"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::types::Sequence;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_beside_a_longer_but_older_log_is_a_feature() {
+        let mut states = States::default();
+        let region = RegionId::META;
+        for (replica, term, index) in [(ReplicaId(1), 2, 5), (ReplicaId(2), 1, 9)] {
+            states.follow(
+                NodeId(1),
+                &Event::ReplicaOpened { region, replica, flushed: None, flushed_sequence: Sequence(0) },
+            );
+            states.follow(NodeId(1), &Event::Appended { replica, entries: vec![(LogId { term, index }, 0)] });
+        }
+        states.follow(NodeId(1), &Event::BecameLeader { region, replica: ReplicaId(1), term: 3 });
+        assert_eq!(
+            Vec::from_iter(states.features()),
+            ["raft:BecameLeader term=Equal last=Less.Greater purged=false joint=false"]
+        );
+    }
+}
