@@ -51,6 +51,7 @@ use super::reference::{Reference, Skip, Sums, Tally, Verdict};
 use super::{Violation, fail, violation};
 use absorbed::Absorbed;
 pub(crate) use absorbed::rows_routed_to;
+use datafusion::common::utils::normalize_float_zero;
 pub(super) use float_sum::with_exact_sums;
 use query::Queries;
 
@@ -390,6 +391,9 @@ impl ViewOracle {
         }
         let Ok(result) = self.result(model, view, &|source| fills.frontier(region, source)) else { return Ok(()) };
         self.evaluations += 1;
+        // Both zeros are one key, which lies in the region of 0.0.
+        let columns = result.columns().iter().map(normalize_float_zero).collect();
+        let result = RecordBatch::try_new(result.schema(), columns).map_err(|err| unable(view, &err.to_string()))?;
         let shares = split(&result, view).map_err(|err| unable(view, &err.to_string()))?;
         let share = shares.into_iter().find(|share| view.regions[share.region].id == region);
         let expected = share.map(|share| rows_of(view, &share.rows)).unwrap_or_default();
