@@ -500,8 +500,13 @@ fn compare(
     let is_float = |at: &usize| matches!(types[*at], ColumnType::Float32 | ColumnType::Float64);
     let (floats, others): (Vec<usize>, Vec<usize>) = (0..types.len()).partition(is_float);
     let order: Vec<usize> = others.into_iter().chain(floats).collect();
+    let by_value = |a: &Value, b: &Value| match (a, b) {
+        // Both zeros are equal.
+        (Value::Float(a), Value::Float(b)) if a == b => Ordering::Equal,
+        _ => a.cmp(b),
+    };
     let by_order = |a: &Shown, b: &Shown| {
-        order.iter().map(|at| a[*at].cmp(&b[*at])).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+        order.iter().map(|at| by_value(&a[*at], &b[*at])).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
     };
     expected.sort_by(by_order);
     found.sort_by(by_order);
