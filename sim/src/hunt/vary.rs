@@ -41,8 +41,10 @@ pub fn reseeded(recipe: &Recipe, scenario: &Scenario, draws: &Draws) -> Recipe {
         varied.ending = ending.filter(|_| varied.relaxed);
     } else {
         varied.ending = ending.or(recipe.ending);
-        if draws.chance("edited", 0.6) {
-            varied.text = write::text(&crate::fuzz::vary::varied(scenario, seed)).ok().or(varied.text);
+        if draws.chance("edited", 0.6)
+            && let Some(edited) = crate::fuzz::vary::varied(scenario, seed)
+        {
+            varied.text = write::text(&edited).ok().or(varied.text);
         }
     }
 

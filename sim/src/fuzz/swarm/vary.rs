@@ -13,15 +13,16 @@ use crate::scenario::overlap::intrusion_of;
 use crate::scenario::target::Region;
 use crate::scenario::{Action, Scenario, Statement, Step, build};
 
-/// `scenario` with up to three changes. Its steps get their lines when its text is parsed.
-pub(crate) fn varied(scenario: &Scenario, seed: u64) -> Scenario {
+/// `scenario` with one to three changes, or `None` if none fits. Its steps get their lines when its text is parsed.
+pub(crate) fn varied(scenario: &Scenario, seed: u64) -> Option<Scenario> {
     let dice = Dice::new(seed);
     let mut scenario = scenario.clone();
     scenario.expect.may_idle = true;
+    let mut is_changed = false;
     for _ in 0..dice.pick(&[1, 1, 2, 3]) {
-        (0..8).find_map(|_| change_a_step(&dice, &mut scenario));
+        is_changed |= (0..8).any(|_| change_a_step(&dice, &mut scenario).is_some());
     }
-    scenario
+    is_changed.then_some(scenario)
 }
 
 /// Returns `None` if the drawn change does not fit the drawn step.
