@@ -1,4 +1,4 @@
-//! The switches of the mutants. This file becomes a module of the engine's copy.
+//! The switches of the mutants. This file becomes a module of each mutated crate.
 
 use std::io::Write;
 use std::sync::atomic::{AtomicU8, Ordering};

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::files;
 use crate::mutant::{Mutant, switched};
+use crate::subject::Subject;
 
 pub const SWITCH: &str = include_str!("../inject/switch.rs");
 const RECORDER: &str = include_str!("../inject/recorder.rs");
@@ -51,25 +52,38 @@ pub fn copy_dependencies(root: &Path, target: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Builds `program` with the first `count` of the `candidates` that compile, and returns those.
+/// Builds `program` with the first of the `candidates` that compile, up to the size of each sample, and returns those.
 ///
 /// `cargo check` would check all dependencies again. A build reuses them, and it stops as early if a mutant is wrong.
-pub fn build(tree: &Path, target: &Path, program: &Path, candidates: Vec<Mutant>, count: usize) -> Result<Vec<Mutant>> {
-    inject(tree)?;
+pub fn build(
+    tree: &Path,
+    target: &Path,
+    program: &Path,
+    mut candidates: Vec<Mutant>,
+    sizes: &[(Subject, usize)],
+) -> Result<Vec<Mutant>> {
+    sizes.iter().try_for_each(|(subject, _)| add_switches(&tree.join(subject.name())))?;
+    add_recorder(tree)?;
     let mut sources = BTreeMap::new();
     for file in BTreeSet::from_iter(candidates.iter().map(|mutant| &mutant.file)) {
         sources.insert(file.clone(), files::read(&tree.join(file))?);
     }
 
-    let mut candidates = candidates.into_iter();
     let mut mutants = Vec::new();
     loop {
         // Spare mutants save a round for each one that is rejected. Their switches stay off.
-        if mutants.len() < count {
-            mutants.extend(candidates.by_ref().take((count - mutants.len()) * 4 / 3 + 5));
+        for (subject, size) in sizes {
+            let missing = size.saturating_sub(mutants.iter().filter(|one| subject.has(one)).count());
+            if missing > 0 {
+                mutants.extend(candidates.extract_if(.., |one| subject.has(one)).take(missing * 4 / 3 + 5));
+            }
         }
         for (file, source) in &sources {
-            files::write(&tree.join(file), &switched(file, source, &mutants))?;
+            // An untouched crate is not compiled again.
+            let text = switched(file, source, &mutants);
+            if text != files::read(&tree.join(file))? {
+                files::write(&tree.join(file), &text)?;
+            }
         }
         eprintln!("building with {} switches", mutants.len());
         let errors = compile(tree, target)?;
@@ -81,17 +95,20 @@ pub fn build(tree: &Path, target: &Path, program: &Path, candidates: Vec<Mutant>
     }
 
     fs::copy(target.join("debug/sim"), program).context("the program cannot be copied")?;
-    mutants.truncate(count);
-    Ok(mutants)
+    let samples = sizes.iter().flat_map(|(subject, size)| mutants.iter().filter(|one| subject.has(one)).take(*size));
+    Ok(samples.cloned().collect())
 }
 
-/// Adds the switches' module to the engine, and the recorder to the program.
-fn inject(tree: &Path) -> Result<()> {
-    let library = tree.join("engine/src/lib.rs");
+/// Adds the switches' module to the crate in `folder`.
+fn add_switches(folder: &Path) -> Result<()> {
+    let library = folder.join("src/lib.rs");
     let allowed = "#![allow(warnings, unused_must_use, unconditional_panic, arithmetic_overflow)]";
-    files::write(&library, &format!("{allowed} {}mod switch;\n", files::read(&library)?))?;
-    files::write(&library.with_file_name("switch.rs"), SWITCH)?;
+    let source = files::read(&library)?.replace("#![deny(", "#![allow(");
+    files::write(&library, &format!("{allowed} {source}mod switch;\n"))?;
+    files::write(&library.with_file_name("switch.rs"), SWITCH)
+}
 
+fn add_recorder(tree: &Path) -> Result<()> {
     let main = tree.join("sim/src/main.rs");
     let renamed = files::read(&main)?.replacen("fn main(", "fn original_main(", 1);
     let entry = "mod recorder;\nfn main() -> std::process::ExitCode { recorder::enter(); original_main() }\n";
@@ -99,17 +116,24 @@ fn inject(tree: &Path) -> Result<()> {
     files::write(&main.with_file_name("recorder.rs"), RECORDER)
 }
 
-/// Runs Cargo, and returns the compiler's errors.
-fn compile(tree: &Path, target: &Path) -> Result<Vec<Value>> {
+/// Cargo, for the copy in `tree`.
+pub fn cargo(tree: &Path) -> Command {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or("cargo".into()));
-    cargo.args(["build", "--package", "sim", "--message-format", "json", "--target-dir"]).arg(target);
+    cargo.current_dir(tree);
     // `cargo run` has set these for this program. Some build scripts run again when they change.
     for (name, _) in env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             cargo.env_remove(name);
         }
     }
-    let output = cargo.current_dir(tree).stderr(std::io::stderr()).output().context("cargo cannot be started")?;
+    cargo
+}
+
+/// Builds `sim`, and returns the compiler's errors.
+fn compile(tree: &Path, target: &Path) -> Result<Vec<Value>> {
+    let mut cargo = cargo(tree);
+    cargo.args(["build", "--package", "sim", "--message-format", "json", "--target-dir"]).arg(target);
+    let output = cargo.stderr(std::io::stderr()).output().context("cargo cannot be started")?;
 
     let lines =
         output.stdout.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Value>(line).ok());

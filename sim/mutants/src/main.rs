@@ -1,6 +1,6 @@
-//! `cargo sim-mutants` measures how many mutants of the engine `sim hunt` finds, and how soon.
+//! `cargo sim-mutants` measures how many mutants of the engine and of openraft `sim hunt` finds, and how soon.
 //!
-//! 1. [`operators`] lists the mutants of a commit, and [`mutant::shuffle`] orders them by seed.
+//! 1. [`operators`] lists the mutants of each [`subject`], and [`mutant::shuffle`] orders them by seed.
 //! 2. [`build`] compiles the first ones as switches into one `sim`.
 //! 3. [`hunt`] runs that program. For the shared hunt, [`search`] chooses the runs that [`worker`] repeats.
 //! 4. [`report`] counts.
@@ -16,6 +16,7 @@ mod mutant;
 mod operators;
 mod report;
 mod search;
+mod subject;
 mod worker;
 
 use std::collections::BTreeSet;
@@ -29,19 +30,23 @@ use clap::{Parser, ValueEnum, value_parser};
 use self::hunt::Hunts;
 use self::mutant::Mutant;
 use self::search::Verdict;
+use self::subject::Subject;
 
 const EQUIVALENT: &str = "sim/mutants/equivalent.txt";
 
-/// Measures how many mutants of the engine a hunt finds. Run it again to resume.
+/// Measures how many mutants of the engine and of openraft a hunt finds. Run it again to resume.
 #[derive(Parser)]
 #[command(bin_name = "cargo sim-mutants")]
 struct Arguments {
     /// The seed of the sample and of the hunts.
     #[arg(long)]
     seed: u32,
-    /// The size of the sample.
-    #[arg(long, default_value_t = 100, value_parser = value_parser!(u16).range(1..=10_000))]
+    /// The size of the engine's sample.
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u16).range(0..=10_000))]
     count: u16,
+    /// The size of a second sample, from a temporary copy of openraft's election, replication and log handling.
+    #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = value_parser!(u16).range(0..=10_000))]
+    openraft: u16,
     /// The commit to measure. The first commit that is measured in --out draws the sample for all.
     #[arg(long, default_value = "HEAD")]
     rev: String,
@@ -86,6 +91,7 @@ fn main() -> ExitCode {
 
 impl Arguments {
     fn run(&self) -> Result<()> {
+        ensure!(self.count + self.openraft > 0, "--count or --openraft must be at least 1");
         let git = |arguments: &[&str]| files::output(Command::new("git").args(arguments));
         let root = PathBuf::from(git(&["rev-parse", "--show-toplevel"])?);
         let commit = git(&["rev-parse", "--verify", "--short=12", &format!("{}^{{commit}}", self.rev)])?;
@@ -96,7 +102,7 @@ impl Arguments {
         let equivalent = report::equivalent(&list).context(EQUIVALENT)?;
 
         let out = self.out(&root)?;
-        let folder = out.join(format!("{commit}-seed-{}-of-{}", self.seed, self.count));
+        let folder = out.join(format!("{commit}-seed-{}", self.label()));
         if self.list {
             let mutants = self.candidates(&root, &commit, &folder.join("listed"))?;
             return Ok(mutants.iter().try_for_each(|mutant| writeln!(io::stdout(), "{}", report::describe(mutant)))?);
@@ -112,10 +118,23 @@ impl Arguments {
             real_ms: u64::from(real_seconds) * 1000,
         };
         let sample = files::cached(&folder.join("mutants.json"), || self.build(&root, &commit, &out, &hunts))?;
-        writeln!(io::stdout(), "{commit} has {} of the {} mutants of seed {}", sample.len(), self.count, self.seed)?;
+        let count = self.count + self.openraft;
+        writeln!(io::stdout(), "{commit} has {} of the {count} mutants of seed {}", sample.len(), self.seed)?;
         self.measure(&hunts, &sample, &equivalent)?;
         eprintln!("used {} CPU s; files: {}", worker::cpu_ms_of_children()? / 1000, hunts.folder.display());
         Ok(())
+    }
+
+    /// The size of each sample that is not empty. They are in build order, so that a rejected mutant moves no switch of a finished crate.
+    fn sizes(&self) -> Vec<(Subject, usize)> {
+        let all = [(Subject::Openraft, self.openraft.into()), (Subject::Engine, self.count.into())];
+        all.into_iter().filter(|(_, size)| *size > 0).collect()
+    }
+
+    /// Names the files of these samples.
+    fn label(&self) -> String {
+        let second = if self.openraft > 0 { format!("-and-{}", self.openraft) } else { String::new() };
+        format!("{}-of-{}{second}", self.seed, self.count)
     }
 
     fn out(&self, root: &Path) -> Result<PathBuf> {
@@ -130,7 +149,11 @@ impl Arguments {
     /// Copies the commit to `tree`, and returns its mutants in the seed's order.
     fn candidates(&self, root: &Path, commit: &str, tree: &Path) -> Result<Vec<Mutant>> {
         build::check_out(root, commit, tree)?;
-        let mut mutants = operators::of_engine(tree)?;
+        let mut mutants = Vec::new();
+        for (subject, _) in self.sizes() {
+            subject.copy_into(tree)?;
+            mutants.extend(operators::of_crate(tree, subject)?);
+        }
         mutant::shuffle(&mut mutants, self.seed.into());
         Ok(mutants)
     }
@@ -138,7 +161,7 @@ impl Arguments {
     /// Builds the program of `hunts`, and returns the mutants of the sample that the commit has.
     fn build(&self, root: &Path, commit: &str, out: &Path, hunts: &Hunts) -> Result<Vec<Mutant>> {
         let mut candidates = self.candidates(root, commit, &hunts.tree)?;
-        let sample = out.join(format!("sample-{}-of-{}.txt", self.seed, self.count));
+        let sample = out.join(format!("sample-{}.txt", self.label()));
         if sample.exists() {
             eprintln!("using the sample in {}", sample.display());
             let drawn = files::read(&sample)?;
@@ -147,7 +170,7 @@ impl Arguments {
 
         let target = path::absolute(self.target_dir.clone().unwrap_or_else(|| out.join("target")))?;
         build::copy_dependencies(root, &target)?;
-        let mutants = build::build(&hunts.tree, &target, &hunts.program, candidates, self.count.into())?;
+        let mutants = build::build(&hunts.tree, &target, &hunts.program, candidates, &self.sizes())?;
         if !sample.exists() {
             files::write(&sample, &mutants.iter().map(|mutant| report::describe(mutant) + "\n").collect::<String>())?;
         }
@@ -163,8 +186,13 @@ impl Arguments {
         let is_equivalent = |mutant: &&Mutant| equivalent.contains(mutant.id.as_str());
         // Only the shared hunt tries the equivalent mutants, because there they cost little.
         let each = |with_diff| -> Result<Vec<Verdict>> {
-            let hunt =
-                |mutant| if is_equivalent(mutant) { Ok(Verdict::default()) } else { hunts.own(mutant, with_diff) };
+            let hunt = |mutant| {
+                if is_equivalent(mutant) {
+                    Ok(Verdict::default())
+                } else {
+                    hunts.own(mutant, with_diff && Subject::Engine.has(mutant))
+                }
+            };
             mutants.iter().map(hunt).collect()
         };
 
@@ -184,7 +212,12 @@ impl Arguments {
             for (entry, (verdict, is_equivalent)) in entries.iter_mut().zip(&verdicts) {
                 *entry += &format!("\n    {name}: {}", report::outcome(verdict, *is_equivalent));
             }
-            totals.push(format!("{name}: {}", report::totals(&verdicts, hunts.budget_ms)));
+            for (subject, _) in self.sizes() {
+                let own = verdicts.iter().zip(&mutants).filter(|(_, mutant)| subject.has(mutant));
+                let own = Vec::from_iter(own.map(|(verdict, _)| verdict.clone()));
+                let of = if subject == Subject::Engine { "" } else { ", openraft" };
+                totals.push(format!("{name}{of}: {}", report::totals(&own, hunts.budget_ms)));
+            }
         }
         Ok(writeln!(io::stdout(), "{}\n\n{}", entries.join("\n"), totals.join("\n"))?)
     }

@@ -1,4 +1,4 @@
-//! Finds the mutants of the engine: the operators of cargo-mutants, and deleted statements.
+//! Finds the mutants of a crate: the operators of cargo-mutants, and deleted statements.
 //!
 //! Not mutated: tests, assertions, constants, macros, formatting, and the emission of events, which are the oracles' input.
 
@@ -15,29 +15,11 @@ use syn::{Attribute, Block, Expr, GenericArgument, Item, Pat, PathArguments, Ret
 
 use crate::files;
 use crate::mutant::{Mutant, ON, hash};
+use crate::subject::Subject;
 
-/// The modules of the engine that are mutated, with their submodules.
-const MODULES: &[&str] = &[
-    "fill",
-    "log",
-    "meta",
-    "raft",
-    "region",
-    "source",
-    "storage",
-    "view",
-    "frontend/change",
-    "frontend/ingest",
-    "frontend/insert",
-    "frontend/partition",
-    "frontend/route",
-    "frontend/row_id",
-    "frontend/write",
-];
-
-/// All mutants of the repository at `root`.
-pub fn of_engine(root: &Path) -> Result<Vec<Mutant>> {
-    let mut modules: Vec<String> = MODULES.iter().map(|module| format!("engine/src/{module}")).collect();
+/// All mutants of `subject` in the copy at `root`.
+pub fn of_crate(root: &Path, subject: Subject) -> Result<Vec<Mutant>> {
+    let mut modules = Vec::from_iter(subject.modules().iter().map(|module| format!("{}/src/{module}", subject.name())));
     let mut mutants = Vec::new();
     while let Some(module) = modules.pop() {
         let file = module.clone() + if root.join(&module).join("mod.rs").exists() { "/mod.rs" } else { ".rs" };
@@ -72,7 +54,7 @@ impl Visit<'_> for Finder<'_> {
     fn visit_item(&mut self, item: &Item) {
         match item {
             Item::Fn(item) => self.function("", &item.attrs, &item.sig, &item.block),
-            Item::Impl(item) if !is_conditional(&item.attrs) => {
+            Item::Impl(item) if !is_conditional(&item.attrs) && !is_assertion(item) => {
                 let owner = format!("{}::", name_of(&item.self_ty).0);
                 for member in &item.items {
                     if let syn::ImplItem::Fn(method) = member {
@@ -201,6 +183,11 @@ fn tokens(node: &dyn ToTokens) -> String {
 
 fn is_conditional(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| attribute.path().is_ident("cfg"))
+}
+
+/// Whether it states invariants of openraft.
+fn is_assertion(item: &syn::ItemImpl) -> bool {
+    item.trait_.as_ref().is_some_and(|(_, path, _)| path.is_ident("Validate"))
 }
 
 fn emits_event(expression: &Expr) -> bool {

@@ -1,0 +1,109 @@
+//! The crates that are mutated. Each has a sample of its own.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::mutant::Mutant;
+use crate::{build, files};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subject {
+    Engine,
+    /// It exists only in the temporary copy of the repository.
+    Openraft,
+}
+
+impl Subject {
+    /// The name of the crate, and of its folder in the copy.
+    pub fn name(self) -> &'static str {
+        match self {
+            Subject::Engine => "engine",
+            Subject::Openraft => "openraft",
+        }
+    }
+
+    /// The modules that are mutated, with their submodules.
+    pub fn modules(self) -> &'static [&'static str] {
+        match self {
+            Subject::Engine => &[
+                "fill",
+                "log",
+                "meta",
+                "raft",
+                "region",
+                "source",
+                "storage",
+                "view",
+                "frontend/change",
+                "frontend/ingest",
+                "frontend/insert",
+                "frontend/partition",
+                "frontend/route",
+                "frontend/row_id",
+                "frontend/write",
+            ],
+            Subject::Openraft => &[
+                "engine/engine_impl",
+                "engine/handler",
+                "engine/log_id_list",
+                "progress",
+                "proposer",
+                "raft_state",
+                "replication",
+                "storage/helper",
+            ],
+        }
+    }
+
+    pub fn has(self, mutant: &Mutant) -> bool {
+        Path::new(&mutant.file).starts_with(self.name())
+    }
+
+    /// Copies a dependency from Cargo's cache into `tree`, and makes the workspace use the copy.
+    pub fn copy_into(self, tree: &Path) -> Result<()> {
+        if self == Subject::Engine {
+            return Ok(());
+        }
+        let name = self.name();
+        let listing = ["metadata", "--locked", "--format-version", "1", "--filter-platform", "host-tuple"];
+        let metadata: Value = serde_json::from_str(&files::output(build::cargo(tree).args(listing))?)?;
+        let package = metadata["packages"].as_array().into_iter().flatten().find(|package| package["name"] == name);
+        let source = package.and_then(|package| Path::new(package["manifest_path"].as_str()?).parent());
+        let source = source.with_context(|| format!("this commit does not depend on {name}"))?;
+        files::output(Command::new("cp").arg("-R").arg(source).arg(tree.join(name)))?;
+
+        let manifest = tree.join("Cargo.toml");
+        files::write(&manifest, &patched(&files::read(&manifest)?, name)?)
+    }
+}
+
+/// The workspace's manifest with the folder `name` in place of that dependency.
+fn patched(manifest: &str, name: &str) -> Result<String> {
+    let mut manifest = manifest.to_string();
+    // As a member, the copy would get another profile and need its test dependencies.
+    for (start, addition) in [
+        ("\nexclude = [", format!("\"{name}\", ")),
+        ("\n[patch.crates-io]", format!("\n{name} = {{ path = \"{name}\" }}")),
+    ] {
+        ensure!(manifest.contains(start), "the Cargo.toml of this commit has no `{}`", start.trim());
+        manifest = manifest.replacen(start, &format!("{start}{addition}"), 1);
+    }
+    Ok(manifest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manifest_of_this_workspace_takes_a_copy_of_a_dependency() {
+        let before = include_str!("../../../Cargo.toml");
+        let after = patched(before, "x").unwrap();
+        let added = Vec::from_iter(after.lines().filter(|line| !before.lines().any(|old| old == *line)));
+        assert_eq!(added, [r#"exclude = ["x", "sim/foldhash"]"#, r#"x = { path = "x" }"#]);
+        assert!(patched("[workspace]", "x").is_err());
+    }
+}
