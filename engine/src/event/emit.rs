@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::LaterEvent;
 use super::{Event, Fields};
+use crate::region::metadata::Metadata;
 use crate::types::NodeId;
 
 /// The name under which events are logged and filtered.
@@ -17,6 +18,9 @@ pub trait Listen: Send + Sync + 'static {
 
     /// As [`Listen::on_event`]. The default ignores the event.
     fn on_later_event(&self, _node: NodeId, _event: &LaterEvent) {}
+
+    /// Called before each [`Event::Applied`] of a region, while its state is locked. The default does nothing.
+    fn on_metadata(&self, _node: NodeId, _metadata: &Metadata<'_>) {}
 }
 
 /// Where a node's events go: to the log (level DEBUG) and to the listener.
@@ -64,6 +68,13 @@ impl Events {
         tracing::debug!(target: TARGET, node = self.node.0, "{event:?}");
         if let Some(listener) = &self.listener {
             listener.on_later_event(self.node, &event);
+        }
+    }
+
+    /// Shows a replica's metadata to the listener. It is too large for the log.
+    pub(crate) fn show(&self, metadata: &Metadata<'_>) {
+        if let Some(listener) = &self.listener {
+            listener.on_metadata(self.node, metadata);
         }
     }
 

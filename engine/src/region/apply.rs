@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::command::{Command, LaterCommand, Outcome, encode_outcome};
 use super::index::Entries;
+use super::metadata::Metadata;
 use super::sessions::Seen;
 use super::{Region, State};
 use crate::error::{Error, Result};
@@ -194,6 +195,7 @@ impl Region {
     /// Applies `change` under the state's lock, so a flush sees all of an entry or none of it. Then publishes the rows,
     /// emits the event, and returns the outcome that `change` encoded.
     pub(super) fn finish(&self, id: LogId, command: Bytes, change: impl FnOnce(&mut State) -> Bytes) -> Bytes {
+        let (region, replica, incarnation) = (self.id, self.spec.replica, self.spec.incarnation);
         let (outcome, sequence, digest, is_full) = {
             let mut state = self.state.lock().expect("no panic holds the lock");
             let before = state.before_entry();
@@ -201,6 +203,13 @@ impl Region {
             state.assert_after_entry(&before);
             state.side.applied = Some(id);
             state.side.mix(id, &command, &outcome);
+            self.spec.events.show(&Metadata {
+                region,
+                replica,
+                applied: id,
+                side: &state.side,
+                sections: &state.sections,
+            });
             let sequence = state.side.sequence;
             state.horizon.note(sequence);
             let is_read = !state.side.legs.is_empty();
@@ -217,7 +226,6 @@ impl Region {
         if is_full {
             self.full.notify_one();
         }
-        let (region, replica, incarnation) = (self.id, self.spec.replica, self.spec.incarnation);
         let told = outcome.clone();
         self.spec.events.detail(|| Event::Applied {
             region,

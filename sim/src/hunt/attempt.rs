@@ -164,10 +164,11 @@ impl Hunt<'_> {
                 let case = self.sweep.generate(generator, seed).map_err(|what| invalid(generator, seed, what))?;
                 Ok(Attempt::new(case, Recipe::generated(generator.name(), &generator.text(seed), seed)))
             }
-            Origin::Cell(cell) => {
-                let text = swarm::aimed(seed, &cell).ok_or(Unprepared::Skipped)?;
+            Origin::Cell(activity, column) => {
+                let text = swarm::aimed(seed, activity, column).ok_or(Unprepared::Skipped)?;
                 let attempt = self.of_recipe(Recipe::generated(swarm::NAME, &text, seed));
-                attempt.map_err(|what| invalid(Generator::Short, seed, format!("aimed at {cell}: {what}")))
+                attempt
+                    .map_err(|what| invalid(Generator::Short, seed, format!("aimed at {activity} / {column}: {what}")))
             }
         }
     }
@@ -184,6 +185,9 @@ impl Hunt<'_> {
             How::Replay => Some(Recipe::clone(recipe)),
             How::Reseed => Some(vary::reseeded(recipe, &recipe.scenario(&self.library)?, &draws)),
             How::Branch(trail) => vary::branched(trail, &trail.recipe.scenario(&self.library)?, &draws),
+            How::Meet(trail, kind, column) => {
+                vary::met(trail, &trail.recipe.scenario(&self.library)?, *kind, column, &draws)
+            }
             How::Shrink => vary::shrunk(recipe, recipe.scenario(&self.library)?, &draws),
         })
     }
@@ -216,13 +220,14 @@ impl Hunt<'_> {
     fn learn(
         &self,
         attempt: &Attempt,
-        report: &mut SeedReport,
+        report: &mut FullReport,
         blocks: Option<Bits>,
         verdict: Verdict,
         scenario: Option<usize>,
     ) -> u64 {
         let Attempt { case, recipe, order, explorer, trial, lists_points } = attempt;
         let points = std::mem::take(&mut report.points);
+        let proposals = std::mem::take(&mut report.observed.proposals);
         let code = self.code().zip(blocks.as_ref());
         let mut state = self.state();
         let reached = state.guide.observe(report, code);
@@ -244,7 +249,7 @@ impl Hunt<'_> {
         }
         let is_open = takes_faults(&case.plan) && (recipe.relaxed || recipe.text.is_some());
         let has_trail = is_open && !lists_points && !points.is_empty();
-        let trail = has_trail.then(|| Arc::new(Trail { recipe: recipe.clone(), points }));
+        let trail = has_trail.then(|| Arc::new(Trail { recipe: recipe.clone(), points, proposals }));
         let run = Entry { recipe: recipe.clone(), cpu_ms: report.cpu_ms, reached, is_reserve: false };
         state.guide.learn(order.as_ref(), Lesson { run, is_measured: code.is_some(), trail })
     }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use engine::event::CommandKind;
+
 use super::code::CodeMap;
 use super::corpus::{Corpus, Entry};
 use super::diff::{CHANGED, Change, IN_FUNCTION};
@@ -11,6 +13,7 @@ use super::vary::Trail;
 use crate::bits::Bits;
 use crate::draw::Draws;
 use crate::outcome::report::SeedReport;
+use crate::scenario::overlap;
 use crate::sweep::seeds::Shard;
 
 /// An entry that costs less is not shrunk.
@@ -65,6 +68,8 @@ pub enum How {
     Replay,
     Reseed,
     Branch(Arc<Trail>),
+    /// Holds a command of this kind, and adds the intrusion of this column.
+    Meet(Arc<Trail>, CommandKind, &'static str),
     Shrink,
 }
 
@@ -110,6 +115,18 @@ impl Guide {
         let weights = self.usable().map(|(at, entry, used)| (at, worths[at].sqrt() * used.appeal(entry)));
         let at = self.draw(weights.collect())?;
         Some(self.variation(at, None))
+    }
+
+    /// A run in which `column` meets such a command. If no run has shown yet where one is proposed, a run that will.
+    pub fn meet(&mut self, kind: CommandKind, column: &'static str) -> Option<Order> {
+        let feature = self.corpus.features.find(&overlap::proposed(kind))?;
+        let trail = |used: &Use| used.trail.clone().filter(|trail| trail.proposals.iter().any(|(of, _)| *of == kind));
+        let holders = || self.usable().filter(|(_, entry, _)| entry.reached.contains(feature));
+        let is_known = holders().any(|(.., used)| trail(used).is_some());
+        let fitting = holders().filter(|(.., used)| !is_known || trail(used).is_some());
+        let at = self.draw(fitting.map(|(at, entry, used)| (at, used.appeal(entry))).collect())?;
+        let how = trail(&self.uses[at]).map_or(How::Reseed, |trail| How::Meet(trail, kind, column));
+        Some(self.order(at, how, None))
     }
 
     /// A cut of a costly entry that is the cheapest way to rare features.
@@ -232,7 +249,7 @@ impl Guide {
         let used = &mut self.uses[entry];
         match how {
             How::Replay => used.has_run = true,
-            How::Reseed | How::Branch(_) => used.variations += 1,
+            How::Reseed | How::Branch(_) | How::Meet(..) => used.variations += 1,
             How::Shrink => used.cuts += 1,
         }
 

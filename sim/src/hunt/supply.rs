@@ -9,7 +9,8 @@ use crate::draw::Draws;
 use crate::explore::queue::{Queue, Taken};
 use crate::explore::trial::{Explorer, Found, Trial};
 use crate::fuzz::Generator;
-use crate::scenario::overlap;
+use crate::scenario::fault::Activity;
+use crate::scenario::overlap::{self, Row};
 use crate::sweep::seeds::{END, Shard};
 
 /// The CPU time that the first faults of one explored run get. Then another run is explored.
@@ -61,7 +62,7 @@ pub enum Origin {
     /// A generator.
     Generated(Generator),
     /// The short generator, aimed at a cell of the overlap table.
-    Cell(String),
+    Cell(Activity, &'static str),
 }
 
 /// The seeds and trials that have not run yet.
@@ -72,8 +73,8 @@ pub struct Supply {
     changed: Vec<String>,
     /// The runs so far that were aimed at the diff.
     aimed: u64,
-    /// The cells of the overlap table, each with the runs that were aimed at it.
-    cells: Vec<(String, u32)>,
+    /// The cells of the overlap table.
+    cells: Vec<Cell>,
     draws: Draws,
     shard: Shard,
     written: Turns,
@@ -85,6 +86,15 @@ pub struct Supply {
     planned: u64,
     /// The classes of points that all explorations have tried. Each prefers the others.
     taken: Taken,
+}
+
+#[derive(Debug)]
+struct Cell {
+    row: Row,
+    column: &'static str,
+    feature: String,
+    /// The runs that were aimed at it.
+    tries: u32,
 }
 
 impl Supply {
@@ -101,7 +111,8 @@ impl Supply {
         // The scenarios that the corpus does not know come first.
         order.sort_by_key(|at| guide.knows(&scenarios[*at]));
 
-        let mut cells: Vec<(String, u32)> = overlap::cells().into_iter().map(|cell| (cell, 0)).collect();
+        let untried = |(row, column): (Row, _)| Cell { row, column, feature: row.cell(column), tries: 0 };
+        let mut cells = Vec::from_iter(overlap::table().into_iter().map(untried));
         draws.shuffle(format_args!("hunt/cells/{}", shard.part), &mut cells);
         Supply {
             scenarios,
@@ -131,7 +142,7 @@ impl Supply {
             Source::Explore => return Some(self.trials.pop_front().unwrap_or_else(|| self.base())),
             Source::Swarm => Run::Plain(Origin::Generated(Generator::Short), self.seed_of(Generator::Short)),
             Source::Fuzz => Run::Plain(Origin::Generated(Generator::Long), self.seed_of(Generator::Long)),
-            Source::Overlap => Run::Plain(Origin::Cell(self.emptiest_cell(guide)?), self.seed_of(Generator::Short)),
+            Source::Overlap => self.fill_a_cell(guide)?,
             Source::Corpus => Run::Entry(guide.replay()?),
             Source::Vary => Run::Entry(guide.vary()?),
             Source::Shrink => Run::Entry(guide.shrink()?),
@@ -173,12 +184,18 @@ impl Supply {
         })
     }
 
-    /// The cell with the fewest tries and entries.
-    fn emptiest_cell(&mut self, guide: &Guide) -> Option<String> {
-        let holders = |cell: &str| guide.corpus.features.find(cell).map_or(0, |feature| guide.corpus.holders(feature));
-        let (cell, tries) = self.cells.iter_mut().min_by_key(|(cell, tries)| *tries + holders(cell))?;
-        *tries += 1;
-        Some(cell.clone())
+    /// A run for the cell with the fewest tries and entries. The corpus knows how to cause a command.
+    fn fill_a_cell(&mut self, guide: &mut Guide) -> Option<Run> {
+        let holders = |name: &str| guide.corpus.features.find(name).map_or(0, |feature| guide.corpus.holders(feature));
+        let is_possible =
+            |cell: &&mut Cell| !matches!(cell.row, Row::Command(kind) if holders(&overlap::proposed(kind)) == 0);
+        let cell = self.cells.iter_mut().filter(is_possible).min_by_key(|cell| cell.tries + holders(&cell.feature))?;
+        cell.tries += 1;
+        let column = cell.column;
+        match cell.row {
+            Row::Held(activity) => Some(Run::Plain(Origin::Cell(activity, column), self.seed_of(Generator::Short))),
+            Row::Command(kind) => guide.meet(kind, column).map(Run::Entry),
+        }
     }
 
     /// The next run to explore. Written and generated scenarios take turns.

@@ -2,20 +2,27 @@
 
 use std::sync::Arc;
 
+use engine::event::CommandKind;
+
 use super::recipe::{Recipe, takes_faults};
 use super::settings::Settings;
 use crate::draw::Draws;
 use crate::outcome::injected::Point;
 use crate::plan::{At, Branch, Plan};
+use crate::scenario::fault::Activity;
 use crate::scenario::fault::properties::Role;
 use crate::scenario::fault::{Cutoff, Death, Direction, Fault, Stay};
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::scenario::{Action, Scenario, Step, write};
+use crate::scenario::{build, overlap};
 use crate::statement::{Kind, facts, kind};
 
 /// A run gets at most this many branches.
 const BRANCHES_MAX: usize = 3;
+/// Enough draws to get the rarest intrusion.
+const INTRUSION_DRAWS: u64 = 200;
+
 /// With room for this many sessions and results, the cluster forgets none because of an added statement.
 const AMPLE_SESSIONS: u64 = 1_000;
 
@@ -24,6 +31,8 @@ const AMPLE_SESSIONS: u64 = 1_000;
 pub struct Trail {
     pub recipe: Arc<Recipe>,
     pub points: Vec<Point>,
+    /// The points right after some proposals of each kind.
+    pub proposals: Vec<(CommandKind, Point)>,
 }
 
 /// The same scenario under another seed, and perhaps with other settings, actions or another ending.
@@ -76,6 +85,22 @@ pub fn branched(trail: &Trail, scenario: &Scenario, draws: &Draws) -> Option<Rec
     (recipe.branches.len() <= BRANCHES_MAX).then_some(recipe)
 }
 
+/// The run of `trail` up to a proposal of `kind`. The logs then stall, and the intrusion of `column` meets the entry.
+pub fn met(trail: &Trail, scenario: &Scenario, kind: CommandKind, column: &str, draws: &Draws) -> Option<Recipe> {
+    let points = Vec::from_iter(trail.proposals.iter().filter(|(of, _)| *of == kind).map(|(_, point)| point));
+    let point = *draws.pick("proposal", &points)?;
+    let mut recipe = Recipe::clone(&trail.recipe);
+    let drawn = |nth| intrusion(&recipe, scenario.of_seed(recipe.seed).0, point, &Draws::new(draws.u64(nth)));
+    let fault = (0..INTRUSION_DRAWS).filter_map(drawn).find(|fault| overlap::column_of(fault) == column)?;
+    let hold = build::hold(Activity::Commit, None, 1, draws.range("held", 30..300), 50);
+
+    recipe.branches.retain(|branch| matches!(branch.at, At::Point(earlier) if earlier < point.number));
+    for (fault, distance) in [(hold, 0), (fault, draws.range("distance", 1..8))] {
+        recipe.branches.push(Branch { fault: Some(fault), ..Branch::at(At::Point(point.number + distance)) });
+    }
+    (recipe.branches.len() <= BRANCHES_MAX).then_some(recipe)
+}
+
 fn intrusion(recipe: &Recipe, scenario: &Scenario, point: &Point, draws: &Draws) -> Option<Fault> {
     let target = if draws.chance("own node", 0.8) { Target::Node(point.node as u32) } else { Target::RandomNode };
     let outages = [20, 300, 2 * scenario.cluster.options.election_max_ms];
@@ -92,24 +117,28 @@ fn intrusion(recipe: &Recipe, scenario: &Scenario, point: &Point, draws: &Draws)
         7 => Some(Fault::Isolate(Cutoff { target, direction: Direction::Both, lasts })),
         8 => Some(Fault::Reset { target, to: None }),
         9..11 => transfer(),
-        11..15 if recipe.text.is_some() => statement(scenario, draws).map(Fault::Sql),
+        11..15 if recipe.text.is_some() => statement(scenario, point, draws).map(Fault::Sql),
         _ => None,
     }
 }
 
-/// One of the scenario's writes, or maintenance of the table that it writes to.
-fn statement(scenario: &Scenario, draws: &Draws) -> Option<String> {
+/// One of the scenario's writes, or maintenance of the point's table or view, or else of the written table.
+fn statement(scenario: &Scenario, point: &Point, draws: &Draws) -> Option<String> {
     let options = &scenario.cluster.options;
     if options.session_window.min(options.session_requests).min(options.meta_results) < AMPLE_SESSIONS {
         return None;
     }
-    let writes: Vec<(&str, String)> = scenario.steps.iter().filter_map(write_of).collect();
-    let (sql, table) = draws.pick("write", &writes)?;
+    let is_write =
+        |step: &&Step| matches!(&step.action, Action::Sql(one) if kind(&one.sql).is_some_and(Kind::is_write));
+    let writes = Vec::from_iter(scenario.steps.iter().filter(is_write));
+    let write = draws.pick("write", &writes).and_then(|step| write_of(step));
+    let own = draws.pick("maintained", &point.scene.regions).and_then(|region| region.rsplit_once('/'));
+    let maintained = own.map(|(name, _)| engine::sql::quote_name(name)).or_else(|| Some(write.clone()?.1));
     Some(match draws.range("statement", 0..6) {
-        0 => format!("ADMIN FLUSH TABLE {table}"),
-        1 => format!("ADMIN COMPACT TABLE {table}"),
-        2 => format!("TRUNCATE TABLE {table}"),
-        _ => sql.to_string(),
+        0 => format!("ADMIN FLUSH TABLE {}", maintained?),
+        1 => format!("ADMIN COMPACT TABLE {}", maintained?),
+        2 => format!("TRUNCATE TABLE {}", write?.1),
+        _ => write?.0.to_string(),
     })
 }
 
@@ -208,9 +237,24 @@ expect = { happened = ["Applied"] }
     }
 
     #[test]
+    fn every_column_of_a_command_can_be_added_while_its_entry_is_held() {
+        let kind = "settle".parse().unwrap();
+        let scene = Scene { regions: vec!["t/0".to_string()], ..Scene::default() };
+        let proposals = vec![(kind, Point { number: 50, at_us: 0, node: 2, what: String::new(), scene })];
+        let trail = Trail { recipe: Arc::new(Recipe::generated("swarm", TEXT, 7)), points: Vec::new(), proposals };
+        let scenario = trail.recipe.scenario(&Library::default()).unwrap();
+        for column in overlap::Row::Command(kind).columns() {
+            let branches = met(&trail, &scenario, kind, column, &Draws::new(1)).expect(column).branches;
+            let added = Vec::from_iter(branches.iter().flat_map(|branch| &branch.fault).map(overlap::column_of));
+            assert_eq!((branches[0].at, added), (At::Point(50), vec!["hold", column]));
+        }
+    }
+
+    #[test]
     fn a_branch_keeps_the_seed_and_falls_on_either_side_of_its_point() {
         let point = Point { number: 1_000, at_us: 0, node: 2, what: String::new(), scene: Scene::default() };
-        let trail = Trail { recipe: Arc::new(Recipe::generated("swarm", TEXT, 7)), points: vec![point] };
+        let trail =
+            Trail { recipe: Arc::new(Recipe::generated("swarm", TEXT, 7)), points: vec![point], proposals: Vec::new() };
         let scenario = trail.recipe.scenario(&Library::default()).unwrap();
         let place = |seed| {
             let recipe = branched(&trail, &scenario, &Draws::new(seed)).unwrap();

@@ -24,6 +24,7 @@ use engine::disk::{Disk, Open};
 use engine::event::{Event, Events, Listen};
 use engine::log::Log;
 use engine::options::Options;
+use engine::region::metadata::Metadata;
 use engine::server::stored_catalog;
 use engine::storage::manifest::{Manifest, Past};
 use engine::storage::sst;
@@ -160,6 +161,15 @@ impl DiskImageOracle {
         if matches!(event, Event::Applied { .. }) {
             lock(&self.history).record(model, event);
         }
+    }
+
+    /// Compares a replica's metadata with that of the first replica that applied the same entry.
+    pub(crate) fn check_metadata(&mut self, node: NodeId, metadata: &Metadata<'_>) -> Result<(), Violation> {
+        let Metadata { region, replica, applied, .. } = metadata;
+        lock(&self.history).check_replay(metadata).map_err(|difference| {
+            let place = format!("region {region}, entry {applied}, replica {replica} on {node}");
+            super::violation(super::replicas::NAME, super::replicas::OTHER_SIDE, vec![place, difference])
+        })
     }
 
     /// Promises outlive the process.

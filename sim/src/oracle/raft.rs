@@ -3,6 +3,8 @@
 //! # Invariants
 //!
 //! * A term has one leader, which has every entry committed in earlier terms. A replica's votes never conflict.
+//! * A quorum has voted for each leader, and none of them had a later log (`elections`).
+//! * A leader commits entries of earlier terms only with one of its own.
 //! * Terms in a log never decrease. Logs that agree on an entry agree on all earlier ones.
 //! * A committed entry is durable on a quorum, and never changes. No follower loses an acknowledged entry.
 //! * Entries are applied in order and without gaps, and purged <= flushed <= applied <= committed.
@@ -10,6 +12,8 @@
 //!
 //! Does not check: progress (`liveness`), reads (`clients`), or the effect of an entry (`replicas`). After a crash, an
 //! unsynced entry counts as uncertain until the next append.
+
+mod elections;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -45,6 +49,7 @@ pub struct RaftOracle {
 struct Replica {
     node: NodeId,
     vote: Option<Vote>,
+    ballots: elections::Ballots,
     /// Term and payload digest by index.
     log: BTreeMap<u64, Stored>,
     /// Everything up to here survives a power loss.
@@ -125,6 +130,7 @@ impl Oracle for RaftOracle {
     fn on_crash(&mut self, node: NodeId, _power: bool) {
         for replica in self.replicas.values_mut().filter(|replica| replica.node == node) {
             replica.unsure = true;
+            replica.ballots.on_crash(replica.vote);
             replica.applied = None;
             replica.committed = None;
         }
@@ -219,8 +225,9 @@ impl RaftOracle {
                 return fail(NAME, "a vote contradicts an earlier one", [first, second]);
             }
         }
-        replica.vote = Some(vote);
-        Ok(())
+        let is_new = replica.vote.replace(vote) != Some(vote);
+        replica.ballots.record(vote, replica.durable);
+        if is_new && vote.committed && vote.voted_for == id { self.check_election(id, vote.term) } else { Ok(()) }
     }
 
     fn appended(&mut self, node: NodeId, id: ReplicaId, entry: LogId, digest: u64) -> Result<(), Violation> {
@@ -335,6 +342,7 @@ impl RaftOracle {
 
         // This replica is the first to commit the entry.
         self.check_quorum(id, upto)?;
+        self.check_own_term(id, upto)?;
         // All earlier entries of this log are committed with it.
         let log = &self.replicas[&id].log;
         let mut newly: Vec<(u64, u64)> =
@@ -606,6 +614,21 @@ mod tests {
         };
         assert_eq!(truncate(id(1, 1)), Ok(()));
         assert_eq!(truncate(id(0, 0)).unwrap_err(), "a committed entry was truncated");
+    }
+
+    #[test]
+    fn a_vote_elects_only_a_candidate_whose_log_is_not_behind_and_who_then_commits_in_its_own_term() {
+        let elect = |voter| {
+            let mut watched = Watched::formed();
+            watched.append(C, id(1, 1)).unwrap();
+            watched.fine(Event::Durable { replica: C, upto: id(1, 1) });
+            let vote = Vote { term: 2, voted_for: A, committed: false };
+            [A, voter].into_iter().for_each(|replica| watched.fine(Event::VoteSaved { replica, vote }));
+            watched.hear(Event::VoteSaved { replica: A, vote: Vote { committed: true, ..vote } })?;
+            watched.commit(&[A], id(1, 1))
+        };
+        assert_eq!(elect(C).unwrap_err(), "a leader was elected without a quorum of valid votes");
+        assert_eq!(elect(B).unwrap_err(), "a leader committed an entry of an earlier term by itself");
     }
 
     #[test]

@@ -50,6 +50,8 @@ struct Applied {
     by: ReplicaId,
 }
 
+pub(super) const OTHER_SIDE: &str = "replicas of a region have other side states at the same entry";
+
 /// The signature for a replica that returns no checksum.
 pub const SILENT: &str = "replicas of a region cannot say what they have";
 
@@ -88,7 +90,7 @@ impl ReplicaOracle {
         let differs = format!("the replicas {a} and {b} have different sessions, pins, fills or backfills");
         let at =
             format!("region {region}, entry {}", one.applied.map_or("none".to_string(), |entry| entry.to_string()));
-        let signature = "replicas of a region have other side states at the same entry".to_string();
+        let signature = OTHER_SIDE.to_string();
         Violation { oracle: NAME, signature, evidence: vec![at, differs] }
     }
 }

@@ -3,11 +3,12 @@
 //!
 //! # Invariants
 //!
-//! * A manifest has the schema, the view's query, the sequence and the digest of its flushed entry.
-//! * It has the pins, the legs and the fill positions that the entries up to that one were answered with.
+//! * A manifest has the schema, the view's query and the pins that the model has at its flushed entry.
+//! * Every field of its metadata is as the log has produced it: on the first replica that applied that entry.
+//! * So is the metadata of each other replica after each entry, also after a restart or a snapshot.
 //! * Meta's file has the catalog that its entries produce.
 //!
-//! Does not check: sessions and offsets, which `replicas` compares between replicas, or a run from stored data.
+//! Does not check: that an entry has the right effect on the metadata, or a run from stored data.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -17,11 +18,10 @@ use bytes::Bytes;
 use engine::catalog::{TableDef, ViewDef};
 use engine::event::Event;
 use engine::meta::{Entry, MetaState};
-use engine::protocol::region::{Taken, ViewChange};
-use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
-use engine::region::fill::progress::Leg;
+use engine::region::command::{Command, decode_outcome};
+use engine::region::metadata::{Checksums, Metadata};
 use engine::region::side::Side;
-use engine::types::{FillPosition, LegId, LogId, RegionId, Schema, Sequence, Source};
+use engine::types::{LogId, RegionId, ReplicaId, Schema, Sequence};
 
 use super::model::Model;
 
@@ -29,6 +29,8 @@ use super::model::Model;
 #[derive(Debug, Default)]
 pub(super) struct History {
     regions: BTreeMap<RegionId, BTreeMap<u64, Expected>>,
+    /// By region, entry and digest, with the first replica that got there. `replicas` reports another digest.
+    metadata: BTreeMap<(RegionId, LogId, u64), (ReplicaId, Checksums)>,
     /// The entries of meta, by index.
     meta: BTreeMap<u64, Bytes>,
 }
@@ -41,23 +43,12 @@ struct Expected {
     /// None while the model does not know the table.
     definition: Option<Arc<Definition>>,
     pins: Arc<BTreeMap<String, Sequence>>,
-    /// The legs that a leader has taken.
-    legs: Arc<BTreeMap<LegId, Progress>>,
-    positions: Arc<BTreeMap<Source, FillPosition>>,
 }
 
 #[derive(Debug)]
 struct Definition {
     schema: Schema,
     view: Option<Box<ViewDef>>,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-struct Progress {
-    epoch: u64,
-    round: u64,
-    done: Option<Sequence>,
-    upto: Option<Sequence>,
 }
 
 impl History {
@@ -87,6 +78,13 @@ impl History {
         entries.insert(log_id.index, next);
     }
 
+    /// Records the metadata after an entry, or compares it with the record. The error describes the difference.
+    pub(super) fn check_replay(&mut self, metadata: &Metadata<'_>) -> Result<(), String> {
+        let found = metadata.checksums();
+        let key = (metadata.region, metadata.applied, metadata.side.digest);
+        same_fields(self.metadata.entry(key).or_insert_with(|| (metadata.replica, found.clone())), &found)
+    }
+
     /// Checks the content of a manifest. The error describes the first difference.
     pub(super) fn check_region(
         &self,
@@ -104,19 +102,15 @@ impl History {
             same("the view's query", &query(view), &query(&table.view))?;
         }
 
+        same("the sequence of the files", &expected.sequence, &sequence)?;
+        if let Some(first) = self.metadata.get(&(region, flushed, expected.digest)) {
+            same_fields(first, &Checksums::of_stored(side).map_err(|err| err.to_string())?)?;
+        }
+
         let side = Side::decode(side).map_err(|err| err.to_string())?;
         same("the entry of the metadata", &Some(flushed), &side.applied)?;
-        same("the sequence of the files", &expected.sequence, &sequence)?;
-        same("the sequence of the metadata", &expected.sequence, &side.sequence)?;
-        same("the digest", &expected.digest, &side.digest)?;
-
         let pins = side.pins.iter().map(|(name, pin)| (name.clone(), pin.sequence));
-        same("the pins", &*expected.pins, &pins.collect())?;
-        let legs = side.legs.iter().filter(|(_, leg)| leg.epoch > 0).map(|(id, leg)| (*id, Progress::of(leg)));
-        same("the legs", &*expected.legs, &legs.collect())?;
-        let sources = side.filled.iter().flat_map(|filled| &filled.sources);
-        let positions = sources.map(|(source, absorbed)| (*source, absorbed.position.clone()));
-        same("the fill positions", &*expected.positions, &positions.collect())
+        same("the pins", &*expected.pins, &pins.collect())
     }
 
     /// Whether `found` differs from the catalog after the entry `flushed`.
@@ -136,37 +130,17 @@ impl Expected {
                 Arc::make_mut(&mut self.pins).entry(name).or_insert(self.sequence);
             }
             Command::Unpin { name } => _ = Arc::make_mut(&mut self.pins).remove(&name),
-            Command::Leg { leg, .. } => {
-                if let Ok(LegAnswer::Leg(now)) = decode_answer(outcome) {
-                    Arc::make_mut(&mut self.legs).insert(leg, Progress::of(&now));
-                }
-            }
-            Command::Advance { .. } => {
-                let advanced: BTreeMap<LegId, Sequence> = decode_answer(outcome).unwrap_or_default();
-                for (leg, done) in advanced {
-                    Arc::make_mut(&mut self.legs).entry(leg).and_modify(|leg| leg.done = Some(done));
-                }
-            }
-            Command::View { change: ViewChange::Detach { view }, .. } => {
-                Arc::make_mut(&mut self.legs).retain(|leg, _| leg.view != view);
-            }
-            Command::Greet { source, .. } => self.move_position(source, outcome),
-            Command::Absorb(batch) => self.move_position(batch.source, outcome),
             _ => {}
-        }
-    }
-
-    fn move_position(&mut self, source: Source, outcome: &Bytes) {
-        if let Ok(Taken::At(position, _)) = decode_answer(outcome) {
-            Arc::make_mut(&mut self.positions).insert(source, position);
         }
     }
 }
 
-impl Progress {
-    fn of(leg: &Leg) -> Progress {
-        Progress { epoch: leg.epoch, round: leg.round, done: leg.done, upto: leg.upto }
+fn same_fields((first, expected): &(ReplicaId, Checksums), found: &Checksums) -> Result<(), String> {
+    let fields = expected.differences(found).join(", ");
+    if fields.is_empty() {
+        return Ok(());
     }
+    Err(format!("replica {first} had other values when it first applied the entry: {fields}"))
 }
 
 fn same<T: Debug + PartialEq>(what: &str, expected: &T, found: &T) -> Result<(), String> {

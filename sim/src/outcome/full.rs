@@ -50,6 +50,9 @@ pub(crate) struct Observed {
     /// The engine's blocks that the run reached, on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocks: Option<Bits>,
+    /// Some points at which each kind of command was proposed. They are listed with the blocks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub proposals: Vec<(engine::event::CommandKind, super::injected::Point)>,
     /// The system calls that left the simulation, on request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub escapes: Vec<String>,

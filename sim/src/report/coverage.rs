@@ -148,12 +148,12 @@ impl Coverage {
         lines
     }
 
-    /// The intrusions that never met each held activity.
+    /// The intrusions that never met each row.
     fn empty_cells(&self) -> BTreeMap<String, Vec<&'static str>> {
         let mut rows: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-        for (activity, intrusion) in overlap::table() {
-            if !self.overlaps.contains(&overlap::cell(activity, intrusion.name)) {
-                rows.entry(activity.to_string()).or_default().push(intrusion.name);
+        for (row, column) in overlap::table() {
+            if !self.overlaps.contains(&row.cell(column)) {
+                rows.entry(row.name()).or_default().push(column);
             }
         }
         rows

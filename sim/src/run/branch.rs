@@ -6,6 +6,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use engine::event::CommandKind;
 use engine::types::NodeId;
 use madsim::runtime::Handle;
 
@@ -42,6 +43,7 @@ struct State {
     mutes_later: bool,
     points_passed: u64,
     points: Vec<Point>,
+    proposals: Vec<(CommandKind, Point)>,
     /// The point of a trunk's next pause.
     pause_point: Option<u64>,
 }
@@ -117,6 +119,20 @@ impl Branches {
     /// The points so far, if the plan lists them.
     pub fn points(&self) -> Vec<Point> {
         self.state().points.clone()
+    }
+
+    /// In a hunt: notes that `node` proposes a command for `regions` just before the next point.
+    pub(super) fn list_proposal(&self, kind: CommandKind, node: NodeId, regions: Vec<String>) {
+        if super::blocks::are_watched() {
+            let mut state = self.state();
+            let scene = Scene { regions, ..Scene::default() };
+            let (number, at_us) = (state.points_passed + 1, now().as_micros() as u64);
+            state.proposals.push((kind, Point { number, at_us, node: node.0, what: String::new(), scene }));
+        }
+    }
+
+    pub(super) fn proposals(&self) -> Vec<(CommandKind, Point)> {
+        self.state().proposals.clone()
     }
 
     /// A sentence for each branch that was not taken in a run of so many `events`.

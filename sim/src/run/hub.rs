@@ -26,6 +26,7 @@ use std::time::Duration;
 use engine::catalog::TableDef;
 use engine::event::{Event, LaterEvent, Listen};
 use engine::meta::{Entry, MetaState, Outcome, Step};
+use engine::region::metadata::Metadata;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 use tokio::sync::{mpsc, watch};
 
@@ -339,6 +340,10 @@ impl Hub {
 }
 
 impl Listen for Hub {
+    fn on_metadata(&self, node: NodeId, metadata: &Metadata<'_>) {
+        self.check(|state| if state.knows_history { state.images.check_metadata(node, metadata) } else { Ok(()) });
+    }
+
     fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
         if let Some(meter) = self.meter() {
             meter.on_later_event(event);

@@ -461,6 +461,7 @@ impl Run {
             Some(verdict) => verdict.observed.clone(),
             None => Observed {
                 resumes: fills.resumes,
+                proposals: self.records.branches.proposals(),
                 skipped_scans: Some(self.hub.skipped_scans()).filter(|count| *count > 0),
                 phases: self.hub.meter().map(meter::Meter::phases).unwrap_or_default(),
                 earlier_fills: Some(fills.earlier).filter(|earlier| *earlier != report.fills),

@@ -66,6 +66,7 @@ impl States {
         let replicas = match self.replicas.get(&region).map_or(0, BTreeSet::len) {
             ..3 => Some("few"),
             3 => None,
+            4 => Some("four"),
             _ => Some("many"),
         };
         let paused = meta.views().filter(|(view, job)| job.is_paused && view.reads(region.table()));
@@ -85,7 +86,8 @@ impl States {
     pub fn features(&self) -> impl Iterator<Item = String> {
         let conditions =
             self.conditions.iter().map(|(event, (subject, value))| format!("state:{event} {subject}={value}"));
-        conditions.chain(self.peers.iter().map(|(event, peer)| {
+        let held = self.conditions.iter().map(|(_, (subject, value))| format!("condition:{subject}={value}"));
+        conditions.chain(held).chain(self.peers.iter().map(|(event, peer)| {
             let Relation { term, last_term, last_index, needs_snapshot, is_joint } = peer;
             format!(
                 "raft:{event} term={term:?} last={last_term:?}.{last_index:?} purged={needs_snapshot} joint={is_joint}"

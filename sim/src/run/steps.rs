@@ -127,7 +127,7 @@ impl Steps {
         super::script::begun(step.line);
         // The injector counts a fault, because only it knows whether the fault hits.
         if let Some(name) = intrusion_of(&step.action).filter(|_| !matches!(step.action, Action::Fault(_))) {
-            self.injector.intruded(self.injector.held(), name);
+            self.injector.intruded(self.injector.open_rows(), name);
         }
         match &step.action {
             Action::Sql(statement) => self.sql(step.line, statement).await.map_err(at_line)?,

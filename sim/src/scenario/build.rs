@@ -145,7 +145,7 @@ pub(crate) fn disk(node: Target, files: FileClass, op: DiskOp, effect: DiskEffec
 }
 
 pub(crate) fn hold(activity: Activity, node: Option<Target>, nth: u64, ms: u64, within_ms: u64) -> Fault {
-    Fault::Hold(Hold { activity, node, nth, lasts: Period::ms(ms), within: Period::ms(within_ms) })
+    Fault::Hold(Hold { activity, command: None, node, nth, lasts: Period::ms(ms), within: Period::ms(within_ms) })
 }
 
 pub(crate) fn clock(node: Target, offset_ms: i64, drift_ppm: i64, freeze: Option<Period>) -> Fault {

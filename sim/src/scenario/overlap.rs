@@ -1,12 +1,27 @@
-//! The table of overlaps. A row is an activity that can be held, and a column is an intrusion: a kind of step that
-//! meets it. Pure.
+//! The table of overlaps. A row is an activity that can be held, or a kind of command that is in flight. A column is
+//! an intrusion: a kind of step that meets it. Pure.
+
+use std::sync::LazyLock;
+
+use engine::event::CommandKind;
 
 use super::Action;
-use super::fault::{Activity, verb_names};
+use super::fault::{Activity, Fault, verb_names};
 use crate::statement::{Kind, kind};
 
 /// The start of the feature that names a cell.
 pub(crate) const FAMILY: &str = "overlap:";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Row {
+    Held(Activity),
+    /// An entry between its proposal and its apply.
+    Command(CommandKind),
+}
+
+/// The intrusions that need no knowledge of the catalog, so that a hunt can add them at any point of a stored run.
+const ADDED_AT_POINTS: &[&str] =
+    &["crash", "power_loss", "pause", "isolate", "transfer_leader", "insert", "delete", "truncate", "flush", "compact"];
 
 /// What an intrusion applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,22 +84,32 @@ pub(crate) const ACTIONS: &[Intrusion] = &[
 const NO_INTRUSIONS: &[&str] = &["add_node", "heal", "hold", "option", "remove_node", "restart", "resume"];
 
 /// The actions, and then the faults.
-pub(crate) fn intrusions() -> Vec<Intrusion> {
+static INTRUSIONS: LazyLock<Vec<Intrusion>> = LazyLock::new(|| {
     let verbs = verb_names().into_iter().filter(|verb| !NO_INTRUSIONS.contains(verb));
     let faults = verbs.map(|verb| match verb {
         "broker" => defining(verb, &[], Object::Source),
         _ => plain(verb, &[], Object::Any),
     });
     ACTIONS.iter().copied().chain(faults).collect()
+});
+
+/// The column of a fault. A statement that a rule or a branch sends counts as that statement.
+pub(crate) fn column_of(fault: &Fault) -> &'static str {
+    match fault {
+        Fault::Sql(sql) => column_of_statement(sql).unwrap_or(fault.verb()),
+        _ => fault.verb(),
+    }
+}
+
+fn column_of_statement(sql: &str) -> Option<&'static str> {
+    let kind = kind(sql)?;
+    ACTIONS.iter().find(|one| one.kinds.contains(&kind)).map(|one| one.name)
 }
 
 /// The name of the intrusion that a step is.
 pub(crate) fn intrusion_of(action: &Action) -> Option<&'static str> {
     match action {
-        Action::Sql(statement) => {
-            let kind = kind(&statement.sql)?;
-            ACTIONS.iter().find(|one| one.kinds.contains(&kind)).map(|one| one.name)
-        }
+        Action::Sql(statement) => column_of_statement(&statement.sql),
         Action::Load(load) => Some(if load.ingest.is_some() { "ingest" } else { "insert" }),
         Action::Produce(_) => Some("produce"),
         Action::Fault(fault) => Some(fault.verb()).filter(|verb| !NO_INTRUSIONS.contains(verb)),
@@ -114,19 +139,39 @@ impl Activity {
     }
 }
 
-/// The feature of a run in which the intrusion met the held activity.
-pub(crate) fn cell(activity: Activity, intrusion: &str) -> String {
-    format!("{FAMILY}{activity} / {intrusion}")
+impl Row {
+    pub(crate) fn name(self) -> String {
+        match self {
+            Row::Held(activity) => activity.to_string(),
+            Row::Command(kind) => format!("{} entry", kind.name()),
+        }
+    }
+
+    pub(crate) fn columns(self) -> impl Iterator<Item = &'static str> {
+        let admitted = INTRUSIONS.iter().filter(move |one| match self {
+            Row::Held(activity) => activity.admits(one),
+            Row::Command(_) => ADDED_AT_POINTS.contains(&one.name),
+        });
+        admitted.map(|one| one.name)
+    }
+
+    /// The feature of a run in which the intrusion met this row.
+    pub(crate) fn cell(self, column: &str) -> String {
+        format!("{FAMILY}{} / {column}", self.name())
+    }
+}
+
+/// The feature of a run that proposes such a command.
+pub(crate) fn proposed(kind: CommandKind) -> String {
+    format!("command:{}", kind.name())
+}
+
+pub(crate) fn intrusion_named(column: &str) -> Option<Intrusion> {
+    INTRUSIONS.iter().find(|one| one.name == column).copied()
 }
 
 /// All cells, row by row.
-pub(crate) fn table() -> Vec<(Activity, Intrusion)> {
-    let intrusions = intrusions();
-    let pairs = Activity::ALL.iter().flat_map(|activity| intrusions.iter().map(move |one| (*activity, *one)));
-    pairs.filter(|(activity, intrusion)| activity.admits(intrusion)).collect()
-}
-
-/// The features of all cells.
-pub(crate) fn cells() -> Vec<String> {
-    table().into_iter().map(|(activity, intrusion)| cell(activity, intrusion.name)).collect()
+pub(crate) fn table() -> Vec<(Row, &'static str)> {
+    let rows = Activity::ALL.iter().copied().map(Row::Held).chain(CommandKind::all().map(Row::Command));
+    rows.flat_map(|row| row.columns().map(move |column| (row, column))).collect()
 }

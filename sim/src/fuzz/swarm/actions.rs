@@ -1,6 +1,7 @@
 //! The list of everything that a walk can do next.
 
 use super::overlaps::OVERLAP;
+use super::quorums::QUORUMS;
 use super::sources::SOURCE;
 use super::walk::Walk;
 
@@ -51,6 +52,7 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     ("stagger", Walk::stagger_regions, 3, 1, false),
     ("read behind", Walk::read_behind, 10, 1, false),
     ("depose", Walk::depose_leader, 15, 1, false),
+    (QUORUMS, Walk::change_quorums, 5, 1, false),
     (OVERLAP, Walk::overlap, 50, 3, false),
     ("lose an answer", Walk::lose_an_answer, 20, 1, false),
     ("wipe twice", Walk::wipe_twice, 60, 4, false),

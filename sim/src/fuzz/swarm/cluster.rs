@@ -45,6 +45,7 @@ impl Walk {
         self.inject(Fault::AddNode(Target::Node(self.scenario.cluster.nodes)));
         if self.dice.percent(40) {
             self.push(Statement::new("ADMIN REBALANCE".to_string()));
+            self.lead_and_write(&table, &Target::Node(self.scenario.cluster.nodes));
         }
 
         let node = self.node();

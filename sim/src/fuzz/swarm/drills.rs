@@ -7,6 +7,7 @@ use super::activities::recipe;
 use super::dice::Dice;
 use super::focus::{self, Focus};
 use super::overlaps::{Goal, OVERLAP};
+use super::quorums::QUORUMS;
 use super::sizes::LARGE;
 use super::sources::SOURCE;
 use super::walk::Walk;
@@ -33,6 +34,8 @@ pub(super) enum Cluster {
     Spread,
     /// Three nodes and three replicas.
     Replicated,
+    /// Three to five nodes.
+    Wide,
 }
 
 const fn drill(
@@ -69,7 +72,8 @@ const ALL: &[Drill] = &[
     drill("break commits", "storage", 16, Cluster::OneNode, &[], 2),
     drill("truncate", "storage", 4, Cluster::OneNode, FILLS, 3),
     drill("alter", "storage", 8, Cluster::OneNode, &[("create index", 25)], 3),
-    drill("depose", "replication", 12, Cluster::Replicated, &[], 2),
+    drill("depose", "replication", 5, Cluster::Replicated, &[], 2),
+    drill(QUORUMS, "replication", 45, Cluster::Wide, &[], 1),
     drill("read behind", "replication", 4, Cluster::Replicated, &[], 1),
     drill("wipe twice", "replication", 3, Cluster::Replicated, &[], 1),
     drill("carry", "catalog", 7, Cluster::Spread, &[("create view", 65)], 1),
@@ -130,6 +134,7 @@ impl Deal {
         match self.goal.map_or(drill.cluster, |goal| recipe(goal.activity).cluster.max(drawn)) {
             Cluster::OneNode => (1, true),
             Cluster::Spread => (dice.pick(&[2, 2, 3]), true),
+            Cluster::Wide => (dice.pick(&[3, 3, 4, 5, 5]), false),
             Cluster::Replicated => (3 + u64::from(self.goal.is_some() && dice.percent(15)), false),
         }
     }

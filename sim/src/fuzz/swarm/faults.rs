@@ -72,7 +72,7 @@ pub(super) struct Faults {
     /// After this many more actions, the steps sleep for so many milliseconds, so that the last fault ends before the run does.
     recovery: Option<(u64, u64)>,
     groups: u64,
-    replicas: u64,
+    pub replicas: u64,
 }
 
 impl Faults {
@@ -225,6 +225,15 @@ impl Walk {
         faults.stutter = None;
         faults.left = 0;
         faults.only_intrude = goal.intrusion.is_some() || self.dice.percent(75);
+    }
+
+    /// Prepares a run whose faults are those of [`Walk::change_quorums`]. Most nodes get a replica.
+    pub(super) fn leave_faults_to_quorums(&mut self) {
+        self.usual_replicas = self.dice.pick(&[3, self.nodes, self.nodes]);
+        self.faults.classes = vec![Class::Network, Class::Death, Class::Delay];
+        self.faults.stutter = None;
+        self.faults.left = 0;
+        self.faults.only_intrude = self.dice.percent(80);
     }
 
     /// Injects a fault of the run's classes: one with this verb, or any. Returns false if they have none.

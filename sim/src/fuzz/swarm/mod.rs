@@ -11,6 +11,8 @@
 //! | `walk`, `actions` | draws the actions of a run and takes them |
 //! | `drills` | very short runs that repeat one action |
 //! | `overlaps`, `activities` | holds an activity open while actions and faults meet it |
+//! | `quorums` | changes the majority of a raft group, round after round |
+//! | `novelties` | uses at once what an action has made |
 //! | `sizes`, `cost` | the few runs with a large table, and the bounds of all others |
 //! | `vary` | changes a stored scenario |
 //! | `catalog`, `script` | the state of the walk, and the legal answers of its statements |
@@ -34,11 +36,13 @@ mod expressions;
 mod faults;
 mod fills;
 mod focus;
+mod novelties;
 mod operators;
 pub(super) mod options;
 mod overlaps;
 mod postgres;
 mod queries;
+mod quorums;
 mod replace;
 mod rules;
 mod script;
@@ -61,6 +65,7 @@ use std::path::Path;
 
 use super::Generator;
 use crate::scenario::build::{self, millis, named};
+use crate::scenario::fault::Activity;
 use crate::scenario::{Scenario, overlap};
 use walk::Walk;
 
@@ -80,10 +85,9 @@ pub fn text(seed: u64) -> String {
     Generator::Short.text(seed)
 }
 
-/// A scenario that tries to fill one of [`overlap::cells`], as a file. `None`: no draw of this seed allows the cell.
-pub(crate) fn aimed(seed: u64, cell: &str) -> Option<String> {
-    let mut table = overlap::table().into_iter();
-    let (activity, intrusion) = table.find(|(activity, one)| overlap::cell(*activity, one.name) == cell)?;
+/// A scenario that tries to fill a cell of [`overlap::table`], as a file. `None`: no draw of this seed allows the cell.
+pub(crate) fn aimed(seed: u64, activity: Activity, column: &str) -> Option<String> {
+    let intrusion = overlap::intrusion_named(column)?;
     let walk = Walk::dealt(seed, drills::Deal::of_goal(overlaps::Goal { activity, intrusion: Some(intrusion) }))?;
     let goal = format!("Generated. Goal: the oracles hold when `{}` meets a held {activity}.", intrusion.name);
     Some(super::printed(finish(walk), goal, seed))

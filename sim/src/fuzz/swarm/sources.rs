@@ -93,6 +93,19 @@ impl Walk {
         self.with_source(|walk, source| walk.produce(source, false))
     }
 
+    /// No key chooses a partition that was added, so a producer must name it.
+    pub(super) fn produce_to_newest_partition(&mut self) {
+        let Some(source) = &self.source else { return };
+        let messages = (0..self.dice.range(1, 4)).map(|_| self.message(source)).collect();
+        let partition = Some(source.partitions as u32 - 1);
+        self.steps.push(Action::Produce(Produce {
+            topic: SOURCE.to_string(),
+            partition,
+            messages,
+            ..Produce::default()
+        }));
+    }
+
     pub(super) fn disturb_brokers(&mut self) -> bool {
         self.with_source(Walk::broker_fault)
     }
@@ -140,7 +153,10 @@ impl Walk {
             }
             // Most walks are too short to draw a broker fault, and the effects matter most in combination.
             for _ in 0..self.dice.pick(&[0, 0, 1, 3]) {
+                let first = self.steps.len();
                 self.broker_fault(&mut source);
+                self.source = Some(source.clone());
+                self.use_novelty(first);
             }
             self.wait_for_source(&mut source);
         }
@@ -212,6 +228,9 @@ impl Walk {
         let (gzip, transaction) = self.dice.weighted(&[&[((false, None), 8), ((true, None), 2)], &ends[..]].concat());
         // An open transaction hides all later messages, which an overlap needs.
         let transaction = transaction.filter(|end| *end != Transaction::Open || self.goal.is_none());
+        // The brokers interleave the transactions that are open together.
+        let transaction =
+            if source.has_open_transaction && self.dice.percent(40) { Some(Transaction::Open) } else { transaction };
         let partition = self.dice.percent(25).then(|| self.dice.range(0, source.partitions - 1) as u32);
         source.has_open_transaction |= transaction == Some(Transaction::Open);
 

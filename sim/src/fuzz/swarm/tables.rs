@@ -42,7 +42,7 @@ impl Walk {
     pub(super) fn replicas(&self) -> u64 {
         // A region must survive the loss of one replica's data.
         let least = if self.faults.destroy_data() { 3 } else { 1 };
-        let usual = if self.is_single { 1 } else { self.nodes.min(3) };
+        let usual = if self.is_single { 1 } else { self.usual_replicas };
         if self.is_large() || self.dice.percent(80) { usual } else { self.dice.range(least, self.nodes) }
     }
 

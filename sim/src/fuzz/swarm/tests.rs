@@ -28,13 +28,14 @@ fn every_seed_parses_and_passes_the_sql_check() {
 
 #[test]
 fn a_scenario_can_be_aimed_at_each_row_and_column_of_the_overlaps() {
-    for (seed, (activity, intrusion)) in (0..).zip(overlap::table()).step_by(5) {
-        let cell = overlap::cell(activity, intrusion.name);
-        let text = aimed(seed, &cell).expect(&cell);
+    for (seed, (row, column)) in (0..).zip(overlap::table()).step_by(5) {
+        let overlap::Row::Held(activity) = row else { continue };
+        let cell = row.cell(column);
+        let text = aimed(seed, activity, column).expect(&cell);
         let scenario = crate::scenario::parse(&text, FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{err}"));
         let is_held = |step: &&Action| matches!(step, Action::Fault(Fault::Hold(hold)) if hold.activity == activity);
         let mut later = scenario.steps.iter().map(|step| &step.action).skip_while(|step| !is_held(step));
-        assert!(later.any(|step| overlap::intrusion_of(step) == Some(intrusion.name)), "{cell}");
+        assert!(later.any(|step| overlap::intrusion_of(step) == Some(column)), "{cell}");
     }
 }
 
@@ -79,6 +80,7 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(MessageEffect::WORDS.iter().map(|effect| format!("message:every kind {effect}")));
     wanted.extend(BrokerEffect::WORDS.iter().map(|effect| format!("broker:{effect}")));
     wanted.extend(Protocol::WORDS.map(|protocol| format!("client:{protocol}")));
+    wanted.extend(["definition", "replica", "partition"].map(|novelty| format!("used at once:{novelty}")));
     wanted.retain(|feature| !found.contains(feature));
     let kinds = Kind::ALL.iter().map(|(_, kind)| format!("message:{kind} "));
     wanted.extend(kinds.filter(|kind| !found.iter().any(|feature| feature.starts_with(kind))));

@@ -16,6 +16,7 @@ use super::faults::Faults;
 use super::focus::Focus;
 use super::options::Settings;
 use super::overlaps::Goal;
+use super::quorums::QUORUMS;
 use super::script::{FORGOTTEN, RACED};
 use super::sizes::LARGE;
 use super::sources::{SOURCE, Source};
@@ -71,6 +72,8 @@ pub(super) struct Walk {
     pub nodes: u64,
     /// Most regions have one replica.
     pub is_single: bool,
+    /// The replicas of most regions otherwise.
+    pub usual_replicas: u64,
     pub settings: Settings,
     pub data: Data,
     pub catalog: Catalog,
@@ -184,6 +187,7 @@ impl Walk {
             faults: Faults::draw(&dice, focus, nodes, is_single, &settings),
             overlap_percent: if settings.forget_results() { 0 } else { dice.pick(&[0, 0, 30, 70]) },
             is_heavy: dice.percent(HEAVY_PERCENT),
+            usual_replicas: nodes.min(3),
             is_terse: false,
             subject: None,
             goal,
@@ -211,6 +215,9 @@ impl Walk {
     fn begin(&mut self, deal: Deal) {
         if let Some(goal) = self.goal {
             self.leave_faults_to(goal);
+        }
+        if deal.is_drill_of(QUORUMS) {
+            self.leave_faults_to_quorums();
         }
         self.create_users();
         if deal.is_drill_of(SOURCE) || self.goal.is_some_and(Goal::needs_source) {
@@ -351,9 +358,11 @@ impl Walk {
 
     fn take(&mut self, at: usize) -> bool {
         let ((name, action, ..), is_filling) = (ACTIONS[at], self.is_filling());
+        let first = self.steps.len();
         if !action(self) {
             return false;
         }
+        self.use_novelty(first);
         self.note("action", name);
         if is_filling {
             self.note("during fill", name);

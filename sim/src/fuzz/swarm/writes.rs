@@ -96,7 +96,13 @@ impl Walk {
         let Some(mut table) = self.catalog.relations.iter().rfind(|table| table.is_writable()).cloned() else { return };
         let density = self.dice.pick(&[100, 100, 60]);
         let numbers = (0..self.data.rows as i64).filter(|at| *at == 0 || self.dice.percent(density));
-        let rows = self.rows(&table, numbers.map(|at| self.data.first + at).collect::<Vec<_>>());
+        let mut rows = self.rows(&table, numbers.map(|at| self.data.first + at).collect::<Vec<_>>());
+        // The merge modes differ only where a key has several rows.
+        if table.merge != Merge::LastRow && self.dice.percent(75) {
+            table.rows.extend(rows.clone());
+            let again = rows.iter().take(12).flat_map(|(number, _)| vec![*number; self.dice.range(0, 3) as usize]);
+            rows.extend(self.rows(&table, Vec::from_iter(again)));
+        }
         let statement = Statement::new(self.insert_sql(&table, &rows)).or_if(self.settings.forget_writes(), FORGOTTEN);
         table.rows.extend(rows);
         self.catalog.put(table);

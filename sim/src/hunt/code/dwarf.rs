@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::error::Error;
 use std::fs::File;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use gimli::{AttributeValue, Dwarf, EndianSlice, LineProgramHeader, NativeEndian, UnitRef};
 use object::read::elf::ElfFile64;
 use object::{Endianness, Object, ObjectSection, ReadCache};
 
-use super::source::ENGINE;
+use super::source::{ENGINE, name_of_file};
 
 type Bytes<'a> = EndianSlice<'a, NativeEndian>;
 
@@ -18,8 +18,8 @@ type Bytes<'a> = EndianSlice<'a, NativeEndian>;
 pub(super) struct Tables {
     /// In the order of the counters.
     pub blocks: Vec<Block>,
-    /// The number of each source file, by its path below [`ENGINE`].
-    pub files: HashMap<String, usize>,
+    /// The number of each source file and its path in the build, by its [name](name_of_file).
+    pub files: HashMap<String, (usize, PathBuf)>,
     /// The code of an inlined call belongs to several lines. The innermost is last.
     pub spans: Vec<Span>,
 }
@@ -29,7 +29,7 @@ pub(super) struct Block {
     pub starts_function: bool,
 }
 
-/// Machine code that stems from one line of the engine.
+/// Machine code that stems from one line.
 pub(super) struct Span {
     pub addresses: Range<u64>,
     pub file: usize,
@@ -81,7 +81,7 @@ impl Tables {
         Ok(())
     }
 
-    /// Returns the number of each of the unit's files, if it is one of the engine.
+    /// Returns the number of each of the unit's files, if it has a name.
     fn add_files<'a>(
         &mut self,
         unit: UnitRef<'_, Bytes<'a>>,
@@ -89,13 +89,13 @@ impl Tables {
     ) -> gimli::Result<Vec<Option<usize>>> {
         let mut numbers = Vec::new();
         while let Some(file) = header.file(numbers.len() as u64) {
-            let mut path = String::new();
+            let mut path = PathBuf::new();
             for part in file.directory(header).into_iter().chain([file.path_name()]) {
-                path = path + "/" + &unit.attr_string(part)?.to_string_lossy();
+                path.push(&*unit.attr_string(part)?.to_string_lossy());
             }
             let next = self.files.len();
-            let below = path.rsplit_once(ENGINE).map(|(_, below)| below);
-            numbers.push(below.map(|below| *self.files.entry(below.to_string()).or_insert(next)));
+            let name = name_of_file(&path.to_string_lossy());
+            numbers.push(name.map(|name| self.files.entry(name).or_insert((next, path)).0));
         }
         Ok(numbers)
     }

@@ -9,7 +9,7 @@ pub mod source;
 use std::collections::HashMap;
 use std::path::Path;
 
-use self::source::{ENGINE, SourceFile};
+use self::source::{ENGINE, OPENRAFT, SourceFile};
 use crate::bits::Bits;
 
 /// The lines and edges of each block.
@@ -30,8 +30,9 @@ impl CodeMap {
         let mut map = CodeMap { of_block: vec![Vec::new(); tables.blocks.len()], ..CodeMap::default() };
 
         let mut line_at: Vec<Vec<Option<usize>>> = vec![Vec::new(); tables.files.len()];
-        for (path, file) in &tables.files {
-            let text = std::fs::read_to_string(checkout.join(ENGINE).join(path)).unwrap_or_default();
+        for (path, (file, built_from)) in &tables.files {
+            let source = if path.starts_with(OPENRAFT) { built_from } else { &Path::new(ENGINE).join(path) };
+            let text = std::fs::read_to_string(checkout.join(source)).unwrap_or_default();
             for name in SourceFile::new(path, &text).names() {
                 line_at[*file].push(name.is_some().then_some(map.lines.len()));
                 map.lines.extend(name);

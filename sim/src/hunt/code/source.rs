@@ -8,6 +8,21 @@ use std::ops::Range;
 /// The engine's sources in a checkout.
 pub const ENGINE: &str = "engine/src/";
 
+/// The start of the names of openraft's lines. Its generic code is compiled into the engine, so it has counters.
+pub const OPENRAFT: &str = "openraft/";
+
+/// The name of a source file of the engine or of openraft. None: the file belongs to another crate.
+pub fn name_of_file(path: &str) -> Option<String> {
+    let (folder, below) = path.rsplit_once("/src/")?;
+    let folder = folder.rsplit('/').next()?;
+    // A registry appends the version to the name.
+    match folder.trim_end_matches(|letter: char| letter.is_ascii_digit() || ".-".contains(letter)) {
+        "engine" => Some(below.to_string()),
+        "openraft" => Some(format!("{OPENRAFT}{below}")),
+        _ => None,
+    }
+}
+
 /// A file of the engine without its unit tests. Lines are counted from 0.
 #[derive(Debug)]
 pub struct SourceFile {
@@ -82,6 +97,13 @@ pub fn declared<'a>(line: &'a str, keyword: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_files_of_the_engine_and_of_openraft_have_names() {
+        assert_eq!(name_of_file("engine/src/log/mod.rs").unwrap(), "log/mod.rs");
+        assert_eq!(name_of_file("/src/x/openraft-0.10.2/src/engine/mod.rs").unwrap(), "openraft/engine/mod.rs");
+        assert_eq!(name_of_file("/src/x/openraft-rt-0.10.2/src/lib.rs"), None);
+    }
 
     #[test]
     fn a_line_keeps_its_name_when_it_moves_and_equal_lines_have_two() {

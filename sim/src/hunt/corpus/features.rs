@@ -9,8 +9,12 @@ use crate::bits::Bits;
 use crate::outcome::report::SeedReport;
 use crate::report::coverage;
 
+/// The family of the states that a run has been in. Each line counts once more with each of them.
+const CONDITION: &str = "condition:";
+
 /// The families that a run observes. The others are what a generator has drawn, which a stored scenario does not tell.
-const OBSERVED: &[&str] = &["ending:", "event:", "fault:", "magnitude:", "procedure:", "overlap:", "raft:", "state:"];
+const OBSERVED: &[&str] =
+    &["command:", CONDITION, "ending:", "event:", "fault:", "magnitude:", "procedure:", "overlap:", "raft:", "state:"];
 
 /// Code that only parses or prints. It has many lines, but neither faults nor schedules matter to it.
 const SHALLOW: &[&str] = &["error", "event", "frontend/describe", "frontend/system", "metrics", "pg/", "sql/", "tls/"];
@@ -22,6 +26,8 @@ pub const LINE: f32 = 1.0;
 pub struct Features {
     pub names: Vec<Arc<str>>,
     pub weights: Vec<f32>,
+    /// The features of the family [`CONDITION`].
+    pub conditions: Vec<usize>,
     numbers: HashMap<Arc<str>, usize>,
 }
 
@@ -29,6 +35,7 @@ impl Features {
     /// The number of a feature. A new name gets the next one.
     pub fn number(&mut self, name: &str) -> usize {
         *self.numbers.entry(name.into()).or_insert_with_key(|shared| {
+            self.conditions.extend(name.starts_with(CONDITION).then_some(self.names.len()));
             self.names.push(shared.clone());
             self.weights.push(weight(name));
             self.names.len() - 1

@@ -1,12 +1,15 @@
 //! The corpus: runs that are worth repeating, each with its cost and the features that it reached.
 
+mod conditions;
 mod features;
 pub mod store;
 
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
+use self::conditions::Combinations;
 use self::features::{Features, LINE};
+use super::code::source::OPENRAFT;
 use super::recipe::Recipe;
 use crate::bits::Bits;
 
@@ -38,6 +41,7 @@ pub struct Corpus {
     /// By feature.
     holders: Vec<Holders>,
     discarded: Bits,
+    combinations: Combinations,
 }
 
 /// The entries that reach a feature.
@@ -52,7 +56,7 @@ struct Holders {
 pub struct Gain {
     /// The features that no entry reaches.
     pub new: u64,
-    /// Whether it has such a feature, or reaches a rare one more cheaply.
+    /// Whether it has such a feature, reaches a line under a new condition, or reaches a rare one more cheaply.
     pub is_worth_keeping: bool,
     /// Whether it reaches a line or a cell that only one entry does.
     pub is_second_witness: bool,
@@ -75,7 +79,8 @@ impl Corpus {
     }
 
     pub fn gain(&self, reached: &Bits, cpu_ms: u64) -> Gain {
-        let mut gain = Gain::default();
+        let is_worth_keeping = self.combinations.gain(&self.features, reached) > 0.0;
+        let mut gain = Gain { is_worth_keeping, ..Gain::default() };
         reached.each(|feature| match self.holders(feature) {
             0 => gain = Gain { new: gain.new + 1, is_worth_keeping: true, ..gain },
             count @ 1..=RARE => {
@@ -118,7 +123,8 @@ impl Corpus {
         let names = self.features.names.iter().enumerate();
         let reached =
             Vec::from_iter(names.filter(|(feature, _)| entries.iter().any(|it| it.reached.contains(*feature))));
-        let lines = reached.iter().filter(|(_, name)| !name.contains([':', '+'])).count();
+        let lines =
+            reached.iter().filter(|(_, name)| !name.contains([':', '+']) && !name.starts_with(OPENRAFT)).count();
         let cost = entries.iter().map(|entry| entry.cpu_ms).sum::<u64>() / 1000;
         let runs = crate::text::counted(entries.len() as u64, "run");
         format!("{runs} of {cost} CPU s, with {lines} lines of the engine and {} other features", reached.len() - lines)
@@ -141,6 +147,7 @@ impl Corpus {
     pub fn ranked(&self) -> Vec<&Entry> {
         let mut weights = self.features.weights.clone();
         let mut witnesses = vec![0_u8; weights.len()];
+        let mut combinations = Combinations::default();
         let mut settled = Bits::default();
         let mut written = BTreeSet::new();
         let mut ranked = Vec::new();
@@ -151,8 +158,8 @@ impl Corpus {
         queue.retain(|(_, at)| !self.discarded.contains(*at));
         while let Some((_, at)) = queue.pop() {
             let entry = &self.entries[at];
-            let mut weight = 0.0_f32;
-            let mut is_needed = false;
+            let mut weight = combinations.gain(&self.features, &entry.reached);
+            let mut is_needed = weight > 0.0;
             entry.reached.each_except(&settled, |feature| {
                 weight += weights[feature];
                 is_needed |= witnesses[feature] == 0 || self.features.weights[feature] >= LINE;
@@ -173,6 +180,7 @@ impl Corpus {
                         settled.insert(feature);
                     }
                 });
+                combinations.add(&self.features, &entry.reached);
                 ranked.push(entry);
             }
         }
@@ -180,6 +188,7 @@ impl Corpus {
     }
 
     fn count(&mut self, at: usize) {
+        self.combinations.add(&self.features, &self.entries[at].reached);
         self.holders.resize(self.features.names.len(), Holders::default());
         let entries = self.entries.as_slice();
         let all = self.holders.as_mut_slice();
@@ -224,6 +233,14 @@ pub(super) mod tests {
 
         corpus.update(0, new, 100);
         assert!(corpus.gain(&old, 500).is_worth_keeping, "the cheap entry no longer reaches it");
+    }
+
+    #[test]
+    fn a_known_line_counts_again_under_a_known_condition_that_it_has_not_met() {
+        let mut corpus = corpus(&[(100, &["a"]), (100, &["b", "condition:x"])]);
+        let met = reached(&mut corpus, &["b", "condition:x"]);
+        let unmet = reached(&mut corpus, &["a", "condition:x"]);
+        assert!(corpus.gain(&unmet, 900).is_worth_keeping && !corpus.gain(&met, 900).is_worth_keeping);
     }
 
     #[test]

@@ -49,12 +49,17 @@ impl State {
             Some(own) => region == own,
             None => !is_filling || region == RegionId::META || self.is_source(region) || self.fills.is_filled(region),
         };
-        let name = |region: RegionId| match region == RegionId::META {
-            true => Some("meta".to_string()),
-            false => Some(format!("{}/{}", self.places.tables.get(&region.table().0)?, region.number())),
-        };
+        let name = |region| self.region_name(region);
         let regions = self.places.leaders.keys().copied();
         regions.filter(|region| is_meant(*region) && self.replicas_of(*region).len() > 1).filter_map(name).collect()
+    }
+
+    /// The region as a scenario names it.
+    pub(in crate::run) fn region_name(&self, region: RegionId) -> Option<String> {
+        match region == RegionId::META {
+            true => Some("meta".to_string()),
+            false => Some(format!("{}/{}", self.places.tables.get(&region.table().0)?, region.number())),
+        }
     }
 
     /// Whether the region may be backfilling an index. It begins before meta knows that all regions have the index.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::event::Event;
+use engine::event::{CommandKind, Event};
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::Injector;
@@ -21,6 +21,8 @@ pub(super) struct Activity {
     nodes: BTreeMap<NodeId, Work>,
     /// The region and the sender of each snapshot in transit, by its receiver.
     snapshots: BTreeMap<ReplicaId, (RegionId, NodeId)>,
+    /// The commands that a leader has proposed and not yet applied, oldest first.
+    in_flight: Vec<(NodeId, RegionId, CommandKind)>,
     /// The kinds of meta's procedures so far.
     pub(super) procedures: BTreeSet<String>,
 }
@@ -37,6 +39,7 @@ struct Work {
 
 impl Activity {
     pub(super) fn on_event(&mut self, at: Duration, node: NodeId, event: &Event) {
+        self.settle_proposals(node, event);
         let has_run = self.nodes.contains_key(&node);
         let work = self.nodes.entry(node).or_default();
         match event {
@@ -65,6 +68,30 @@ impl Activity {
                 self.snapshots.remove(replica);
             }
             Event::ProcedureStep { kind, .. } => drop(self.procedures.insert(kind.clone())),
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_proposal(&mut self, node: NodeId, region: RegionId, kind: CommandKind) {
+        self.in_flight.push((node, region, kind));
+    }
+
+    /// The kinds of the commands that are proposed and not yet applied.
+    pub(super) fn commands_in_flight(&self) -> BTreeSet<CommandKind> {
+        self.in_flight.iter().map(|(.., kind)| *kind).collect()
+    }
+
+    fn settle_proposals(&mut self, node: NodeId, event: &Event) {
+        match event {
+            Event::Applied { region, command, .. } if !command.is_empty() => {
+                if let Some(at) = self.in_flight.iter().position(|(by, of, _)| (*by, of) == (node, region)) {
+                    self.in_flight.remove(at);
+                }
+            }
+            Event::BecameLeader { region, .. } => self.in_flight.retain(|(by, of, _)| *by == node || of != region),
+            Event::ReplicaOpened { region, .. } | Event::ReplicaDropped { region, .. } => {
+                self.in_flight.retain(|(by, of, _)| (*by, of) != (node, region))
+            }
             _ => {}
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use engine::event::Event;
+use engine::event::{CommandKind, Event};
 use engine::types::{NodeId, RegionId};
 
 use super::Injection;
@@ -11,6 +11,7 @@ use super::activity::Activity;
 use crate::outcome::injected::{Anchor, InjectedFault};
 use crate::run::hub::now;
 use crate::run::magnitudes::Magnitudes;
+use crate::scenario::overlap;
 
 /// The injections of one run, in order. Clones share them.
 #[derive(Clone, Default)]
@@ -21,6 +22,7 @@ struct State {
     faults: Vec<InjectedFault>,
     /// The number of the engine's events so far, by name and node.
     counts: BTreeMap<&'static str, BTreeMap<NodeId, u64>>,
+    proposals: BTreeMap<CommandKind, u64>,
     last: Option<LastEvent>,
     activity: Activity,
     magnitudes: Magnitudes,
@@ -42,13 +44,14 @@ impl History {
         self.state().faults.clone()
     }
 
-    /// The kinds of events, procedures, faults, overlaps and magnitudes so far, as `family:name`.
+    /// The kinds of events, commands, procedures, faults, overlaps and magnitudes so far, as `family:name`.
     pub fn features(&self) -> BTreeSet<String> {
         let state = self.state();
         let faults = state.faults.iter().filter(|fault| fault.hit && fault.disrupts);
         (faults.map(|fault| format!("fault:{}", fault.verb)))
             .chain(state.counts.keys().map(|name| format!("event:{name}")))
             .chain(state.activity.procedures.iter().map(|kind| format!("procedure:{kind}")))
+            .chain(state.proposals.keys().copied().map(overlap::proposed))
             .chain(state.overlaps.iter().cloned())
             .chain(state.magnitudes.features())
             .collect()
@@ -61,6 +64,13 @@ impl History {
     /// Reads what the nodes are doing.
     pub(super) fn activity<T>(&self, read: impl FnOnce(&Activity) -> T) -> T {
         read(&self.state().activity)
+    }
+
+    /// Returns how many commands of this kind have been proposed.
+    pub(super) fn on_proposal(&self, node: NodeId, region: RegionId, kind: CommandKind) -> u64 {
+        let mut state = self.state();
+        state.activity.on_proposal(node, region, kind);
+        *state.proposals.entry(kind).and_modify(|count| *count += 1).or_insert(1)
     }
 
     pub(super) fn on_event(&self, node: NodeId, event: &Event) {

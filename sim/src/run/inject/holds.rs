@@ -17,7 +17,7 @@ use crate::disk::{Class, Effect, Op, Rule};
 use crate::net::{Frame, FrameFate};
 use crate::run::hub::now;
 use crate::scenario::fault::{Activity, Hold};
-use crate::scenario::overlap;
+use crate::scenario::overlap::Row;
 
 /// How an activity is held.
 enum Grip {
@@ -181,6 +181,10 @@ impl Injector {
             return false;
         }
         let holding = &mut shared.holds[number];
+        let is_in_flight = |kind| self.history.activity(|work| work.commands_in_flight().contains(&kind));
+        if !holding.hold.command.is_none_or(is_in_flight) {
+            return false;
+        }
         let count = holding.counts.entry(place).or_default();
         *count += 1;
         if *count != holding.hold.nth {
@@ -198,21 +202,22 @@ impl Injector {
         true
     }
 
-    /// The activities that are held now. The death of a process ends its activities.
-    pub(in crate::run) fn held(&self) -> Vec<Activity> {
+    /// The activities that are held now, and the commands in flight. The death of a process ends its activities.
+    pub(in crate::run) fn open_rows(&self) -> Vec<Row> {
+        let commands = self.history.activity(|work| work.commands_in_flight());
         let is_alive = |catch: &Option<(NodeId, u64)>| {
             catch.is_none_or(|(node, incarnation)| self.cluster.disk(node).incarnation() == incarnation)
         };
         let shared = self.shared();
         let open = shared.holds.iter().filter(|one| now() < one.until && one.catches.iter().any(is_alive));
-        open.map(|holding| holding.hold.activity).collect()
+        open.map(|holding| Row::Held(holding.hold.activity)).chain(commands.into_iter().map(Row::Command)).collect()
     }
 
-    /// Records that an intrusion has met the activities.
-    pub(in crate::run) fn intruded(&self, held: Vec<Activity>, name: &str) {
-        for activity in held {
-            if overlap::intrusions().iter().any(|one| one.name == name && activity.admits(one)) {
-                self.history.add_overlap(overlap::cell(activity, name));
+    /// Records that an intrusion has met the rows.
+    pub(in crate::run) fn intruded(&self, rows: Vec<Row>, name: &str) {
+        for row in rows {
+            if row.columns().any(|column| column == name) {
+                self.history.add_overlap(row.cell(name));
             }
         }
     }

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use engine::event::{Event, LaterEvent, Listen};
+use engine::region::metadata::Metadata;
 use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
 
@@ -76,8 +77,22 @@ impl Listener {
 }
 
 impl Listen for Listener {
+    fn on_metadata(&self, node: NodeId, metadata: &Metadata<'_>) {
+        self.hub.on_metadata(node, metadata);
+    }
+
     fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
         self.hub.on_later_event(node, event);
+        if let LaterEvent::Proposed { region, kind, .. } = *event {
+            let nth = self.history.on_proposal(node, region, kind);
+            // A few of each kind are enough to aim at.
+            if let Some(injector) = self.injector.get().filter(|_| nth.is_power_of_two())
+                && !injector.shared().calm
+            {
+                let regions = Vec::from_iter(self.hub.state().region_name(region));
+                injector.branches.list_proposal(kind, node, regions);
+            }
+        }
     }
 
     fn on_event(&self, node: NodeId, event: &Event) {
@@ -270,6 +285,7 @@ impl Injector {
         if nodes.is_empty() {
             injector.record(|record| record.hit = false);
         } else {
+            self.intruded(self.open_rows(), injection.fault.verb());
             injector.end(injection, true);
         }
         Some(nodes)

@@ -175,10 +175,10 @@ impl Injector {
             Ok(injector) => injector,
             Err(skipped) => return skipped,
         };
-        let held = self.held();
+        let rows = self.open_rows();
         let hit = injector.apply(injection).await;
         if hit {
-            self.intruded(held, injection.fault.verb());
+            self.intruded(rows, crate::scenario::overlap::column_of(&injection.fault));
         }
         injector.end(injection, hit);
         if hit { Injected::Hit } else { Injected::NoTarget }

@@ -49,7 +49,7 @@ struct Batch {
     bytes: Bytes,
 }
 
-/// A transaction. Its batches are adjacent.
+/// A transaction, with the messages that started it.
 #[derive(Clone)]
 struct Span {
     producer: i64,
@@ -107,6 +107,17 @@ impl Log {
         let Some((producer, state)) = producer.zip(transaction) else { return appended };
         self.transactions.push(Span { producer, first, end: self.end(), marker: None, state: Transaction::Open });
         self.close(self.transactions.len() - 1, state)
+    }
+
+    /// Gives the batches after `offset` to the open transactions that `draw` picks, by an offset and their number.
+    ///
+    /// All open transactions end alike, so this changes neither an offset nor a result.
+    pub fn interleave_after(&mut self, offset: u64, draw: impl Fn(u64, u64) -> u64) {
+        let open = Vec::from_iter(self.transactions.iter().filter(|span| span.marker.is_none()));
+        for batch in self.batches.iter_mut().rev().take_while(|batch| batch.first() > offset) {
+            batch.producer = Some(open[draw(batch.first(), open.len() as u64) as usize].producer);
+            batch.encode();
+        }
     }
 
     /// Starts a new segment after the batch that holds `offset`.
@@ -291,6 +302,17 @@ fn record(message: &engine::kafka::Message, batch: &Batch) -> Record {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn open_transactions_interleave_and_commit_the_same_messages() {
+        let mut log = Log::new();
+        for (count, end) in [(1, Transaction::Open), (1, Transaction::Abort), (3, Transaction::Open)] {
+            log.append(&vec![&Message::default(); count], 1, false, Some(end));
+        }
+        log.interleave_after(3, |offset, open| offset % open);
+        assert_eq!(Vec::from_iter(log.batches.iter().flat_map(|batch| batch.producer)), [7, 8, 8, 8, 7, 8]);
+        assert_eq!(Vec::from_iter(log.close_all(Transaction::Commit).iter().map(|one| one.offset)), [0, 3, 4, 5]);
+    }
 
     #[test]
     fn a_transaction_of_several_batches_is_committed_and_lost_whole() {

@@ -131,6 +131,11 @@ impl Kafka {
             if transaction.is_some() {
                 log.roll_after(first + draw("segment"));
             }
+            if *transaction == Some(kafka::Transaction::Open) {
+                log.interleave_after(first, |at, open| {
+                    self.0.draws.range(format_args!("kafka/{name}/{number}/{at}/producer"), 0..open)
+                });
+            }
             self.0.hub.state().sources.produced(name, number, appended, log.stable());
         }
         self.0.changed.send_replace(());

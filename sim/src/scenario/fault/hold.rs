@@ -2,7 +2,9 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::LazyLock;
 
+use engine::event::CommandKind;
 use serde::{Deserialize, Serialize};
 
 use super::words;
@@ -19,6 +21,9 @@ use crate::scenario::target::Target;
 pub struct Hold {
     /// What is held.
     pub activity: Activity,
+    /// The activity counts only while a command of this kind is proposed and not yet applied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<CommandKind>,
     /// The nodes that own the disks, or receive the requests. None: all.
     pub node: Option<Target>,
     /// The operation or message that is held, from 1. Each replica and each link counts its own.
@@ -85,11 +90,21 @@ words! {
     }
 }
 
+fn commands() -> Vec<&'static str> {
+    static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| CommandKind::all().map(CommandKind::name).collect());
+    NAMES.iter().map(String::as_str).collect()
+}
+
+fn is_command(text: &str) -> Result<(), String> {
+    is::<CommandKind>(text).map_err(|_| one_of("a kind of command", text, &commands()))
+}
+
 #[rustfmt::skip]
 pub(super) fn verb() -> Key {
     table("hold", "Waits for an activity of the engine and holds it open. The next steps run meanwhile.", vec![
         word("activity", is::<Activity>, Activity::WORDS, "The activity. The page on faults describes each one.")
             .required(""),
+        word("command", is_command, &commands(), "Holds only while such a command is proposed and not yet applied."),
         target("node", "Only the disks of these nodes and the requests to them count. Default: all."),
         count("nth", 1, MANY, "The disk operation or message of the activity that is held.").or(1),
         time("for", "How long it is held.").or("500ms"),

@@ -394,8 +394,9 @@ impl fmt::Display for Fault {
                 (format!("clock of {node} off by {offset}, drift {drift_ppm} ppm{frozen}"), *lasts)
             }
             Fault::Broker(fault) => (fault.to_string(), None),
-            Fault::Hold(Hold { activity, node, nth, lasts, .. }) => {
-                (format!("{activity}{} held at #{nth}", clause(" on ", node, "")), Some(*lasts))
+            Fault::Hold(Hold { activity, command, node, nth, lasts, .. }) => {
+                let command = clause(" of ", &command.map(|kind| kind.name()), "");
+                (format!("{activity}{command}{} held at #{nth}", clause(" on ", node, "")), Some(*lasts))
             }
             Fault::Sql(sql) => (sql.clone(), None),
             Fault::Option(options) => {

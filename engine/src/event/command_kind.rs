@@ -1,0 +1,118 @@
+//! Names for the kinds of log entries. They derive from the enums of the commands, so a new command needs no line here.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::de::value::StrDeserializer;
+use serde::de::{self, DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::meta;
+use crate::protocol::region::ViewChange;
+use crate::region::command::{Command, LaterCommand};
+use crate::types::RegionId;
+
+/// The kind of a command in the log of a region or of meta, such as `settle`, `view attach` or `meta create table`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct CommandKind {
+    /// The variant of [`Command`] that holds `variant`, or `Meta`, or nothing.
+    outer: &'static str,
+    variant: &'static str,
+}
+
+const VIEW: &str = "View";
+const META: &str = "Meta";
+
+impl CommandKind {
+    /// All kinds, those of regions first.
+    pub fn all() -> impl Iterator<Item = CommandKind> {
+        let plain = variants::<Command>("").chain(variants::<LaterCommand>("")).filter(|kind| kind.variant != VIEW);
+        plain.chain(variants::<ViewChange>(VIEW)).chain(variants::<meta::Command>(META))
+    }
+
+    /// The kind of an entry of `region`. None: the entry has no command.
+    pub(crate) fn of(region: RegionId, entry: &[u8]) -> Option<CommandKind> {
+        // postcard starts with the number of each nested variant.
+        let tag = |at: usize| entry.get(at).copied().map(usize::from);
+        if region == RegionId::META {
+            let command = postcard::to_allocvec(&meta::Entry::decode(entry).ok()?.command).ok()?;
+            return variants::<meta::Command>(META).nth(usize::from(*command.first()?));
+        }
+        match variants::<Command>("").nth(tag(0)?) {
+            None => variants::<LaterCommand>("").nth(tag(1)?),
+            Some(kind) if kind.variant == VIEW => variants::<ViewChange>(VIEW).nth(tag(1)?),
+            kind => kind,
+        }
+    }
+
+    /// Its name, as words in lower case.
+    pub fn name(self) -> String {
+        let letters = self.outer.chars().chain(self.variant.chars());
+        let spaced = letters.flat_map(|letter| letter.is_uppercase().then_some(' ').into_iter().chain([letter]));
+        String::from_iter(spaced).trim_start().to_lowercase()
+    }
+}
+
+impl FromStr for CommandKind {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<CommandKind, String> {
+        CommandKind::all().find(|kind| kind.name() == name).ok_or_else(|| format!("there is no command \"{name}\""))
+    }
+}
+
+impl Serialize for CommandKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.name().serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for CommandKind {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<CommandKind, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+    }
+}
+
+impl fmt::Debug for CommandKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name())
+    }
+}
+
+/// The variants of the enum `T`, in order.
+fn variants<T: DeserializeOwned>(outer: &'static str) -> impl Iterator<Item = CommandKind> {
+    let Expected(names) = T::deserialize(StrDeserializer::<Expected>::new("")).err().unwrap_or_default();
+    names.iter().map(move |variant| CommandKind { outer, variant })
+}
+
+/// serde lists the variants of an enum when it refuses an unknown one.
+#[derive(Debug, Default, thiserror::Error)]
+#[error("expected one of {0:?}")]
+struct Expected(&'static [&'static str]);
+
+impl de::Error for Expected {
+    fn custom<T: fmt::Display>(_: T) -> Expected {
+        Expected::default()
+    }
+
+    fn unknown_variant(_: &str, names: &'static [&'static str]) -> Expected {
+        Expected(names)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{ProcedureId, TableId};
+
+    #[test]
+    fn an_entry_is_named_after_its_innermost_variant() {
+        let name = |entry: &[u8]| CommandKind::of(RegionId::new(TableId(1), 0), entry).map(CommandKind::name);
+        assert_eq!(name(&Command::Settle { limit: 1 }.encode()).unwrap(), "settle");
+        assert_eq!(name(&ViewChange::Ready.by(ProcedureId::default()).encode()).unwrap(), "view ready");
+        assert_eq!(name(&LaterCommand::Gate(Default::default()).encode()).unwrap(), "gate");
+        assert_eq!(name(&[]), None);
+        assert!(CommandKind::all().all(|kind| kind.name().parse() == Ok(kind)));
+    }
+}
