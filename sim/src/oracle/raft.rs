@@ -5,12 +5,13 @@
 //! * A term has one leader, which has every entry committed in earlier terms. A replica's votes never conflict.
 //! * A quorum has voted for each leader, and none of them had a later log (`elections`).
 //! * A leader commits entries of earlier terms only with one of its own.
+//! * A read index that the harness asks for covers every entry that was committed before.
 //! * Terms in a log never decrease. Logs that agree on an entry agree on all earlier ones.
 //! * A committed entry is durable on a quorum, and never changes. No follower loses an acknowledged entry.
 //! * Entries are applied in order and without gaps, and purged <= flushed <= applied <= committed.
 //! * A replica is dropped only with its table, or after a committed membership change has removed its vote.
 //!
-//! Does not check: progress (`liveness`), reads (`clients`), or the effect of an entry (`replicas`). After a crash, an
+//! Does not check: progress (`liveness`), clients' reads (`clients`), or the effect of an entry (`replicas`). After a crash, an
 //! unsynced entry counts as uncertain until the next append.
 
 mod elections;

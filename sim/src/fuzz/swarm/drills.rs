@@ -73,7 +73,7 @@ const ALL: &[Drill] = &[
     drill("truncate", "storage", 4, Cluster::OneNode, FILLS, 3),
     drill("alter", "storage", 8, Cluster::OneNode, &[("create index", 25)], 3),
     drill("depose", "replication", 5, Cluster::Replicated, &[], 2),
-    drill(QUORUMS, "replication", 45, Cluster::Wide, &[], 1),
+    drill(QUORUMS, "replication", 36, Cluster::Wide, &[], 1),
     drill("read behind", "replication", 4, Cluster::Replicated, &[], 1),
     drill("wipe twice", "replication", 3, Cluster::Replicated, &[], 1),
     drill("carry", "catalog", 7, Cluster::Spread, &[("create view", 65)], 1),

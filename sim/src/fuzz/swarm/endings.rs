@@ -24,12 +24,13 @@ impl Walk {
 
     pub(super) fn add_ending(&mut self) {
         let mut parts = ending::draw(self.dice.range(0, u64::from(u32::MAX)));
-        // Each step costs as much as loading the rows did.
-        if self.is_large() {
+        // With many rows or replicas, each step can cost as much as the rest of the run.
+        let is_costly = self.is_large() || self.features.contains("drill:quorums");
+        if is_costly {
             parts = vec![self.dice.pick(&parts)];
         }
         // Most runs have too few nodes for it.
-        if self.nodes >= 3 && !self.is_large() && !parts.contains(&Ending::SickMinority) && self.dice.percent(60) {
+        if self.nodes >= 3 && !is_costly && !parts.contains(&Ending::SickMinority) && self.dice.percent(60) {
             parts.insert(0, Ending::SickMinority);
         }
         self.steps.extend(parts.into_iter().map(Action::Ending));

@@ -7,7 +7,7 @@ use super::catalog::Relation;
 use super::script::FORGOTTEN;
 use super::walk::Walk;
 use crate::scenario::build::{self, millis, named};
-use crate::scenario::fault::{Direction, Fault};
+use crate::scenario::fault::{Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass};
 use crate::scenario::target::Target;
 use crate::scenario::{Rule, Statement};
 
@@ -21,11 +21,22 @@ impl Walk {
         let Some(table) = table else { return false };
         self.join_all();
         let was_terse = std::mem::replace(&mut self.is_terse, true);
+        // A slow log keeps entries and votes in flight for longer.
+        if self.dice.percent(30) {
+            let slow = build::disk(
+                self.dice.pick(&[self.target(), Target::EveryNode]),
+                FileClass::Log,
+                DiskOp::Fsync,
+                DiskEffect::Slow,
+            );
+            let lasts = millis(8 * self.settings.most("election_max_ms"));
+            self.inject(Fault::Disk(DiskFault { delay: millis(self.dice.range(10, 60)), lasts, ..slow }));
+        }
         let changes_members = self.dice.percent(50);
         for _ in 0..self.dice.range(1, 4) {
             self.interrupt_a_transition(&table, changes_members);
         }
-        for _ in 0..self.dice.range(2, 4) {
+        for _ in 0..self.dice.range(2, 3) {
             if changes_members && self.dice.percent(60) {
                 self.change_members(&table);
             }
@@ -41,7 +52,7 @@ impl Walk {
             self.lead_from(table, node);
         }
         // The observers learn the leader. One that does not write keeps that route.
-        let observes = self.dice.percent(50);
+        let observes = self.dice.percent(25);
         if observes {
             self.observe(table);
         }
@@ -63,7 +74,11 @@ impl Walk {
             self.observe(table);
         }
         if self.dice.percent(20) {
-            self.inject(build::kill(Fault::PowerLoss, self.target(), self.outage_ms()));
+            self.inject(build::kill(
+                Fault::PowerLoss,
+                self.dice.pick(&[self.target(), Target::EveryNode]),
+                self.outage_ms(),
+            ));
         }
         if self.dice.percent(75) {
             self.inject(Fault::Heal);
@@ -103,7 +118,7 @@ impl Walk {
         self.sleep(self.dice.spread(5, 1_500));
     }
 
-    /// A rule that stops a replica at a change of its role, its members or the ends of its log.
+    /// A rule that stops a replica at a change of its role, its members, its commit index or the ends of its log.
     fn interrupt_a_transition(&mut self, table: &Relation, changes_members: bool) {
         // Each event with its weight. The creation of the groups has caused the first ones.
         let created = self.faults.replicas;
@@ -113,6 +128,7 @@ impl Walk {
                 ("MembershipEffective".to_string(), created + 1, created + 3 * self.nodes),
                 8 * u64::from(changes_members),
             ),
+            (("Committed".to_string(), 6 * created, 12 * created), 2),
             (("VoteSaved".to_string(), 2 * created, 2 * created + 6 * self.nodes), 1),
             (("Truncated".to_string(), 1, 2), 1),
             (("SnapshotSending".to_string(), 1, 2), 1),
@@ -124,6 +140,11 @@ impl Walk {
             _ => build::kill(self.dice.pick(&[Fault::Crash, Fault::PowerLoss]), Target::It, self.outage_ms()),
         };
         let after = millis(self.dice.range(1, 8)).filter(|_| self.dice.percent(30));
-        self.scenario.add_rule(Rule { after, ..build::rule(named(&event), self.dice.range(first, last), fault) });
+        let at_once = after.is_none() && fault.is_a_death();
+        self.scenario.add_rule(Rule {
+            after,
+            at_once,
+            ..build::rule(named(&event), self.dice.range(first, last), fault)
+        });
     }
 }

@@ -1,11 +1,11 @@
-//! The two rules of raft that make a leader's log complete. Pure.
+//! The rules of raft that keep a leader from being behind its group. Pure.
 //!
 //! A breach loses an entry only after further faults. These checks report the breach itself.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use engine::types::{LogId, ReplicaId, Vote};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
 use super::{NAME, RaftOracle, Replica, Violation, fail, list, or_nothing};
 
@@ -41,6 +41,27 @@ impl Ballots {
 }
 
 impl RaftOracle {
+    /// The index of the last entry that any replica of the region knows as committed.
+    pub(crate) fn last_committed(&self, region: RegionId) -> Option<u64> {
+        let group = self.groups.get(self.group_of.get(self.first_of.get(&region)?)?)?;
+        group.committed.keys().next_back().copied()
+    }
+
+    /// Checks that a read index covers what was `committed` before it was asked for.
+    pub(crate) fn check_read_index(
+        &mut self,
+        region: RegionId,
+        node: NodeId,
+        committed: Option<u64>,
+        found: LogId,
+    ) -> Result<(), Violation> {
+        self.evaluations += 1;
+        let Some(missed) = committed.filter(|index| *index > found.index) else { return Ok(()) };
+        let claim =
+            format!("region {region}: {node} allows a read at entry {found}, after entry {missed} was committed");
+        fail(NAME, "a read index misses a committed entry", [claim])
+    }
+
     /// Checks the votes for a candidate that has just won `term`.
     pub(super) fn check_election(&self, id: ReplicaId, term: u64) -> Result<(), Violation> {
         let candidate = &self.replicas[&id];

@@ -141,6 +141,10 @@ impl State {
         self.checkers.leaks.evaluations += 1;
     }
 
+    pub(in crate::run) fn raft(&mut self) -> &mut RaftOracle {
+        &mut self.checkers.raft
+    }
+
     pub(in crate::run) fn availability(&mut self) -> &mut Availability {
         &mut self.checkers.availability
     }

@@ -25,7 +25,7 @@ use crate::scenario::fault::{Death, Fault};
 pub struct Listener {
     pub(super) hub: Hub,
     pub(super) history: History,
-    /// Set once the cluster runs, if the plan needs points.
+    /// Set once the cluster runs.
     injector: OnceLock<Injector>,
 }
 
@@ -34,6 +34,7 @@ pub(super) enum Deferred {
     Kill(Doomed),
     Inject(Box<Injection>),
     Check(Box<DiskCopy>),
+    ProbeReads(RegionId, NodeId),
 }
 
 /// A node that a hook has stopped.
@@ -100,6 +101,11 @@ impl Listen for Listener {
         self.hub.on_event(node, event);
         if let Some(injector) = self.injector.get().filter(|_| node != CLIENTS) {
             injector.pass_point(node, event.region(), format_args!("at {}", event.name()));
+            if let Event::BecameLeader { region, term, .. } = *event
+                && injector.probes_election(region, term)
+            {
+                injector.defer(Deferred::ProbeReads(region, node));
+            }
         }
     }
 }
@@ -120,9 +126,7 @@ impl Injector {
         if needs_points || self.hub.waits_for_durable_steps() {
             self.cluster.ids().into_iter().for_each(|node| self.watch(node));
         }
-        if needs_points {
-            listener.injector.get_or_init(|| self.clone());
-        }
+        listener.injector.get_or_init(|| self.clone());
     }
 
     /// Does the work that hooks have deferred.
@@ -131,6 +135,9 @@ impl Injector {
             match deferred {
                 Deferred::Kill(doomed) => self.working_on(doomed.injection).kill_doomed(doomed).await,
                 Deferred::Check(copy) => drop(madsim::task::spawn(self.clone().check_copy(*copy))),
+                Deferred::ProbeReads(region, leader) => {
+                    drop(madsim::task::spawn(self.clone().probe_reads(region, leader)))
+                }
                 Deferred::Inject(injection) => {
                     let injector = self.clone();
                     madsim::task::spawn(async move { injector.inject(&injection).await });

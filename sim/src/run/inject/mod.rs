@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `schedule`, `hooks` | when a fault is injected: by a step, a rule or a storm, or at an exact point |
 //! | `images` | power losses of copies of a disk, which the cluster does not notice |
+//! | `reads` | reads at the old and the new leader, right after an election |
 //! | `targets` | which nodes it hits |
 //! | `apply` | what each kind does, with `processes`, `links`, `disks`, `holds`, `members` and `wipes` |
 //! | `accounts`, `history` | what it did, for the report |
@@ -22,6 +23,7 @@ mod log_end;
 mod members;
 mod messages;
 mod processes;
+mod reads;
 mod schedule;
 mod targets;
 mod wipes;
