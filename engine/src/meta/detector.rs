@@ -61,7 +61,7 @@ impl Detector {
     }
 }
 
-/// The target nodes of each region's aborted moves, oldest first.
+/// The nodes that each region's aborted moves were to add, or its aborted removals were to drop, oldest first.
 pub type InVain = BTreeMap<RegionId, Vec<NodeId>>;
 
 /// A replica to rebuild.
