@@ -228,7 +228,7 @@ impl Walk {
     }
 
     /// The observers read at the same time, so that none waits until the cluster has recovered. Each kind of read takes its own path.
-    pub(super) fn observe(&mut self, table: &Relation) {
+    fn observe(&mut self, table: &Relation) {
         let all = format!("SELECT * FROM {}", table.name);
         // Several scans of a statement agree on one moment first.
         let twice = Statement::new(format!("{all} UNION ALL {all}"));

@@ -47,14 +47,15 @@ impl Walk {
     }
 
     fn play_round(&mut self, table: &Relation) {
-        let leader = self.dice.percent(50).then(|| self.target());
+        let leader = self.dice.percent(if table.replicas > 4 { 80 } else { 40 }).then(|| self.target());
         if let Some(node) = &leader {
             self.lead_from(table, node);
         }
-        // The observers learn the leader. One that does not write keeps that route.
-        let observes = self.dice.percent(25);
+        // The observer learns the leader. It never writes, so it keeps that route while it gets answers.
+        let observes = self.dice.percent(if table.replicas > 4 { 70 } else { 25 });
         if observes {
-            self.observe(table);
+            self.start_read(table);
+            self.join_all();
         }
         if self.dice.percent(50) {
             self.start_writes(table, 1);
@@ -63,6 +64,11 @@ impl Walk {
 
         self.inject(self.split(leader.unwrap_or(build::leader(&table.name))));
         self.start_writes(table, self.dice.pick(&[0, 1, 3, 6]));
+        // A leader without requests lets go, so the reads go on during the election.
+        for _ in 0..6 * u64::from(observes) {
+            self.start_read(table);
+            self.sleep(self.settings.most("election_max_ms") / 3);
+        }
         self.join_all();
         match self.dice.range(0, 5) {
             0 => self.sleep(self.outage_ms()),
@@ -71,7 +77,7 @@ impl Walk {
             _ => self.purge_logs(table),
         }
         if observes {
-            self.observe(table);
+            self.start_read(table);
         }
         if self.dice.percent(20) {
             self.inject(build::kill(
@@ -106,6 +112,12 @@ impl Walk {
             let start = Some(self.name("s"));
             self.push(Statement { start, ..write });
         }
+    }
+
+    fn start_read(&mut self, table: &Relation) {
+        let read = self.by_observer(0, Statement::new(format!("SELECT * FROM {}", table.name)).within(100));
+        let start = Some(self.name("s"));
+        self.push(Statement { start, ..read });
     }
 
     fn change_members(&mut self, table: &Relation) {
