@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{Answered, Runner, no_answer};
 use crate::error::{Error, Invalid};
@@ -75,8 +75,8 @@ impl Runner {
         Some(Progress::GivenUp(Error::invalid(Invalid::Request, format!("node {node}, the target of the move, {why}"))))
     }
 
-    /// Asks the nodes for the state of each replica.
-    pub(super) async fn survey(&self) {
+    /// Asks the nodes for the state of each replica. `away_since` has the nodes that missed the last surveys.
+    pub(super) async fn survey(&self, away_since: &mut BTreeMap<NodeId, Instant>) {
         let nodes = self.machine.read(|state| state.nodes().cloned().unwrap_or_default());
         let mut unfit: BTreeSet<ReplicaId> =
             self.machine.read(|state| state.regions().flat_map(|def| def.replicas.keys().copied()).collect());
@@ -91,6 +91,14 @@ impl Runner {
         let mut health = self.obstacles.health();
         (health.away, health.yielding, health.unfit) = (&nodes - &answered, yielding, unfit);
         health.excluded.extend(sick.iter().filter(|(_, time)| **time >= self.grace).map(|(node, _)| *node));
+
+        // A lossy link lets enough beats through to keep its node from being sick for long.
+        away_since.retain(|node, _| health.away.contains(node));
+        for node in health.away.clone() {
+            if away_since.entry(node).or_insert_with(Instant::now).elapsed() >= self.grace {
+                health.excluded.insert(node);
+            }
+        }
     }
 
     /// The open replicas of the nodes that answer.
