@@ -188,11 +188,11 @@ impl<C: FileClass> Mounted<C> {
         }
     }
 
-    /// Adds the cost of reading `len` bytes, and waits if the total has reached a millisecond.
-    async fn pay_for_read(&self, len: usize) {
+    /// Adds the cost of the bytes that a read will return, and waits if the total has reached a millisecond.
+    async fn pay_for_read(&self, len: impl FnOnce(&State<C>) -> usize) {
         let due = self
             .alive(|state| {
-                let pages = u32::try_from(len.div_ceil(PAGE)).unwrap_or(u32::MAX);
+                let pages = u32::try_from(len(state).div_ceil(PAGE)).unwrap_or(u32::MAX);
                 state.read_debt += state.options.read_page.saturating_mul(pages).mul_f64(state.slow);
                 let least = Duration::from_millis(1);
                 if state.read_debt >= least { std::mem::take(&mut state.read_debt) } else { Duration::ZERO }
@@ -351,7 +351,7 @@ impl<C: FileClass> Disk for Mounted<C> {
 impl<C: FileClass> File for SimFile<C> {
     async fn read_at(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         let call = self.mounted.begin(Op::Read, &self.path).await;
-        self.mounted.pay_for_read(len).await;
+        self.mounted.pay_for_read(|state| len.min(state.store.len(self.id).saturating_sub(offset) as usize)).await;
         let result = self
             .mounted
             .alive(|state| match call.met.failure {

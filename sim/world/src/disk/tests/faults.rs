@@ -266,7 +266,8 @@ async fn reads_are_paid_by_the_millisecond_where_pages_cost() {
     let file = durable(&*disk.mount(), "f", &[1; 4096]).await;
     let start = Instant::now();
     for _ in 0..1000 {
-        file.read_at(0, 4096).await.unwrap();
+        // What lies beyond the end of the file costs nothing.
+        file.read_at(0, 1 << 20).await.unwrap();
     }
     let took = start.elapsed().as_millis();
     assert!((100..110).contains(&took), "{took} ms");
