@@ -89,8 +89,8 @@ impl Source {
     /// Its least weight in the division of the time.
     fn floor(self) -> f64 {
         match self {
-            Source::Diff => 300.0,
-            Source::Corpus => 100.0,
+            Source::Diff => 380.0,
+            Source::Corpus => 150.0,
             Source::Swarm => 30.0,
             Source::Vary => 25.0,
             Source::Shrink => 20.0,

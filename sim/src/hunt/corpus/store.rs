@@ -24,7 +24,7 @@ const SHIPPED: &[u8] = include_bytes!("../../../corpus/shipped.zst");
 const SHIPPED_BYTES_MAX: usize = 2_000_000;
 const SHIPPED_ZSTD_LEVEL: i32 = 17;
 /// A hunt replays the shipped entries up to this cost. The others are its reserve.
-const REPLAYED_MS: u64 = 60_000;
+const REPLAYED_MS: u64 = 80_000;
 
 /// The files that a corpus was read from.
 #[derive(Debug, Default)]
