@@ -4,11 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use super::features::{Features, LINE};
+use super::features::Features;
 use crate::bits::Bits;
-
-/// The weight of a line under one condition. A run has about five conditions.
-const COMBINATION: f32 = LINE / 5.0;
 
 /// By condition: the features of the runs that had it.
 #[derive(Debug, Default)]
@@ -17,16 +14,18 @@ pub(super) struct Combinations(BTreeMap<usize, Bits>);
 impl Combinations {
     /// The weight of the combinations that a run would add.
     pub fn gain(&self, features: &Features, reached: &Bits) -> f32 {
-        let mut count = 0_u32;
-        for condition in features.conditions.iter().filter(|condition| reached.contains(**condition)) {
-            let count_line = |feature: usize| count += u32::from(features.weights[feature] == LINE);
-            reached.each_except(self.0.get(condition).unwrap_or(&Bits::default()), count_line);
+        let mut gain = 0.0;
+        for (condition, weight) in features.conditions.iter().filter(|(condition, _)| reached.contains(*condition)) {
+            let mut lines = 0_u32;
+            let count = |feature| lines += u32::from(features.lines.contains(feature));
+            reached.each_except(self.0.get(condition).unwrap_or(&Bits::default()), count);
+            gain += weight * lines as f32;
         }
-        count as f32 * COMBINATION
+        gain
     }
 
     pub fn add(&mut self, features: &Features, reached: &Bits) {
-        for condition in features.conditions.iter().filter(|condition| reached.contains(**condition)) {
+        for (condition, _) in features.conditions.iter().filter(|(condition, _)| reached.contains(*condition)) {
             self.0.entry(*condition).or_default().insert_all(reached);
         }
     }

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::bits::Bits;
+use crate::hunt::code::source::OPENRAFT;
 use crate::outcome::report::SeedReport;
 use crate::report::coverage;
 
@@ -26,8 +27,10 @@ pub const LINE: f32 = 1.0;
 pub struct Features {
     pub names: Vec<Arc<str>>,
     pub weights: Vec<f32>,
-    /// The features of the family [`CONDITION`].
-    pub conditions: Vec<usize>,
+    /// The features of the family [`CONDITION`], each with the weight of a line under it.
+    pub conditions: Vec<(usize, f32)>,
+    /// The lines that count under each condition: those of the engine that are not shallow.
+    pub lines: Bits,
     numbers: HashMap<Arc<str>, usize>,
 }
 
@@ -35,10 +38,14 @@ impl Features {
     /// The number of a feature. A new name gets the next one.
     pub fn number(&mut self, name: &str) -> usize {
         *self.numbers.entry(name.into()).or_insert_with_key(|shared| {
-            self.conditions.extend(name.starts_with(CONDITION).then_some(self.names.len()));
+            let number = self.names.len();
+            self.conditions.extend(name.strip_prefix(CONDITION).map(|condition| (number, weight_under(condition))));
+            if !name.contains(':') && weight(name) == LINE {
+                self.lines.insert(number);
+            }
             self.names.push(shared.clone());
             self.weights.push(weight(name));
-            self.names.len() - 1
+            number
         })
     }
 
@@ -64,15 +71,29 @@ impl Features {
     }
 }
 
+/// Pairs, cells and edges are many, and most runs have some of their own. Heavier ones would outweigh rare lines.
 fn weight(name: &str) -> f32 {
     match name.split_once(':') {
-        Some(("pair" | "victim", _)) => LINE / 2.0,
-        Some(("magnitude", _)) => 16.0 * LINE,
+        Some(("pair" | "victim", _)) => LINE / 10.0,
+        Some(("overlap", _)) => LINE,
+        Some(("state", _)) => 2.0 * LINE,
+        Some(("magnitude", _)) => 8.0 * LINE,
         Some(_) => 4.0 * LINE,
-        None => {
-            let is_shallow = SHALLOW.iter().any(|path| name.starts_with(path)) && !name.starts_with("sql/view");
-            let line = if is_shallow { LINE / 5.0 } else { LINE };
-            if name.contains('+') { line / 4.0 } else { line }
-        }
+        None if name.contains('+') => weight_of_line(name) / 10.0,
+        None => weight_of_line(name),
     }
+}
+
+fn weight_of_line(name: &str) -> f32 {
+    if name.starts_with(OPENRAFT) {
+        // Its rare lines need several replicas and faults, so their runs are costly.
+        return 4.0 * LINE;
+    }
+    let is_shallow = SHALLOW.iter().any(|path| name.starts_with(path)) && !name.starts_with("sql/view");
+    if is_shallow { LINE / 5.0 } else { LINE }
+}
+
+/// A merge mode holds for a whole run. Another condition may have ended before the line was reached.
+fn weight_under(condition: &str) -> f32 {
+    if condition.starts_with("mode=") { 1.5 * LINE } else { LINE / 20.0 }
 }
