@@ -328,7 +328,7 @@ mod tests;
     #[test]
     fn the_engine_has_every_listed_module() {
         let engine = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../engine/src");
-        for module in MODULES.iter().map(|module| engine.join(module)) {
+        for module in Subject::Engine.modules().iter().map(|module| engine.join(module)) {
             assert!(module.is_dir() || module.with_extension("rs").is_file(), "{}", module.display());
         }
     }
