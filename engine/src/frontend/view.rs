@@ -172,7 +172,10 @@ impl Fill {
 
     fn last_error(&self) -> Option<String> {
         let of_leg = self.legs.iter().find_map(|leg| leg.failed.clone());
-        self.status.failed.clone().or(of_leg).or_else(|| self.error.clone())
+        let own = of_leg.or_else(|| self.error.clone());
+        let of_meta = self.status.failed.clone();
+        // Of a ready view, meta only knows why its last successor was dropped.
+        if self.status.state == "ready" { own.or(of_meta) } else { of_meta.or(own) }
     }
 }
 
@@ -270,7 +273,7 @@ impl Frontend {
                 Err(err) => error = Some(err.to_string()),
             }
         }
-        if error.is_none() && status.failed.is_none() {
+        if error.is_none() && (status.failed.is_none() || status.state == "ready") {
             error = self.check_health(&status.view, deadline).await.err().map(|err| err.to_string());
         }
         Fill { status, legs, total, positions, error }

@@ -46,7 +46,12 @@ pub(super) fn refill(parser: &mut Parser) -> Result<Statement> {
     let regions = match (partition, options.as_slice()) {
         (None, []) => None,
         (None, [(option, value)]) if option == "regions" => Some(count(&name, option, value)?),
-        _ => return Err(unsupported("REFILL with a change other than regions", "DROP and CREATE the view")),
+        _ => {
+            return Err(unsupported(
+                "REFILL with a change other than regions",
+                "write CREATE OR REPLACE MATERIALIZED VIEW",
+            ));
+        }
     };
     Ok(match regions {
         _ if is_concurrent => Statement::ChangeCluster(ClusterChange::RefillConcurrently { name, regions }),
