@@ -174,7 +174,7 @@ impl RegionTable {
     fn into_scan(self, schema: SchemaRef, mut predicates: Vec<Predicate>, limit: Option<usize>) -> RegionScan {
         predicates.extend(shown(&self.table));
         let regions = prune(&self.table, &predicates);
-        regions.iter().for_each(|at| self.snapshot.planned(&self.table.regions[*at]));
+        regions.iter().for_each(|at| self.snapshot.planned(&self.table, &self.table.regions[*at]));
         RegionScan::new(self, schema, predicates, regions, limit)
     }
 }
@@ -382,6 +382,17 @@ impl RegionScan {
         text
     }
 
+    async fn first_page(&self, region: &RegionDef) -> Result<ScanAnswer> {
+        loop {
+            let was_fixed = self.source.snapshot.upto(region.id).is_some();
+            match self.page(region, None).await {
+                // The regions of a replaced view still serve the sequences that they have named.
+                Err(Error::RegionNotFound { .. }) if !was_fixed && self.source.snapshot.use_reserved(region.id) => {}
+                page => return page,
+            }
+        }
+    }
+
     /// The page of `region` that follows `from`.
     async fn page(&self, region: &RegionDef, from: Option<&ScanAnswer>) -> Result<ScanAnswer> {
         let named = |field: &&Arc<Field>| field.name() != SEQUENCE;
@@ -524,7 +535,7 @@ fn batches(scan: Arc<RegionScan>) -> impl futures::Stream<Item = Result<RecordBa
         move |some: Vec<usize>| {
             let scan = scan.clone();
             async move {
-                let first = some.iter().map(|at| scan.page(&scan.source.table.regions[*at], None));
+                let first = some.iter().map(|at| scan.first_page(&scan.source.table.regions[*at]));
                 let first = try_join_all(first).await?;
                 Ok::<_, Error>(some.into_iter().zip(first).collect::<Vec<_>>())
             }

@@ -6,6 +6,9 @@
 //! UPDATE and DELETE read conflicting rows again at the newest sequence. Their other reads [keep](Snapshot::kept) the
 //! old sequences, so that they do not see the statement's own writes.
 //!
+//! A streamed result cannot restart, and a view that is replaced meanwhile refuses new reads. So the stream
+//! [reserves](Snapshot::reserve_views) a sequence in each region of a view that it has not read yet.
+//!
 //! Different regions are read at different moments. A [stale read](super::scan) has its own moment for each scan.
 
 use std::collections::BTreeMap;
@@ -13,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::deadline::Deadline;
 use super::route::Routes;
-use crate::catalog::RegionDef;
+use crate::catalog::{RegionDef, TableDef};
 use crate::error::Result;
 use crate::task::try_join_all;
 use crate::types::{RegionId, Sequence, TableId, Timestamp};
@@ -37,6 +40,10 @@ struct Reading {
     def: Option<RegionDef>,
     /// The sequence to read at, once it is fixed.
     upto: Option<Sequence>,
+    is_view: bool,
+    /// The sequence to read at if the view is replaced before the first page. Otherwise it is not used, because it can
+    /// expire while the client reads other regions.
+    reserved: Option<Sequence>,
 }
 
 impl Snapshot {
@@ -76,24 +83,52 @@ impl Snapshot {
         self.is_kept
     }
 
-    /// A scan of `region` was planned.
-    pub fn planned(&self, region: &RegionDef) {
+    /// A scan of a `region` of `table` was planned.
+    pub fn planned(&self, table: &TableDef, region: &RegionDef) {
         let mut regions = self.regions();
         let reading = regions.entry(region.id).or_default();
         reading.scans += 1;
+        reading.is_view = table.view.is_some();
         reading.def.get_or_insert_with(|| region.clone());
     }
 
     /// Fixes the moments of the regions that several scans read.
     pub async fn settle(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
-        let is_open = |reading: &&Reading| reading.scans > 1 && reading.upto.is_none();
-        let open: Vec<RegionDef> =
-            self.regions().values().filter(is_open).filter_map(|reading| reading.def.clone()).collect();
-        let asked = open.iter().map(|region| routes.moment(region, deadline));
-        for (region, moment) in open.iter().zip(try_join_all(asked).await?) {
-            self.note(region.id, moment.sequence);
+        for (region, sequence) in self.newest(|reading| reading.scans > 1, routes, deadline).await? {
+            self.note(region, sequence);
         }
         Ok(())
+    }
+
+    /// Reserves a sequence in each region of a view that has not been read yet.
+    pub async fn reserve_views(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
+        for (region, sequence) in self.newest(|reading| reading.is_view, routes, deadline).await? {
+            self.regions().entry(region).or_default().reserved = Some(sequence);
+        }
+        Ok(())
+    }
+
+    /// Fixes the region at its reserved sequence. Returns false if it has none.
+    pub fn use_reserved(&self, region: RegionId) -> bool {
+        let reserved = self.regions().get(&region).and_then(|reading| reading.reserved);
+        if let Some(sequence) = reserved {
+            self.note(region, sequence);
+        }
+        reserved.is_some()
+    }
+
+    /// The newest sequence of each wanted region that is not fixed yet.
+    async fn newest(
+        &self,
+        is_wanted: fn(&Reading) -> bool,
+        routes: &Routes,
+        deadline: Deadline,
+    ) -> Result<Vec<(RegionId, Sequence)>> {
+        let is_open = |reading: &&Reading| is_wanted(reading) && reading.upto.is_none();
+        let open: Vec<RegionDef> =
+            self.regions().values().filter(is_open).filter_map(|reading| reading.def.clone()).collect();
+        let moments = try_join_all(open.iter().map(|region| routes.moment(region, deadline))).await?;
+        Ok(open.iter().zip(moments).map(|(region, moment)| (region.id, moment.sequence)).collect())
     }
 
     /// At which sequence the region is read; none: as it is now.

@@ -298,6 +298,21 @@ class Crashes(unittest.TestCase):
             self.assertEqual([version for version, _ in itertools.groupby(seen)], [1, 2])
             self.assertEqual(db.pgconn.exec_prepared(b"all", []).error_field(psycopg.pq.DiagnosticField.SQLSTATE), b"0A000")
 
+    def test_a_streamed_result_outlives_the_replacement_of_its_view(self):
+        cluster = Cluster(self, PROGRAM)
+        [dsn] = map(cluster.dsn, cluster.nodes)
+        with psycopg.connect(dsn, autocommit=True) as db, psycopg.connect(dsn, autocommit=True) as reader:
+            db.execute("CREATE TABLE t (k BIGINT PRIMARY KEY)")
+            db.execute("INSERT INTO t SELECT value FROM generate_series(1, 1200)")
+            db.execute("CREATE MATERIALIZED VIEW v WITH (regions = 12) AS SELECT k, count(*) AS n FROM t GROUP BY k")
+            db.execute("WAIT FOR MATERIALIZED VIEW v TIMEOUT '2m'")
+            # A scan opens eight regions at once. Their rows fill the socket's buffers, so it opens the others after the switch.
+            rows = reader.cursor().stream("SELECT k, repeat('x', 40000 * n) FROM v")
+            first = next(rows)
+            db.execute("CREATE OR REPLACE MATERIALIZED VIEW v AS SELECT count(*) AS n FROM t")
+            db.execute("WAIT FOR MATERIALIZED VIEW v TIMEOUT '2m'")
+            self.assertEqual(sorted(k for k, _ in itertools.chain([first], rows)), list(range(1, 1201)))
+
     @staticmethod
     def read_view(cluster):
         with psycopg.connect(cluster.dsn(min(cluster.processes)), autocommit=True) as db:
