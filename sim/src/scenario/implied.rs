@@ -1,5 +1,6 @@
 //! What follows from a rule with `fill`: a wait for the end of that fill, and a snapshot of the view's rows. Pure.
 
+use engine::error::Invalid;
 use engine::sql::{JobVerb, Statement, WaitFor, quote_name};
 
 use super::build::statement;
@@ -8,7 +9,7 @@ use super::period::Period;
 use super::steps::all_steps;
 use super::{Action, Scenario, Step, Trigger, Until, Wait, rule_sql};
 use crate::outcome::line::Line;
-use crate::statement::{job, parse};
+use crate::statement::{Kind, job, kind, parse};
 
 /// A view or an index that a rule names, and that is left at the end.
 struct Fill {
@@ -61,7 +62,7 @@ fn fills(scenario: &Scenario) -> Vec<Fill> {
     fills
 }
 
-/// The fill after the last step. None if no step creates it, or if a step or a rule may remove it.
+/// The fill after the last step. None if no step creates it, if it fails, or if a step or a rule may remove it.
 fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
     let (mut exists, mut table, mut is_awaited) = (false, None, false);
     for step in all_steps(&scenario.steps) {
@@ -86,9 +87,7 @@ fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
             Some(Statement::ChangeCluster(change)) if change.replaced_view().is_some_and(|view| view == name) => {
                 (exists, table, is_awaited) = (true, None, false);
             }
-            Some(Statement::WaitFor { what: WaitFor::View(ready) | WaitFor::Index { name: ready, .. }, .. }) => {
-                is_awaited |= ready == name;
-            }
+            Some(statement) if awaits(&statement, name) => is_awaited = true,
             _ => exists = exists && !may_remove(sql, name, table.as_deref()),
         }
     }
@@ -98,7 +97,19 @@ fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
             exists &= !rule_sql::statements(sql).iter().any(|sql| may_remove(sql, name, table.as_deref()));
         }
     }
-    exists.then(|| Fill { name: name.to_string(), line, table, is_awaited })
+    (exists && !ends_failed(scenario, name)).then(|| Fill { name: name.to_string(), line, table, is_awaited })
+}
+
+/// Whether a wait expects the fill to fail, and only queries follow. Another step could heal the view.
+fn ends_failed(scenario: &Scenario, fill: &str) -> bool {
+    let is_query = |action: &Action| matches!(action, Action::Sql(step) if kind(&step.sql) == Some(Kind::Query));
+    let last = all_steps(&scenario.steps).into_iter().map(|step| &step.action).filter(|it| !is_query(it)).last();
+    let Some(Action::Sql(step)) = last else { return false };
+    step.error.as_deref() == Some(Invalid::ViewFailed.code()) && parse(&step.sql).is_some_and(|it| awaits(&it, fill))
+}
+
+fn awaits(statement: &Statement, fill: &str) -> bool {
+    matches!(statement, Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } if name == fill)
 }
 
 /// Whether the statement may remove the view `fill`, or the index `fill` of `table`.

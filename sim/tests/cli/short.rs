@@ -39,6 +39,15 @@ fn a_rule_implies_a_wait_and_a_result_while_its_view_is_left() {
 }
 
 #[test]
+fn a_rule_implies_nothing_for_a_view_that_ends_failed() {
+    for (last, steps, results) in [("SELECT 1", 5, 0), ("DELETE FROM t", 6, 1)] {
+        let own = format!("{{ sql = 'WAIT FOR MATERIALIZED VIEW v', error = 'view_failed' }}, {{ sql = '{last}' }}");
+        let scenario = scenario(&project(&format!("sql = 'schema.sql'\n{RULE}\nstep = [{own}]")));
+        assert_eq!((scenario.steps.len(), scenario.expect.result.len()), (steps, results), "{last}");
+    }
+}
+
+#[test]
 fn the_files_unknown_goes_to_each_step_that_can_take_it() {
     use Unknown::{Fail, Ignore, Retry};
     let steps = "step = [{ sql = 'SELECT 1', unknown = 'fail' }, { sql = 'SELECT 1', node = 'n1' }]";
