@@ -53,7 +53,12 @@ fn every_generated_statement_on_a_table_is_an_intrusion() {
 fn a_varied_scenario_differs_and_passes_the_sql_check() {
     for seed in 0..30 {
         let stored = scenario(seed, Path::new(".")).unwrap();
-        let varied = (seed..seed + 20).find_map(|seed| vary::varied(&stored, seed)).expect("some change fits");
+        let Some(varied) = (seed..seed + 20).find_map(|seed| vary::varied(&stored, seed)) else {
+            // No change goes before a step that opens a closed replica, and none goes among the endings.
+            let last = stored.steps.iter().rev().find_map(|step| crate::scenario::overlap::intrusion_of(&step.action));
+            assert_eq!(last, Some("close"), "{seed}: no change fits");
+            continue;
+        };
         assert_ne!(varied, stored);
         let text = crate::scenario::write::text(&varied).unwrap();
         dry_run(&text, FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
