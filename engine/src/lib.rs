@@ -139,6 +139,7 @@
 //! * [`view`]: how a materialized view turns changes into rows; pure.
 //! * [`region`]: a replica of a region: applying entries, flushes, scans, snapshots and repair.
 //! * [`meta`]: the state machine of group 0: the catalog, and the procedures that change it.
+//! * [`command_kind`]: names for the commands of both, which a listener can use.
 //! * [`frontend`]: runs clients' statements against the regions.
 //! * [`pg`]: the PostgreSQL port.
 //! * [`fill`]: fills views and indexes, and keeps views up to date.
@@ -150,6 +151,7 @@
 pub mod access;
 pub mod catalog;
 pub mod clock;
+pub mod command_kind;
 pub mod disk;
 pub mod error;
 pub mod event;

@@ -4,9 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::LaterEvent;
-use super::{Event, Fields};
-use crate::region::metadata::Metadata;
-use crate::types::NodeId;
+use super::{Event, Fields, Metadata};
+use crate::types::{NodeId, RegionId};
 
 /// The name under which events are logged and filtered.
 const TARGET: &str = "engine::event";
@@ -18,6 +17,9 @@ pub trait Listen: Send + Sync + 'static {
 
     /// As [`Listen::on_event`]. The default ignores the event.
     fn on_later_event(&self, _node: NodeId, _event: &LaterEvent) {}
+
+    /// Called when a leader hands `command` to raft. It is encoded as in [`Event::Applied`]. The default does nothing.
+    fn on_proposal(&self, _node: NodeId, _region: RegionId, _command: &[u8]) {}
 
     /// Called before each [`Event::Applied`] of a region, while its state is locked. The default does nothing.
     fn on_metadata(&self, _node: NodeId, _metadata: &Metadata<'_>) {}
@@ -71,8 +73,15 @@ impl Events {
         }
     }
 
+    /// Shows a proposed command to the listener. It is too large for the log.
+    pub(crate) fn show_proposal(&self, region: RegionId, command: &[u8]) {
+        if let Some(listener) = &self.listener {
+            listener.on_proposal(self.node, region, command);
+        }
+    }
+
     /// Shows a replica's metadata to the listener. It is too large for the log.
-    pub(crate) fn show(&self, metadata: &Metadata<'_>) {
+    pub(crate) fn show_metadata(&self, metadata: &Metadata<'_>) {
         if let Some(listener) = &self.listener {
             listener.on_metadata(self.node, metadata);
         }

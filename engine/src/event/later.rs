@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::CommandKind;
 use crate::types::{FillPosition, LogId, RegionId, Source};
 
 /// An event that was added later. It reaches [`Listen::on_later_event`](super::Listen::on_later_event) and the log.
@@ -40,13 +39,5 @@ pub enum LaterEvent {
         log_id: LogId,
         /// Whether it now refuses new reads.
         is_closed: bool,
-    },
-    /// A leader hands a command to raft.
-    #[non_exhaustive]
-    Proposed {
-        /// The region.
-        region: RegionId,
-        /// The kind of the command.
-        kind: CommandKind,
     },
 }

@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::command::{Command, LaterCommand, Outcome, encode_outcome};
 use super::index::Entries;
-use super::metadata::Metadata;
+use super::metadata::checksums;
 use super::sessions::Seen;
 use super::{Region, State};
 use crate::error::{Error, Result};
-use crate::event::Event;
+use crate::event::{Event, Metadata};
 use crate::protocol::region::{ViewChange, WriteAnswer, WriteRequest};
 use crate::raft::{Change, Machine, Membership, Snapshot};
 use crate::types::{Key, LogId, Op, ProcedureId, Sequence, decode_batch, encode_keys};
@@ -203,12 +203,12 @@ impl Region {
             state.assert_after_entry(&before);
             state.side.applied = Some(id);
             state.side.mix(id, &command, &outcome);
-            self.spec.events.show(&Metadata {
+            self.spec.events.show_metadata(&Metadata {
                 region,
                 replica,
                 applied: id,
-                side: &state.side,
-                sections: &state.sections,
+                digest: state.side.digest,
+                checksums: &|| checksums(&state.side, &state.sections),
             });
             let sequence = state.side.sequence;
             state.horizon.note(sequence);

@@ -4,36 +4,17 @@ use serde::Serialize;
 
 use super::side::{Sections, Side};
 use crate::error::Result;
-use crate::types::{LogId, RegionId, ReplicaId};
-
-/// The metadata of a replica that has just applied an entry.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct Metadata<'a> {
-    /// The region.
-    pub region: RegionId,
-    /// The replica.
-    pub replica: ReplicaId,
-    /// The entry.
-    pub applied: LogId,
-    /// The fields that are public.
-    pub side: &'a Side,
-    pub(super) sections: &'a Sections,
-}
-
-/// A checksum for each field. They do not depend on the encoding in a manifest, so they show a field that it omits.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Checksums([u32; FIELDS.len()]);
+use crate::event::Checksums;
 
 /// A new field does not compile until it is named here.
 macro_rules! fields {
     (Side { $($old:ident),* $(,)? } Sections { $($new:ident),* $(,)? }) => {
-        const FIELDS: &[&str] = &[$(stringify!($old),)* $(stringify!($new),)*];
-
-        fn checksums(Side { $($old),* }: &Side, Sections { $($new),* }: &Sections) -> Checksums {
+        pub(super) fn checksums(Side { $($old),* }: &Side, Sections { $($new),* }: &Sections) -> Checksums {
             let mut buffer = Vec::with_capacity(1_024);
-            Checksums([$(checksum($old, &mut buffer),)* $(checksum($new, &mut buffer),)*])
+            Checksums {
+                fields: &[$(stringify!($old),)* $(stringify!($new),)*],
+                values: Box::new([$(checksum($old, &mut buffer),)* $(checksum($new, &mut buffer),)*]),
+            }
         }
     };
 }
@@ -46,23 +27,9 @@ fields! {
     Sections { tracks, view, gate }
 }
 
-impl Metadata<'_> {
-    /// Takes time in proportion to the size of the metadata.
-    pub fn checksums(&self) -> Checksums {
-        checksums(self.side, self.sections)
-    }
-}
-
-impl Checksums {
-    /// The checksums of the metadata that a manifest stores as `bytes`.
-    pub fn of_stored(bytes: &[u8]) -> Result<Checksums> {
-        Side::decode_with_sections(bytes).map(|(side, sections)| checksums(&side, &sections))
-    }
-
-    /// The names of the fields that differ.
-    pub fn differences(&self, other: &Checksums) -> Vec<&'static str> {
-        (0..FIELDS.len()).filter(|at| self.0[*at] != other.0[*at]).map(|at| FIELDS[at]).collect()
-    }
+/// The checksums of the metadata that a manifest stores as `bytes`.
+pub fn stored_checksums(bytes: &[u8]) -> Result<Checksums> {
+    Side::decode_with_sections(bytes).map(|(side, sections)| checksums(&side, &sections))
 }
 
 fn checksum(field: &impl Serialize, buffer: &mut Vec<u8>) -> u32 {
@@ -80,7 +47,7 @@ mod tests {
         let side = Side { digest: 7, ..Side::default() };
         let mut sections = Sections::default();
         sections.view.is_ready_asked = true;
-        let stored = |bytes: &[u8]| Checksums::of_stored(bytes).unwrap().differences(&checksums(&side, &sections));
+        let stored = |bytes: &[u8]| stored_checksums(bytes).unwrap().differences(&checksums(&side, &sections));
         assert!(stored(&side.encode_with(&sections)).is_empty());
         assert_eq!(stored(&side.encode()), ["view"]);
     }

@@ -89,6 +89,8 @@ const UNITS: &[Unit] = &[
             "testscripts",
         ],
     ),
+    // Names the commands of both state machines, for a listener.
+    unit("command_kind", &["types", "protocol", "region", "meta"]),
     // Runs statements by sending messages. It does not know what handles them.
     unit(
         "frontend",

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use engine::event::CommandKind;
+use engine::command_kind::CommandKind;
 
 use super::code::CodeMap;
 use super::corpus::{Corpus, Entry};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use engine::event::CommandKind;
+use engine::command_kind::CommandKind;
 
 use super::recipe::{Recipe, takes_faults};
 use super::settings::Settings;

@@ -16,10 +16,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::catalog::{TableDef, ViewDef};
-use engine::event::Event;
+use engine::event::{Checksums, Event, Metadata};
 use engine::meta::{Entry, MetaState};
 use engine::region::command::{Command, decode_outcome};
-use engine::region::metadata::{Checksums, Metadata};
+use engine::region::metadata::stored_checksums;
 use engine::region::side::Side;
 use engine::types::{LogId, RegionId, ReplicaId, Schema, Sequence};
 
@@ -81,7 +81,7 @@ impl History {
     /// Records the metadata after an entry, or compares it with the record. The error describes the difference.
     pub(super) fn check_replay(&mut self, metadata: &Metadata<'_>) -> Result<(), String> {
         let found = metadata.checksums();
-        let key = (metadata.region, metadata.applied, metadata.side.digest);
+        let key = (metadata.region, metadata.applied, metadata.digest);
         same_fields(self.metadata.entry(key).or_insert_with(|| (metadata.replica, found.clone())), &found)
     }
 
@@ -104,7 +104,7 @@ impl History {
 
         same("the sequence of the files", &expected.sequence, &sequence)?;
         if let Some(first) = self.metadata.get(&(region, flushed, expected.digest)) {
-            same_fields(first, &Checksums::of_stored(side).map_err(|err| err.to_string())?)?;
+            same_fields(first, &stored_checksums(side).map_err(|err| err.to_string())?)?;
         }
 
         let side = Side::decode(side).map_err(|err| err.to_string())?;

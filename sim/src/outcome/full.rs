@@ -52,7 +52,7 @@ pub(crate) struct Observed {
     pub blocks: Option<Bits>,
     /// Some points at which each kind of command was proposed. They are listed with the blocks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub proposals: Vec<(engine::event::CommandKind, super::injected::Point)>,
+    pub proposals: Vec<(engine::command_kind::CommandKind, super::injected::Point)>,
     /// The system calls that left the simulation, on request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub escapes: Vec<String>,

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use engine::event::CommandKind;
+use engine::command_kind::CommandKind;
 use engine::types::NodeId;
 use madsim::runtime::Handle;
 

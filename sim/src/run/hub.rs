@@ -24,9 +24,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
-use engine::event::{Event, LaterEvent, Listen};
+use engine::event::{Event, LaterEvent, Listen, Metadata};
 use engine::meta::{Entry, MetaState, Outcome, Step};
-use engine::region::metadata::Metadata;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 use tokio::sync::{mpsc, watch};
 

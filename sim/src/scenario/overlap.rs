@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use engine::event::CommandKind;
+use engine::command_kind::CommandKind;
 
 use super::Action;
 use super::fault::{Activity, Fault, verb_names};

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::event::{CommandKind, Event};
+use engine::command_kind::CommandKind;
+use engine::event::Event;
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::Injector;

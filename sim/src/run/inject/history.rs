@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use engine::event::{CommandKind, Event};
+use engine::command_kind::CommandKind;
+use engine::event::Event;
 use engine::types::{NodeId, RegionId};
 
 use super::Injection;

@@ -7,8 +7,8 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use engine::event::{Event, LaterEvent, Listen};
-use engine::region::metadata::Metadata;
+use engine::command_kind::CommandKind;
+use engine::event::{Event, LaterEvent, Listen, Metadata};
 use engine::types::{NodeId, RegionId};
 use tokio::sync::mpsc;
 
@@ -84,15 +84,18 @@ impl Listen for Listener {
 
     fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
         self.hub.on_later_event(node, event);
-        if let LaterEvent::Proposed { region, kind, .. } = *event {
-            let nth = self.history.on_proposal(node, region, kind);
-            // A few of each kind are enough to aim at.
-            if let Some(injector) = self.injector.get().filter(|_| nth.is_power_of_two())
-                && !injector.shared().calm
-            {
-                let regions = Vec::from_iter(self.hub.state().region_name(region));
-                injector.branches.list_proposal(kind, node, regions);
-            }
+    }
+
+    fn on_proposal(&self, node: NodeId, region: RegionId, command: &[u8]) {
+        let Some(kind) = CommandKind::of(region, command) else { return };
+        let nth = self.history.on_proposal(node, region, kind);
+        // A few of each kind are enough to aim at.
+        if nth.is_power_of_two()
+            && let Some(injector) = self.injector.get()
+            && !injector.shared().calm
+        {
+            let regions = Vec::from_iter(self.hub.state().region_name(region));
+            injector.branches.list_proposal(kind, node, regions);
         }
     }
 

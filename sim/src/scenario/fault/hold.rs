@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::LazyLock;
 
-use engine::event::CommandKind;
+use engine::command_kind::CommandKind;
 use serde::{Deserialize, Serialize};
 
 use super::words;

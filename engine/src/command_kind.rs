@@ -32,7 +32,7 @@ impl CommandKind {
     }
 
     /// The kind of an entry of `region`. None: the entry has no command.
-    pub(crate) fn of(region: RegionId, entry: &[u8]) -> Option<CommandKind> {
+    pub fn of(region: RegionId, entry: &[u8]) -> Option<CommandKind> {
         // postcard starts with the number of each nested variant.
         let tag = |at: usize| entry.get(at).copied().map(usize::from);
         if region == RegionId::META {
