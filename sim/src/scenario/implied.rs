@@ -103,7 +103,7 @@ fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
 /// Whether a wait expects the fill to fail, and only queries follow. Another step could heal the view.
 fn ends_failed(scenario: &Scenario, fill: &str) -> bool {
     let is_query = |action: &Action| matches!(action, Action::Sql(step) if kind(&step.sql) == Some(Kind::Query));
-    let last = all_steps(&scenario.steps).into_iter().map(|step| &step.action).filter(|it| !is_query(it)).last();
+    let last = all_steps(&scenario.steps).into_iter().map(|step| &step.action).rfind(|it| !is_query(it));
     let Some(Action::Sql(step)) = last else { return false };
     step.error.as_deref() == Some(Invalid::ViewFailed.code()) && parse(&step.sql).is_some_and(|it| awaits(&it, fill))
 }
