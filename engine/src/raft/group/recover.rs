@@ -1,10 +1,12 @@
-//! Gives a group that has lost its majority to one survivor. This breaks raft's guarantees, so only an operator asks for it.
+//! Gives a membership to a replica that no leader can reach: after the loss of a majority, or of a new group's first leader.
+
+use std::collections::BTreeMap;
 
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use openraft::raft::AppendEntriesRequest;
 
-use super::{Group, raft_error};
+use super::{FIRST_ENTRY, Group, raft_error};
 use crate::error::{Error, Result};
 use crate::raft::types::{Membership, RaftEntry, raft_log_id, raft_membership, raft_vote};
 use crate::types::{LogId, NodeId, ReplicaId, Vote};
@@ -13,8 +15,8 @@ use crate::types::{LogId, NodeId, ReplicaId, Vote};
 const SKIPPED_TERMS: u64 = 1_000;
 
 impl Group {
-    /// Appends a membership of this replica alone, as if a leader with the unused id 0 had sent it. The replica then
-    /// elects itself, and commits its whole log. It is idempotent.
+    /// Appends a membership of this replica alone. The replica then elects itself, and commits its whole log. It is
+    /// idempotent. This breaks raft's guarantees, so only an operator asks for it.
     pub(crate) async fn become_sole_voter(&self, node: NodeId) -> Result<()> {
         let (raft, last) = (self.standing(), self.last_entry());
         let alone =
@@ -25,10 +27,31 @@ impl Group {
         tracing::warn!(region = %self.region, replica = %self.replica, "an operator recovers the region from this replica");
 
         let id = LogId { term: raft.term + SKIPPED_TERMS, index: last.map_or(0, |last| last.index + 1) };
-        let payload = EntryPayload::Membership(raft_membership(&alone).membership().clone());
+        self.append_without_leader(id.term, last, id, &alone).await
+    }
+
+    /// Gives the first entry to a replica that has voted, which openraft then refuses to initialize. Without it the replica
+    /// knows no members and cannot stand, so the group would depend on its first candidate.
+    pub(super) async fn learn_members(&self, members: &BTreeMap<ReplicaId, NodeId>) -> Result<()> {
+        // The rounding keeps this term apart from those in which the other replicas stand after their own skip.
+        let term = (self.standing().term + SKIPPED_TERMS).next_multiple_of(SKIPPED_TERMS);
+        let first =
+            Membership { log_id: None, voters: vec![members.keys().copied().collect()], replicas: members.clone() };
+        self.append_without_leader(term, None, FIRST_ENTRY, &first).await
+    }
+
+    /// Appends a membership, as if a leader of `term` with the unused id 0 had sent it.
+    async fn append_without_leader(
+        &self,
+        term: u64,
+        after: Option<LogId>,
+        id: LogId,
+        membership: &Membership,
+    ) -> Result<()> {
+        let payload = EntryPayload::Membership(raft_membership(membership).membership().clone());
         let request = AppendEntriesRequest {
-            vote: raft_vote(Vote { term: id.term, voted_for: ReplicaId(0), committed: true }),
-            prev_log_id: last.map(raft_log_id),
+            vote: raft_vote(Vote { term, voted_for: ReplicaId(0), committed: true }),
+            prev_log_id: after.map(raft_log_id),
             entries: vec![RaftEntry::new(raft_log_id(id), payload)],
             leader_commit: None,
         };
