@@ -8,11 +8,12 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft_rt::AsyncRuntime as _;
 use rand::RngExt as _;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Group;
 use crate::options::Options;
 use crate::raft::contact::{Claim, Contact, Reply};
+use crate::raft::members::is_close;
 use crate::raft::runtime::Runtime;
 use crate::raft::stall::heir;
 use crate::raft::types::{log_id, membership, vote};
@@ -23,6 +24,8 @@ pub(super) struct Resting {
     pub contact: Arc<Mutex<Contact>>,
     /// The reads that wait for a real heartbeat. openraft does not resend a lost one.
     confirming: AtomicUsize,
+    /// The time between beats.
+    interval: Duration,
     /// The length of openraft's lease.
     lease: Duration,
     /// Real heartbeats keep the lease until then, because renewing it was slow. A write that has timed out behind a
@@ -35,6 +38,7 @@ impl Resting {
         Resting {
             contact: Arc::new(Mutex::new(Contact::new(options, Runtime::thread_rng().random(), Instant::now()))),
             confirming: AtomicUsize::new(0),
+            interval: Duration::from_millis(options.heartbeat_ms),
             lease: Duration::from_millis(options.election_min_ms),
             keeps_lease_until: Mutex::new(Instant::now()),
         }
@@ -73,8 +77,21 @@ impl Group {
         }
     }
 
-    /// A follower that can do this leader's job better.
+    /// A follower that can do this leader's job better, and has nearly all of its log.
     pub(in crate::raft) fn better_leader(&self, now: Instant) -> Option<ReplicaId> {
+        self.next_leader(now).filter(|heir| self.is_close(*heir, None))
+    }
+
+    /// Delays a proposal while a transfer is due. Behind a slow link, retried writes could otherwise extend the log faster
+    /// than the successor receives it.
+    pub(super) async fn give_way_to_transfer(&self) {
+        while self.next_leader(Instant::now()).is_some() {
+            sleep(self.resting.interval).await;
+        }
+    }
+
+    /// A follower that can do this leader's job better, and has nearly all committed entries.
+    fn next_leader(&self, now: Instant) -> Option<ReplicaId> {
         if self.router.vitals().successors(Duration::MAX).is_empty() {
             return None;
         }
@@ -86,7 +103,9 @@ impl Group {
         let better = self.router.vitals().successors(led);
         let mut followers = self.followers();
         followers.retain(|one| raft.membership.replicas.get(&one.replica).is_some_and(|node| better.contains(node)));
-        heir(&followers, self.stall.patience()).filter(|heir| self.is_close(*heir, None))
+        let committed = self.raft.metrics().borrow_watched().local_committed.as_ref().map(|id| log_id(id).index);
+        heir(&followers, self.stall.patience())
+            .filter(|heir| is_close(self.matched(*heir), committed, None, self.batch))
     }
 
     /// A leader gives `send` a claim for each follower.
