@@ -14,7 +14,7 @@ use crate::scenario::fault::properties::Role;
 use crate::scenario::fault::{Cutoff, Death, Direction, Fault, Stay};
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
-use crate::scenario::{Action, Scenario, Step, write};
+use crate::scenario::{Action, Scenario, Step, Workload, WorkloadKind, write};
 use crate::scenario::{build, overlap};
 use crate::statement::{Kind, facts, kind};
 
@@ -130,7 +130,8 @@ fn statement(scenario: &Scenario, point: &Point, draws: &Draws) -> Option<String
     }
     let is_write =
         |step: &&Step| matches!(&step.action, Action::Sql(one) if kind(&one.sql).is_some_and(Kind::is_write));
-    let writes = Vec::from_iter(scenario.steps.iter().filter(is_write));
+    let writes = scenario.steps.iter().filter(is_write);
+    let writes = Vec::from_iter(writes.filter(|step| !is_awaited(step, &scenario.workloads)));
     let write = draws.pick("write", &writes).and_then(|step| write_of(step));
     let own = draws.pick("maintained", &point.scene.regions).and_then(|region| region.rsplit_once('/'));
     let maintained = own.map(|(name, _)| engine::sql::quote_name(name)).or_else(|| Some(write.clone()?.1));
@@ -147,6 +148,18 @@ fn write_of(step: &Step) -> Option<(&str, String)> {
     let Action::Sql(statement) = &step.action else { return None };
     let table = facts(&statement.sql).filter(|facts| facts.kind.is_write())?.writes?;
     Some((&statement.sql, engine::sql::quote_name(&table)))
+}
+
+/// Whether the step writes to a table whose rows a workload waits for.
+fn is_awaited(step: &Step, workloads: &[Workload]) -> bool {
+    let written = match &step.action {
+        Action::Sql(statement) => facts(&statement.sql).and_then(|facts| facts.writes),
+        Action::Load(load) => Some(load.table.clone()),
+        _ => None,
+    };
+    workloads
+        .iter()
+        .any(|it| matches!(&it.kind, WorkloadKind::Increment { table, .. } if Some(table) == written.as_ref()))
 }
 
 /// A generated scenario without some of its parts. The corpus keeps it if it reaches the rare features more cheaply.
@@ -169,7 +182,8 @@ pub fn shrunk(recipe: &Recipe, mut scenario: Scenario, draws: &Draws) -> Option<
     let first_rows = scenario.steps.iter().find(|step| write_of(step).is_some()).map(|step| step.line);
     // A query in `holds` may depend on any row.
     if scenario.expect.holds.is_empty() {
-        scenario.steps.retain(|step| Some(step.line) == first_rows || !is_optional(step) || stays());
+        let is_needed = |step: &Step| Some(step.line) == first_rows || is_awaited(step, &scenario.workloads);
+        scenario.steps.retain(|step| is_needed(step) || !is_optional(step) || stays());
     }
 
     let text = Some(write::text(&scenario).ok()?);
@@ -218,7 +232,10 @@ step = [
     { broker = { effect = "add_partition" } },
     { broker = { effect = "move_leaders" } },
     { broker = { effect = "commit_open" } },
+    { sql = "CREATE TABLE w (k INT PRIMARY KEY, n INT)" },
+    { sql = "INSERT INTO w VALUES (1, 0)" },
 ]
+workload = [{ kind = "increment", table = "w", column = "n", ops = 1 }]
 cluster = { kafka = { topics = { events = 1 } } }
 expect = { happened = ["Applied"] }
 "#;
@@ -233,7 +250,7 @@ expect = { happened = ["Applied"] }
         for seed in 0..20 {
             recipe = shrunk(&recipe, recipe.scenario(&library).unwrap(), &Draws::new(seed)).unwrap_or(recipe);
         }
-        assert_eq!(actions(&recipe), [0, 1, 2, 3, 5, 7, 8, 10].map(|at| before[at].clone()));
+        assert_eq!(actions(&recipe), [0, 1, 2, 3, 5, 7, 8, 10, 11, 12].map(|at| before[at].clone()));
     }
 
     #[test]

@@ -50,6 +50,10 @@ impl Finale {
     pub(super) async fn sick_minority(&self) -> Result<bool, Failed> {
         let (tables, nodes) = (self.tables(), self.nodes());
         let Some(table) = tables.get(self.draw(tables.len())).filter(|_| nodes.len() >= 3) else { return Ok(false) };
+        // The cluster has converged, so such a change waits for a node that is lost for good.
+        if self.injector.open_change().is_some() {
+            return Ok(false);
+        }
         let count = if nodes.len() >= 5 { 1 + self.draw(2) } else { 1 };
         self.prepare(table, count).await?;
 
