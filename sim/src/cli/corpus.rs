@@ -11,7 +11,7 @@ use crate::outcome::Outcome;
 
 #[derive(Debug, Args)]
 pub(super) struct Corpus {
-    /// Folders of `hunt --corpus`. The shipped corpus always takes part.
+    /// Folders of `hunt --corpus`. The shipped corpus takes part too, unless you distil them.
     #[arg(value_name = "DIR")]
     folders: Vec<PathBuf>,
     /// Merge them into this folder.
@@ -34,7 +34,11 @@ impl Corpus {
             prepare("--out", out)?;
             self.folders.extend((!self.folders.contains(out)).then(|| out.clone()));
         }
-        let (store, mut corpus) = Store::open(&self.folders, &|_| true).map_err(Failure::usage)?;
+        let opened = match self.distil {
+            Some(_) => Store::open_for_renewal(&self.folders),
+            None => Store::open(&self.folders, &|_| true),
+        };
+        let (store, mut corpus) = opened.map_err(Failure::usage)?;
         store.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
         for id in &self.without {
             let found = corpus.entries().iter().position(|entry| entry.recipe.id() == *id);

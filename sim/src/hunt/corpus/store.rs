@@ -37,6 +37,20 @@ pub struct Store {
 impl Store {
     /// Reads the shipped corpus and the files below `folders`. It skips the runs of written scenarios that do not exist.
     pub fn open(folders: &[PathBuf], exists: &dyn Fn(&str) -> bool) -> Result<(Store, Corpus), String> {
+        Store::open_with(folders, exists, true)
+    }
+
+    /// As [`Store::open`], but the files replace the shipped corpus. A hunt has saved the shipped entries that are worth
+    /// keeping. The others would return with the coverage of an earlier build, whose removed lines look rare.
+    pub fn open_for_renewal(folders: &[PathBuf]) -> Result<(Store, Corpus), String> {
+        Store::open_with(folders, &|_| true, false)
+    }
+
+    fn open_with(
+        folders: &[PathBuf],
+        exists: &dyn Fn(&str) -> bool,
+        adds_shipped: bool,
+    ) -> Result<(Store, Corpus), String> {
         let mut store = Store::default();
         let mut corpus = Corpus::default();
         let can_run = |entry: &Entry| entry.recipe.text.is_some() || exists(&entry.recipe.name);
@@ -60,7 +74,7 @@ impl Store {
         let mut total_ms = 0;
         for (rank, entry) in decode(&shipped, &mut corpus).0.into_iter().filter(can_run).enumerate() {
             total_ms += entry.cpu_ms;
-            if ids.is_empty() || !ids.contains(&entry.recipe.id()) {
+            if ids.is_empty() || adds_shipped && !ids.contains(&entry.recipe.id()) {
                 entries.push((rank, Entry { is_reserve: total_ms > REPLAYED_MS, ..entry }));
             }
         }
@@ -228,6 +242,15 @@ mod tests {
         let text = encode(&stored, &Vec::from_iter(stored.entries())).replace('\n', "\r\n");
         let (entries, damaged) = decode(text.as_bytes(), &mut Corpus::default());
         assert_eq!((entries.len(), damaged, has_other_version(text.as_bytes())), (1, vec![], false));
+    }
+
+    #[test]
+    fn a_renewal_does_not_bring_back_the_shipped_entries_that_a_hunt_has_dropped() {
+        let folder = tempfile::tempdir().unwrap();
+        let grown = corpus(&[(100, &["a"])]);
+        Store::default().save(folder.path(), &grown, &grown.ranked()).unwrap();
+        let (_, renewed) = Store::open_for_renewal(&[folder.path().into()]).unwrap();
+        assert_eq!(renewed.entries().len(), 1);
     }
 
     #[test]
