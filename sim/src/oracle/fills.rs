@@ -226,6 +226,13 @@ impl FillOracle {
         Frontier { since: since.max(done), within }
     }
 
+    /// The number of rows that `source` claims to have read up to the position of `place`, while both are in round 1.
+    pub(super) fn read_in_first_round(&self, place: RegionId, source: Source) -> Option<u64> {
+        let leg = self.leg_at((LegId { view: place.table(), leg: source.leg }, source.feeder))?;
+        let progress = self.regions.get(&place)?.filled.as_ref()?.sources.get(&source)?;
+        (leg.done.is_none() && progress.position.upto() == leg.upto).then_some(progress.read)
+    }
+
     /// The sequence that the log of `feeder` records as done for `leg`.
     pub(crate) fn done(&self, leg: LegId, feeder: RegionId) -> Option<Sequence> {
         self.regions.get(&feeder)?.done.get(&leg).copied()

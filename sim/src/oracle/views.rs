@@ -5,6 +5,8 @@
 //!
 //! * After each batch, the rows that it wrote or should have written are right ([`absorbed`]).
 //!   A batch that leaves a backlog is checked when the backlog is done.
+//! * In round 1, a batch counts exactly the feeder rows up to its position. This finds a skipped row even if the query
+//!   filters it out, or routes it to another region.
 //! * A region reports exactly its errors, and is not read while it has some. No progress is logged for pairs that a join
 //!   still owes ([`health`]).
 //! * All rows of a region are right after round 1, when it becomes READY, and at every [`STRIDE`]th batch.
@@ -366,6 +368,13 @@ impl ViewOracle {
         self.evaluations += 1;
         let [expected, found] = absorbed.take_touched(model, view, &mut self.queries);
         compare(WRONG, view, Some(&|| place(model, fills, view, region, feeder)), expected, found)?;
+        for (source, rows) in absorbed.passed() {
+            if let Some(read) = fills.read_in_first_round(region, *source).filter(|read| read != rows) {
+                let counts = format!("rows of {} up to this position: {rows}; read: {read}", source_text(*source));
+                let evidence = [place(model, fills, view, region, feeder), vec![counts]].concat();
+                return fail(NAME, "a fill has skipped or repeated rows of its feeder", evidence);
+            }
+        }
 
         let is_whole_due = absorbed.through() > through || judged.batches.is_multiple_of(STRIDE);
         let errors = absorbed.errors();

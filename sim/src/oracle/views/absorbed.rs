@@ -34,6 +34,8 @@ pub(super) struct Absorbed {
     /// For each unit that has some: the number of its results that cannot be computed.
     broken: BTreeMap<Key, usize>,
     frontiers: BTreeMap<Source, Frontier>,
+    /// The number of changes that each frontier has passed, including those of other regions and filtered ones.
+    passed: BTreeMap<Source, u64>,
     /// By unit: the versions of the feeders' rows that count in it.
     members: BTreeMap<Key, BTreeMap<(Source, Key, Sequence), Row>>,
     /// The key of the single row of an aggregate without GROUP BY. That row exists even without input.
@@ -78,6 +80,7 @@ impl Absorbed {
             bad_rows: 0,
             broken: BTreeMap::new(),
             frontiers: BTreeMap::new(),
+            passed: BTreeMap::new(),
             members: BTreeMap::new(),
             only: is_global.then(only),
             touched: BTreeSet::new(),
@@ -88,6 +91,10 @@ impl Absorbed {
     /// The number of sources whose first round is complete.
     pub(super) fn through(&self) -> usize {
         self.frontiers.values().filter(|frontier| frontier.since.is_some()).count()
+    }
+
+    pub(super) fn passed(&self) -> &BTreeMap<Source, u64> {
+        &self.passed
     }
 
     /// Moves the region to `frontiers`.
@@ -109,6 +116,7 @@ impl Absorbed {
             let leg = &view.view.as_ref().expect("it is a view").legs[source.leg as usize];
             let mut slice = feeder.slice(from, &to);
             slice.retain(|change| is_shown(&leg.schema, &change.row));
+            *self.passed.entry(source).or_default() += slice.len() as u64;
             let (keys, slice, bad_rows) = self.routes[source.leg as usize].keys(source, leg, slice)?;
             let shares = split(&keys, view).map_err(failed)?;
             self.bad_rows += bad_rows;

@@ -23,8 +23,8 @@ struct Logs {
     sequences: BTreeMap<RegionId, u64>,
     /// The last position of the view.
     at: FillPosition,
-    /// Rows that were read for it, as its batches say.
-    read: u64,
+    /// Rows that its batches leave out of their count.
+    skipped: u64,
 }
 
 /// Puts `(k, n)`; none: deletes `k`.
@@ -38,7 +38,7 @@ impl Logs {
         model.learn(&view());
         let (fills, views) = (FillOracle::default(), ViewOracle::new(false));
         let (sequences, at) = (BTreeMap::new(), FillPosition::default());
-        let mut logs = Logs { model, fills, views, index: 0, sequences, at, read: 0 };
+        let mut logs = Logs { model, fills, views, index: 0, sequences, at, skipped: 0 };
         logs.apply(PLACE, ViewChange::Begin.by(BY), done()).unwrap();
         logs.written(&[]).unwrap();
         logs.write(rows);
@@ -86,9 +86,10 @@ impl Logs {
     fn batch(&mut self, to: FillPosition, changes: &[Change]) -> Result<(), String> {
         let from = std::mem::replace(&mut self.at, to.clone());
         let (rows, ops) = encoded(changes);
-        self.read += changes.len() as u64;
-        let answer = encode_answer(&Taken::At(to.clone(), self.read));
-        let batch = Absorb { rows, ops, changes: changes.len() as u64, read: self.read, ..absorb(1, from, to) };
+        let frontier = Frontier { since: to.done, within: to.within.clone() };
+        let read = self.model.region(FEEDER).unwrap().read(&frontier).count() as u64 - self.skipped;
+        let answer = encode_answer(&Taken::At(to.clone(), read));
+        let batch = Absorb { rows, ops, changes: changes.len() as u64, read, ..absorb(1, from, to) };
         *self.sequences.entry(PLACE).or_default() += changes.len() as u64;
         self.apply(PLACE, Command::Absorb(batch), answer)?;
         self.written(changes)?;
@@ -253,4 +254,12 @@ fn a_view_that_fails_is_seen_unless_the_scenario_says_so() {
     let reason = "region 2/0 is at 5, but the current window ends at 7".to_string();
     let broken = Event::ViewFailed { region: PLACE, replica: ReplicaId(1), reason };
     assert_eq!(logs.hear(&broken).unwrap_err(), "a view has failed", "no claim excuses a broken fill");
+}
+
+#[test]
+fn a_skipped_row_is_seen_although_the_query_filters_it_out() {
+    let mut logs = Logs::begun(&[(1, Some(9)), (2, Some(0)), (3, Some(9))]);
+    logs.batch(within(3, 1), &[(1, Some(9))]).unwrap();
+    logs.skipped = 1;
+    assert_eq!(logs.batch(at(3), &[(3, Some(9))]).unwrap_err(), "a fill has skipped or repeated rows of its feeder");
 }
