@@ -86,8 +86,9 @@ impl Logs {
     fn batch(&mut self, to: FillPosition, changes: &[Change]) -> Result<(), String> {
         let from = std::mem::replace(&mut self.at, to.clone());
         let (rows, ops) = encoded(changes);
-        let frontier = Frontier { since: to.done, within: to.within.clone() };
-        let read = self.model.region(FEEDER).unwrap().read(&frontier).count() as u64 - self.skipped;
+        let start = Frontier { since: from.done, within: None };
+        let end = Frontier { since: to.done, within: to.within.clone() };
+        let read = self.model.region(FEEDER).unwrap().slice(&start, &end).len() as u64 - self.skipped;
         let answer = encode_answer(&Taken::At(to.clone(), read));
         let batch = Absorb { rows, ops, changes: changes.len() as u64, read, ..absorb(1, from, to) };
         *self.sequences.entry(PLACE).or_default() += changes.len() as u64;
