@@ -11,7 +11,7 @@ use crate::outcome::Outcome;
 
 #[derive(Debug, Args)]
 pub(super) struct Corpus {
-    /// Folders of `hunt --corpus`. The shipped corpus takes part too, unless you distil them.
+    /// Folders of `hunt --corpus`. The shipped corpus takes part too, except in the file of --distil.
     #[arg(value_name = "DIR")]
     folders: Vec<PathBuf>,
     /// Merge them into this folder.
@@ -34,18 +34,14 @@ impl Corpus {
             prepare("--out", out)?;
             self.folders.extend((!self.folders.contains(out)).then(|| out.clone()));
         }
-        let opened = match self.distil {
-            Some(_) => Store::open_for_renewal(&self.folders),
-            None => Store::open(&self.folders, &|_| true),
-        };
-        let (store, mut corpus) = opened.map_err(Failure::usage)?;
+        let (store, mut corpus) = Store::open(&self.folders, &|_| true).map_err(Failure::usage)?;
         store.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
         for id in &self.without {
             let found = corpus.entries().iter().position(|entry| entry.recipe.id() == *id);
             corpus.discard(found.ok_or_else(|| Failure::usage(format!("--without: there is no entry {id}")))?);
         }
 
-        let mut ranked = corpus.ranked();
+        let ranked = corpus.ranked();
         for Entry { recipe, cpu_ms, .. } in ranked.iter().filter(|_| self.list) {
             say(format!("{} {cpu_ms:6} {}@{}", recipe.id(), recipe.name, recipe.seed));
         }
@@ -54,6 +50,13 @@ impl Corpus {
             say(format!("wrote {}", store.save(out, &corpus, &ranked).map_err(Failure::harness)?.display()));
         }
         if let Some(file) = &self.distil {
+            let (_, mut corpus) = Store::open_for_renewal(&self.folders).map_err(Failure::usage)?;
+            for id in &self.without {
+                if let Some(at) = corpus.entries().iter().position(|entry| entry.recipe.id() == *id) {
+                    corpus.discard(at);
+                }
+            }
+            let mut ranked = corpus.ranked();
             distil(file, &corpus, &mut ranked).map_err(Failure::harness)?;
             say(format!("wrote {}: {}", file.display(), corpus.describe(&ranked)));
         }
