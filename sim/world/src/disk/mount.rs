@@ -423,7 +423,10 @@ impl<C: FileClass> File for SimFile<C> {
             .alive(|state| match call.met.failure {
                 Some(failure) => {
                     state.effects.refuse(failure.os_error(), |effects| &mut effects.syncs_failed);
-                    state.store.fail_sync(self.id, mark);
+                    let Shared { node, draws, .. } = &*self.mounted.shared;
+                    let name = format!("disk/n{node}/{}/{}/{}/reached", call.class, call.op, call.nth);
+                    let share = *draws.pick(&name, &[0.0, 0.0, 0.5, 0.9, 1.0]).expect("the list is not empty");
+                    state.store.fail_sync(self.id, mark, |sector| draws.chance(format_args!("{name}/{sector}"), share));
                     Err(os_error(failure.os_error()))
                 }
                 None if call.met.lie => {

@@ -91,11 +91,11 @@ impl Image {
     }
 
     /// Has the effect of a failed sync on Linux: the pending writes stay readable, but no later sync makes them durable.
-    /// A pending [`Image::set_len`] stays pending.
+    /// Only a sector that is written again reaches the disk. A pending [`Image::set_len`] stays pending.
     pub fn fail_sync(&mut self, path: &str) -> io::Result<()> {
         let file = self.0.file(path)?;
         let (mark, _) = self.0.begin_sync(file);
-        self.0.fail_sync(file, mark);
+        self.0.fail_sync(file, mark, |_| false);
         Ok(())
     }
 

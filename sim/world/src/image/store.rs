@@ -53,6 +53,8 @@ struct FileData {
     cache: Content,
     durable: Content,
     pending: VecDeque<Pending>,
+    /// The sectors that a failed sync did not write. Only the cache has their content.
+    unwritten: BTreeSet<u64>,
     /// The number of changes ever made.
     changed: u64,
     /// The number of open handles.
@@ -288,6 +290,7 @@ impl FileData {
             durable: Content::default(),
             pending: VecDeque::new(),
             changed: 0,
+            unwritten: BTreeSet::new(),
             opens: 0,
             linked: false,
             rotten: false,

@@ -5,23 +5,25 @@ use super::*;
 // Errors.
 
 #[tokio::test]
-async fn a_failed_sync_loses_the_page_for_good() {
-    let disk = instant(1);
-    disk.mount().create_dir("log").await.unwrap();
-    disk.mount().sync_dir("").await.unwrap();
-    let file = durable(&*disk.mount(), "log/1", b"....").await;
-    let rule = disk.arm(Rule { class: Some(Class::Log), ..fail(Op::Sync, Failure::Io) });
-    write(&*file, 0, b"lost").await;
-    let err = file.sync().await.unwrap_err();
-    assert_eq!(err.raw_os_error(), Some(libc::EIO));
-    assert_eq!((disk.fired(rule), disk.effects().syncs_failed), (1, 1));
-    assert_eq!(file.read_at(0, 4).await.unwrap(), "lost", "the cache still has it");
-    file.sync().await.unwrap();
-    assert_eq!(disk.unsynced().0, 0, "and counts it as clean");
-    write(&*file, 4, b"next").await;
-    file.sync().await.unwrap();
-    disk.power_loss_keeping(Keep::Everything);
-    assert_eq!(read(&disk, "log/1").await, b"....next");
+async fn a_failed_sync_may_lose_the_page_for_good() {
+    let mut found = std::collections::BTreeSet::new();
+    for seed in 1..=20 {
+        let disk = instant(seed);
+        disk.mount().create_dir("log").await.unwrap();
+        disk.mount().sync_dir("").await.unwrap();
+        let file = durable(&*disk.mount(), "log/1", b"....").await;
+        let rule = disk.arm(Rule { class: Some(Class::Log), ..fail(Op::Sync, Failure::Io) });
+        write(&*file, 0, b"lost").await;
+        let err = file.sync().await.unwrap_err();
+        assert_eq!(err.raw_os_error(), Some(libc::EIO));
+        assert_eq!((disk.fired(rule), disk.effects().syncs_failed), (1, 1));
+        assert_eq!(file.read_at(0, 4).await.unwrap(), "lost", "the cache still has it");
+        file.sync().await.unwrap();
+        assert_eq!(disk.unsynced().0, 0, "and counts it as clean");
+        disk.power_loss_keeping(Keep::Everything);
+        found.insert(read(&disk, "log/1").await);
+    }
+    assert_eq!(Vec::from_iter(found), [b"....", b"lost"], "the sector has reached the disk at some seeds");
 }
 
 #[tokio::test]

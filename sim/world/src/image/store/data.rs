@@ -1,7 +1,11 @@
 //! File content: reads, writes and syncs, and damage to the medium.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
+use super::Pending;
+use super::loss::{piece, touched};
 use super::{Change, Id, SECTOR, Store, sectors_of};
 
 impl Store {
@@ -13,11 +17,20 @@ impl Store {
         if bytes.is_empty() {
             return;
         }
+        let size = self.sector_bytes;
         self.recount(id, |file| {
             for sector in sectors_of(offset, bytes.len()) {
                 file.unreadable.remove(&sector);
             }
             file.cache.write(offset, &bytes);
+
+            // The kernel writes whole sectors. So this write carries the cached bytes that a failed sync left around it.
+            let sectors = touched(size, offset, bytes.len());
+            if file.unwritten.extract_if(sectors.clone(), |_| true).count() == 0 {
+                return file.wait(Change::Write { offset, bytes });
+            }
+            let offset = sectors.start * size;
+            let bytes = file.cache.read(offset, (sectors.end * size - offset) as usize).into();
             file.wait(Change::Write { offset, bytes });
         });
     }
@@ -49,11 +62,38 @@ impl Store {
         }
     }
 
-    /// A failed sync on Linux: the pages count as clean, so no later sync writes them. The process still reads the new
-    /// content, but a power loss discards it. A `set_len` changes the inode and no page, so it waits for the next sync.
-    pub(crate) fn fail_sync(&mut self, id: Id, mark: u64) {
+    /// A failed sync on Linux: all pages count as clean, so no later sync writes them. The process still reads the new
+    /// content.
+    ///
+    /// A sector that `reaches` the disk stays pending, because the disk's cache was not flushed. Any other is lost at a
+    /// power loss, unless it is written again. A `set_len` changes the inode and no page, so it waits for the next sync.
+    pub(crate) fn fail_sync(&mut self, id: Id, mark: u64, reaches: impl Fn(u64) -> bool) {
+        let size = self.sector_bytes;
         let file = self.files.get_mut(&id).expect("it is open");
-        file.pending.retain(|pending| pending.number >= mark || matches!(pending.change, Change::SetLen(_)));
+
+        // A write during the sync has made its sectors dirty again.
+        let mut dirty = BTreeSet::new();
+        for pending in file.pending.iter().filter(|pending| pending.number >= mark) {
+            if let Change::Write { offset, bytes } = &pending.change {
+                dirty.extend(touched(size, *offset, bytes.len()));
+            }
+        }
+
+        for pending in std::mem::take(&mut file.pending) {
+            let (Change::Write { offset, bytes }, true) = (&pending.change, pending.number < mark) else {
+                file.pending.push_back(pending);
+                continue;
+            };
+            for sector in touched(size, *offset, bytes.len()) {
+                if dirty.contains(&sector) || reaches(sector) {
+                    let part = piece(size, sector, *offset, bytes.len());
+                    let change = Change::Write { offset: offset + part.start as u64, bytes: bytes.slice(part) };
+                    file.pending.push_back(Pending { number: pending.number, change });
+                } else {
+                    file.unwritten.insert(sector);
+                }
+            }
+        }
     }
 
     // Damage.

@@ -109,6 +109,7 @@ impl FileData {
             );
         }
         self.cache = self.durable.clone();
+        self.unwritten.clear();
     }
 }
 
@@ -266,12 +267,12 @@ fn stale_length(pending: &[Pending], durable_len: u64, draws: &Draws, name: &str
 }
 
 /// The sectors that a write of `len` bytes at `offset` touches.
-fn touched(sector_bytes: u64, offset: u64, len: usize) -> Range<u64> {
+pub(super) fn touched(sector_bytes: u64, offset: u64, len: usize) -> Range<u64> {
     offset / sector_bytes..(offset + len as u64).div_ceil(sector_bytes)
 }
 
 /// The part of a write of `len` bytes at `offset` that lies in `sector`, counted from the start of the write.
-fn piece(sector_bytes: u64, sector: u64, offset: u64, len: usize) -> Range<usize> {
+pub(super) fn piece(sector_bytes: u64, sector: u64, offset: u64, len: usize) -> Range<usize> {
     let from = (sector * sector_bytes).max(offset) - offset;
     let to = ((sector + 1) * sector_bytes).min(offset + len as u64) - offset;
     from as usize..to as usize
