@@ -40,7 +40,8 @@ impl Store {
         let one_at_a_time = Mutex::new(());
         loop {
             let is_short = self.is_short_of_space();
-            let holders = self.log.holders(if is_short { 1 } else { options.log_segments });
+            let most = if is_short { 1 } else { options.log_segments };
+            let holders = self.log.holders(most);
             let letting_go = stream::iter(holders).map(async |(replica, upto)| {
                 let kept = self.let_go(replica, upto, &one_at_a_time).await;
                 if let Err(err) = &kept {
@@ -51,8 +52,8 @@ impl Store {
             let kept: Vec<bool> = letting_go.buffer_unordered(jobs).collect().await;
             // Segments that the rewrites created do not trigger another pass.
             segments.mark_unchanged();
-            // Entries that are needed now may be released later.
-            let changed = match kept.contains(&true) {
+            // Entries that are needed now may be released later. So may those that were written during this pass.
+            let changed = match kept.contains(&true) || !self.log.holders(most).is_empty() {
                 true => timeout(AGAIN, segments.changed()).await.unwrap_or(Ok(())),
                 false => loop {
                     match timeout(SPACE_CHECK, segments.changed()).await {
