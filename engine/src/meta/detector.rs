@@ -86,7 +86,10 @@ pub fn next_repair(
 ) -> Option<Repair> {
     // A region without a majority cannot change its members. Skip it, and do not count its repair against `most`.
     let is_there = |replica: &(&ReplicaId, &NodeId)| live.contains(replica.1) && !state.is_lost(*replica);
-    let can_be_changed = |def: &RegionDef| def.replicas.iter().filter(is_there).count() * 2 > def.replicas.len();
+    // Meta's leader has a majority, also if a replica that was reported as lost has opened again.
+    let can_be_changed = |def: &RegionDef| {
+        def.id == RegionId::META || def.replicas.iter().filter(is_there).count() * 2 > def.replicas.len()
+    };
     let is_repair = |procedure: &&Procedure| {
         let moves = procedure.state.moves().filter(|_| procedure.request.is_none() && !procedure.state.is_decided());
         let region = moves.and_then(|of| procedure.subject.regions().iter().find(|def| def.id == of.region));
@@ -364,5 +367,17 @@ mod tests {
             detector.hear(&all, &nodes([1, 2]), nodes([1, 2]), second);
         }
         assert_eq!(dead(&detector), [3, 4]);
+    }
+
+    #[test]
+    fn meta_repairs_itself_although_most_of_its_replicas_were_reported_as_lost() {
+        let mut state = MetaState::new();
+        state.apply(bootstrap(3));
+        let meta = state.regions().find(|def| def.id == RegionId::META).unwrap().clone();
+        for replica in meta.replicas.keys().take(2) {
+            state.apply(Command::Lose { replica: *replica });
+        }
+        let repair = next_repair(&state, &BTreeSet::new(), &nodes([1, 2, 3]), 9, &InVain::new());
+        assert_eq!(repair.map(|repair| repair.region), Some(RegionId::META));
     }
 }
