@@ -10,22 +10,19 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use sim::outcome::Outcome;
 use sim::outcome::report::SeedReport;
-use sim::plan::Plan;
 use sim::report::directory::read_repro;
 use sim::report::snapshot::{self, Kind, Snapshot};
-use sim::run::Setup;
 use sim::scenario::Scenario;
 use sim::sweep::judge::judge_alone;
-use sim::sweep::process::{Keep, Workers};
+use sim::sweep::process::Workers;
 use sim::sweep::project::Project;
-use sim::sweep::worker::{Job, Work};
+use sim::sweep::written::Written;
 use tempfile::TempDir;
 
 fn main() {
@@ -34,8 +31,7 @@ fn main() {
     std::panic::set_hook(Box::new(|_| {}));
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = Project::find(here).and_then(|project| {
-        let files = project.files()?;
-        let scenarios = project.read(&files).map_err(|problems| problems.to_string())?;
+        let scenarios = Written::all(&project)?;
         Ok((project, scenarios))
     });
     let tests = match read {
@@ -46,9 +42,10 @@ fn main() {
     libtest_mimic::run(&arguments, tests).exit();
 }
 
-fn tests(project: &Project, scenarios: Vec<Scenario>) -> Vec<Trial> {
+fn tests(project: &Project, scenarios: Vec<Written>) -> Vec<Trial> {
     let mut tests = Vec::new();
-    for scenario in scenarios {
+    for written in scenarios {
+        let scenario = written.outline.clone();
         for seed in seeds(project, &scenario) {
             let name = format!("{}@seed-{seed}", scenario.name);
             let has_story = Kind::Story.file(&project.snapshots(), &scenario, seed).is_some();
@@ -57,8 +54,8 @@ fn tests(project: &Project, scenarios: Vec<Scenario>) -> Vec<Trial> {
                 let name = format!("{name}_scheduled_otherwise");
                 tests.push(Trial::test(name, move || stirred(&project, &scenario, seed)).with_ignored_flag(true));
             }
-            let (project, scenario) = (project.clone(), scenario.clone());
-            tests.push(Trial::test(name, move || test(&project, &scenario, seed)));
+            let (project, written) = (project.clone(), written.clone());
+            tests.push(Trial::test(name, move || test(&project, &written, seed)));
         }
     }
     tests.extend(same_answers(project));
@@ -247,8 +244,10 @@ fn first_difference(one: &History, other: &History) -> Option<String> {
     })
 }
 
-fn test(project: &Project, scenario: &Scenario, seed: u64) -> Result<(), Failed> {
-    let report = judge_alone(run(scenario, seed), scenario.expect.outcome);
+fn test(project: &Project, written: &Written, seed: u64) -> Result<(), Failed> {
+    let scenario = &written.outline;
+    let workers = Workers::new(env!("CARGO_BIN_EXE_sim").into(), Duration::from_secs(300));
+    let report = judge_alone(written.run(seed, &workers, 4_096), scenario.expect.outcome);
     if report.outcome != Outcome::Pass {
         // Only a failure is worth the recording of its events.
         let mut replay = Command::new(env!("CARGO_BIN_EXE_sim"));
@@ -261,14 +260,6 @@ fn test(project: &Project, scenario: &Scenario, seed: u64) -> Result<(), Failed>
         .map(|one| assert_snapshot(one, &report))
         .collect();
     asserted.into_iter().collect()
-}
-
-fn run(scenario: &Scenario, seed: u64) -> SeedReport {
-    let setup =
-        Setup { plan: Plan::resolve(scenario, seed), directory: scenario.directory.clone(), until: None, disks: None };
-    let job = Job { work: Work::Run(Box::new(setup)), memory_mb: 4_096, wall_ms: 300_000, record: false, trace: None };
-    let workers = Workers::new(env!("CARGO_BIN_EXE_sim").into(), Duration::from_millis(job.wall_ms));
-    workers.run(&job, &Keep::default(), &AtomicBool::new(false))
 }
 
 /// One at a time: two seeds of a scenario have one result, and would both write the file of a new one.

@@ -5,6 +5,8 @@
 //! comes) is not here; the run puts it down as it is decided.
 
 mod branch;
+mod demands;
+mod released;
 mod storm;
 pub mod tolerance;
 
@@ -15,21 +17,26 @@ use engine::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 pub use self::branch::{At, Branch, Mute};
+pub use self::released::{Plan, PlannedWorkload, read};
 use crate::draw::Draws;
 use crate::oracle::{LIVENESS, NEED_HISTORY};
+use crate::outcome::account::Demand;
+use crate::outcome::line::Line;
 use crate::scenario::PLAN_BYTES_MAX;
 use crate::scenario::condition::Condition;
-use crate::scenario::fault::{Fault, Profile, check_spare, properties::End};
+use crate::scenario::fault::{Fault, Profile, check_spare};
 use crate::scenario::period::Period;
 use crate::scenario::position::{Problem, Problems, toml_problems};
 use crate::scenario::steps::{all_steps, fault_of};
 use crate::scenario::target::Target;
-use crate::scenario::{Action, Cluster, DrawnRule, Exempt, Expect, Rule, Scenario, Step, Until, Wait, WorkloadKind};
+use crate::scenario::{
+    DrawnRule, Exempt, Expect, FullAction, FullCluster, FullScenario, FullStep, FullWorkloadKind, Rule, Until, Wait,
+};
 
 /// What one seed of one scenario does.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Plan {
+pub(crate) struct FullPlan {
     /// Name of the scenario.
     pub scenario: String,
     /// Its title.
@@ -46,7 +53,7 @@ pub struct Plan {
     /// Virtual time after which the run has failed.
     pub budget: Period,
     /// The nodes.
-    pub cluster: Cluster,
+    pub cluster: FullCluster,
     /// What must be true.
     pub expect: Expect,
     /// The cell of the scenario's matrix, if it has one.
@@ -57,13 +64,13 @@ pub struct Plan {
     pub list_points: bool,
     /// What is done, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub steps: Vec<Step>,
+    pub steps: Vec<FullStep>,
     /// What is done at events.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<Rule>,
     /// Clients beside the steps.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub workloads: Vec<PlannedWorkload>,
+    pub workloads: Vec<FullPlannedWorkload>,
     /// The faults of the storms, by time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<PlannedFault>,
@@ -73,25 +80,32 @@ pub struct Plan {
     /// The places where the run is reseeded, gets another fault, or loses its later faults.
     #[serde(default, rename = "branch", skip_serializing_if = "Vec::is_empty")]
     pub branches: Vec<Branch>,
+    /// The demands of the scenario that were removed, because an added fault may legally break them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dropped: Vec<Demand>,
 }
 
 /// A workload with the choices that its clients make.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct PlannedWorkload {
+pub(crate) struct FullPlannedWorkload {
     /// For reports and the names of draws.
     pub name: String,
     /// Statements of all clients together.
     pub ops: u64,
-    /// See [`Workload::load_percent`](crate::scenario::Workload::load_percent).
+    /// See [`FullWorkload::load_percent`](crate::scenario::Workload::load_percent).
     pub load_percent: Option<u64>,
-    /// See [`Workload::sleep`](crate::scenario::Workload::sleep).
+    /// See [`FullWorkload::sleep`](crate::scenario::Workload::sleep).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleep: Option<Period>,
     /// One a client: what it does is a function of it, so that a client taken out changes no other.
     pub clients: Vec<u64>,
     /// What they do.
-    pub kind: WorkloadKind,
+    #[serde(deserialize_with = "FullWorkloadKind::read")]
+    pub kind: FullWorkloadKind,
+    /// See [`FullWorkload::forbid`](crate::scenario::FullWorkload::forbid).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forbid: Vec<String>,
 }
 
 /// A fault with its moment.
@@ -133,28 +147,18 @@ impl PlannedFault {
     }
 }
 
-impl Plan {
-    /// The first fault of a branch that stays on one node's disk or links, and that node.
-    pub(crate) fn lasting_fault(&self) -> Option<(engine::types::NodeId, &Fault)> {
-        self.branches.iter().filter_map(|branch| branch.fault.as_ref()).find_map(|fault| {
-            let properties = fault.properties();
-            let Target::Node(node) = properties.targets.first()? else { return None };
-            let lasts = matches!(properties.awaits, Some(End::Heal | End::Calm));
-            lasts.then_some((engine::types::NodeId(u64::from(*node)), fault))
-        })
-    }
-
+impl FullPlan {
     /// Makes every choice of `scenario` for `seed`, within what replicas can repair.
-    pub fn resolve(scenario: &Scenario, seed: u64) -> Plan {
-        Plan::resolve_as(scenario, seed, Profile::Default)
+    pub fn resolve(scenario: &FullScenario, seed: u64) -> FullPlan {
+        FullPlan::resolve_as(scenario, seed, Profile::Default)
     }
 
     /// Makes every choice of `scenario` for `seed`; storms go as far as `profile` says.
-    pub fn resolve_as(scenario: &Scenario, seed: u64, profile: Profile) -> Plan {
+    pub fn resolve_as(scenario: &FullScenario, seed: u64, profile: Profile) -> FullPlan {
         let (scenario, cell) = scenario.of_seed(seed);
         // What clients write is the scenario's; only when and what goes wrong is the seed's. So a result is one for all.
         let data = Draws::new(0);
-        let workloads = scenario.workloads.iter().map(|workload| PlannedWorkload {
+        let workloads = scenario.workloads.iter().map(|workload| FullPlannedWorkload {
             name: workload.name.clone(),
             ops: workload.ops,
             load_percent: workload.load_percent,
@@ -166,6 +170,7 @@ impl Plan {
                 })
                 .collect(),
             kind: workload.kind.clone(),
+            forbid: workload.forbid.clone(),
         });
         let draws = Draws::new(seed);
         let of_storm = |storm| storm::faults(storm, scenario.cluster.nodes, profile, &draws);
@@ -183,7 +188,7 @@ impl Plan {
         if scenario.cluster.store.is_some() {
             exempt_for_lack_of_history(&mut expect);
         }
-        Plan {
+        FullPlan {
             scenario: scenario.name.clone(),
             title: scenario.title.clone(),
             seed,
@@ -198,12 +203,13 @@ impl Plan {
             workloads: workloads.collect(),
             faults,
             mutes: Vec::new(),
+            dropped: Vec::new(),
             branches: Vec::new(),
             list_points: false,
         }
     }
 
-    /// The plan as text that [`Plan::read`] reads again.
+    /// The plan as text that [`FullPlan::read`] reads again.
     pub fn to_toml(&self) -> Result<String, String> {
         let body = toml::to_string(self).map_err(|err| format!("the plan cannot be printed: {err}"))?;
         Ok(format!(
@@ -212,22 +218,29 @@ impl Plan {
         ))
     }
 
-    /// Reads what [`Plan::to_toml`] printed, maybe edited since.
-    pub fn read(text: &str, shown: &str) -> Result<Plan, Problems> {
+    /// Reads what [`FullPlan::to_toml`] printed, maybe edited since.
+    pub fn read(text: &str, shown: &str) -> Result<FullPlan, Problems> {
         crate::scenario::within_limit(text.len(), shown, "plan", PLAN_BYTES_MAX)?;
-        let plan: Plan = toml::from_str(text).map_err(|err| toml_problems(shown, text, &[], &err))?;
+        let plan: FullPlan = toml::from_str(text).map_err(|err| toml_problems(shown, text, &[], &err))?;
         plan.check().map_err(|message| Problems(vec![Problem::of_file(shown, message)]))?;
         Ok(plan)
     }
 
+    /// Reads the plan at `path`.
+    pub fn open(path: &Path) -> Result<FullPlan, Problems> {
+        let shown = path.display().to_string();
+        let text = crate::scenario::read_text(path, &shown, "plan", PLAN_BYTES_MAX)?;
+        FullPlan::read(&text, &shown)
+    }
+
     /// The data files that it reads, relative to the scenario, with the lines of the steps.
-    pub fn loads(&self) -> Vec<(u32, &str)> {
+    pub fn loads(&self) -> Vec<(&Line, &str)> {
         let mut files = Vec::new();
         for step in all_steps(&self.steps) {
-            if let Action::Load(load) = &step.action
+            if let FullAction::Load(load) = &step.action
                 && load.dialect.content.is_none()
             {
-                files.push((step.line, load.file.as_str()));
+                files.push((&step.line, load.file.as_str()));
             }
         }
         files
@@ -237,7 +250,7 @@ impl Plan {
     pub fn awaited(&self) -> Vec<&Condition> {
         let mut events = Vec::new();
         for step in all_steps(&self.steps) {
-            if let Action::Wait(Wait { until: Until::Event(condition), .. }) = &step.action {
+            if let FullAction::Wait(Wait { until: Until::Event(condition), .. }) = &step.action {
                 events.push(condition);
             }
         }
@@ -257,11 +270,6 @@ impl Plan {
 
     fn added(&self) -> impl Iterator<Item = &Target> {
         self.all_faults().filter_map(|fault| if let Fault::AddNode(target) = fault { Some(target) } else { None })
-    }
-
-    /// Whether it has random faults: such a plan has no reviewed story.
-    pub fn has_storm(&self) -> bool {
-        !self.faults.is_empty()
     }
 
     pub(crate) fn check(&self) -> Result<(), String> {
@@ -292,16 +300,16 @@ impl Plan {
             self.check_fault(&planned.name, &planned.fault)?;
         }
         for step in all_steps(&self.steps) {
-            let name = format!("the step of line {}", step.line);
+            let name = format!("the step of {}", step.line);
             match &step.action {
-                Action::Fault(fault) => self.check_fault(&name, fault)?,
-                Action::Sql(statement) => {
+                FullAction::Fault(fault) => self.check_fault(&name, fault)?,
+                FullAction::Sql(statement) => {
                     self.check_targets(&name, &statement.node.iter().collect::<Vec<_>>(), false)?;
                 }
-                Action::Wait(Wait { until: Until::Up(target) | Until::Down(target), .. }) => {
+                FullAction::Wait(Wait { until: Until::Up(target) | Until::Down(target), .. }) => {
                     self.check_targets(&name, &[target], false)?;
                 }
-                Action::Wait(Wait { until: Until::Fired(rule), .. })
+                FullAction::Wait(Wait { until: Until::Fired(rule), .. })
                     if !self.rules.iter().any(|known| known.name == *rule) =>
                 {
                     return Err(format!("{name} waits for the rule \"{rule}\", which the plan does not have"));
@@ -357,13 +365,6 @@ fn check_share(name: &str, fault: &Fault) -> Result<(), String> {
     }
 }
 
-/// Reads the plan at `path`.
-pub fn read(path: &Path) -> Result<Plan, Problems> {
-    let shown = path.display().to_string();
-    let text = crate::scenario::read_text(path, &shown, "plan", PLAN_BYTES_MAX)?;
-    Plan::read(&text, &shown)
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -371,7 +372,6 @@ mod tests {
     use super::*;
     use crate::scenario::fault::properties::Loss;
     use crate::scenario::fault::{FileClass, StormKind};
-    use crate::scenario::parse;
 
     const STORM: &str = r#"# A storm.
 title = "storm"
@@ -407,28 +407,28 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
 "#;
 
     /// With every kind of random fault.
-    fn scenario(text: &str) -> Scenario {
+    fn scenario(text: &str) -> FullScenario {
         scenario_without("", text)
     }
 
-    fn scenario_without(kind: &str, text: &str) -> Scenario {
+    fn scenario_without(kind: &str, text: &str) -> FullScenario {
         let kinds = StormKind::WORDS.iter().filter(|word| **word != kind);
         let kinds: Vec<String> = kinds.map(|kind| format!("\"{kind}\"")).collect();
         let text = text.replace("KINDS", &kinds.join(", "));
-        parse(&text, "storm.toml", "storm", Path::new(".")).unwrap_or_else(|err| panic!("{err}"))
+        FullScenario::parse(&text, "storm.toml", "storm", Path::new(".")).unwrap_or_else(|err| panic!("{err}"))
     }
 
-    fn plan(text: &str, seed: u64) -> Plan {
-        Plan::resolve(&scenario(text), seed)
+    fn plan(text: &str, seed: u64) -> FullPlan {
+        FullPlan::resolve(&scenario(text), seed)
     }
 
     #[test]
     fn a_plan_is_printed_and_read_again() {
         let profiles = [Profile::Default, Profile::Unbounded, Profile::Lying];
         for (seed, profile) in [0, 1, (1 << 53) - 1].into_iter().zip(profiles) {
-            let plan = Plan::resolve_as(&scenario(STORM), seed, profile);
+            let plan = FullPlan::resolve_as(&scenario(STORM), seed, profile);
             let text = plan.to_toml().unwrap();
-            let again = Plan::read(&text, "plan.toml").unwrap_or_else(|err| panic!("{err}\n{text}"));
+            let again = FullPlan::read(&text, "plan.toml").unwrap_or_else(|err| panic!("{err}\n{text}"));
             assert_eq!(again, plan);
             assert_eq!(again.to_toml().unwrap(), text);
         }
@@ -437,7 +437,7 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
     #[test]
     fn one_kind_of_fault_less_moves_no_other() {
         let all = plan(STORM, 7);
-        let fewer = Plan::resolve(&scenario_without("crash", STORM), 7);
+        let fewer = FullPlan::resolve(&scenario_without("crash", STORM), 7);
         assert!(fewer.faults.len() < all.faults.len());
         let rest: Vec<_> = all.faults.iter().filter(|fault| !fault.name.contains("/crash/")).collect();
         assert_eq!(fewer.faults.iter().collect::<Vec<_>>(), rest);
@@ -461,16 +461,16 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
     #[test]
     fn a_profile_says_how_far_storms_go_and_moves_no_other_fault() {
         let scenario = scenario(STORM);
-        let as_profile = |profile| Plan::resolve_as(&scenario, 7, profile);
+        let as_profile = |profile| FullPlan::resolve_as(&scenario, 7, profile);
         let [usual, unbounded, lying] = [Profile::Default, Profile::Unbounded, Profile::Lying].map(as_profile);
-        let kinds = |plan: &Plan| -> BTreeSet<String> {
+        let kinds = |plan: &FullPlan| -> BTreeSet<String> {
             plan.faults.iter().map(|fault| fault.label().rsplit_once('/').unwrap().1.to_string()).collect()
         };
         let all: BTreeSet<String> = StormKind::WORDS.iter().map(|kind| kind.to_string()).collect();
         assert_eq!(kinds(&lying), all);
         assert_eq!(all.difference(&kinds(&usual)).collect::<Vec<_>>(), ["lying_disk"]);
         assert!(usual.faults.iter().all(|fault| lying.faults.contains(fault)));
-        let damage = |plan: &Plan| -> Vec<(bool, Option<FileClass>)> {
+        let damage = |plan: &FullPlan| -> Vec<(bool, Option<FileClass>)> {
             let damage = plan.faults.iter().filter(|planned| planned.fault.properties().destroys == Loss::Durable);
             let damage = damage.filter(|planned| !planned.name.contains("/bad_sector/"));
             let files = |fault: &Fault| match fault {
@@ -483,7 +483,8 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
         assert!(damage(&unbounded).iter().all(|(repairable, files)| !repairable && *files != Some(FileClass::Sst)));
         let wipes = usual.faults.iter().filter(|planned| matches!(planned.fault, Fault::Wipe(_)));
         assert_eq!(wipes.count(), 1, "one disk is wiped");
-        let moments = |plan: &Plan| plan.faults.iter().map(|fault| (fault.name.clone(), fault.at)).collect::<Vec<_>>();
+        let moments =
+            |plan: &FullPlan| plan.faults.iter().map(|fault| (fault.name.clone(), fault.at)).collect::<Vec<_>>();
         assert_eq!(moments(&usual), moments(&unbounded));
     }
 
@@ -501,14 +502,14 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
     #[test]
     fn mutes_and_branches_are_printed_and_checked() {
         let usual = plan(STORM, 7).to_toml().unwrap();
-        let read = |more: &str| Plan::read(&format!("{usual}{more}\n"), "plan.toml").map_err(|err| err.to_string());
+        let read = |more: &str| FullPlan::read(&format!("{usual}{more}\n"), "plan.toml").map_err(|err| err.to_string());
         let edited = read(
             "[[mute]]\nsource = \"step 9\"\nnth = 2\n[[mute]]\nsource = \"fault storm 1/crash/1\"\n\
              [[branch]]\nat = \"point 3\"\nreseed = 1\nmute_later = true\ndo = { crash = { target = \"it\" } }",
         );
         let edited = edited.unwrap();
         assert_eq!((edited.mutes.len(), edited.branches[0].at), (2, At::Point(3)));
-        assert_eq!(Plan::read(&edited.to_toml().unwrap(), "plan.toml").unwrap(), edited);
+        assert_eq!(FullPlan::read(&edited.to_toml().unwrap(), "plan.toml").unwrap(), edited);
         for (more, hint) in [
             ("[[mute]]\nsource = \"fault storm 1/crsh/1\"", "did you mean \"fault storm 1/crash/1\"?"),
             ("[[mute]]\nsource = \"step 3\"", "expected the source of a fault"),
@@ -536,7 +537,7 @@ exempt = [{ oracle = "liveness", reason = "a storm" }]
             ("from = [\"n1\"]", "from = [\"n9\"]", "no node n9"),
         ] {
             assert!(text.contains(from), "{from} is not in\n{text}");
-            let message = Plan::read(&text.replace(from, to), "plan.toml").unwrap_err().to_string();
+            let message = FullPlan::read(&text.replace(from, to), "plan.toml").unwrap_err().to_string();
             assert!(message.contains(hint), "{from}: {message}");
         }
     }

@@ -3,8 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::LaterEvent;
-use super::{Event, Fields, Metadata};
+use super::{AnyEvent, Event, Fields, LaterEvent, Metadata};
 use crate::types::{NodeId, RegionId};
 
 /// The name under which events are logged and filtered.
@@ -67,7 +66,7 @@ impl Events {
 
     /// As [`Events::detail`], for a [`LaterEvent`].
     pub fn emit_later(&self, event: LaterEvent) {
-        tracing::debug!(target: TARGET, node = self.node.0, "{event:?}");
+        tracing::debug!(target: TARGET, node = self.node.0, "{} {}", event.name(), &event as &dyn AnyEvent);
         if let Some(listener) = &self.listener {
             listener.on_later_event(self.node, &event);
         }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::Event;
+use super::{AnyEvent, Event, SCHEMA};
 
 /// What people call a region, of its id as it is written.
 pub type RegionNames<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -17,25 +17,35 @@ pub struct Fields<'a> {
 
 impl fmt::Display for Fields<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Fields { event, regions } = self;
-        let kind = Event::SCHEMA.iter().find(|(name, _)| *name == event.name());
-        let fields = kind.map_or(&[][..], |(_, fields)| *fields);
-        let mut space = "";
-        for (field, kind) in fields.iter().filter(|(_, kind)| *kind != "Bytes") {
-            let value = event.field(field).unwrap_or_default();
-            match *kind {
-                "Vec<(LogId, u64)>" => write!(f, "{space}{field}={}", value.matches("LogId").count())?,
-                "RegionId" => {
-                    let name = regions.and_then(|regions| regions(&value));
-                    write!(f, "{space}{field}={}", name.unwrap_or(value))?;
-                }
-                "String" => write!(f, "{space}{field}={value}")?,
-                _ => write!(f, "{space}{field}={}", as_word(&value))?,
-            }
-            space = " ";
-        }
-        Ok(())
+        write_fields(f, self.event, self.regions)
     }
+}
+
+/// The event's fields, as [`Fields`] writes them.
+impl fmt::Display for dyn AnyEvent + '_ {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_fields(f, self, None)
+    }
+}
+
+fn write_fields(f: &mut fmt::Formatter<'_>, event: &dyn AnyEvent, regions: Option<RegionNames<'_>>) -> fmt::Result {
+    let kind = SCHEMA.iter().find(|(name, _)| *name == event.name());
+    let fields = kind.map_or(&[][..], |(_, fields)| *fields);
+    let mut space = "";
+    for (field, kind) in fields.iter().filter(|(_, kind)| *kind != "Bytes") {
+        let value = event.field(field).unwrap_or_default();
+        match *kind {
+            "Vec<(LogId, u64)>" => write!(f, "{space}{field}={}", value.matches("LogId").count())?,
+            "RegionId" => {
+                let name = regions.and_then(|regions| regions(&value));
+                write!(f, "{space}{field}={}", name.unwrap_or(value))?;
+            }
+            "String" => write!(f, "{space}{field}={value}")?,
+            _ => write!(f, "{space}{field}={}", as_word(&value))?,
+        }
+        space = " ";
+    }
+    Ok(())
 }
 
 /// A value as Rust prints it, as people write it: `r3` instead of `ReplicaId(3)`, and without spaces.

@@ -74,7 +74,7 @@ impl Survivor {
 
     async fn take_over(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
         let ReplicaStatus { region, replica, node, .. } = self.status;
-        routes.replica(region, node, FullRequest::Recover(replica).into(), deadline).await
+        routes.replica(region, node, FullRequest::Recover(replica), deadline).await
     }
 }
 
@@ -110,7 +110,7 @@ async fn survivors(
                     && replicas.iter().all(|one| one.replica != **id)
             };
             let has_majority = status.voters.iter().all(|set| 2 * set.iter().filter(is_lost).count() < set.len());
-            let request = FullRequest::LastEntry(status.replica).into();
+            let request = FullRequest::LastEntry(status.replica);
             match routes.node(format!("region {region}"), status.node, request, deadline).await? {
                 Response::ReadIndex(last) => candidates.push(Survivor { status: status.clone(), last, has_majority }),
                 other => return Err(mismatch(&other)),

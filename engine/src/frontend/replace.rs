@@ -8,6 +8,7 @@ use super::{Frontend, Output, Session};
 use crate::catalog::{ClusterChange, CreateTable, TableDef, WrittenView};
 use crate::error::{Error, Result};
 use crate::protocol::Request;
+use crate::protocol::full::FullRequest;
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::sql::redefine_view;
 use crate::task::try_join_all;
@@ -48,19 +49,19 @@ impl Frontend {
     pub(crate) async fn until_current(&self, view: &TableDef, within: Duration) -> Result<()> {
         let deadline = Deadline::after(within);
         self.flush_view(view.id, within).await?;
-        self.ask_regions(view, &|region| Request::Health { region }, deadline.left()).await
+        self.ask_regions(view, &|region| Request::Health { region }.into(), deadline.left()).await
     }
 
     /// Sends a request to the leader of each region of `table`.
     pub(crate) async fn ask_regions(
         &self,
         table: &TableDef,
-        request: &(dyn Fn(RegionId) -> Request + Sync),
+        request: &(dyn Fn(RegionId) -> FullRequest + Sync),
         within: Duration,
     ) -> Result<()> {
         let ask = |at: usize| async move {
             let region = &table.regions[at];
-            self.ask_leader(region, &request(region.id), within).await?;
+            self.routes().leader_of(region, request(region.id), Deadline::after(within)).await.result?;
             Ok::<_, Error>(())
         };
         try_join_all((0..table.regions.len()).map(ask)).await.map(drop)

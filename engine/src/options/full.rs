@@ -1,7 +1,7 @@
 //! The successor of [`Options`], whose fields are frozen.
 
 use std::collections::BTreeMap;
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 
 use serde::de::{Deserializer, Error as _};
 use serde::{Deserialize, Serialize};
@@ -43,6 +43,12 @@ impl Deref for FullOptions {
 
     fn deref(&self) -> &Options {
         &self.base
+    }
+}
+
+impl DerefMut for FullOptions {
+    fn deref_mut(&mut self) -> &mut Options {
+        &mut self.base
     }
 }
 

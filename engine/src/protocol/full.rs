@@ -1,43 +1,84 @@
-//! The successor of [`Request`], whose variants are frozen. It travels as the message of a [`Request::Beat`].
+//! All requests between nodes. Routes, connections and handlers carry a [`FullRequest`], so a new request is a variant here.
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Request;
+use super::{Kind, Request};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{ProcedureId, RegionId, ReplicaId};
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum FullRequest {
-    /// The claims of a node's leaders. The answer is `Raft`.
-    Beat(Bytes),
+/// The successor of [`Request`], whose variants are frozen.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the variants describe their fields")]
+pub enum FullRequest {
+    /// A request that released clients know. It keeps its encoding.
+    #[non_exhaustive]
+    Base(Request),
     /// Reads all files of the replica, once for each procedure. The answer is `Done` if they are intact.
+    #[non_exhaustive]
     Verify { replica: ReplicaId, by: ProcedureId },
     /// The answer is `ReadIndex`, with the last entry in the replica's log.
+    #[non_exhaustive]
     LastEntry(ReplicaId),
     /// Makes the replica the only member of its group, without the consent of a majority. The answer is `Done`.
+    #[non_exhaustive]
     Recover(ReplicaId),
-    /// To the leader of a view's region. The answer is `Done`.
+    /// Closes or reopens a region of a view. It goes to the leader, and the answer is `Done`.
+    #[non_exhaustive]
     Gate { region: RegionId, gate: Gate },
 }
 
 /// Whether a region of a view refuses new reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Gate {
+#[non_exhaustive]
+pub struct Gate {
     /// The step of the switch that asks for it. A later step has a greater id.
-    pub step: ProcedureId,
-    pub is_closed: bool,
+    pub(crate) step: ProcedureId,
+    pub(crate) is_closed: bool,
 }
 
 impl FullRequest {
-    pub fn decode(message: &Bytes) -> Result<FullRequest> {
-        postcard::from_bytes(message)
-            .map_err(|err| Error::invalid(Invalid::Request, format!("an unknown request: {err}")))
+    /// Its class in a frame's header. The class selects the lane, and the simulator's faults aim at it.
+    pub fn kind(&self) -> Kind {
+        match self {
+            FullRequest::Base(request) => request.kind(),
+            FullRequest::Verify { .. } => Kind::Checksum,
+            FullRequest::LastEntry(_) => Kind::Status,
+            FullRequest::Recover(_) => Kind::ChangeMembers,
+            FullRequest::Gate { .. } => Kind::View,
+        }
+    }
+
+    /// Its name in messages and logs.
+    pub fn name(&self) -> &'static str {
+        match self {
+            FullRequest::Base(Request::Beat { .. }) => "beat",
+            FullRequest::Base(request) => request.kind().name(),
+            FullRequest::Verify { .. } => "verify",
+            FullRequest::LastEntry(_) => "last_entry",
+            FullRequest::Recover(_) => "recover",
+            FullRequest::Gate { .. } => "gate",
+        }
+    }
+
+    /// The released request, if it is one.
+    pub fn base(&self) -> Option<&Request> {
+        if let FullRequest::Base(request) = self { Some(request) } else { None }
+    }
+
+    /// The request for a handler or a transport that knows only the released ones.
+    pub(crate) fn into_base(self) -> Result<Request> {
+        match self {
+            FullRequest::Base(request) => Ok(request),
+            other => {
+                Err(Error::invalid(Invalid::Request, format!("the request {} is not supported here", other.name())))
+            }
+        }
     }
 }
 
-impl From<FullRequest> for Request {
-    fn from(request: FullRequest) -> Request {
-        Request::Beat { message: postcard::to_allocvec(&request).expect("every message has an encoding").into() }
+impl From<Request> for FullRequest {
+    fn from(request: Request) -> FullRequest {
+        FullRequest::Base(request)
     }
 }

@@ -6,7 +6,7 @@
 //! Not here: framing and connections ([`rpc`](crate::rpc)), and the handlers ([`server`](crate::server)).
 
 pub mod cluster;
-pub(crate) mod full;
+pub mod full;
 pub mod load;
 pub mod meta;
 pub mod region;
@@ -371,9 +371,9 @@ pub enum Request {
         /// The region of the view.
         region: RegionId,
     },
-    /// The heartbeats of all groups that the sender leads and the receiver follows, encoded by `raft`.
+    /// The heartbeat of all leaders on a node. The answer is `Raft`.
     Beat {
-        /// The message.
+        /// The claims of those leaders.
         message: Bytes,
     },
 }
@@ -618,11 +618,6 @@ impl Request {
     /// The kind for the frame's header.
     pub fn kind(&self) -> Kind {
         match self {
-            Request::Beat { message }
-                if matches!(full::FullRequest::decode(message), Ok(full::FullRequest::Gate { .. })) =>
-            {
-                Kind::View
-            }
             Request::Raft { verb: RaftVerb::Append, .. } | Request::Beat { .. } => Kind::Append,
             Request::Raft { verb: RaftVerb::Vote, .. } => Kind::Vote,
             Request::Raft { verb: RaftVerb::PreVote, .. } => Kind::PreVote,

@@ -30,8 +30,8 @@ use super::contact::{Claim, Reply};
 use super::group::{Group, Surroundings};
 use super::network::{decode, encode};
 use crate::error::Result;
+use crate::protocol::Request;
 use crate::protocol::Response;
-use crate::protocol::full::FullRequest;
 use crate::rpc::vitals::{DiskState, Report};
 use crate::types::{NodeId, ReplicaId};
 
@@ -89,7 +89,7 @@ async fn send(node: NodeId, claims: Vec<(Arc<Group>, Claim)>, around: &Surroundi
     let sent = Instant::now();
     let message = encode(&claims.iter().map(|(_, claim)| claim).collect::<Vec<_>>());
     let within = Duration::from_millis(around.options.election_min_ms);
-    let answer = match around.router.call(node, FullRequest::Beat(message).into(), within).await {
+    let answer = match around.router.call(node, Request::Beat { message }, within).await {
         Ok(Response::Raft(answer)) => decode::<(Vec<Reply>, Report)>(&answer).ok(),
         _ => None,
     };

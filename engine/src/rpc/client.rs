@@ -18,11 +18,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Lane;
 use super::dial::dial;
-use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, REFUSAL, Release, TLS_ALERT, decode, encode};
+use super::frame::encode_request;
+use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, REFUSAL, Release, TLS_ALERT, decode};
 use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events};
 use crate::net::{Net, Stream};
 use crate::options::Options;
+use crate::protocol::full::FullRequest;
 use crate::protocol::{Kind, Request, Response};
 use crate::task::spawn;
 use crate::types::NodeId;
@@ -81,7 +83,11 @@ impl Peers {
     /// `Busy`, `Deadline` and `Invalid` mean that it was not sent. `Unknown` means that it was sent and not answered.
     /// Any other error comes from the peer.
     pub async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response> {
-        let body = encode(&request, self.options.rpc_frame_bytes)?;
+        self.call_full(to, request.into(), within).await
+    }
+
+    pub(crate) async fn call_full(&self, to: NodeId, request: FullRequest, within: Duration) -> Result<Response> {
+        let body = encode_request(&request, self.options.rpc_frame_bytes)?;
         let Some(link) = self.links.get(&(to, Lane::of(request.kind(), body.len()))) else {
             return Err(Error::Busy { what: format!("node {to} cannot be reached: it has no known address") });
         };

@@ -10,8 +10,8 @@
 //! 16  len       u32   of the body
 //! 20  crc       u32   of the body
 //! 24  crc       u32   of the 24 bytes before
-//! 28  body            postcard of `Request`, or of `Result<Response, Error>`; in a hello of the cluster's name, the intended node
-//!                     and, from a node, its store format and the version of its raft messages
+//! 28  body            postcard of `Request`, of 0x7f and `FullRequest`, or of `Result<Response, Error>`; in a hello of the
+//!                     cluster's name, the intended node and, from a node, its store format and the version of its raft messages
 //! ```
 //!
 //! Numbers are little-endian. The first frame of a connection is a handshake (`Hello`) from the node that opened it. A node
@@ -32,6 +32,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::Lane;
 use crate::error::{Error, Invalid, Result};
 use crate::format::STORE_FORMAT;
+use crate::protocol::full::FullRequest;
 use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
@@ -85,6 +86,28 @@ pub fn peek_request(frame: &[u8]) -> Option<Request> {
     decode(frame.get(HEADER_BYTES..)?).ok()
 }
 
+/// As [`peek_request`], for any request.
+pub fn peek_full_request(frame: &[u8]) -> Option<FullRequest> {
+    decode_request(frame.get(HEADER_BYTES..)?).ok()
+}
+
+/// The first byte of a request that is no [`Request`]. That enum is frozen with fewer variants.
+const LATER_REQUEST: u8 = 0x7f;
+
+pub(super) fn encode_request(request: &FullRequest, limit: u64) -> Result<Bytes> {
+    match request {
+        FullRequest::Base(request) => encode(request, limit),
+        later => encode(&(LATER_REQUEST, later), limit),
+    }
+}
+
+pub(super) fn decode_request(body: &[u8]) -> Result<FullRequest, Malformed> {
+    match body {
+        [LATER_REQUEST, rest @ ..] => decode(rest),
+        _ => decode(body).map(FullRequest::Base),
+    }
+}
+
 /// Decodes the whole frame of an answer, for an observer of the stream.
 pub fn peek_response(frame: &[u8]) -> Option<Result<Response>> {
     decode(frame.get(HEADER_BYTES..)?).ok()
@@ -101,7 +124,7 @@ pub(super) struct Release {
 
 impl Release {
     /// Raise `raft` when a message between replicas changes, as it may with each release of openraft.
-    pub const THIS: Release = Release { format: STORE_FORMAT, raft: 1 };
+    pub const THIS: Release = Release { format: STORE_FORMAT, raft: 2 };
 }
 
 /// The unit that is sent on a connection.
@@ -596,7 +619,7 @@ mod tests {
         fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = peek(&bytes);
             let _ = Frame::take(&mut BytesMut::from(&bytes[..]), LIMIT);
-            let _ = decode::<Request>(&bytes);
+            let _ = decode_request(&bytes);
             let _ = decode::<Result<Response>>(&bytes);
         }
 
@@ -634,5 +657,15 @@ mod tests {
             bytes[at / 8] ^= 1 << (at % 8);
             prop_assert!(!matches!(Frame::take(&mut bytes, LIMIT), Ok(Some(_))));
         }
+    }
+
+    #[test]
+    fn a_released_request_keeps_its_bytes_and_a_later_one_is_none_of_them() {
+        assert_eq!(encode_request(&Request::Ping.into(), LIMIT), encode(&Request::Ping, LIMIT));
+
+        let recover = FullRequest::Recover(crate::types::ReplicaId(7));
+        let body = encode_request(&recover, LIMIT).unwrap();
+        assert_eq!(decode_request(&body).unwrap(), recover);
+        assert!(decode::<Request>(&body).is_err());
     }
 }

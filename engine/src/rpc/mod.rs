@@ -34,12 +34,13 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::full::FullRequest;
 use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
 pub use client::Peers;
 pub(crate) use departure::{client_left, watch_client};
-pub use frame::{HEADER_BYTES, Peek, peek, peek_request, peek_response};
+pub use frame::{HEADER_BYTES, Peek, peek, peek_full_request, peek_request, peek_response};
 pub(crate) use pace::Pace;
 pub use server::{serve, serve_guarded};
 pub use vitals::Sickness;
@@ -55,6 +56,20 @@ pub trait Handler: Send + Sync + 'static {
     async fn handle_as(&self, user: &str, request: Request, _within: Duration) -> Result<Response> {
         let message = format!("user {user:?} may not send the request {}", request.kind().name());
         Err(Error::invalid(Invalid::PermissionDenied, message))
+    }
+
+    /// Handles any request. Connections call this; by default it passes the released requests to the other two methods.
+    async fn handle_full(
+        &self,
+        from: NodeId,
+        user: Option<&str>,
+        request: FullRequest,
+        within: Duration,
+    ) -> Result<Response> {
+        match user {
+            Some(user) => self.handle_as(user, request.into_base()?, within).await,
+            None => self.handle(from, request.into_base()?, within).await,
+        }
     }
 }
 

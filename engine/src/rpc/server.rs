@@ -20,14 +20,17 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::admit::{Admitted, CLIENTS, Caller, Door};
-use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, Peek, decode, encode};
+use super::frame::decode_request;
+use super::frame::{Broken, Frame, FrameReader, KEPT_BUFFER, Malformed, Peek, encode};
 use super::{Handler, watch_client};
 use crate::error::{Error, Invalid, Result};
 use crate::event::Events;
 use crate::net::{Guard, Listener, Stream};
 use crate::options::Options;
-use crate::protocol::{Kind, Request, Response};
+use crate::protocol::full::FullRequest;
+use crate::protocol::{Kind, Response};
 use crate::task::spawn;
+use crate::types::NodeId;
 
 /// Answers that are ready are written together, up to this size.
 const WRITE_BYTES: usize = 64 << 10;
@@ -193,7 +196,7 @@ impl Session {
             let Frame::Request { kind, id, within, body } = frame else {
                 return Err(Malformed::unexpected(&frame, "a request").into());
             };
-            let request: Request = decode(&body)?;
+            let request = decode_request(&body)?;
             if request.kind() != kind {
                 let (said, is) = (kind.name(), request.kind().name());
                 return Err(Malformed::Protocol(format!("a frame of kind {said} has a request of kind {is}")).into());
@@ -255,7 +258,7 @@ struct Work {
     caller: Caller,
     kind: Kind,
     id: u64,
-    request: Request,
+    request: FullRequest,
     deadline: Instant,
 }
 
@@ -267,8 +270,8 @@ impl Work {
             Err(Error::Deadline { waiting_for: "the peer to start the request".into() })
         } else {
             let handling = match &self.caller {
-                Caller::Node(from) => self.handler.handle(*from, self.request, within),
-                Caller::User(user) => self.handler.handle_as(user, self.request, within),
+                Caller::Node(from) => self.handler.handle_full(*from, None, self.request, within),
+                Caller::User(user) => self.handler.handle_full(NodeId::default(), Some(user), self.request, within),
             };
             match self.kind {
                 Kind::Sql => watch_client(answers.closed().map(|()| Instant::now()), handling).await,

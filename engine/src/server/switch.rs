@@ -82,13 +82,13 @@ impl Switcher {
             // A rehearsal: an attempt that would fail must not block reads.
             (Phase::Open, Some(successor)) => {
                 frontend.until_current(successor, within).await?;
-                frontend.ask_regions(&step.view, &|region| Request::ReadIndex { region }, within).await
+                frontend.ask_regions(&step.view, &|region| Request::ReadIndex { region }.into(), within).await
             }
             (Phase::CatchingUp, Some(successor)) => frontend.until_current(successor, within).await,
             (Phase::Open | Phase::CatchingUp, None) => unreachable!("a view without a successor only reopens"),
             (Phase::Closing | Phase::Reopening, _) => {
                 let gate = Gate { step: step.id, is_closed: step.phase == Phase::Closing };
-                frontend.ask_regions(&step.view, &|region| FullRequest::Gate { region, gate }.into(), within).await
+                frontend.ask_regions(&step.view, &|region| FullRequest::Gate { region, gate }, within).await
             }
         }
     }

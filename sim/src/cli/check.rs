@@ -6,11 +6,10 @@ use clap::Args;
 
 use super::{Ended, Failure, project_for, say};
 use crate::outcome::Outcome;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::report::text::counted;
 use crate::scenario::period::Period;
-use crate::scenario::{PLAN_BYTES_MAX, Scenario, warnings, within_limit};
-use crate::sweep::project::file_of;
+use crate::scenario::{FullScenario, PLAN_BYTES_MAX, warnings, within_limit};
 use crate::text::printable_line;
 
 #[derive(Debug, Args)]
@@ -35,14 +34,14 @@ impl Check {
         let project = project_for(&self.scenarios)?;
         let files = project.select(&self.scenarios).map_err(Failure::usage)?;
         let scenarios = project.read_full(&files).map_err(Failure::usage)?;
-        let cells = |scenario: &Scenario| (1..=scenario.cells.len().max(1) as u64).collect::<Vec<_>>();
+        let cells = |scenario: &FullScenario| (1..=scenario.cells.len().max(1) as u64).collect::<Vec<_>>();
         for (scenario, seed) in scenarios.iter().flat_map(|one| cells(one).into_iter().map(move |seed| (one, seed))) {
             // A plan that cannot be printed and read again could not be replayed.
-            let plan = Plan::resolve(scenario, seed);
+            let plan = FullPlan::resolve(scenario, seed);
             let text = plan.to_toml().map_err(|err| Failure::harness(format!("{}: {err}", scenario.name)))?;
-            within_limit(text.len(), &project.shown(&file_of(scenario)), "scenario's plan", PLAN_BYTES_MAX)
+            within_limit(text.len(), &project.shown(&scenario.file()), "scenario's plan", PLAN_BYTES_MAX)
                 .map_err(Failure::usage)?;
-            let again = Plan::read(&text, "plan.toml");
+            let again = FullPlan::read(&text, "plan.toml");
             if again.map_err(|err| Failure::harness(format!("{}: {err}", scenario.name)))? != plan {
                 return Err(Failure::harness(format!(
                     "{}: its plan changes when it is written and read back",
@@ -52,13 +51,11 @@ impl Check {
         }
         scenarios.iter().flat_map(|scenario| scenario.picked_options()).for_each(say);
         for scenario in &scenarios {
-            warnings::of(scenario, &project.shown(&file_of(scenario)), self.wall).iter().for_each(say);
+            warnings::of(scenario, &project.shown(&scenario.file()), self.wall).iter().for_each(say);
         }
         let known = super::empty_summary(&project, &[], false)?;
-        known.expiries().iter().for_each(|expiry| say(format!("warning: {expiry}")));
-        super::snapshots::remarks(&project, &Vec::from_iter(scenarios.iter().map(|full| &full.base)))
-            .iter()
-            .for_each(say);
+        known.stale_entries().iter().for_each(|expiry| say(format!("warning: {expiry}")));
+        super::snapshots::remarks(&project, &Vec::from_iter(&scenarios)).iter().for_each(say);
         let are = if scenarios.len() == 1 { "is" } else { "are" };
         say(format!("{} {are} well-formed", counted(scenarios.len() as u64, "scenario")));
         Ok(Outcome::Pass)
@@ -77,7 +74,7 @@ impl List {
         }
         let width = names.iter().map(|name| name.chars().count()).max().unwrap_or(0);
         for (name, file) in names.iter().zip(&files) {
-            let scenario = crate::scenario::read_quickly(file, name).ok();
+            let scenario = FullScenario::read_quickly(file, name).ok();
             let title =
                 scenario.map_or_else(|| "(the file has mistakes, which `check` names)".to_string(), |one| title(&one));
             say(format!("{name:width$}  {}", printable_line(&title)));
@@ -87,7 +84,7 @@ impl List {
 }
 
 /// The scenario's title, and its pinned seeds if it has any.
-fn title(scenario: &Scenario) -> String {
+fn title(scenario: &FullScenario) -> String {
     let seeds: Vec<String> = scenario.seeds.iter().map(u64::to_string).collect();
     if seeds.is_empty() { scenario.title.clone() } else { format!("{} (seeds {})", scenario.title, seeds.join(", ")) }
 }

@@ -11,7 +11,7 @@ use super::search::{Deny, Reporter, outcome};
 use super::shrink::AfterSweep;
 use super::{Ended, Failure, Work, here, note, project_for, report_file, stop_on_signals};
 use crate::explore::trial::{Explorer, FullKind, Kind, Settings};
-use crate::explore::{Exploration, cost, run_listing, tolerance};
+use crate::explore::{Exploration, cost, list_points, tolerance};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::scenario::period::Period;
@@ -101,8 +101,7 @@ impl Explore {
         let generator = Generator::named(&self.scenario);
         let project = project_for(std::slice::from_ref(&self.scenario));
         let project = project.or_else(|none| if generator.is_some() { here() } else { Err(none) })?;
-        let scenarios =
-            if generator.is_some() { Vec::new() } else { vec![super::scenario(&project, &self.scenario)?.base] };
+        let scenarios = if generator.is_some() { Vec::new() } else { vec![super::scenario(&project, &self.scenario)?] };
         if let Some(canary) = scenarios.iter().find(|scenario| scenario.expect.outcome != Outcome::Pass) {
             let (name, expected) = (&canary.name, canary.expect.outcome);
             return Err(Failure::usage(format!(
@@ -122,7 +121,7 @@ impl Explore {
         if base.generator.is_none() {
             tolerance::dropped_checks(&base.scenario).iter().for_each(|check| note(format!("note: {check}")));
         }
-        if tolerance::damages_disks(&base.plan) {
+        if base.plan.damages_disks() {
             note(format!(
                 "warning: {name} destroys durable data. One more fault may lose data that no replica can restore"
             ));
@@ -130,9 +129,9 @@ impl Explore {
         let mut reporter = Reporter::open(&self.work, &sweep, self.words(seed), self.shard, junit, &self.deny)?;
 
         let started = Instant::now();
-        let explorer = Explorer::new(base, self.settings()).with_kinds(&self.faults);
-        let base = explorer.case(None);
-        let (report, points) = run_listing(&sweep, &base, &stop);
+        let explorer = Explorer::of(base, self.settings()).with_kinds(&self.faults);
+        let base = explorer.case_full(None);
+        let (report, points) = list_points(&sweep, &base, &stop);
         let ran = match report.outcome {
             Outcome::Interrupted => Ok(()),
             Outcome::Pass | Outcome::Vacuous => {
@@ -149,7 +148,7 @@ impl Explore {
                 reporter.begin(&what, (self.depth == 1).then_some(first.runs_planned));
                 reporter.note(&self.estimate(exploration.estimate_ms(&sweep, &report, &points)));
                 let may_start = || self.time.is_none_or(|time| started.elapsed() < time.duration());
-                let ran = exploration.run(&sweep, &stop, may_start, |trial, done| {
+                let ran = exploration.run_full(&sweep, &stop, may_start, |trial, done| {
                     reporter.add(done, json!({ "faults": trial.lines() }))
                 });
                 reporter.summary.base.explored = exploration.totals();

@@ -65,6 +65,7 @@ impl Merge {
         let mut summary = FullSummary::default();
         summary.base.gaps = gaps(&parts).map_err(Failure::usage)?;
         summary.denies_known = self.strictness.denies_known();
+        summary.unchecked = self.strictness.unchecked();
         let revisions: BTreeSet<String> = parts.iter().map(|part| part.program.revision()).collect();
         summary.seedbed = Vec::from_iter(revisions).join(", ");
 
@@ -115,6 +116,7 @@ impl Part {
         let run = read_run(&path).ok_or_else(|| format!("{} is not the report of a run", file.display()))?;
         let mut flags = Policy { allow_vacuous: true, deny_unreviewed: true }.arguments();
         flags.extend(DENY_KNOWN);
+        flags.extend(["--allow", "unchecked", "--deny", "unchecked"]);
         let words = shlex::split(&run.command).unwrap_or_default();
         let corpus = words.windows(2).find(|pair| pair[0] == "--corpus").map(|pair| quoted(&pair[1]).to_string());
         flags.extend(corpus.iter().flat_map(|folder| ["--corpus", folder.as_str()]));

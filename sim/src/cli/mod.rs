@@ -37,16 +37,15 @@ use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::report::annotations;
 use crate::report::directory::{RunDirectory, RunFile};
-use crate::report::full::FullSummary;
+use crate::report::full::{FullSummary, Unchecked};
 use crate::report::index::{self, INDEX};
 use crate::report::policy::Policy;
 use crate::report::summary::{Done, Summary};
 use crate::report::{junit, known, markdown};
 use crate::scenario::FullScenario;
-use crate::scenario::Scenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
-use crate::sweep::batch::{SelfTests, Sweep};
+use crate::sweep::batch::{FullSweep, SelfTests};
 use crate::sweep::process::Workers;
 use crate::sweep::project::{Project, absolute, is_path};
 use crate::text::{command, printable};
@@ -164,15 +163,27 @@ enum Denied {
     Unreviewed,
     /// A failure is listed in known-failures.toml: the exit code of its outcome.
     Known,
+    /// The seeds leave out a cell of a matrix or a pinned story: exit code 14.
+    Unchecked,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Allowed {
-    /// A seed is vacuous. A scenario still fails if it is vacuous at a pinned seed, or at all of five or more seeds.
+    /// A seed is vacuous. A scenario still fails if it is vacuous at a pinned seed, or if no seed checks one of its demands.
     Vacuous,
+    /// No seed checks a demand. With `vacuous`, this suits a smoke test of fewer than five seeds.
+    Unchecked,
 }
 
 impl Strictness {
+    fn unchecked(&self) -> Unchecked {
+        match (self.deny.contains(&Denied::Unchecked), self.allow.contains(&Allowed::Unchecked)) {
+            (true, _) => Unchecked::Deny,
+            (false, true) => Unchecked::Allow,
+            (false, false) => Unchecked::OfItsSeeds,
+        }
+    }
+
     fn denies_known(&self) -> bool {
         self.deny.contains(&Denied::Known)
     }
@@ -189,9 +200,9 @@ impl Strictness {
 const DENY_KNOWN: [&str; 2] = ["--deny", "known"];
 
 /// The summary of a sweep that has not begun, with the project's list of known failures.
-fn empty_summary(project: &Project, scenarios: &[Scenario], denies_known: bool) -> Result<FullSummary, Failure> {
+fn empty_summary(project: &Project, scenarios: &[FullScenario], denies_known: bool) -> Result<FullSummary, Failure> {
     let entries = known::read(&project.root).map_err(Failure::usage)?;
-    Ok(FullSummary::new(Summary::of(scenarios), entries, &known::today(), denies_known))
+    Ok(FullSummary::new(Summary::of_full(scenarios), entries, &known::today(), denies_known))
 }
 
 /// How a command ends when it does not end well.
@@ -375,13 +386,13 @@ impl Work {
     fn sweep<'a>(
         &self,
         project: &'a Project,
-        scenarios: &'a [Scenario],
+        scenarios: &'a [FullScenario],
         directory: &'a RunDirectory,
-    ) -> Result<Sweep<'a>, Failure> {
+    ) -> Result<FullSweep<'a>, Failure> {
         let program = std::env::current_exe().map_err(Failure::harness)?;
-        Ok(Sweep {
+        Ok(FullSweep {
             project,
-            scenarios,
+            scenarios: scenarios.into(),
             generated: false,
             workers: Workers::new(program, Duration::from_millis(self.wall.ms)),
             jobs: self.jobs(),
@@ -456,6 +467,11 @@ impl<'a> Detail<'a> {
     }
 }
 
+/// The most warnings, and the most notes on skipped checks, without --verbose.
+const LISTED_MAX: usize = 12;
+/// The notes that are printed of a longer list.
+const NOTES_OF_MANY: usize = 3;
+
 impl Format {
     /// A seed is over.
     fn seed(self, done: &Done<FullReport>) -> Result<(), Failure> {
@@ -471,6 +487,13 @@ impl Format {
             return say(json);
         }
         let summary = &full.base;
+        let is_verbose = matches!(detail, Detail::All);
+        let mut checks = if is_verbose { full.ledger.lines() } else { full.notes() };
+        if checks.len() > LISTED_MAX && !is_verbose {
+            let more = checks.split_off(NOTES_OF_MANY).len();
+            checks.push(format!("  {more} more checks were skipped, wholly or in part; --verbose lists them"));
+        }
+        checks.iter().chain(&full.ledger.shares()).for_each(say);
         full.overview().iter().for_each(say);
         if let Some(wall_ms) = wall_ms {
             detail.lines(&full.all(), wall_ms).iter().for_each(say);
@@ -478,10 +501,17 @@ impl Format {
                 add_step_summary(&markdown::page_full(full, run, wall_ms));
             }
         }
-        for expiry in full.expiries() {
+        for expiry in full.stale_entries() {
             say(if self == Format::Github { annotations::warning(&expiry) } else { format!("warning: {expiry}") });
         }
-        for finding in summary.findings() {
+        let mut findings = full.findings();
+        let warnings = findings.iter().filter(|finding| !finding.is_error).count();
+        if warnings > LISTED_MAX && !is_verbose {
+            findings.sort_by_key(|finding| !finding.is_error);
+            findings.truncate(findings.len() - warnings + LISTED_MAX);
+            say(format!("{} more warnings; --verbose lists them", warnings - LISTED_MAX));
+        }
+        for finding in findings {
             say(if self == Format::Github { finding.github() } else { finding.line() });
         }
         if summary.unlisted > 0 {

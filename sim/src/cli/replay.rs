@@ -18,13 +18,14 @@ use crate::fuzz;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::{self, Plan};
+use crate::plan::FullPlan;
 use crate::report::directory::{LOG, PLAN, Repro, RunFile, only_seed, read_repro, write};
+use crate::report::full::{FullSummary, Unchecked};
 use crate::report::summary::{Done, Summary};
 use crate::report::text::{counted, seconds};
 use crate::run::breakpoint::Breakpoint;
 use crate::run::{Requests, log};
-use crate::scenario::Scenario;
+use crate::scenario::FullScenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::data_file;
 use crate::scenario::target::Target;
@@ -88,7 +89,7 @@ const UNTIL: &str = " --until ";
 
 /// What is to be replayed.
 struct Subject {
-    plan: Plan,
+    plan: FullPlan,
     /// Where its data is.
     data: PathBuf,
     source: String,
@@ -96,7 +97,7 @@ struct Subject {
     text: Option<String>,
     command: String,
     /// The scenario, if the plan is exactly what it says for the seed: then the snapshots count.
-    scenario: Option<Scenario>,
+    scenario: Option<FullScenario>,
     /// The run directory that it must repeat, and its record.
     before: Option<(PathBuf, Repro)>,
 }
@@ -122,7 +123,7 @@ impl Replay {
         let directory = self.work.directory(&project)?;
         let sweep = self.work.sweep(&project, &[], &directory)?;
         let is_same_build = subject.before.iter().all(|(_, repro)| repro.other_build(&sweep.build).is_empty());
-        let plan = Plan { list_points: self.points || subject.plan.list_points, ..subject.plan.clone() };
+        let plan = FullPlan { list_points: self.points || subject.plan.list_points, ..subject.plan.clone() };
         let runner = Runner { sweep: &sweep, plan: &plan, data: &subject.data, stop: &stop };
 
         // Find the moment in the kept events, or else in a first run.
@@ -168,7 +169,7 @@ impl Replay {
         if let Some(reference) = &reference {
             report.base = reference.check(&kept, report.base)?;
         }
-        sweep.write_full(&kept, &subject.source, &subject.command, &subject.plan, &report).map_err(Failure::harness)?;
+        sweep.write(&kept, &subject.source, &subject.command, &subject.plan, &report).map_err(Failure::harness)?;
         if self.trace.is_some() && self.work.format != Format::Json {
             self.tell_log(&project, &kept.join(LOG), node)?;
         }
@@ -197,9 +198,11 @@ impl Replay {
             interrupted: false,
             summary: None,
         };
-        let mut summary = Summary::default();
-        summary.add(done.convert());
-        self.work.close(&summary.clone().into(), &run, &directory, None)?;
+        // A replay is no sweep, so it ends as its seed does.
+        let mut summary = FullSummary::from(Summary::default());
+        summary.unchecked = Unchecked::Allow;
+        summary.add(done);
+        self.work.close(&summary, &run, &directory, None)?;
         answered?;
 
         drop(reference);
@@ -222,7 +225,7 @@ impl Replay {
         self.sql.iter().try_for_each(|query| sql::check(query))
     }
 
-    fn node(&self, plan: &Plan) -> Result<Option<u32>, Failure> {
+    fn node(&self, plan: &FullPlan) -> Result<Option<u32>, Failure> {
         let nodes = plan.cluster.nodes;
         match &self.node {
             None => Ok(None),
@@ -270,7 +273,7 @@ impl Replay {
             report.fingerprint,
         ));
         report.observed.resumes.iter().for_each(|resumed| say(format!("  {}", resumed.line())));
-        report.thinning().into_iter().for_each(|how| say(format!("  {how}")));
+
         say(format!("files: {files}"));
         if let Some(Found { number, line }) = moment {
             say(format!("event {number}: {line}"));
@@ -287,7 +290,7 @@ impl Replay {
             return self.of_directory(project, path);
         }
         if path.is_file() {
-            let plan = plan::read(path).map_err(Failure::usage)?;
+            let plan = FullPlan::open(path).map_err(Failure::usage)?;
             let beside = path.parent().unwrap_or(Path::new(".")).to_path_buf();
             // A plan that was kept has its inputs beside it.
             let (data, source, scenario) =
@@ -327,20 +330,20 @@ impl Replay {
     fn of_scenario(&self, project: &Project, seed: u64) -> Result<Subject, Failure> {
         let generator = fuzz::Generator::named(&self.what);
         let scenario = match generator {
-            Some(generator) => generator.scenario(seed, &project.root).map_err(Failure::harness)?.into(),
+            Some(generator) => generator.scenario_full(seed, &project.root).map_err(Failure::harness)?.into(),
             None => super::scenario(project, &self.what)?,
         };
         scenario.picked_options().iter().for_each(note);
-        let name = if generator.is_some() { scenario.name.clone() } else { project.argument(&scenario) };
+        let name = if generator.is_some() { scenario.name.clone() } else { project.selector(&scenario) };
         Ok(Subject {
-            plan: Plan::resolve_as(&scenario, seed, self.work.profile),
+            plan: FullPlan::resolve_as(&scenario, seed, self.work.profile),
             text: generator.map(|generator| generator.text(seed)),
             data: scenario.directory.clone(),
             source: project.shown(&scenario.directory.join(format!("{}.toml", scenario.name))),
             command: command(&["replay", &name, "--seed", &seed.to_string()])
                 + &argument(self.work.profile)
                 + &self.self_test(),
-            scenario: Some(scenario.base),
+            scenario: Some(scenario),
             before: None,
         })
     }
@@ -355,7 +358,7 @@ impl Replay {
             )));
         }
         repro.advice(&directory, &project.build()).iter().for_each(note);
-        let plan = plan::read(&directory.join(PLAN)).map_err(Failure::usage)?;
+        let plan = FullPlan::open(&directory.join(PLAN)).map_err(Failure::usage)?;
         let found = inputs::find(project, &directory, &repro, &plan).map_err(Failure::usage)?;
         found.changed.iter().for_each(note);
 
@@ -452,7 +455,7 @@ impl Subject {
         let missing = self.plan.loads().into_iter().find(|(_, file)| !data_file(&self.data, file).is_file());
         let Some((line, file)) = missing else { return Ok(()) };
         let message = format!(
-            "there is no file {}: the step of line {line} of {} loads it; data files are relative to the scenario",
+            "there is no file {}: the step of {line} of {} loads it; data files are relative to the scenario",
             self.data.join(file).display(),
             self.source,
         );
@@ -461,14 +464,14 @@ impl Subject {
 }
 
 /// Whether the plan is exactly what the scenario says for its seed.
-fn is_of(plan: &Plan, scenario: &Scenario) -> bool {
-    Plan::resolve_as(scenario, plan.seed, plan.profile) == *plan
+fn is_of(plan: &FullPlan, scenario: &FullScenario) -> bool {
+    FullPlan::resolve_as(scenario, plan.seed, plan.profile) == *plan
 }
 
 /// The scenario that a plan was made of, if it is still there, and its file.
-fn scenario_of(project: &Project, plan: &Plan) -> Option<(Scenario, String)> {
+fn scenario_of(project: &Project, plan: &FullPlan) -> Option<(FullScenario, String)> {
     let files = project.select(std::slice::from_ref(&plan.scenario)).ok()?;
-    let scenario = project.read(&files).ok()?.pop()?;
+    let scenario = project.read_full(&files).ok()?.pop()?;
     let file = project.shown(files.first()?);
     Some((scenario, file))
 }

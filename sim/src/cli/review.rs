@@ -92,7 +92,7 @@ impl Review {
         // An invalid scenario is an error, because its snapshots are unknown.
         let project = project()?;
         let scenarios = scenarios(&project, &[])?;
-        let files = orphans::snapshots(&project, &Vec::from_iter(scenarios.iter().map(|one| &one.base)));
+        let files = orphans::snapshots(&project, &Vec::from_iter(&scenarios));
 
         let mut answers = self.answers();
         let mut removed = 0;

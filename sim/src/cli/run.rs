@@ -2,6 +2,7 @@
 
 mod again;
 mod costs;
+mod demands;
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -21,14 +22,15 @@ use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::plan::tolerance::dropped_checks;
 use crate::report::directory::RunFile;
-use crate::report::full::FullSummary;
+use crate::report::full::{FullSummary, Unchecked};
+use crate::report::known;
 use crate::report::progress::Progress;
 use crate::report::summary::Done;
 use crate::report::text::counted;
+use crate::scenario::FullScenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
-use crate::scenario::{FullScenario, Scenario};
-use crate::sweep::batch::{self, Snapshots, Sweep};
+use crate::sweep::batch::{self, FullSweep, Snapshots};
 use crate::sweep::mode::Mode;
 use crate::sweep::process::total_cpu_ms;
 use crate::sweep::project::{Project, absolute};
@@ -116,7 +118,7 @@ impl Run {
             project_for(&self.scenarios).or_else(|none| if self.generator.is_some() { here() } else { Err(none) })?;
         let scenarios = match self.generator {
             // What all of them have in common.
-            Some(generator) => vec![generator.scenario(0, &project.root).map_err(Failure::harness)?.into()],
+            Some(generator) => vec![generator.scenario_full(0, &project.root).map_err(Failure::harness)?],
             None => self.runnable(scenarios(&project, &self.scenarios)?)?,
         };
         let choice = self.choose(&project, &scenarios)?;
@@ -175,8 +177,7 @@ impl Run {
     /// Runs the seeds of `choice`. It has an entry for each failure of `again`, or else for each scenario.
     fn sweep(&self, project: Project, scenarios: Vec<FullScenario>, choice: &Choice, again: Option<&Again>) -> Ended {
         let picked: Vec<String> = scenarios.iter().flat_map(FullScenario::picked_options).collect();
-        let (scenarios, phases): (Vec<Scenario>, Vec<_>) =
-            scenarios.into_iter().map(|full| (full.base, full.phases)).unzip();
+
         if self.update_snapshots && self.work.profile != Profile::Default {
             return Err(Failure::usage("--update-snapshots goes with the default profile: snapshots must hold for it"));
         }
@@ -189,11 +190,13 @@ impl Run {
         collector.check().map_err(Failure::usage)?;
         // An update must not pass without the snapshots of a scenario that failed.
         let mut summary = empty_summary(&project, &scenarios, self.strictness.denies_known() || self.update_snapshots)?;
+        self.list_demands(&scenarios, &mut summary);
         let excused = summary.excused();
         let junit = report_file("--junit", self.junit.as_deref())?;
         let stop = stop_on_signals()?;
         let directory = self.work.directory(&project)?;
-        let sweep = Sweep { generated: self.generator.is_some(), ..self.work.sweep(&project, &scenarios, &directory)? };
+        let sweep =
+            FullSweep { generated: self.generator.is_some(), ..self.work.sweep(&project, &scenarios, &directory)? };
         let run = RunFile {
             v: 1,
             command: self.command(choice),
@@ -226,7 +229,7 @@ impl Run {
         let has_run: Vec<AtomicBool> = choice.seeds.iter().map(|_| AtomicBool::new(false)).collect();
         let goes_on = |index: usize, done: &Done<FullReport>| {
             has_run[index].store(done.report.outcome != Outcome::Interrupted, Ordering::Relaxed);
-            let is_excused = excused.iter().any(|entry| entry.matches(&done.report.signature));
+            let is_excused = known::cover(&excused, &done.scenario, &done.report);
             !self.fail_fast || is_excused || !self.fails(done, &scenarios)
         };
 
@@ -246,7 +249,7 @@ impl Run {
             if said.is_ok() {
                 said = format.seed(&done);
             }
-            summary.add(done.convert());
+            summary.add(done);
             progress.tick(summary.seeds(), summary.base.failed());
         });
         progress.finish();
@@ -272,15 +275,8 @@ impl Run {
         files.lines = [picked, collector.remarks(self.work.verbose), files.lines].concat();
         let has_stopped = self.fail_fast && summary.decisive().failed() > 0;
         if writes_snapshots && may_write && !has_stopped && self.shard.is_none_or(|shard| shard.part == 1) {
-            for (index, (scenario, phases)) in scenarios.iter().zip(&phases).enumerate() {
-                self.check_costs(
-                    &sweep,
-                    (index, collector.project_of(scenario)),
-                    phases,
-                    &stop,
-                    &mut summary,
-                    &mut files,
-                )?;
+            for (index, scenario) in scenarios.iter().enumerate() {
+                self.check_costs(&sweep, (index, collector.project_of(scenario)), &stop, &mut summary, &mut files)?;
             }
         }
         let run = RunFile { interrupted: stop.load(Ordering::Relaxed), ..run };
@@ -312,8 +308,8 @@ impl Run {
     }
 
     /// Whether this seed alone fails the sweep.
-    fn fails(&self, done: &Done<FullReport>, scenarios: &[Scenario]) -> bool {
-        let pins = |scenario: &Scenario| scenario.name == done.scenario && scenario.seeds.contains(&done.seed);
+    fn fails(&self, done: &Done<FullReport>, scenarios: &[FullScenario]) -> bool {
+        let pins = |scenario: &FullScenario| scenario.name == done.scenario && scenario.seeds.contains(&done.seed);
         match done.report.outcome {
             Outcome::Pass => false,
             Outcome::Vacuous => !self.strictness.policy().allow_vacuous || scenarios.iter().any(pins),
@@ -330,8 +326,8 @@ impl Run {
         let all = |seeds: Seeds| vec![seeds; scenarios.len()];
         let with_pinned = |fresh: RangeInclusive<u64>| -> Vec<Seeds> {
             // An update runs every cell of a matrix: each has its own fill snapshot, and all must agree on the result.
-            let cells = |one: &Scenario| (1..=one.cells.len() as u64).filter(|_| self.update_snapshots);
-            let pinned = |one: &Scenario| one.seeds.iter().copied().chain(cells(one)).collect::<Vec<_>>();
+            let cells = |one: &FullScenario| (1..=one.cells.len() as u64).filter(|_| self.update_snapshots);
+            let pinned = |one: &FullScenario| one.seeds.iter().copied().chain(cells(one)).collect::<Vec<_>>();
             scenarios.iter().map(|one| Seeds::with_pinned(&pinned(one), fresh.clone())).collect()
         };
         let many = match &self.seeds {
@@ -393,6 +389,11 @@ impl Run {
         words.extend(self.fail_fast.then(|| "--fail-fast".to_string()));
         words.extend(self.update_snapshots.then(|| "--update-snapshots".to_string()));
         words.extend(self.strictness.policy().arguments().into_iter().map(str::to_string));
+        match self.strictness.unchecked() {
+            Unchecked::Allow => words.extend(["--allow", "unchecked"].map(String::from)),
+            Unchecked::Deny => words.extend(["--deny", "unchecked"].map(String::from)),
+            Unchecked::OfItsSeeds => {}
+        }
         if self.strictness.denies_known() {
             words.extend(DENY_KNOWN.map(String::from));
         }

@@ -10,13 +10,14 @@ use serde_json::{Map, Value};
 
 use super::{DENY_KNOWN, Failure, Format, Work, empty_summary, note, say, write_junit};
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::report::directory::RunFile;
 use crate::report::full::FullSummary;
 use crate::report::progress::Progress;
 use crate::report::summary::{Done, Summary};
 use crate::report::text::seconds;
-use crate::scenario::Scenario;
-use crate::sweep::batch::{Sweep, argument};
+use crate::scenario::FullScenario;
+use crate::sweep::batch::{FullSweep, argument};
 use crate::sweep::seeds::Shard;
 use crate::text::command;
 
@@ -32,7 +33,7 @@ pub(super) struct Deny {
 pub(super) struct Reporter<'a> {
     pub(super) summary: FullSummary,
     work: &'a Work,
-    sweep: &'a Sweep<'a>,
+    sweep: &'a FullSweep<'a>,
     run: RunFile,
     junit: Option<File>,
     started: Instant,
@@ -45,13 +46,14 @@ impl<'a> Reporter<'a> {
     /// Prepares the run directory. `words` and `shard` are the arguments that repeat the search.
     pub(super) fn open(
         work: &'a Work,
-        sweep: &'a Sweep<'a>,
+        sweep: &'a FullSweep<'a>,
         mut words: Vec<String>,
         shard: Option<Shard>,
         junit: Option<File>,
         deny: &Deny,
     ) -> Result<Reporter<'a>, Failure> {
-        let summary = empty_summary(sweep.project, sweep.scenarios, deny.deny.is_some())?;
+        let mut summary = empty_summary(sweep.project, &sweep.scenarios, deny.deny.is_some())?;
+        summary.is_search = true;
         if summary.denies_known {
             words.extend(DENY_KNOWN.map(String::from));
         }
@@ -88,23 +90,23 @@ impl<'a> Reporter<'a> {
     }
 
     /// Adds the cells and pinned seeds of a scenario that was read after the start.
-    pub(super) fn introduce(&mut self, scenario: &Scenario) {
-        for (name, cells) in Summary::of(std::slice::from_ref(scenario)).cells {
+    pub(super) fn introduce(&mut self, scenario: &FullScenario) {
+        for (name, cells) in Summary::of_full(std::slice::from_ref(scenario)).cells {
             self.summary.base.cells.entry(name).or_insert(cells);
         }
         self.summary.base.scenarios.entry(scenario.name.clone()).or_default().pinned.clone_from(&scenario.seeds);
     }
 
     /// Adds a run. Its JSON line also gets the fields of the object `more`.
-    pub(super) fn add(&mut self, done: Done, more: Value) {
+    pub(super) fn add(&mut self, done: Done<FullReport>, more: Value) {
         if self.work.format == Format::Json {
-            let line = done.json().and_then(|line| serde_json::from_str::<Map<String, Value>>(&line));
+            let line = done.json_full().and_then(|line| serde_json::from_str::<Map<String, Value>>(&line));
             let mut line = line.expect("the line of a seed is a JSON object");
             line.extend(more.as_object().cloned().unwrap_or_default());
             say(Value::Object(line));
         } else if done.report.outcome != Outcome::Pass && self.announced.insert(done.report.signature.clone()) {
             let after = seconds(self.started.elapsed().as_millis() as u64);
-            let label = if self.summary.is_known(&done.report.signature) { "KNOWN" } else { "FOUND" };
+            let label = if self.summary.is_known(&done) { "KNOWN" } else { "FOUND" };
             self.progress
                 .suspend(|| say(format!("{label} after {after}: {}\n      {}", done.report.signature, done.replay)));
         }

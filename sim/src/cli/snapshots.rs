@@ -1,15 +1,16 @@
 //! What `sim run` does with the snapshots that its seeds produced, and what it prints about them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use crate::outcome::full::FullReport;
 use crate::report::full::FullSummary;
 use crate::report::policy::{Policy, unreviewed};
 use crate::report::resumes::Resumes;
 use crate::report::summary::{Done, OfScenario};
-use crate::scenario::Scenario;
+use crate::scenario::FullScenario;
 use crate::sweep::orphans;
-use crate::sweep::project::{Project, file_of};
+use crate::sweep::project::Project;
 use crate::sweep::update::{Destination, Produced};
 use crate::text::{command, counted, near};
 
@@ -22,10 +23,8 @@ pub(super) struct Collector<'a> {
     /// The project of the working directory.
     project: &'a Project,
     destination: Destination,
-    scenarios: BTreeMap<&'a str, Produced<'a>>,
+    scenarios: BTreeMap<&'a str, Produced<'a, FullScenario>>,
     resumes: Resumes,
-    /// A line for each scenario that was checked less because of its size.
-    thinned: BTreeSet<String>,
 }
 
 /// What was done at the end of a sweep.
@@ -40,14 +39,16 @@ pub(super) struct Written {
 }
 
 impl<'a> Collector<'a> {
-    pub(super) fn new(project: &'a Project, scenarios: &'a [Scenario], destination: Destination) -> Collector<'a> {
-        let scenarios =
-            scenarios.iter().map(|one| (one.name.as_str(), Produced::bound_for(one, destination))).collect();
-        Collector { project, destination, scenarios, resumes: Resumes::default(), thinned: BTreeSet::new() }
+    pub(super) fn new(project: &'a Project, scenarios: &'a [FullScenario], destination: Destination) -> Collector<'a> {
+        let scenarios = scenarios
+            .iter()
+            .map(|one| (one.name.as_str(), Produced::bound_for(one, Cow::Borrowed(one), destination)))
+            .collect();
+        Collector { project, destination, scenarios, resumes: Resumes::default() }
     }
 
     /// The project that has the scenario's snapshots.
-    pub(super) fn project_of(&self, scenario: &Scenario) -> Option<&Project> {
+    pub(super) fn project_of(&self, scenario: &FullScenario) -> Option<&Project> {
         self.scenarios.get(scenario.name.as_str())?.project.as_ref()
     }
 
@@ -63,7 +64,6 @@ impl<'a> Collector<'a> {
 
     /// Adds a seed. In an update, a seed fails if it disagrees with an earlier one.
     pub(super) fn add(&mut self, done: Done<FullReport>) -> Done<FullReport> {
-        self.thinned.extend(done.report.thinning().map(|how| format!("{}: {how}", done.scenario)));
         let produced = self.scenarios.get_mut(done.scenario.as_str());
         if produced.is_some() {
             self.resumes.add(&done, "another fault");
@@ -87,7 +87,7 @@ impl<'a> Collector<'a> {
         if !verbose && self.scenarios.len() > 1 && lines.len() > LISTED_RESUMES {
             lines = vec![format!("  fills resumed at {} places; --verbose lists their ranges", lines.len())];
         }
-        lines.extend(self.thinned.iter().cloned());
+
         lines.extend(remarks(self.project, &Vec::from_iter(self.scenarios.values().map(|one| one.scenario))));
         lines
     }
@@ -111,7 +111,7 @@ impl<'a> Collector<'a> {
                     0
                 }
             };
-            totals.file = self.project.shown(&file_of(produced.scenario));
+            totals.file = self.project.shown(&produced.scenario.file());
             totals.unreviewed = produced.missing().iter().map(|file| self.project.shown(file)).collect();
             let is_missing = !totals.unreviewed.is_empty();
             if is_missing && produced.project.is_none() {
@@ -123,7 +123,7 @@ impl<'a> Collector<'a> {
                 pending += count;
                 to_review.push(produced.scenario);
             } else if is_missing && produced.project.is_some() && produced.obstacle(&ran, policy).is_none() {
-                to_update.push(self.project.argument(produced.scenario));
+                to_update.push(self.project.selector(produced.scenario));
             }
         }
         if !to_update.is_empty() {
@@ -132,8 +132,8 @@ impl<'a> Collector<'a> {
         }
         if pending > 0 {
             let mut words = vec!["review".to_string()];
-            if !self.project.is_current() || !to_review.iter().all(|one| self.project.has(one)) {
-                words.extend(to_review.iter().map(|one| self.project.argument(one)));
+            if !self.project.is_current() || !to_review.iter().all(|one| self.project.contains(one)) {
+                words.extend(to_review.iter().map(|one| self.project.selector(one)));
             }
             written.next.push(format!(
                 "to accept or reject {}: {}",
@@ -147,7 +147,7 @@ impl<'a> Collector<'a> {
     /// Writes the changes of one scenario. Returns how many files it wrote.
     fn write(
         &self,
-        produced: &Produced<'_>,
+        produced: &Produced<'_, FullScenario>,
         totals: &OfScenario,
         policy: Policy,
         lines: &mut Vec<String>,
@@ -185,11 +185,11 @@ impl<'a> Collector<'a> {
 }
 
 /// The project's snapshots without a scenario.
-pub(super) fn remarks(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
+pub(super) fn remarks(project: &Project, scenarios: &[&FullScenario]) -> Vec<String> {
     if scenarios.is_empty() { Vec::new() } else { orphans::warnings(project, scenarios) }
 }
 
-fn outside(produced: &Produced<'_>) -> String {
-    let file = near(&file_of(produced.scenario));
+fn outside(produced: &Produced<'_, FullScenario>) -> String {
+    let file = near(&produced.scenario.file());
     format!("{file} has no snapshots: it must be in a folder `scenarios`, under a name that no other scenario has")
 }

@@ -20,14 +20,17 @@ use self::queue::{Queue, Taken};
 use self::trial::{Explorer, Found, FullKind, Trial, Verdict};
 use crate::draw::Draws;
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::injected::Point;
 use crate::outcome::report::SeedReport;
 pub use crate::plan::tolerance;
 use crate::report::search::Explored;
 use crate::report::summary::Done;
 use crate::run::fork::Fork;
-use crate::sweep::batch::{KEPT, Recording, Sweep};
-use crate::sweep::case::{Case, Keeper};
+use crate::sweep::batch::Sweep;
+use crate::sweep::batch::{FullSweep, KEPT, Recording};
+use crate::sweep::case::Case;
+use crate::sweep::case::{FullCase, Keeper};
 use crate::sweep::forks::{Forks, Lost, confirmed};
 use crate::sweep::pool;
 
@@ -37,6 +40,11 @@ const BATCH_MAX: usize = 256;
 
 /// Runs a case and also returns its points. Neither the case nor the report keeps them.
 pub fn run_listing(sweep: &Sweep<'_>, case: &Case<'_>, stop: &AtomicBool) -> (SeedReport, Vec<Point>) {
+    let (report, points) = list_points(&sweep.settings(), &case.into(), stop);
+    (report.into(), points)
+}
+
+pub(crate) fn list_points(sweep: &FullSweep<'_>, case: &FullCase<'_>, stop: &AtomicBool) -> (FullReport, Vec<Point>) {
     let mut listing = case.clone();
     listing.plan.list_points = true;
     let mut report = sweep.run_case(&listing, &Recording::default(), stop);
@@ -96,7 +104,7 @@ impl<'a> Exploration<'a> {
     }
 
     /// The estimated CPU time of the planned trials with one fault. `base` is the run that listed `points`.
-    pub(crate) fn estimate_ms(&self, sweep: &Sweep<'_>, base: &SeedReport, points: &[Point]) -> u64 {
+    pub(crate) fn estimate_ms(&self, sweep: &FullSweep<'_>, base: &SeedReport, points: &[Point]) -> u64 {
         let is_forked = self.forks(sweep).is_some();
         let agenda = self.agenda();
         let starts = agenda.levels[0].queue.iter().map(|trial| if is_forked { trial.first_point() } else { 0 });
@@ -116,6 +124,16 @@ impl<'a> Exploration<'a> {
         may_start: impl Fn() -> bool + Sync,
         mut hear: impl FnMut(&Trial, Done),
     ) -> Result<(), String> {
+        self.run_full(&sweep.settings(), stop, may_start, |trial, done| hear(trial, done.convert()))
+    }
+
+    pub(crate) fn run_full(
+        &self,
+        sweep: &FullSweep<'_>,
+        stop: &AtomicBool,
+        may_start: impl Fn() -> bool + Sync,
+        mut hear: impl FnMut(&Trial, Done<FullReport>),
+    ) -> Result<(), String> {
         let keeper = Keeper::new(KEPT, u64::MAX);
         let forks = self.forks(sweep);
         let goes_on = || !stop.load(Ordering::Relaxed) && may_start() && self.agenda().has_work();
@@ -132,16 +150,16 @@ impl<'a> Exploration<'a> {
     /// Runs a trial in a fork. A fresh worker runs it if there is no fork, or to confirm a failure.
     fn report(
         &self,
-        sweep: &Sweep<'_>,
+        sweep: &FullSweep<'_>,
         forks: Option<&Forks>,
-        case: &Case<'_>,
+        case: &FullCase<'_>,
         trial: &Trial,
         stop: &AtomicBool,
-    ) -> SeedReport {
+    ) -> FullReport {
         let list_points = trial.depth() < self.depth;
         let fork = Fork { list_points, ..self.explorer.fork(trial) };
         let forked = forks.map_or(Err(Lost::default()), |forks| forks.run(&fork, stop));
-        match forked.map(|report| SeedReport::from(sweep.checked(case, report.into()))) {
+        match forked.map(|report| sweep.checked(case, report)) {
             Ok(report) if !self.explorer.has_failed(&report) => report,
             forked => {
                 let mut fresh = case.clone();
@@ -153,13 +171,13 @@ impl<'a> Exploration<'a> {
 
     fn run_trial(
         &self,
-        sweep: &Sweep<'_>,
+        sweep: &FullSweep<'_>,
         forks: Option<&Forks>,
         trial: &Trial,
         keeper: &Keeper,
         stop: &AtomicBool,
-    ) -> Option<Done> {
-        let case = self.explorer.case(Some(trial));
+    ) -> Option<Done<FullReport>> {
+        let mut case = self.explorer.case_full(Some(trial));
         let goes_deeper = trial.depth() < self.depth;
         let mut report = self.report(sweep, forks, &case, trial, stop);
         let points = std::mem::take(&mut report.points);
@@ -167,6 +185,7 @@ impl<'a> Exploration<'a> {
             return None;
         }
         let verdict = self.explorer.assess(Some(trial), &mut report);
+        let report = sweep.first_wrong_state(&mut case, report, stop);
         let (done, kept) = sweep.conclude(&case, report, keeper, stop);
         let mut agenda = self.agenda();
         agenda.levels[trial.depth() - 1].count(trial, verdict);
@@ -179,8 +198,8 @@ impl<'a> Exploration<'a> {
         Some(done)
     }
 
-    fn forks(&self, sweep: &Sweep<'_>) -> Option<Forks> {
-        Forks::of_case(sweep, &self.explorer.case(None)).filter(|_| self.may_fork)
+    fn forks(&self, sweep: &FullSweep<'_>) -> Option<Forks> {
+        Forks::of_case(sweep, &self.explorer.case_full(None)).filter(|_| self.may_fork)
     }
 
     fn agenda(&self) -> MutexGuard<'_, Agenda> {
@@ -241,17 +260,17 @@ mod tests {
     use super::points::tests::points;
     use super::trial::Settings;
     use super::*;
-    use crate::plan::Plan;
+    use crate::plan::FullPlan;
     use crate::sweep::batch::Snapshots;
     use crate::sweep::seeds::Shard;
 
     fn explorer(shard: Option<Shard>) -> Explorer<'static> {
         let text = "# Goal.\ntitle = \"x\"\n[expect]\nholds = [\"SELECT 1\"]\n";
-        let scenario =
-            crate::scenario::parse(text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"));
-        let (plan, scenario) = (Plan::resolve(&scenario, 1), Cow::Owned(scenario));
-        let case = Case { scenario, generator: None, plan, variant: None, snapshots: Snapshots::Compare };
-        Explorer::new(case, Settings { shard, ..Settings::default() })
+        let scenario = crate::scenario::FullScenario::parse(text, "x.toml", "x", Path::new("."))
+            .unwrap_or_else(|err| panic!("{err}"));
+        let (plan, scenario) = (FullPlan::resolve(&scenario, 1), Cow::Owned(scenario));
+        let case = FullCase { scenario, generator: None, plan, variant: None, snapshots: Snapshots::Compare };
+        Explorer::of(case, Settings { shard, ..Settings::default() })
     }
 
     #[test]
@@ -288,9 +307,9 @@ mod tests {
         let (explorer, all) = (explorer(None), points(&[(1, "after fsync of sst"), (2, "after fsync of sst")]));
         let (_, first) = explorer.first_trials(&all).trials.remove(0);
         let (_, second) = explorer.second_trials(&first, &all).trials.pop().unwrap();
-        let case = explorer.case(Some(&second));
+        let case = explorer.case_full(Some(&second));
         assert_eq!(case.variant.as_deref(), Some("power_loss-1-transfer_leader-2"));
-        assert_eq!(case.plan.branches[0], explorer.case(Some(&first)).plan.branches[0]);
-        assert_eq!(Plan::read(&case.plan.to_toml().unwrap(), "plan.toml").ok(), Some(case.plan));
+        assert_eq!(case.plan.branches[0], explorer.case_full(Some(&first)).plan.branches[0]);
+        assert_eq!(FullPlan::read(&case.plan.to_toml().unwrap(), "plan.toml").ok(), Some(case.plan));
     }
 }

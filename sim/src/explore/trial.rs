@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{points, tolerance};
+use super::points;
 use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
@@ -17,6 +17,7 @@ use crate::scenario::period::Period;
 use crate::scenario::target::{Regions, Target};
 use crate::sweep::batch::Snapshots;
 use crate::sweep::case::Case;
+use crate::sweep::case::FullCase;
 use crate::sweep::seeds::Shard;
 
 /// A node that is down for this long is back before an election.
@@ -106,7 +107,7 @@ pub enum Verdict {
 /// Makes the trials of one seed of one scenario.
 #[derive(Debug)]
 pub struct Explorer<'a> {
-    base: Case<'a>,
+    base: FullCase<'a>,
     settings: Settings,
     kinds: Vec<FullKind>,
 }
@@ -187,9 +188,13 @@ impl Trial {
 
 impl<'a> Explorer<'a> {
     /// Explores `base`. A generated scenario holds under any fault, so only a written one is [relaxed](tolerance::relax).
-    pub fn new(mut base: Case<'a>, settings: Settings) -> Explorer<'a> {
+    pub fn new(base: Case<'a>, settings: Settings) -> Explorer<'a> {
+        Explorer::of((&base).into(), settings)
+    }
+
+    pub(crate) fn of(mut base: FullCase<'a>, settings: Settings) -> Explorer<'a> {
         if base.generator.is_none() {
-            tolerance::relax(&mut base.plan);
+            base.plan.relax();
             base.variant = Some("base".to_string());
         }
         base.snapshots = Snapshots::Ignore;
@@ -206,6 +211,10 @@ impl<'a> Explorer<'a> {
 
     /// The case of a trial, or without one the case that has no further fault.
     pub fn case(&self, trial: Option<&Trial>) -> Case<'a> {
+        self.case_full(trial).into()
+    }
+
+    pub(crate) fn case_full(&self, trial: Option<&Trial>) -> FullCase<'a> {
         let mut case = self.base.clone();
         if let Some(trial) = trial {
             case.plan.branches.extend(self.fork(trial).branches);
@@ -243,7 +252,7 @@ impl<'a> Explorer<'a> {
 
     /// Makes the report of a run that is vacuous or inconclusive a pass, and names the points in that of a failure.
     pub fn assess(&self, trial: Option<&Trial>, report: &mut SeedReport) -> Verdict {
-        // A step may need the sick node. The oracle `availability` has checked the work that does not.
+        // A step may need the sick node. The oracle `availability` has checked the step, and the work that does not.
         let is_sick = trial.is_some_and(|trial| trial.injections().any(|one| one.kind.base().is_none()));
         let is_late = report.outcome == Outcome::Liveness
             && !matches!(Cause::of(&report.signature), Cause::Oracle(..) | Cause::Convergence(_));
@@ -265,7 +274,7 @@ impl<'a> Explorer<'a> {
     }
 
     fn is_inconclusive(&self, report: &SeedReport) -> bool {
-        self.base.generator.is_none() && tolerance::is_inconclusive(&self.base.plan, report)
+        self.base.generator.is_none() && self.base.plan.is_inconclusive(report)
     }
 
     fn trials(&self, points: &[&Point], first: Option<&Injection>, shard: Option<Shard>) -> Found {

@@ -1,6 +1,6 @@
 //! Generated scenarios: a seed is a whole scenario.
 //!
-//! Both generators build a [`Scenario`]. It is printed and parsed again before it runs, so the file is the run.
+//! Both generators build a [`FullScenario`]. It is printed and parsed again before it runs, so the file is the run.
 
 mod long;
 pub mod swarm;
@@ -8,7 +8,8 @@ pub mod swarm;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::scenario::{Scenario, parse, write};
+use crate::scenario::Scenario;
+use crate::scenario::{FullScenario, write};
 pub(crate) use swarm::options::extreme_options;
 pub(crate) use swarm::vary;
 
@@ -82,12 +83,16 @@ impl Generator {
 
     /// The scenario of `seed`, as if it had been read from a file in `directory`.
     pub fn scenario(self, seed: u64, directory: &Path) -> Result<Scenario, String> {
+        self.scenario_full(seed, directory).map(|full| Scenario::from(&full))
+    }
+
+    pub(crate) fn scenario_full(self, seed: u64, directory: &Path) -> Result<FullScenario, String> {
         let wrong = |err| {
             let number = seed.to_string();
             let print = crate::text::command(&[self.command(), &["--print", number.as_str()][..]].concat());
             format!("the generated scenario of seed {seed} is invalid (`{print}` shows it)\n{err}")
         };
-        parse(&self.text(seed), self.file(), self.name(), directory).map_err(wrong)
+        FullScenario::parse(&self.text(seed), self.file(), self.name(), directory).map_err(wrong)
     }
 }
 
@@ -101,9 +106,9 @@ pub fn text(seed: u64) -> String {
     Generator::Long.text(seed)
 }
 
-fn printed(drawn: Scenario, goal: String, seed: u64) -> String {
-    let scenario = Scenario { goal, title: format!("generated with seed {seed}"), seeds: vec![seed], ..drawn };
-    write::text(&scenario).expect("the generators draw only values that TOML can hold")
+fn printed(drawn: FullScenario, goal: String, seed: u64) -> String {
+    let scenario = FullScenario { goal, title: format!("generated with seed {seed}"), seeds: vec![seed], ..drawn };
+    write::text_full(&scenario).expect("the generators draw only values that TOML can hold")
 }
 
 /// ` WITH (a = 1, b = 2)`, or nothing.

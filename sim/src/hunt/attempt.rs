@@ -9,7 +9,7 @@ use super::recipe::{Recipe, takes_faults};
 use super::schedule::{Source, Ticket};
 use super::supply::{Origin, Run, Task};
 use super::vary::{self, Trail};
-use super::{Hunt, News};
+use super::{FullNews, Hunt};
 use crate::bits::Bits;
 use crate::draw::Draws;
 use crate::explore::trial::{self, Explorer, Trial, Verdict};
@@ -23,9 +23,9 @@ use crate::report::summary::Done;
 use crate::run::Requests;
 use crate::scenario::fault::Profile;
 use crate::sweep::batch::{Recording, SelfTests};
-use crate::sweep::case::Case;
+use crate::sweep::case::FullCase;
 use crate::sweep::process::Keep;
-use crate::sweep::project::{absolute, file_of};
+use crate::sweep::project::absolute;
 use crate::sweep::worker::WALL_LIMIT;
 
 /// A written or long scenario may take this part of the hunt's time,
@@ -39,7 +39,7 @@ const GRACE: Duration = Duration::from_secs(3);
 
 /// A run that is ready to start.
 struct Attempt {
-    case: Case<'static>,
+    case: FullCase<'static>,
     /// The same run as the corpus would store it.
     recipe: Arc<Recipe>,
     order: Option<Order>,
@@ -53,11 +53,11 @@ enum Unprepared {
     /// A variation is invalid, or an entry is outdated.
     Skipped,
     /// A generator has failed.
-    Invalid(Box<Done>),
+    Invalid(Box<Done<FullReport>>),
 }
 
 impl Attempt {
-    fn new(case: Case<'static>, recipe: Recipe) -> Attempt {
+    fn new(case: FullCase<'static>, recipe: Recipe) -> Attempt {
         Attempt { case, recipe: Arc::new(recipe), order: None, explorer: None, trial: None, lists_points: false }
     }
 
@@ -82,16 +82,16 @@ impl Attempt {
 }
 
 impl Hunt<'_> {
-    pub(super) fn work(&self, ticket: Ticket, Task { run, scenario }: Task) -> Option<News> {
+    pub(super) fn work(&self, ticket: Ticket, Task { run, scenario }: Task) -> Option<FullNews> {
         let source = ticket.source;
         let count = |counts: Hunted| self.state().count(ticket, scenario, counts);
-        let attempt = match self.prepare(run) {
+        let mut attempt = match self.prepare(run) {
             Ok(attempt) => attempt,
             Err(Unprepared::Skipped) => return None,
             Err(Unprepared::Invalid(done)) => {
-                self.note_failure(&done.report.signature);
+                self.note_failure(&done.scenario, &done.report);
                 count(Hunted { runs: 1, failed: 1, ..Hunted::default() });
-                return Some(News::Ran { source, faults: Vec::new(), done });
+                return Some(FullNews::Ran { source, faults: Vec::new(), done });
             }
         };
 
@@ -106,19 +106,28 @@ impl Hunt<'_> {
         }
 
         // A worker that died has not reported its CPU time.
-        let cpu_ms = if report.cpu_ms > 0 { report.cpu_ms } else { began.elapsed().as_millis() as u64 };
+        let mut cpu_ms = if report.cpu_ms > 0 { report.cpu_ms } else { began.elapsed().as_millis() as u64 };
         // A worker that had to be killed has not reported its progress.
         let hangs = limit >= RUN_MIN && report.observed.stood_still != Some(false);
         if report.signature == WALL_LIMIT && limit < wall && !hangs {
             count(Hunted { cpu_ms, cut_off: 1, ..Hunted::default() });
             return (limit == own_time)
-                .then(|| News::CutOff { after: limit, replay: self.replay_of_cut(attempt, report) });
+                .then(|| FullNews::CutOff { after: limit, replay: self.replay_of_cut(attempt, report) });
         }
 
-        let verdict = attempt.assess(&mut report);
+        let mut verdict = attempt.assess(&mut report);
         let new_coverage = self.learn(&attempt, &mut report, blocks, verdict, scenario);
+        if verdict == Verdict::Inconclusive
+            && let Some((written, again)) = self.as_written(&attempt.recipe, limit)
+        {
+            cpu_ms += again.cpu_ms;
+            if matches!(again.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Panic | Outcome::Snapshot) {
+                (attempt, report, verdict) = (written, again, Verdict::Checked);
+            }
+        }
         if report.outcome != Outcome::Pass {
-            self.note_failure(&report.signature);
+            report = self.sweep.with_wall(own_time).first_wrong_state(&mut attempt.case, report, self.stop);
+            self.note_failure(&attempt.case.scenario.name, &report);
         }
         let failed = (report.outcome != Outcome::Pass).into();
         count(Hunted {
@@ -129,7 +138,18 @@ impl Hunt<'_> {
             cpu_ms,
             new_coverage,
         });
-        Some(News::Ran { source, faults: attempt.faults(), done: Box::new(self.conclude(attempt, report)) })
+        Some(FullNews::Ran { source, faults: attempt.faults(), done: Box::new(self.conclude(attempt, report)) })
+    }
+
+    /// A step may fail under other settings because of them, or because of a bug. The scenario as written decides.
+    fn as_written(&self, recipe: &Recipe, limit: Duration) -> Option<(Attempt, FullReport)> {
+        if recipe.settings.is_empty() {
+            return None;
+        }
+        let attempt =
+            self.of_recipe(Recipe { text: recipe.text.clone(), ..Recipe::written(&recipe.name, recipe.seed) }).ok()?;
+        let (report, _) = self.execute(&attempt, limit);
+        Some((attempt, report))
     }
 
     fn prepare(&self, run: Run) -> Result<Attempt, Unprepared> {
@@ -141,7 +161,7 @@ impl Hunt<'_> {
                     return Ok(attempt);
                 }
                 let whole_run = attempt.case.generator.is_some();
-                let explorer = Explorer::new(attempt.case, trial::Settings { whole_run, ..trial::Settings::default() });
+                let explorer = Explorer::of(attempt.case, trial::Settings { whole_run, ..trial::Settings::default() });
                 Ok(explored(Arc::new(explorer), None, true))
             }
             Run::Trial { explorer, trial, goes_deeper } => Ok(explored(explorer, Some(trial), goes_deeper)),
@@ -174,7 +194,7 @@ impl Hunt<'_> {
     }
 
     fn of_recipe(&self, recipe: Recipe) -> Result<Attempt, String> {
-        Ok(Attempt::new(recipe.case(self.sweep, &self.library)?, recipe))
+        Ok(Attempt::new(recipe.case(&self.sweep, &self.library)?, recipe))
     }
 
     /// The run that an order asks for. None: the draw gave no variation.
@@ -254,14 +274,14 @@ impl Hunt<'_> {
         state.guide.learn(order.as_ref(), Lesson { run, is_measured: code.is_some(), trail })
     }
 
-    fn conclude(&self, mut attempt: Attempt, report: FullReport) -> Done {
+    fn conclude(&self, mut attempt: Attempt, report: FullReport) -> Done<FullReport> {
         let placed = if report.outcome == Outcome::Pass { Ok(()) } else { self.place(&mut attempt) };
         let keeper = if attempt.case.variant.is_some() { &self.keeper_of_variants } else { &self.keeper };
-        let (done, kept) = self.sweep.conclude_full(&attempt.case, report, keeper, self.stop);
+        let (done, kept) = self.sweep.conclude(&attempt.case, report, keeper, self.stop);
         if let Err(message) = placed.and(kept) {
             self.state().trouble.get_or_insert(message);
         }
-        done.convert()
+        done
     }
 
     /// Writes a scenario that neither a file nor a generator gives into its run directory.
@@ -269,7 +289,7 @@ impl Hunt<'_> {
         let Some(text) = recipe.text.as_ref().filter(|_| case.generator.is_none()) else { return Ok(()) };
         let directory = self.sweep.directory.variant(&recipe.name, recipe.seed, case.variant.as_deref())?;
         case.scenario.to_mut().directory = absolute(&directory);
-        write(&file_of(&case.scenario), text)
+        write(&case.scenario.file(), text)
     }
 
     /// The command that repeats a run that was cut off. A variant needs a run directory for that.
@@ -285,7 +305,7 @@ impl Hunt<'_> {
 }
 
 fn explored(explorer: Arc<Explorer<'static>>, trial: Option<Trial>, lists_points: bool) -> Attempt {
-    let case = explorer.case(trial.as_ref());
+    let case = explorer.case_full(trial.as_ref());
     let seed = case.plan.seed;
     let base = match case.generator {
         Some(generator) => Recipe::generated(generator.name(), &generator.text(seed), seed),
@@ -301,7 +321,7 @@ fn invalid(generator: Generator, seed: u64, what: String) -> Unprepared {
         file: generator.file().to_string(),
         seed,
         cell: None,
-        report: SeedReport::failed(Outcome::Harness, "harness: invalid generated scenario", what),
+        report: SeedReport::failed(Outcome::Harness, "harness: invalid generated scenario", what).into(),
         directory: None,
         replay: crate::text::command(&["replay", generator.name(), "--seed", &seed.to_string()]),
     }))

@@ -39,11 +39,13 @@ use self::guide::Guide;
 use self::library::Library;
 use self::schedule::{Scheduler, Source, Ticket};
 use self::supply::{Supply, Task};
-use crate::report::known::Entry;
+use crate::outcome::full::FullReport;
+use crate::report::known::{self, Entry};
 use crate::report::reach::Reach;
 use crate::report::search::Hunted;
 use crate::report::summary::Done;
 use crate::run::blocks;
+use crate::sweep::batch::FullSweep;
 use crate::sweep::batch::Sweep;
 use crate::sweep::case::Keeper;
 use crate::sweep::pool;
@@ -91,10 +93,25 @@ pub enum News {
     },
 }
 
+/// The successor of [`News`], whose variants are frozen.
+pub(crate) enum FullNews {
+    Ran { source: Source, faults: Vec<String>, done: Box<Done<FullReport>> },
+    CutOff { after: Duration, replay: String },
+}
+
+impl From<FullNews> for News {
+    fn from(news: FullNews) -> News {
+        match news {
+            FullNews::Ran { source, faults, done } => News::Ran { source, faults, done: Box::new(done.convert()) },
+            FullNews::CutOff { after, replay } => News::CutOff { after, replay },
+        }
+    }
+}
+
 /// A hunt over the scenarios of a sweep, and over generated ones.
 #[derive(Debug)]
 pub struct Hunt<'a> {
-    sweep: &'a Sweep<'a>,
+    sweep: FullSweep<'a>,
     settings: Settings,
     stop: &'a AtomicBool,
     /// The start of the first run, moved on by the time in which no run could start.
@@ -138,14 +155,15 @@ struct State {
 impl<'a> Hunt<'a> {
     /// A hunt whose time starts with its first run. It starts from the shipped corpus.
     pub fn new(sweep: &'a Sweep<'a>, settings: Settings, stop: &'a AtomicBool) -> Hunt<'a> {
-        let library = Library::of_scenarios(sweep.scenarios);
+        let sweep = sweep.full();
+        let library = Library::of_scenarios(&sweep.scenarios);
         let (_, corpus) = Store::open(&[], &|name| library.has(name)).expect("a test reads the shipped corpus");
         Hunt::starting_from(Start { library, corpus, ..Start::default() }, sweep, settings, stop)
     }
 
     pub(crate) fn starting_from(
         start: Start,
-        sweep: &'a Sweep<'a>,
+        sweep: FullSweep<'a>,
         settings: Settings,
         stop: &'a AtomicBool,
     ) -> Hunt<'a> {
@@ -179,6 +197,10 @@ impl<'a> Hunt<'a> {
 
     /// Runs until the time is over, no source has a run left, or `stop` is set. `hear` is called on this thread.
     pub fn run(&self, mut hear: impl FnMut(News)) -> Result<(), String> {
+        self.run_full(|news| hear(news.into()))
+    }
+
+    pub(crate) fn run_full(&self, mut hear: impl FnMut(FullNews)) -> Result<(), String> {
         if self.measures_all {
             self.code();
         }
@@ -267,8 +289,8 @@ impl<'a> Hunt<'a> {
         is_due.then(|| self.code.get_or_init(read))?.as_ref()
     }
 
-    fn note_failure(&self, signature: &str) {
-        self.state().has_failed |= !self.excused.iter().any(|entry| entry.matches(signature));
+    fn note_failure(&self, scenario: &str, report: &FullReport) {
+        self.state().has_failed |= !known::cover(&self.excused, scenario, report);
     }
 
     fn left(&self) -> Duration {

@@ -7,17 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use super::library::Library;
 use super::settings::Settings;
-use crate::explore::tolerance;
 use crate::fuzz::Generator;
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
-use crate::plan::{Branch, Plan};
+use crate::plan::{Branch, FullPlan};
 use crate::scenario::fault::Fault;
-use crate::scenario::{Scenario, ending, overlap, parse};
-use crate::sweep::batch::{Snapshots, Sweep};
-use crate::sweep::case::Case;
+use crate::scenario::{FullScenario, ending, overlap};
+use crate::sweep::batch::{FullSweep, Snapshots};
+use crate::sweep::case::FullCase;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -64,20 +63,20 @@ impl Recipe {
             && self.settings.is_empty()
     }
 
-    pub fn scenario(&self, library: &Library) -> Result<Scenario, String> {
+    pub fn scenario(&self, library: &Library) -> Result<FullScenario, String> {
         let Some(text) = &self.text else { return library.get(&self.name).cloned() };
         let generator = Generator::named(&self.name).ok_or_else(|| format!("there is no generator {}", self.name))?;
-        parse(text, generator.file(), generator.name(), Path::new(".")).map_err(|err| err.to_string())
+        FullScenario::parse(text, generator.file(), generator.name(), Path::new(".")).map_err(|err| err.to_string())
     }
 
     /// The run. An error means that the recipe is outdated, or that a written scenario is invalid.
-    pub fn case(&self, sweep: &Sweep<'_>, library: &Library) -> Result<Case<'static>, String> {
+    pub fn case(&self, sweep: &FullSweep<'_>, library: &Library) -> Result<FullCase<'static>, String> {
         let scenario = self.scenario(library)?;
-        let mut plan = Plan::resolve_as(&scenario, self.seed, sweep.profile);
+        let mut plan = FullPlan::resolve_as(&scenario, self.seed, sweep.profile);
         // The file may have changed since the recipe was stored, and another profile or seed may add damage.
         if takes_faults(&plan) {
             if self.relaxed {
-                tolerance::relax(&mut plan);
+                plan.relax();
             }
             if let Some(seed) = self.ending {
                 ending::set(&mut plan.steps, &ending::draw(seed));
@@ -93,11 +92,11 @@ impl Recipe {
 
         let variant = (!self.is_as_written()).then(|| self.id());
         let snapshots = if variant.is_none() { Snapshots::Compare } else { Snapshots::Ignore };
-        Ok(Case { scenario: Cow::Owned(scenario), generator: None, plan, variant, snapshots })
+        Ok(FullCase { scenario: Cow::Owned(scenario), generator: None, plan, variant, snapshots })
     }
 
     /// Whether the run ended at something that the recipe's additions may legally break.
-    pub fn is_inconclusive(&self, plan: &Plan, report: &SeedReport) -> bool {
+    pub fn is_inconclusive(&self, plan: &FullPlan, report: &SeedReport) -> bool {
         // The steps were written for other settings. The oracles hold under any.
         if !self.settings.is_empty()
             && matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Harness)
@@ -113,13 +112,13 @@ impl Recipe {
             }
             _ => false,
         };
-        (self.relaxed && tolerance::is_inconclusive(plan, report)) || plan.branches.iter().any(is_explained)
+        (self.relaxed && plan.is_inconclusive(report)) || plan.branches.iter().any(is_explained)
     }
 }
 
 /// Whether a correct engine survives the plan with one more fault or another ending.
-pub fn takes_faults(plan: &Plan) -> bool {
+pub fn takes_faults(plan: &FullPlan) -> bool {
     // The steps that open closed replicas allow no fault before them.
     let closes = plan.steps.iter().any(|step| overlap::intrusion_of(&step.action) == Some("close"));
-    !closes && plan.expect.outcome == Outcome::Pass && plan.expect.exempt.is_empty() && !tolerance::damages_disks(plan)
+    !closes && plan.expect.outcome == Outcome::Pass && plan.expect.exempt.is_empty() && !plan.damages_disks()
 }

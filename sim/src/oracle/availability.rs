@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::event::Event;
+use engine::protocol::region::Taken;
 use engine::protocol::region::{Absorb, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::fill::progress::{Leg, LegStep};
 use engine::region::index::Chunk;
-use engine::types::{IndexId, LegId, LogId, ProcedureId, RegionId, Sequence, TableId};
+use engine::types::{FillPosition, IndexId, LegId, LogId, NodeId, ProcedureId, RegionId, Sequence, Source, TableId};
 
 use super::{Contents, Context, Oracle, Violation, fail};
 
@@ -22,8 +23,14 @@ pub(crate) const NAME: &str = "availability";
 #[derive(Default)]
 pub(crate) struct Availability {
     pub evaluations: u64,
-    /// The batches and chunks of all fills so far.
-    pub batches: u64,
+    /// How often a position of each view, source or indexed table has advanced.
+    pub advances: BTreeMap<TableId, u64>,
+    /// The position of each region of a view in each of its sources.
+    positions: BTreeMap<(RegionId, Source), FillPosition>,
+    /// The last election of each region: the winner and its term.
+    leaders: BTreeMap<RegionId, (NodeId, u64)>,
+    /// When each region last showed a majority, by an election or a new entry.
+    contacts: BTreeMap<RegionId, Duration>,
     /// The last entry of each region that any replica has applied.
     applied: BTreeMap<RegionId, LogId>,
     /// By feeder and view.
@@ -52,6 +59,21 @@ struct Attempt {
 }
 
 impl Availability {
+    /// The region's leader, its term and its last contact with a majority, for a report.
+    pub(crate) fn describe(&self, region: RegionId) -> String {
+        let Some(((leader, term), at)) = self.leaders.get(&region).zip(self.contacts.get(&region)) else {
+            return format!("region {region} has elected no leader");
+        };
+        format!(
+            "region {region}: leader {leader}, term {term}, last election or commit by a majority at {:.3} s",
+            at.as_secs_f64()
+        )
+    }
+
+    fn advance(&mut self, region: RegionId) {
+        *self.advances.entry(region.table()).or_default() += 1;
+    }
+
     fn check_command(
         &mut self,
         context: &Context<'_>,
@@ -76,16 +98,20 @@ impl Availability {
                 _ => {}
             },
             Command::Absorb(batch) => {
-                self.batches += 1;
+                // A refused batch is answered with the position before it.
+                if let Ok(Taken::At(position, _)) = decode_answer(outcome)
+                    && self.positions.insert((region, batch.source), position.clone()) != Some(position)
+                {
+                    self.advance(region);
+                }
                 self.check_batch(context.at, region.table(), &batch)?;
             }
-            Command::Settle { .. } | Command::Feed(_) => self.batches += 1,
+
             Command::Alter { .. } => {
                 self.paused_chunks.retain(|(of, _), _| *of != region);
                 self.chunk_rows.retain(|(of, ..), _| *of != region);
             }
             Command::Backfill(chunk) => {
-                self.batches += 1;
                 self.check_chunk(context, region, &chunk)?;
             }
             _ => {}
@@ -185,15 +211,27 @@ impl Oracle for Availability {
     }
 
     fn observe(&mut self, context: &Context<'_>, event: &Event) -> Result<(), Violation> {
-        // A leader that restarts may go on in its term.
-        if matches!(event, Event::ReplicaOpened { .. }) {
-            self.chunk_rows.clear();
+        match *event {
+            // A leader that restarts may go on in its term.
+            Event::ReplicaOpened { .. } => self.chunk_rows.clear(),
+            Event::BecameLeader { region, term, .. } => {
+                self.leaders.insert(region, (context.node, term));
+                self.contacts.insert(region, context.at);
+            }
+            Event::BacklogSettled { region, .. }
+            | Event::DeliveryStored { region, .. }
+            | Event::IndexBackfilled { region, .. } => self.advance(region),
+            _ => {}
         }
         let Event::Applied { region, log_id, command, outcome, .. } = event else { return Ok(()) };
-        if *region == RegionId::META || self.applied.get(region) >= Some(log_id) {
+        if self.applied.get(region) >= Some(log_id) {
             return Ok(());
         }
         self.applied.insert(*region, *log_id);
+        self.contacts.insert(*region, context.at);
+        if *region == RegionId::META {
+            return Ok(());
+        }
         Command::decode(command).map_or(Ok(()), |command| self.check_command(context, *region, command, outcome))
     }
 }

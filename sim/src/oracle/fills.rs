@@ -190,6 +190,11 @@ impl FillOracle {
         self.evaluations
     }
 
+    /// The sequences at which a window of the region may end, from `since` on.
+    pub(crate) fn ends_from(&self, region: RegionId, since: Sequence) -> impl Iterator<Item = Sequence> {
+        self.regions.get(&region).into_iter().flat_map(move |region| region.ends.range(since..).copied())
+    }
+
     /// Whether the region has a leg that is not yet live.
     pub fn is_read(&self, region: RegionId) -> bool {
         self.regions.get(&region).is_some_and(|region| region.legs.values().any(|leg| !leg.is_live))

@@ -5,7 +5,8 @@
 //!
 //! * A replica has no file that a restart would remove, unless the disk refused to remove it.
 //! * After a flush, a manifest names only files that its replica reads.
-//! * The log has no dropped replica, and no old segments that no replica needs.
+//! * The log has only the replicas that the catalog places on the node, and no more segments than its options allow.
+//! * Before its last flush, a replica keeps at most `raft_keep_entries` entries.
 //! * The write buffer counts exactly the memtables. Fills and queries have reserved nothing.
 //! * Each place in the engine that spawns tasks has no more of them than the node's replicas need.
 //!
@@ -13,30 +14,43 @@
 //! versions fails earlier, because the cluster does not converge.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use engine::event::Event;
 use engine::metrics::Sample;
 use engine::protocol::region::ReplicaStatus;
-use engine::types::{NodeId, RegionId};
+use engine::types::{NodeId, RegionId, ReplicaId};
 
 use super::evidence::list;
 use super::{Contents, Oracle, Violation, fail};
 use crate::disk::{Class, Harm, SimDisk};
 
-pub(super) const NAME: &str = "leaks";
+pub(crate) const NAME: &str = "leaks";
 
 /// The tasks that openraft runs for each replica, and those that a leader adds for each follower.
 const RAFT_TASKS: usize = 6;
 const RAFT_TASKS_OF_A_FOLLOWER: usize = 2;
 
-/// Counts the checked nodes.
+/// Counts the checked nodes, and follows the flushes.
 #[derive(Default)]
 pub(crate) struct Leaks {
     pub(crate) evaluations: u64,
+    /// The index of each replica's last flush since it was opened. A crash may undo the purge of an earlier one.
+    pub(crate) flushed: BTreeMap<ReplicaId, u64>,
 }
 
 impl Oracle for Leaks {
     fn name(&self) -> &'static str {
         NAME
+    }
+
+    fn on_event(&mut self, _: Duration, _: NodeId, event: &Event) -> Result<(), Violation> {
+        match event {
+            Event::FlushFinished { replica, upto, .. } => _ = self.flushed.insert(*replica, upto.index),
+            Event::ReplicaOpened { replica, .. } => _ = self.flushed.remove(replica),
+            _ => {}
+        }
+        Ok(())
     }
 
     fn evaluations(&self) -> u64 {

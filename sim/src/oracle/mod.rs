@@ -22,6 +22,7 @@ pub(crate) mod leaks;
 mod liveness;
 mod meaning;
 pub mod model;
+pub(crate) mod order;
 pub(crate) mod placement;
 pub(crate) mod promises;
 mod raft;
@@ -76,6 +77,14 @@ pub const NAMES: &[&str] = &[
     sources::NAME,
     views::NAME,
 ];
+
+/// The comparison of statements and small views with the reference.
+pub(crate) const RESULTS: &str = "clients/results";
+/// The statements of endings, and the work that they demand beside a sick node.
+pub(crate) const PROGRESS: &str = "availability/progress";
+
+/// The parts of oracles that have their own entry in the account of checks.
+pub(crate) const PARTS: &[&str] = &[RESULTS, PROGRESS];
 
 /// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.
 pub const NEED_HISTORY: &[&str] =

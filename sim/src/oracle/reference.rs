@@ -61,6 +61,8 @@ use self::rows::{Expected, Found, Window};
 use self::traits::{COALESCING, Traits};
 use super::model::Row;
 use super::views::with_exact_sums;
+use crate::outcome::account::Entry;
+pub(crate) use crate::outcome::account::Skip;
 
 /// The logical rule that DISTINCT needs.
 const FOR_DISTINCT: &str = "replace_distinct_aggregate";
@@ -92,48 +94,6 @@ const PAIRS: u64 = 100_000;
 const PLANNING: u64 = 100;
 /// The work of all comparisons of a run, counted in rows.
 const BUDGET: u64 = 400_000;
-
-/// Why a result was not compared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Skip {
-    /// It calls a function such as `now()` or `random()`.
-    Volatile,
-    /// It depends on the order in which rows are read, like a LIMIT in a subquery.
-    Unordered,
-    /// It differs, and adds floats whose sum depends on their order.
-    Rounding,
-    /// It reads a system table, or a table that is gone.
-    NotInModel,
-    /// One of its tables was replaced or got other columns meanwhile.
-    Redefined,
-    /// Its text, its tables, its joins or its result are too large.
-    TooLarge,
-    /// It differs at the oldest and the newest state, and there are too many in between.
-    TooManyStates,
-    /// The run has used up its budget.
-    OverBudget,
-    /// The reference cannot compute it.
-    Failed,
-    /// Its writes cannot be told from those of another statement.
-    Unattributed,
-}
-
-impl Skip {
-    fn reason(self) -> &'static str {
-        match self {
-            Skip::Volatile => "it depends on time or chance",
-            Skip::Unordered => "it depends on the order of rows",
-            Skip::Rounding => "it depends on rounding",
-            Skip::NotInModel => "its table is not in the model",
-            Skip::Redefined => "its table was redefined meanwhile",
-            Skip::TooLarge => "it is too large",
-            Skip::TooManyStates => "it may have read too many states",
-            Skip::OverBudget => "the run's budget is used up",
-            Skip::Failed => "the reference cannot compute it",
-            Skip::Unattributed => "its writes cannot be identified",
-        }
-    }
-}
 
 /// How a result is wrong.
 #[derive(Clone, Debug)]
@@ -178,14 +138,18 @@ impl Tally {
         verdict.ok().flatten()
     }
 
+    /// Its entry in the account of checks.
+    pub fn entry(&self) -> Entry {
+        Entry { checked: self.compared, skipped: self.skipped.clone(), ..Entry::default() }
+    }
+
     /// The counts that are not zero, by the names that reports use.
     pub fn counts(&self) -> impl Iterator<Item = (String, u64)> {
         let compared = [
             ("a result was compared with the reference".to_string(), self.compared),
             ("a result needed the engine's planner as its reference".to_string(), self.by_engine),
         ];
-        let skipped =
-            self.skipped.iter().map(|(skip, count)| (format!("a result was skipped: {}", skip.reason()), *count));
+        let skipped = self.skipped.iter().map(|(skip, count)| (format!("a result was skipped: {skip}"), *count));
         compared.into_iter().chain(skipped).filter(|(_, count)| *count > 0)
     }
 }
@@ -278,7 +242,7 @@ impl Reference {
 
     /// The names of the tables that `query` reads.
     pub fn tables(&self, query: &ast::Query) -> Result<Vec<String>, Skip> {
-        let mut names = Planner::tables(query).map_err(|_| Skip::Failed)?;
+        let mut names = Planner::tables(query).map_err(|_| Skip::Uncomputable)?;
         names.retain(|name| !self.planner.is_table_function(name));
         Ok(names)
     }
@@ -297,7 +261,7 @@ impl Reference {
         let plan = SqlToRel::new_with_options(&names, ParserOptions::from(&state.config_options().sql_parser))
             .sql_statement_to_plan(ast::Statement::Query(Box::new(query.clone())));
         let plan =
-            plan.map_err(|_| if names.series.get() > rows::MOST as u64 { Skip::TooLarge } else { Skip::Failed })?;
+            plan.map_err(|_| if names.series.get() > rows::MOST as u64 { Skip::TooLarge } else { Skip::Uncomputable })?;
         let written = Planned::new(plan, query, schemas)?;
         let traits = Traits::of(&written.plan);
         if traits.depends_on_order {
@@ -413,8 +377,9 @@ impl Prepared<'_> {
 
     fn run_plain(&self, batches: &[RecordBatch], found: &Found) -> Result<Expected, Skip> {
         let state = self.reference.plain();
-        let plan = self.plain.as_ref().ok_or(Skip::Failed)?;
-        let physical = block_on(state.query_planner().create_physical_plan(plan, state)).map_err(|_| Skip::Failed)?;
+        let plan = self.plain.as_ref().ok_or(Skip::Uncomputable)?;
+        let physical =
+            block_on(state.query_planner().create_physical_plan(plan, state)).map_err(|_| Skip::Uncomputable)?;
         self.run(&self.written, physical, batches, found)
     }
 
@@ -426,8 +391,8 @@ impl Prepared<'_> {
             let planned = Planned::new(self.sums.apply(plan).ok()?, self.query, self.schemas).ok()?;
             (planned.scans == self.written.scans).then_some(planned)
         });
-        let planned = planned.as_ref().ok_or(Skip::Failed)?;
-        let physical = block_on(planner.physical(&state, &planned.plan)).map_err(|_| Skip::Failed)?;
+        let planned = planned.as_ref().ok_or(Skip::Uncomputable)?;
+        let physical = block_on(planner.physical(&state, &planned.plan)).map_err(|_| Skip::Uncomputable)?;
         self.run(planned, physical, batches, found)
     }
 
@@ -445,16 +410,16 @@ impl Prepared<'_> {
         let task = self.reference.planner.task(Arc::new(GreedyMemoryPool::new(MEMORY)));
         let mut result = Vec::new();
         let mut count = 0;
-        for batch in block_on_stream(execute_stream(physical, task).map_err(|_| Skip::Failed)?) {
-            let batch = batch.map_err(|_| Skip::Failed)?;
+        for batch in block_on_stream(execute_stream(physical, task).map_err(|_| Skip::Uncomputable)?) {
+            let batch = batch.map_err(|_| Skip::Uncomputable)?;
             count += batch.num_rows();
             if count > rows::MOST {
                 return Err(Skip::TooLarge);
             }
             result.push(batch);
         }
-        let result = concat_batches(&schema, &result).map_err(|_| Skip::Failed)?;
-        Expected::new(&result, planned.window, self.traits.is_rounded, found).ok_or(Skip::Failed)
+        let result = concat_batches(&schema, &result).map_err(|_| Skip::Uncomputable)?;
+        Expected::new(&result, planned.window, self.traits.is_rounded, found).ok_or(Skip::Uncomputable)
     }
 }
 
@@ -486,7 +451,7 @@ impl Planned {
                 node => Ok(Transformed::no(node)),
             })
         });
-        Ok(Planned { plan: fed.map_err(|_| Skip::Failed)?.data, window, scans, feeds })
+        Ok(Planned { plan: fed.map_err(|_| Skip::Uncomputable)?.data, window, scans, feeds })
     }
 }
 

@@ -15,11 +15,12 @@
 //! * No SELECT reads a view before one of its regions is READY. A successful FLUSH has waited for it ([`flush`]).
 //! * A successor has caught up when it replaces a view ([`switch`]).
 //! * A view fails only if the scenario claims so, and only for one of the [`CAUSES`]. A view that heals does not
-//!   fail for an error of its own.
+//!   fail for an error of its own. Each view that fails needs its own cause in the model ([`causes`]).
 //!
 //! Does not check: the last digits of floats, or that replicas store the rows that they report (`replicas_scan`).
 
 mod absorbed;
+mod causes;
 mod compute;
 mod float_sum;
 mod flush;
@@ -86,6 +87,9 @@ pub struct ViewOracle {
     is_due: bool,
     flushes: BTreeMap<super::statements::Ticket, flush::Flush>,
     switches: switch::Switches,
+    causes: causes::Causes,
+    /// The checks that were skipped, because the oracle's own query failed.
+    pub(crate) uncomputable: u64,
     evaluations: u64,
 }
 
@@ -115,6 +119,17 @@ impl super::Oracle for ViewOracle {
         let fills = context.earlier().expect("the oracle of fills is registered before that of views");
         self.flushes.values_mut().for_each(|flush| flush.follow(context.model, fills));
         self.switches.follow(context.model, fills);
+        match event {
+            Event::LegFailed { region, view, .. } => {
+                self.note_failed_leg(context.at, context.model, fills, *region, view)
+            }
+            Event::ViewFailed { region, .. } if !self.regions.get(region).is_some_and(|judged| judged.has_failed) => {
+                if let Some(view) = context.model.table(region.table()) {
+                    self.note_failed_region(context.model, fills, view, *region);
+                }
+            }
+            _ => {}
+        }
         self.on_event(context.model, fills, event)
     }
 
@@ -146,6 +161,11 @@ impl ViewOracle {
         self.may_fail = true;
     }
 
+    /// Whether all regions of the view have been READY.
+    pub(crate) fn was_ready(&self, view: &TableDef) -> bool {
+        view.regions.iter().all(|region| self.regions.get(&region.id).is_some_and(|judged| judged.is_ready))
+    }
+
     /// Whether any view was created.
     pub fn is_due(&self) -> bool {
         self.is_due
@@ -167,6 +187,7 @@ impl ViewOracle {
                 judged.last = judged.last.max(log_id.index);
                 if judged.is_new {
                     judged.command = command.clone();
+                    *self.causes.logged.entry(*region).or_default() += command.len() as u64;
                     judged.sequences = (Sequence(judged.sequences.1.0 + 1), *sequence);
                 }
                 self.check_owed(fills)
@@ -317,10 +338,10 @@ impl ViewOracle {
             return Err(Skip::TooLarge);
         }
 
-        let Ok(Statement::Query(query)) = parse(def.sql()) else { return Err(Skip::Failed) };
+        let Ok(Statement::Query(query)) = parse(def.sql()) else { return Err(Skip::Uncomputable) };
         let schemas: BTreeMap<_, _> = scans.iter().map(|leg| (leg.name.clone(), &leg.schema)).collect();
         let prepared = self.reference().prepare(&query, &schemas, Sums::Exact, tally)?;
-        let leg_of = |name: &String| scans.iter().find(|leg| leg.name == *name).ok_or(Skip::Failed);
+        let leg_of = |name: &String| scans.iter().find(|leg| leg.name == *name).ok_or(Skip::Uncomputable);
         let legs = prepared.scans().iter().map(leg_of).collect::<Result<Vec<_>, _>>()?;
         let inputs = |_: usize| -> Vec<Vec<Row>> {
             legs.iter().map(|leg| read(model, 0, leg, &|source| newest(model, source))).collect()
@@ -365,8 +386,11 @@ impl ViewOracle {
         let through = absorbed.through();
         let frontiers = sources(model, view).into_iter().map(|source| (source, fills.frontier(region, source)));
         absorbed.advance(model, view, frontiers).map_err(|err| unable(view, &err.to_string()))?;
+        let Some([expected, found]) = absorbed.take_touched(model, view, &mut self.queries) else {
+            self.uncomputable += 1;
+            return Ok(());
+        };
         self.evaluations += 1;
-        let [expected, found] = absorbed.take_touched(model, view, &mut self.queries);
         compare(WRONG, view, Some(&|| place(model, fills, view, region, feeder)), expected, found)?;
         for (source, rows) in absorbed.passed() {
             if let Some(read) = fills.read_in_first_round(region, *source).filter(|read| read != rows) {
@@ -379,6 +403,9 @@ impl ViewOracle {
         let is_whole_due = absorbed.through() > through || judged.batches.is_multiple_of(STRIDE);
         let errors = absorbed.errors();
         self.check_errors(model, fills, view, region, errors)?;
+        if self.is_in_error(view) {
+            self.causes.own.insert(view.id);
+        }
         if is_whole_due { self.judge_region(model, fills, view, region) } else { Ok(()) }
     }
 
@@ -398,7 +425,10 @@ impl ViewOracle {
         if view.regions.len() > 1 && view.partition.columns().iter().any(|column| columns::is_hidden(column)) {
             return Ok(());
         }
-        let Ok(result) = self.result(model, view, &|source| fills.frontier(region, source)) else { return Ok(()) };
+        let Ok(result) = self.result(model, view, &|source| fills.frontier(region, source)) else {
+            self.uncomputable += 1;
+            return Ok(());
+        };
         self.evaluations += 1;
         // Both zeros are one key, which lies in the region of 0.0.
         let columns = result.columns().iter().map(normalize_float_zero).collect();

@@ -86,8 +86,8 @@ impl Failed {
         Failed { outcome, cause: Cause::Other(headline(&what).to_string()), what }
     }
 
-    pub(crate) fn at_line(self, line: u32) -> Failed {
-        Failed { cause: Cause::Step(line), what: format!("{}: {}", Line::of(line), self.what), ..self }
+    pub(crate) fn at_line(self, line: &Line) -> Failed {
+        Failed { cause: Cause::Step(line.number()), what: format!("{line}: {}", self.what), ..self }
     }
 }
 

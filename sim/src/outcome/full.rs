@@ -6,6 +6,7 @@ use serde::de::{DeserializeOwned, Deserializer, Error as _};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::account::Account;
 use super::observed::Resumed;
 use super::report::{ResultRows, SeedReport};
 use crate::bits::Bits;
@@ -24,6 +25,18 @@ pub(crate) struct FullReport {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Observed {
+    /// What became of each demand.
+    #[serde(skip_serializing_if = "Account::is_empty")]
+    pub checks: Account,
+    /// The statement whose check failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub statement: Option<String>,
+    /// The checks that failed beside the one that the signature names.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub further: Vec<FailedCheck>,
+    /// The signature of the same failure under `scan_percent`, where it shows later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub later_signature: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resumes: Vec<Resumed>,
     /// The fill snapshot as the files of format 1 have it, if that differs.
@@ -61,12 +74,18 @@ pub(crate) struct Observed {
     pub stall_ms: Option<u64>,
 }
 
+/// Identifies one failure of a run.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct FailedCheck {
+    pub signature: String,
+    pub statement: Option<String>,
+}
+
 impl FullReport {
-    /// Says so if an oracle has checked less because of the run's size.
-    pub fn thinning(&self) -> Option<&'static str> {
-        self.observed
-            .skipped_scans
-            .map(|_| "a region is large, so the oracle replicas_scan read it less often and at fewer versions")
+    /// All failures of the run. The first one has the report's signature.
+    pub fn failed_checks(&self) -> Vec<FailedCheck> {
+        let first = FailedCheck { signature: self.signature.clone(), statement: self.observed.statement.clone() };
+        [first].into_iter().chain(self.observed.further.clone()).collect()
     }
 
     /// Applies a function of the released report.

@@ -1,20 +1,23 @@
-//! The number that identifies a step in plans and signatures.
+//! Where a step was written, and the number that identifies it in signatures and in released plans.
 
 use std::fmt;
 
-/// Where a step was written. Each file has its own range of numbers, so that steps of different files stay apart.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use serde::{Deserialize, Deserializer, Serialize};
+
+/// Where a step was written.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, deny_unknown_fields, expecting = "expected the number of a line, or a file with its line")]
 pub(crate) enum Line {
     /// A line of the scenario's file.
     Own(u32),
-    /// A line of one of the scenario's SQL files. Both count from 1.
-    Shared { file: u32, line: u32 },
+    /// A line of one of the scenario's SQL files. Both count from 1. A released plan lacks the file's name.
+    Shared { file: u32, name: Option<String>, line: u32 },
     /// The wait that the rule on this line implies.
-    Wait(u32),
+    Wait { rule: u32 },
 }
 
 impl Line {
-    /// The most SQL files of a scenario. The waits have the range after theirs.
+    /// The most SQL files of a scenario. Each has its own range of numbers, and the waits have the range after theirs.
     pub const FILES_MAX: u32 = 98;
     /// More lines than fit into a file of the largest size.
     const RANGE: u32 = 10_000_000;
@@ -23,27 +26,38 @@ impl Line {
         let line = number % Line::RANGE;
         match number / Line::RANGE {
             0 => Line::Own(line),
-            file @ 1..=Line::FILES_MAX => Line::Shared { file, line },
-            _ => Line::Wait(line),
+            file @ 1..=Line::FILES_MAX => Line::Shared { file, name: None, line },
+            _ => Line::Wait { rule: line },
         }
     }
 
-    pub fn number(self) -> u32 {
-        match self {
-            Line::Own(line) => line,
-            Line::Shared { file, line } => file * Line::RANGE + line,
-            Line::Wait(line) => (Line::FILES_MAX + 1) * Line::RANGE + line,
-        }
+    pub fn number(&self) -> u32 {
+        let (range, line) = match *self {
+            Line::Own(line) => (0, line),
+            Line::Shared { file, line, .. } => (file, line),
+            Line::Wait { rule } => (Line::FILES_MAX + 1, rule),
+        };
+        range.saturating_mul(Line::RANGE).saturating_add(line)
     }
 
-    /// Reads a printed line from the start of `text`.
+    /// Reads it from a plan of any release.
+    pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Line, D::Error> {
+        Ok(match Line::deserialize(deserializer)? {
+            Line::Own(number) => Line::of(number),
+            other => other,
+        })
+    }
+
+    /// Reads the line at the start of a signature's words.
     pub fn at_start_of(text: &str) -> Option<Line> {
         let below = |word: &str, end: u32| word.parse().ok().filter(|number| *number < end);
         match text.split(' ').collect::<Vec<_>>()[..] {
-            ["line", line, "in", "SQL", "file", file, ..] => {
-                Some(Line::Shared { file: below(file, Line::FILES_MAX + 1)?, line: below(line, Line::RANGE)? })
-            }
-            ["line", line, "(implied", "wait)", ..] => below(line, Line::RANGE).map(Line::Wait),
+            ["line", line, "in", "SQL", "file", file, ..] => Some(Line::Shared {
+                file: below(file, Line::FILES_MAX + 1)?,
+                name: None,
+                line: below(line, Line::RANGE)?,
+            }),
+            ["line", line, "(implied", "wait)", ..] => below(line, Line::RANGE).map(|rule| Line::Wait { rule }),
             ["line", line, ..] => line.parse().ok().map(Line::Own),
             _ => None,
         }
@@ -54,8 +68,9 @@ impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Line::Own(line) => write!(f, "line {line}"),
-            Line::Shared { file, line } => write!(f, "line {line} in SQL file {file}"),
-            Line::Wait(line) => write!(f, "line {line} (implied wait)"),
+            Line::Shared { name: Some(name), line, .. } => write!(f, "{name}:{line}"),
+            Line::Shared { file, line, .. } => write!(f, "line {line} in SQL file {file}"),
+            Line::Wait { rule } => write!(f, "line {rule} (implied wait)"),
         }
     }
 }

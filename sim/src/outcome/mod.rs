@@ -1,5 +1,6 @@
 //! How a seed ends, and what a sweep's process exits with.
 
+pub(crate) mod account;
 pub(crate) mod cause;
 pub(crate) mod costs;
 pub mod curve;

@@ -32,9 +32,13 @@ impl Resumed {
         }
     }
 
+    pub(crate) fn verb(&self) -> &'static str {
+        if self.was_undisturbed { "went on" } else { "resumed" }
+    }
+
     pub(crate) fn line(&self) -> String {
         let Resumed { round, row, .. } = self;
-        let verb = if self.was_undisturbed { "went on" } else { "resumed" };
+        let verb = self.verb();
         let resent = counted(self.rows_resent, "row");
         format!(
             "{}: {verb} at row {row} of round {round}, {resent} resent, in {}",

@@ -8,9 +8,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, check_share};
+use super::{FullPlan, check_share};
 use crate::outcome::injected::{InjectedFault, Source};
-use crate::scenario::Action;
+use crate::scenario::FullAction;
 use crate::scenario::fault::Fault;
 use crate::scenario::steps::all_steps;
 use crate::text::{as_text, one_of};
@@ -74,12 +74,12 @@ impl Branch {
     }
 }
 
-impl Plan {
+impl FullPlan {
     /// Every step, rule, storm fault and branch that asks for a fault.
     pub fn sources(&self) -> Vec<Source> {
-        let steps = all_steps(&self.steps).into_iter().filter(|step| matches!(step.action, Action::Fault(_)));
+        let steps = all_steps(&self.steps).into_iter().filter(|step| matches!(step.action, FullAction::Fault(_)));
         let branches = (1..).zip(&self.branches).filter(|(_, branch)| branch.fault.is_some());
-        (steps.map(|step| Source::Step(step.line)))
+        (steps.map(|step| Source::Step(step.id())))
             .chain(self.rules.iter().map(|rule| Source::Rule(rule.name.clone())))
             .chain(self.faults.iter().map(|fault| Source::Storm(fault.name.clone())))
             .chain(branches.map(|(number, _)| Source::Branch(number)))

@@ -2,31 +2,32 @@
 
 use std::path::{Path, PathBuf};
 
+pub use super::released::Kept;
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::{self, Plan};
+use crate::plan::FullPlan;
 use crate::report::directory::{PLAN, Repro, only_seed, read_repro};
-use crate::run::Setup;
+use crate::run::FullSetup;
 use crate::scenario::period::Period;
 use crate::sweep::inputs;
 use crate::sweep::project::Project;
 
 /// A seed that ended as `safety`, `liveness` or `panic`, and what is needed to run it again.
 #[derive(Clone, Debug)]
-pub struct Kept {
+pub(crate) struct FullKept {
     /// Its run directory.
     pub directory: PathBuf,
     /// How it ended.
     pub repro: Repro,
     /// What it ran.
-    pub plan: Plan,
+    pub plan: FullPlan,
     /// The absolute path of the folder that the plan's data files are relative to.
     pub data: PathBuf,
 }
 
-impl Kept {
+impl FullKept {
     /// Reads the seed at `path`: its run directory, its plan in there, or a sweep's directory with one kept seed.
-    pub fn open(project: &Project, path: &Path) -> Result<Kept, String> {
+    pub fn open(project: &Project, path: &Path) -> Result<FullKept, String> {
         let folder = match path.parent() {
             _ if path.is_dir() => path,
             Some(parent) if path.is_file() && path.file_name().is_some_and(|name| name == PLAN) => parent,
@@ -40,9 +41,9 @@ impl Kept {
         if let Some(reason) = unsuitable(repro.report.outcome) {
             return Err(format!("{} with seed {} {reason}", repro.scenario, repro.seed));
         }
-        let plan = plan::read(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
+        let plan = FullPlan::open(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
         let data = inputs::find(project, &directory, &repro, &plan)?.data;
-        Ok(Kept { directory, repro, plan, data })
+        Ok(FullKept { directory, repro, plan, data })
     }
 
     /// The signature of the failure.
@@ -51,8 +52,8 @@ impl Kept {
     }
 
     /// A run of `plan` with this seed's data files.
-    pub fn setup(&self, plan: Plan, until: Option<Period>) -> Setup {
-        Setup { plan, directory: self.data.clone(), until, disks: None }
+    pub fn setup(&self, plan: FullPlan, until: Option<Period>) -> FullSetup {
+        FullSetup { plan, directory: self.data.clone(), until, disks: None }
     }
 
     /// Checks that the plan, run `again` by this build, failed as it did before.

@@ -4,6 +4,7 @@
 //! [`shrink`] searches them for a small scenario with the same failure.
 
 pub mod kept;
+mod released;
 pub mod shrink;
 pub mod trials;
 pub mod why;

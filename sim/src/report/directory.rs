@@ -14,6 +14,7 @@ use super::text::{columns, story_text};
 use super::timeline;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
+use crate::plan::FullPlan;
 use crate::plan::Plan;
 
 /// The directory of one run.
@@ -112,7 +113,7 @@ pub const TARGET: &str = env!("SIM_TARGET");
 
 impl<R> Repro<R> {
     /// Converts between the released report and its successor.
-    fn convert<T: From<R>>(self) -> Repro<T> {
+    pub(crate) fn convert<T: From<R>>(self) -> Repro<T> {
         let Repro { v, scenario, source, project, plan, seed, cell, build, commit, compiler, target, command, .. } =
             self;
         let report = self.report.into();
@@ -215,7 +216,7 @@ impl RunDirectory {
 
     pub(crate) fn write_sum_full(&self, summary: &FullSummary, wall_ms: u64) -> Result<(), String> {
         let base = SumFile { v: 1, wall_ms, summary: summary.all() };
-        write_json(&self.path.join(SUM), &FullSumFile { base, split: summary.has_entries().then(|| summary.clone()) })
+        write_json(&self.path.join(SUM), &FullSumFile { base, split: Some(summary.clone()) })
     }
 
     /// Where a seed's files go, if any are kept.
@@ -273,10 +274,10 @@ fn read_sum_as<T: serde::de::DeserializeOwned>(directory: &Path) -> Result<T, St
 
 /// Writes what is known of a seed into its directory, and the pictures; events and log are there already.
 pub fn write_seed(directory: &Path, repro: &Repro, plan: &Plan) -> Result<(), String> {
-    write_seed_full(directory, &repro.clone().convert(), plan)
+    write_seed_full(directory, &repro.clone().convert(), &plan.into())
 }
 
-pub(crate) fn write_seed_full(directory: &Path, repro: &Repro<FullReport>, plan: &Plan) -> Result<(), String> {
+pub(crate) fn write_seed_full(directory: &Path, repro: &Repro<FullReport>, plan: &FullPlan) -> Result<(), String> {
     let around = repro.report.failure.as_ref().map(|failure| failure.around.as_slice()).unwrap_or_default();
     let faults = faults::lines(&repro.report, usize::MAX).join("\n");
     let events = columns(around, usize::MAX).join("\n");

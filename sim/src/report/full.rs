@@ -1,13 +1,17 @@
-//! The successor of [`Summary`], whose fields are frozen. It keeps the [known failures](super::known) apart from new ones.
+//! The successor of [`Summary`], whose fields are frozen. It keeps the [known failures](super::known) apart from new ones,
+//! and sums the accounts of checks.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::known::{Entry, FILE};
+use super::known::{self, Entry, FILE};
+use super::ledger::{Ledger, Why};
 use super::policy::Finding;
 use super::program::Program;
 use super::summary::{Done, Summary};
 use crate::outcome::Outcome;
+use crate::outcome::account::{Demand, Kind, Need, Skip};
+use crate::outcome::full::FullReport;
 use crate::text::counted;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -19,6 +23,17 @@ pub(crate) struct FullSummary {
     known: Vec<Known>,
     /// The entries whose last day is over. Their failures are new again.
     expired: Vec<Entry>,
+    pub ledger: Ledger,
+    /// The runs are generated or varied, so their skipped checks are only reported.
+    #[serde(skip)]
+    pub is_search: bool,
+    /// The sweep has all scenarios of its project.
+    pub has_all_scenarios: bool,
+    /// Other shards may check what this one has not.
+    #[serde(skip)]
+    pub is_shard: bool,
+    #[serde(skip)]
+    pub unchecked: Unchecked,
     /// Whether known failures fail the sweep. It is not stored: a merge has its own.
     #[serde(skip)]
     pub denies_known: bool,
@@ -27,11 +42,26 @@ pub(crate) struct FullSummary {
     pub seedbed: String,
 }
 
+/// Which demands fail a sweep that never checks them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Unchecked {
+    /// None.
+    Allow,
+    /// Those of the seeds that ran.
+    #[default]
+    OfItsSeeds,
+    /// Also the cells and stories that need other seeds.
+    Deny,
+}
+
 /// An entry, and the runs that failed with its signature.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Known {
     entry: Entry,
     runs: Summary,
+    /// It also counts as met in a run that has another failure.
+    #[serde(default)]
+    was_met: bool,
 }
 
 impl From<Summary> for FullSummary {
@@ -43,28 +73,98 @@ impl From<Summary> for FullSummary {
 impl FullSummary {
     pub fn new(base: Summary, entries: Vec<Entry>, today: &str, denies_known: bool) -> FullSummary {
         let (expired, current): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| entry.until.as_str() < today);
-        let known = current.into_iter().map(|entry| Known { entry, runs: Summary::default() }).collect();
+        let known =
+            current.into_iter().map(|entry| Known { entry, runs: Summary::default(), was_met: false }).collect();
         FullSummary { known, expired, denies_known, ..base.into() }
     }
 
-    pub fn add(&mut self, done: Done) {
-        match self.known.iter_mut().find(|known| known.entry.matches(&done.report.signature)) {
-            Some(known) => known.runs.add(done),
-            None => self.base.add(done),
+    /// Adds a run.
+    pub fn add(&mut self, mut done: Done<FullReport>) {
+        let mut account = std::mem::take(&mut done.report.observed.checks);
+        if !self.is_search {
+            // Each seed may miss another demand, so the cell demands one run that has them all.
+            let cell = account.list(Demand::new(Kind::Cell, done.cell.as_deref().unwrap_or_default()), Need::SomeRun);
+            match done.report.outcome {
+                Outcome::Pass => cell.checked = 1,
+                Outcome::Vacuous => cell.skip(Skip::Vacuous, 1),
+                _ => cell.failed = 1,
+            }
         }
+        self.ledger.add((!self.is_search).then_some(done.scenario.as_str()), done.cell.as_deref(), account.iter());
+        self.part_for(&mut done).add(done.convert());
+    }
+
+    /// Adds a failure that belongs to no seed of the sweep.
+    pub fn add_failure(&mut self, mut done: Done<FullReport>) {
+        self.part_for(&mut done).add_failure(done.convert());
+    }
+
+    /// The summary that the run belongs in. A run with known and new failures gets the signature of a new one.
+    fn part_for(&mut self, done: &mut Done<FullReport>) -> &mut Summary {
+        let assigned = known::assign(&self.entries(), &done.scenario, &done.report);
+        assigned.iter().filter_map(|(_, entry)| *entry).for_each(|at| self.known[at].was_met = true);
+        let (failed, entry) = assigned.iter().find(|(_, entry)| entry.is_none()).unwrap_or(&assigned[0]);
+        done.report.signature.clone_from(&failed.signature);
+        entry.map_or(&mut self.base, |at| &mut self.known[at].runs)
+    }
+
+    fn entries(&self) -> Vec<Entry> {
+        self.known.iter().map(|known| known.entry.clone()).collect()
+    }
+
+    /// The warnings and errors of the policy, and one for each demand that no run has checked.
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut findings = self.base.findings();
+
+        for zero in self.ledger.zeros() {
+            let known = || self.known.iter().filter_map(|known| known.runs.scenarios.get(zero.scenario));
+            let is_known = !self.denies_known && known().any(|totals| totals.outcomes.contains_key(&Outcome::Vacuous));
+            let is_denied = match zero.why {
+                Why::Skipped => self.unchecked != Unchecked::Allow && !is_known,
+                Why::NotSelected if self.is_shard || self.unchecked != Unchecked::Deny => continue,
+                Why::NotSelected => true,
+                // A known failure does not fail the sweep, so the checks behind it are named.
+                Why::Failed if known().next().is_some() => false,
+                Why::Failed => continue,
+            };
+            let finding = Finding {
+                scenario: zero.scenario.to_string(),
+                file: self.base.scenarios.get(zero.scenario).map(|totals| totals.file.clone()).unwrap_or_default(),
+                is_error: is_denied && !self.is_shard || zero.outcome == Outcome::Snapshot,
+                outcome: zero.outcome,
+                message: zero.message,
+            };
+            findings.push(finding);
+        }
+        findings
+    }
+
+    /// A line for each skip that fails nothing, and that the user can end.
+    pub fn notes(&self) -> Vec<String> {
+        let mut notes = self.ledger.notes();
+        if !self.is_shard && self.unchecked != Unchecked::Deny {
+            let unselected = self.ledger.zeros().into_iter().filter(|zero| zero.why == Why::NotSelected);
+            notes.extend(unselected.map(|zero| format!("  {}", zero.message)));
+        }
+        notes
     }
 
     /// Adds a shard. Its failures stay new or known, as they were when it ran.
     pub fn merge(&mut self, other: FullSummary) {
         self.base.merge(other.base);
+        self.ledger.merge(other.ledger);
+        self.has_all_scenarios |= other.has_all_scenarios;
         for part in other.known {
-            match self.known.iter_mut().find(|own| own.entry.matches(&part.entry.signature)) {
-                Some(own) => own.runs.merge(part.runs),
+            match self.known.iter_mut().find(|own| own.entry.is_same(&part.entry)) {
+                Some(own) => {
+                    own.runs.merge(part.runs);
+                    own.was_met |= part.was_met;
+                }
                 None => self.known.push(part),
             }
         }
         for entry in other.expired {
-            if !self.expired.iter().any(|own| own.matches(&entry.signature)) {
+            if !self.expired.iter().any(|own| own.is_same(&entry)) {
                 self.expired.push(entry);
             }
         }
@@ -79,13 +179,13 @@ impl FullSummary {
         !self.known.is_empty() || !self.expired.is_empty()
     }
 
-    pub fn is_known(&self, signature: &str) -> bool {
-        self.known.iter().any(|known| known.entry.matches(signature))
+    pub fn is_known(&self, done: &Done<FullReport>) -> bool {
+        known::cover(&self.entries(), &done.scenario, &done.report)
     }
 
     /// The entries whose failures do not fail the sweep.
     pub fn excused(&self) -> Vec<Entry> {
-        if self.denies_known { Vec::new() } else { self.known.iter().map(|known| known.entry.clone()).collect() }
+        if self.denies_known { Vec::new() } else { self.entries() }
     }
 
     /// The number of all runs.
@@ -135,9 +235,9 @@ impl FullSummary {
     /// A warning or an error for each known failure of each scenario.
     pub fn known_findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for Known { entry: Entry { signature, reason, until }, runs } in &self.known {
+        for Known { entry: Entry { signature, reason, until, .. }, runs, .. } in &self.known {
             for (scenario, totals) in &runs.scenarios {
-                let count = counted(totals.seeds(), "run");
+                let count = counted(totals.seeds().max(1), "run");
                 let what = format!("{scenario} has a known failure in {count}: {signature} (until {until}: {reason})");
                 findings.extend(totals.examples.iter().map(|(outcome, example)| Finding {
                     scenario: scenario.clone(),
@@ -151,25 +251,37 @@ impl FullSummary {
         findings
     }
 
-    /// A warning for each expired entry.
-    pub fn expiries(&self) -> Vec<String> {
+    /// A warning for each expired entry, and for each that a sweep of all scenarios has not met.
+    pub fn stale_entries(&self) -> Vec<String> {
         let line = |Entry { signature, until, .. }: &Entry| {
             format!("{FILE}: the last day of \"{signature}\" was {until}; remove or extend the entry")
         };
-        self.expired.iter().map(line).collect()
+        let mut lines: Vec<String> = self.expired.iter().map(line).collect();
+        if self.has_all_scenarios && !self.is_shard {
+            let unmet = self.known.iter().filter(|known| !known.was_met).map(|known| &known.entry.signature);
+            lines.extend(
+                unmet.map(|signature| {
+                    format!("{FILE}: no run met \"{signature}\"; remove the entry if its bug is fixed")
+                }),
+            );
+        }
+        lines
     }
 
     pub fn worst(&self) -> Outcome {
-        self.decisive().worst()
+        let errors = self.findings().into_iter().filter(|finding| finding.is_error);
+        Outcome::worst(errors.map(|finding| finding.outcome).chain([self.decisive().worst()]))
     }
 
     /// The line of `--format json`.
     pub fn json(&self, build: &str, command: &str) -> Result<String, serde_json::Error> {
         let new: Vec<&String> = self.base.worst_first().into_iter().map(|(done, _)| &done.report.signature).collect();
-        let known = |Known { entry, runs }: &Known| json!({ "signature": entry.signature, "reason": entry.reason, "until": entry.until, "runs": runs.seeds });
+        let known = |Known { entry, runs, .. }: &Known| json!({ "signature": entry.signature, "reason": entry.reason, "until": entry.until, "runs": runs.seeds });
         let known: Vec<Value> = self.known.iter().map(known).collect();
-        let more = self.has_entries().then(|| json!({ "new": new, "known": known, "expired": self.expired }));
-        self.all().json_with(build, command, more)
+        let mut more =
+            if self.has_entries() { json!({ "new": new, "known": known, "expired": self.expired }) } else { json!({}) };
+        more["checks"] = self.ledger.json();
+        self.all().json_with(build, command, self.findings(), Some(more))
     }
 }
 
@@ -185,10 +297,16 @@ mod tests {
             ("raft: a", "2027-02-01", Outcome::Safety),
             ("raft: ab", "2027-01-31", Outcome::Safety),
         ] {
-            let entry = Entry { signature: "raft: a".into(), reason: "open".into(), until: "2027-01-31".into() };
+            let entry = Entry {
+                signature: "raft: a".into(),
+                scenario: None,
+                statement: None,
+                reason: "open".into(),
+                until: "2027-01-31".into(),
+            };
             let mut summary = FullSummary::new(Summary::default(), vec![entry], today, false);
-            summary.add(done(1, Outcome::Safety, "raft: a"));
-            summary.add(done(2, Outcome::Safety, signature));
+            summary.add(done(1, Outcome::Safety, "raft: a").convert());
+            summary.add(done(2, Outcome::Safety, signature).convert());
             assert_eq!((summary.worst(), summary.all().failed()), (outcome, 2), "{signature} on {today}");
         }
     }

@@ -16,7 +16,7 @@ const SCREENS: usize = 5;
 /// What a test case has to say.
 enum Said {
     Nothing,
-    Skipped(&'static str),
+    Skipped(String),
     /// It passed with a warning.
     Warning(String),
     Bad {
@@ -33,11 +33,12 @@ pub fn report(summary: &Summary, run: &RunFile) -> String {
 }
 
 pub(crate) fn report_full(full: &FullSummary, run: &RunFile) -> String {
-    let (summary, decisive, known) = (full.all(), full.decisive(), full.known_findings());
+    let (summary, decisive) = (full.all(), full.decisive());
+    let (findings, known) = (full.findings(), full.known_findings());
     let mut cases: Vec<(&str, &str, u64, Said)> = summary
         .scenarios
         .iter()
-        .map(|(name, one)| (name.as_str(), one.file.as_str(), one.cpu_ms, said(name, &decisive, &known)))
+        .map(|(name, one)| (name.as_str(), one.file.as_str(), one.cpu_ms, said(name, &decisive, &findings, &known)))
         .collect();
     cases.extend(summary.gaps.iter().map(|gap| {
         let message = format!("missing: {gap}");
@@ -66,43 +67,53 @@ pub(crate) fn report_full(full: &FullSummary, run: &RunFile) -> String {
         let _ = writeln!(xml, "      <property name=\"{name}\" value=\"{}\"/>", escaped(value));
     }
     xml += "    </properties>\n";
-    for (name, file, cpu_ms, said) in cases {
+    for (scenario, file, cpu_ms, said) in cases {
         let file = if file.is_empty() { String::new() } else { format!(" file=\"{}\"", escaped(file)) };
-        let (name, time) = (escaped(name), seconds(cpu_ms));
+        let (name, time) = (escaped(scenario), seconds(cpu_ms));
         let _ = write!(xml, "    <testcase name=\"{name}\" classname=\"scenarios\"{file} time=\"{time}\"");
-        match said {
-            Said::Nothing => xml += "/>\n",
-            Said::Skipped(why) => {
-                let _ = writeln!(xml, "><skipped>{why}</skipped></testcase>");
-            }
+        let mut output = full.ledger.lines_of(Some(scenario)).join("\n");
+        let mut body = match said {
+            Said::Nothing => String::new(),
+            Said::Skipped(why) => format!("<skipped>{}</skipped>", escaped(&why)),
             Said::Warning(text) => {
-                let _ = writeln!(xml, "><system-out>{}</system-out></testcase>", escaped(&text));
+                output.insert_str(0, &text);
+                String::new()
             }
             Said::Bad { is_error, kind, message, text } => {
                 let tag = if is_error { "error" } else { "failure" };
-                let (message, text) = (escaped(&message), escaped(&text));
-                let _ = writeln!(xml, "><{tag} type=\"{kind}\" message=\"{message}\">{text}</{tag}></testcase>");
+                format!("<{tag} type=\"{kind}\" message=\"{}\">{}</{tag}>", escaped(&message), escaped(&text))
             }
+        };
+        if !output.is_empty() {
+            let _ = write!(body, "<system-out>{}</system-out>", escaped(&output));
         }
+        xml += &if body.is_empty() { "/>\n".to_string() } else { format!(">{body}</testcase>\n") };
+    }
+    let of_search = [full.ledger.lines_of(None), full.ledger.shares()].concat();
+    if !of_search.is_empty() {
+        let _ = writeln!(xml, "    <system-out>{}</system-out>", escaped(&of_search.join("\n")));
     }
     xml + "  </testsuite>\n</testsuites>\n"
 }
 
-fn said(name: &str, summary: &Summary, known: &[Finding]) -> Said {
+fn said(name: &str, summary: &Summary, findings: &[Finding], known: &[Finding]) -> Said {
     let one: &OfScenario = &summary.scenarios.get(name).cloned().unwrap_or_default();
-    let mut findings = summary.policy.findings(name, one);
-    findings.extend(known.iter().filter(|finding| finding.scenario == name).cloned());
+    let findings: Vec<&Finding> = findings.iter().chain(known).filter(|finding| finding.scenario == name).collect();
     let notes: String = findings.iter().map(|finding| finding.line() + "\n").collect();
-    let worst = summary.policy.outcome(one);
+    let errors = findings.iter().filter(|finding| finding.is_error).map(|finding| finding.outcome);
+    let worst = Outcome::worst(errors.chain([summary.policy.outcome(one)]));
+    let is_known = known.iter().any(|finding| finding.scenario == name);
     let denied = findings.iter().find(|finding| finding.is_error && finding.outcome == worst);
     let message = match (one.examples.get(&worst), denied) {
+        (Some(example), _) if one.failed() == 0 => example.signature.clone(),
         (Some(example), _) => {
             let of = counted(one.seeds(), "seed");
             format!("{} of {of} failed; with seed {}: {}", one.failed(), example.seed, example.signature)
         }
         (None, Some(denied)) => denied.message.clone(),
+        (None, None) if one.seeds() == 0 && !is_known => return Said::Skipped("no seed of it ran".to_string()),
+        (None, None) if !one.outcomes.contains_key(&Outcome::Pass) => return Said::Skipped(notes),
         (None, None) if !notes.is_empty() => return Said::Warning(notes),
-        (None, None) if one.seeds() == 0 => return Said::Skipped("no seed of it ran"),
         (None, None) => return Said::Nothing,
     };
     let mut text = format!("{}\n{notes}", outcomes(&one.outcomes));

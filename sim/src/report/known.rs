@@ -9,6 +9,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use toml::Spanned;
 use toml::value::Datetime;
 
+use crate::outcome::cause::Cause;
+use crate::outcome::full::{FailedCheck, FullReport};
 use crate::text::near;
 
 /// The list's file, beside `scenarios/`.
@@ -26,6 +28,12 @@ struct List {
 pub(crate) struct Entry {
     #[serde(deserialize_with = "text")]
     pub signature: String,
+    /// It applies only to this scenario.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scenario: Option<String>,
+    /// It applies only to this statement or claim, on any line.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statement: Option<String>,
     #[serde(deserialize_with = "text")]
     pub reason: String,
     /// The last day, in UTC. As `2027-01-31`, days sort like their texts.
@@ -34,9 +42,49 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    pub(crate) fn matches(&self, signature: &str) -> bool {
-        self.signature == signature.trim()
+    /// Whether both are about the same failure.
+    pub(crate) fn is_same(&self, other: &Entry) -> bool {
+        (&self.signature, &self.scenario, &self.statement) == (&other.signature, &other.scenario, &other.statement)
     }
+
+    fn matches(&self, scenario: &str, failed: &FailedCheck) -> bool {
+        if self.scenario.as_ref().is_some_and(|own| own.trim() != scenario) {
+            return false;
+        }
+        let Some(statement) = &self.statement else { return self.signature == failed.signature.trim() };
+
+        // An edit above the statement moves its line.
+        let moved = match (Cause::of(&self.signature), Cause::of(&failed.signature), failed.signature.split_once(": "))
+        {
+            (own @ Cause::Step(_), Cause::Step(_), Some((outcome, _))) => {
+                outcome.parse().ok().map(|it| own.signature(it, scenario))
+            }
+            _ => None,
+        };
+        let words = |text: &str| Vec::from_iter(text.trim().trim_end_matches(';').split_whitespace().map(String::from));
+        self.signature == moved.as_deref().unwrap_or(failed.signature.trim())
+            && failed.statement.as_deref().map(words) == Some(words(statement))
+    }
+}
+
+/// Each failure of a run, with the index of its entry. An entry covers at most one of them.
+pub(crate) fn assign(entries: &[Entry], scenario: &str, report: &FullReport) -> Vec<(FailedCheck, Option<usize>)> {
+    let mut free = Vec::from_iter(0..entries.len());
+    free.sort_by_key(|at| (entries[*at].statement.is_none(), entries[*at].scenario.is_none()));
+    let with_entry = |failed: FailedCheck| {
+        // An entry may have been written for the failure's later effect.
+        let later = report.observed.later_signature.clone().map(|signature| FailedCheck { signature, statement: None });
+        let found = free
+            .iter()
+            .position(|at| [&failed].into_iter().chain(&later).any(|one| entries[*at].matches(scenario, one)));
+        (failed, found.map(|found| free.remove(found)))
+    };
+    report.failed_checks().into_iter().map(with_entry).collect()
+}
+
+/// Whether each failure of a run has an entry.
+pub(crate) fn cover(entries: &[Entry], scenario: &str, report: &FullReport) -> bool {
+    assign(entries, scenario, report).iter().all(|(_, entry)| entry.is_some())
 }
 
 /// The entries of the project in `root`. A project without the file has none.
@@ -63,7 +111,7 @@ fn parse(text: &str, file: &str) -> Result<Vec<Entry>, String> {
 
     let mut entries: Vec<Entry> = Vec::new();
     for entry in list.failure {
-        if entries.iter().any(|earlier| earlier.matches(&entry.get_ref().signature)) {
+        if entries.iter().any(|earlier| earlier.is_same(entry.get_ref())) {
             return Err(error(entry.span().start, "an earlier entry has the same signature"));
         }
         entries.push(entry.into_inner());

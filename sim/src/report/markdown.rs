@@ -36,10 +36,10 @@ pub(crate) fn page_full(full: &FullSummary, run: &RunFile, wall_ms: u64) -> Stri
         page.push('\n');
     }
 
-    for expiry in full.expiries() {
+    for expiry in full.stale_entries() {
         let _ = writeln!(page, "**warning:** {}\n", plain(&expiry));
     }
-    let mut findings = [summary.findings(), full.known_findings()].concat();
+    let mut findings = [full.findings(), full.known_findings()].concat();
     findings.sort_by_key(|finding| !finding.is_error);
     for finding in findings.iter().take(FINDINGS) {
         let _ = writeln!(page, "**{}:** {}\n", finding.level(), plain(&finding.message));
@@ -59,6 +59,13 @@ pub(crate) fn page_full(full: &FullSummary, run: &RunFile, wall_ms: u64) -> Stri
     }
     let mut lines = all.lines(wall_ms);
     lines.extend(all.by_scenario());
+    lines.extend(full.ledger.shares());
+    let checks = folded("checks", &full.ledger.lines().join("\n"));
+    if page.len() + checks.len() > ROOM {
+        page += "The account of checks is too long for this page. `index.html` has it.\n\n";
+    } else if !full.ledger.lines().is_empty() {
+        let _ = writeln!(page, "{checks}");
+    }
     page + &folded("counts", &lines.join("\n")) + "\n"
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod full;
 pub mod index;
 pub mod junit;
 pub(crate) mod known;
+pub(crate) mod ledger;
 pub mod markdown;
 pub mod policy;
 pub mod program;

@@ -70,7 +70,7 @@ impl Policy {
     pub fn outcome(self, one: &OfScenario) -> Outcome {
         let counts = |outcome: &Outcome| *outcome != Outcome::Vacuous || !self.allows_vacuous(one);
         let missing = (self.deny_unreviewed && !one.unreviewed.is_empty()).then_some(Outcome::Snapshot);
-        Outcome::worst(one.outcomes.keys().copied().filter(counts).chain(missing))
+        Outcome::worst(one.outcomes.keys().chain(one.examples.keys()).copied().filter(counts).chain(missing))
     }
 
     /// Whether the scenario's vacuous seeds are only a warning.

@@ -6,9 +6,9 @@ use super::summary::Done;
 use crate::outcome::full::FullReport;
 use crate::text::{counted, seconds};
 
-/// By fill and fault, and by round.
+/// By fill and fault, by round, and by whether the fill resumed or went on.
 #[derive(Debug, Default)]
-pub(crate) struct Resumes(BTreeMap<(String, u64), Ranges>);
+pub(crate) struct Resumes(BTreeMap<(String, u64, &'static str), Ranges>);
 
 #[derive(Debug, Default)]
 struct Ranges {
@@ -28,7 +28,10 @@ impl Resumes {
         for resumed in &done.report.observed.resumes {
             let subject =
                 if resumed.rule.is_some() { resumed.subject() } else { format!("{} after {cause}", resumed.fill) };
-            let ranges = self.0.entry((format!("{}{cell}: {subject}", done.scenario), resumed.round)).or_default();
+            let ranges = self
+                .0
+                .entry((format!("{}{cell}: {subject}", done.scenario), resumed.round, resumed.verb()))
+                .or_default();
             ranges.count += 1;
             ranges.row.add(resumed.row);
             ranges.rows_resent.add(resumed.rows_resent);
@@ -37,12 +40,12 @@ impl Resumes {
     }
 
     pub(crate) fn lines(&self) -> Vec<String> {
-        let line = |((subject, round), ranges): (&(String, u64), &Ranges)| {
+        let line = |((subject, round, verb), ranges): (&(String, u64, &'static str), &Ranges)| {
             let row = ranges.row.text(|row| row.to_string());
             let resent = ranges.rows_resent.text(|rows| rows.to_string());
             let time = ranges.took_ms.text(seconds);
             let count = counted(ranges.count, "time");
-            format!("  {subject}: resumed {count} at row {row} of round {round}, {resent} rows resent, in {time}")
+            format!("  {subject}: {verb} {count} at row {row} of round {round}, {resent} rows resent, in {time}")
         };
         self.0.iter().map(line).collect()
     }

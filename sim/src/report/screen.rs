@@ -58,7 +58,10 @@ impl FailureScreen<'_> {
         let for_events = (failure.around.len() + 2).min(room * 2 / 3).max(events_need);
         let faults = faults::lines(self.report, room.saturating_sub(for_events).max(FAULT_LINES));
         room -= faults.len();
-        lines.extend(labelled("faults", faults));
+        // A cost snapshot has no single run.
+        if self.report.events > 0 || self.report.outcome != crate::outcome::Outcome::Snapshot {
+            lines.extend(labelled("faults", faults));
+        }
         lines.extend(events(&failure, room));
         lines.extend(tail);
         lines.iter().map(|line| printable(&line.replace('\n', " "))).collect()

@@ -22,10 +22,12 @@ use super::diff::is_same;
 use super::text::{RESULT_ROWS, result_text, story_text, tables};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
+use crate::outcome::account::{self, Demand};
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
+use crate::scenario::Scenario;
 use crate::scenario::folders::{SCENARIOS, is_flat};
-use crate::scenario::{Scenario, Trigger};
+use crate::scenario::{FullScenario, Trigger};
 use crate::text::{near, printable_line, quoted};
 
 /// The end of a pending file's name.
@@ -119,6 +121,12 @@ impl Kind {
         }
     }
 
+    /// Its place in the account of checks.
+    pub(crate) fn demand(self, seed: u64) -> Demand {
+        let demand = Demand::new(account::Kind::Snapshot, self);
+        if self == Kind::Story { demand.at(format!("seed {seed}")) } else { demand }
+    }
+
     /// The name of the file with that text in a run directory.
     pub const fn kept_as(self) -> &'static str {
         match self {
@@ -132,6 +140,10 @@ impl Kind {
     ///
     /// Only a run shows whether it has a fill snapshot: see [`of_run`].
     pub fn file(self, snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
+        self.path(snapshots, &scenario.into(), seed)
+    }
+
+    pub(crate) fn path(self, snapshots: &Path, scenario: &FullScenario, seed: u64) -> Option<PathBuf> {
         let must_pass = scenario.expect.outcome == Outcome::Pass;
         let suffix = match self {
             Kind::Fill => must_pass.then(|| format!("{}.fill", cell_suffix(scenario, seed))),
@@ -146,7 +158,7 @@ impl Kind {
 }
 
 /// The file of the scenario's [costs](super::costs). No single run has that snapshot, so it has no [`Kind`].
-pub(crate) fn cost_file(snapshots: &Path, scenario: &Scenario) -> PathBuf {
+pub(crate) fn cost_file(snapshots: &Path, scenario: &FullScenario) -> PathBuf {
     place(snapshots, scenario, &format!("{}.cost.snap", scenario.name))
 }
 
@@ -154,7 +166,7 @@ pub(crate) fn cost_file(snapshots: &Path, scenario: &Scenario) -> PathBuf {
 ///
 /// An existing file in a folder above the mirror counts too, so a scenario is still compared after it moves down. New
 /// snapshots of regressions stay at the top until the project has a folder for them.
-fn place(snapshots: &Path, scenario: &Scenario, name: &str) -> PathBuf {
+fn place(snapshots: &Path, scenario: &FullScenario, name: &str) -> PathBuf {
     let top = snapshots.with_file_name(SCENARIOS);
     let through_links = || {
         let file = fs::canonicalize(scenario.directory.join(format!("{}.toml", scenario.name))).ok()?;
@@ -183,10 +195,10 @@ impl fmt::Display for Kind {
 /// If a fill snapshot was reviewed and the run has none, it is here with an empty text, so that it differs. A snapshot
 /// that agrees with a file of an earlier release has that file's text.
 pub fn of_run(snapshots: &Path, scenario: &Scenario, seed: u64, report: &SeedReport) -> Vec<Snapshot> {
-    to_compare(snapshots, scenario, seed, &report.clone().into())
+    to_compare(snapshots, &scenario.into(), seed, &report.clone().into())
 }
 
-pub(crate) fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
+pub(crate) fn to_compare(snapshots: &Path, scenario: &FullScenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
     let mut all = to_record(snapshots, scenario, seed, report);
     for snapshot in &mut all {
         if let Ok(Some(reviewed)) = Stored::read(&snapshot.file)
@@ -200,13 +212,13 @@ pub(crate) fn to_compare(snapshots: &Path, scenario: &Scenario, seed: u64, repor
 }
 
 /// As [`of_run`], always in the current format.
-pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
+pub(crate) fn to_record(snapshots: &Path, scenario: &FullScenario, seed: u64, report: &FullReport) -> Vec<Snapshot> {
     if scenario.expect.outcome != Outcome::Pass {
         return Vec::new();
     }
     let name = quoted(&scenario.name);
     let of_kind = |kind: Kind| {
-        let file = kind.file(snapshots, scenario, seed)?;
+        let file = kind.path(snapshots, scenario, seed)?;
         let arguments = match kind {
             Kind::Fill if report.fills.is_empty() && !file.exists() => return None,
             Kind::Fill | Kind::Result => format!("run {name}"),
@@ -220,17 +232,32 @@ pub(crate) fn to_record(snapshots: &Path, scenario: &Scenario, seed: u64, report
 /// The files that a scenario needs whichever seeds run: its result, the story of each pinned seed, and the fill snapshot
 /// of each cell that asks for one.
 pub fn required(snapshots: &Path, scenario: &Scenario) -> Vec<PathBuf> {
+    required_full(snapshots, &scenario.into())
+}
+
+pub(crate) fn required_full(snapshots: &Path, scenario: &FullScenario) -> Vec<PathBuf> {
     if scenario.expect.outcome != Outcome::Pass {
         return Vec::new();
     }
-    let asks_for_fill = |seed: &u64| {
-        let (cell, _) = scenario.of_seed(*seed);
-        cell.expect.fills.is_some() || cell.rules.iter().any(|drawn| matches!(drawn.rule.on, Trigger::Fill(_)))
-    };
-    let fills = (0..scenario.cells.len().max(1) as u64).filter(asks_for_fill).map(|seed| (Kind::Fill, seed));
+
+    let fills = scenario.seeds_of_cells().filter(|seed| asks_for_fill(scenario, *seed)).map(|seed| (Kind::Fill, seed));
     let stories = scenario.seeds.iter().map(|seed| (Kind::Story, *seed));
     let all = fills.chain([(Kind::Result, 0)]).chain(stories);
-    all.filter_map(|(kind, seed)| kind.file(snapshots, scenario, seed)).collect()
+    all.filter_map(|(kind, seed)| kind.path(snapshots, scenario, seed)).collect()
+}
+
+fn asks_for_fill(scenario: &FullScenario, seed: u64) -> bool {
+    let (cell, _) = scenario.of_seed(seed);
+    cell.expect.fills.is_some() || cell.rules.iter().any(|drawn| matches!(drawn.rule.on, Trigger::Fill(_)))
+}
+
+/// The kinds of snapshot that a seed must have.
+pub(crate) fn demanded(snapshots: &Path, scenario: &FullScenario, seed: u64) -> Vec<Kind> {
+    let is_demanded = |kind: &Kind| {
+        kind.path(snapshots, scenario, seed)
+            .is_some_and(|file| *kind != Kind::Fill || asks_for_fill(scenario, seed) || file.exists())
+    };
+    Kind::ALL.into_iter().filter(is_demanded).collect()
 }
 
 /// The pending file of a reviewed file.
@@ -250,7 +277,7 @@ pub(crate) fn is_of(stem: &str, scenario: &str) -> bool {
 }
 
 /// `@CELL` for a scenario with a matrix. A hash tells apart the cells whose names are long or differ only in signs.
-fn cell_suffix(scenario: &Scenario, seed: u64) -> String {
+fn cell_suffix(scenario: &FullScenario, seed: u64) -> String {
     let Some(cell) = scenario.of_seed(seed).1 else { return String::new() };
     let slug = |name: &str| {
         let words = name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
@@ -359,15 +386,18 @@ mod tests {
     use super::*;
     use crate::outcome::report::ResultRows;
 
-    fn scenario(rest: &str) -> Scenario {
+    fn scenario(rest: &str) -> FullScenario {
         let text = format!("# Goal.\ntitle = \"x\"\nseeds = [1]\n{rest}\n[expect]\nresult = [\"SELECT 1\"]\n");
-        crate::scenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"))
+        FullScenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_or_else(|err| panic!("{err}"))
     }
 
-    fn files(scenario: &Scenario, seed: u64, fills: &[&str]) -> Vec<String> {
+    fn files(scenario: &FullScenario, seed: u64, fills: &[&str]) -> Vec<String> {
         let fills = fills.iter().map(ToString::to_string).collect();
         let report = SeedReport { fills, ..SeedReport::new(Outcome::Pass) };
-        of_run(Path::new(""), scenario, seed, &report).iter().map(|one| one.file.display().to_string()).collect()
+        of_run(Path::new(""), &scenario.into(), seed, &report)
+            .iter()
+            .map(|one| one.file.display().to_string())
+            .collect()
     }
 
     #[test]
@@ -392,7 +422,7 @@ mod tests {
     fn each_cell_has_its_own_fill_snapshot() {
         let matrix = "[matrix]\nwait = [\"1.5s\", \"2s\"]\n[[step]]\nsleep = \"$wait\"";
         let mut scenario = scenario(matrix);
-        let fill = |scenario: &Scenario, seed| files(scenario, seed, &["v"]).remove(0);
+        let fill = |scenario: &FullScenario, seed| files(scenario, seed, &["v"]).remove(0);
         assert_eq!(
             [2, 3, 4].map(|seed| fill(&scenario, seed)),
             ["x@1-5s.fill.snap", "x@2s.fill.snap", "x@1-5s.fill.snap"]
@@ -407,7 +437,7 @@ mod tests {
         let mut scenario = scenario("[matrix]\nwait = [\"1s\", \"2s\"]\n[[step]]\nsleep = \"$wait\"");
         scenario.cells[1].1.expect.fills = Some(crate::scenario::progress::FillDetail::Exact);
         assert_eq!(
-            required(Path::new(""), &scenario),
+            required_full(Path::new(""), &scenario),
             ["x@2s.fill.snap", "x.snap", "x@seed-1.snap"].map(PathBuf::from)
         );
     }

@@ -12,9 +12,11 @@ use super::search::{self, Explored, Hunted};
 use super::text::FailureScreen;
 use crate::fuzz;
 use crate::outcome::Outcome;
+use crate::outcome::account::Account;
 use crate::outcome::full::FullReport;
 use crate::outcome::observed::Resumed;
 use crate::outcome::report::SeedReport;
+use crate::scenario::FullScenario;
 use crate::scenario::Scenario;
 
 /// One seed that is over.
@@ -156,6 +158,8 @@ struct SeedLine<'a> {
     effects: &'a BTreeMap<String, u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     resumes: Vec<Resumed>,
+    #[serde(skip_serializing_if = "Account::is_empty")]
+    checks: &'a Account,
     #[serde(flatten)]
     failure: Option<FailureFields<'a>>,
 }
@@ -247,6 +251,7 @@ impl Done<FullReport> {
             oracles: &report.oracles,
             effects: &report.effects,
             resumes: report.observed.resumes.clone(),
+            checks: &report.observed.checks,
             failure,
         })
     }
@@ -255,10 +260,14 @@ impl Done<FullReport> {
 impl Summary {
     /// Nothing yet, of a sweep over `scenarios`.
     pub fn of(scenarios: &[Scenario]) -> Summary {
-        let named = |(name, _): &(String, Scenario)| (name.clone(), BTreeMap::new());
-        let cells = |scenario: &Scenario| (scenario.name.clone(), scenario.cells.iter().map(named).collect());
+        Summary::of_full(&Vec::from_iter(scenarios.iter().map(FullScenario::from)))
+    }
+
+    pub(crate) fn of_full(scenarios: &[FullScenario]) -> Summary {
+        let named = |(name, _): &(String, FullScenario)| (name.clone(), BTreeMap::new());
+        let cells = |scenario: &FullScenario| (scenario.name.clone(), scenario.cells.iter().map(named).collect());
         let cells = scenarios.iter().filter(|scenario| !scenario.cells.is_empty()).map(cells).collect();
-        let totals = |scenario: &Scenario| OfScenario { pinned: scenario.seeds.clone(), ..OfScenario::default() };
+        let totals = |scenario: &FullScenario| OfScenario { pinned: scenario.seeds.clone(), ..OfScenario::default() };
         let scenarios = scenarios.iter().map(|scenario| (scenario.name.clone(), totals(scenario))).collect();
         Summary { cells, scenarios, ..Summary::default() }
     }
@@ -290,6 +299,16 @@ impl Summary {
         if matches!(report.outcome, Outcome::Pass | Outcome::Interrupted) {
             return;
         }
+        self.keep(done, 1);
+    }
+
+    /// Adds a failure that belongs to no seed of the sweep.
+    pub(super) fn add_failure(&mut self, done: Done) {
+        let example =
+            Example { seed: done.seed, signature: done.report.signature.clone(), replay: done.replay.clone() };
+        let totals = self.scenarios.entry(done.scenario.clone()).or_default();
+        totals.file.clone_from(&done.file);
+        totals.note(done.report.outcome, example);
         self.keep(done, 1);
     }
 
@@ -385,7 +404,7 @@ impl Summary {
 
     /// The line of `--format json`.
     pub fn json(&self, build: &str, command: &str) -> Result<String, serde_json::Error> {
-        self.json_with(build, command, None)
+        self.json_with(build, command, self.findings(), None)
     }
 
     /// That line with the fields of the object `more`.
@@ -393,6 +412,7 @@ impl Summary {
         &self,
         build: &str,
         command: &str,
+        findings: Vec<Finding>,
         more: Option<serde_json::Value>,
     ) -> Result<String, serde_json::Error> {
         serde_json::to_string(&SummaryLine {
@@ -408,7 +428,7 @@ impl Summary {
             cpu_ms: self.cpu_ms,
             build,
             command,
-            findings: self.findings(),
+            findings,
             coverage: (!self.coverage.is_empty()).then(|| self.coverage.json()),
             explored: self.explored.clone(),
             hunted: &self.hunted,
@@ -604,12 +624,12 @@ fn for_screen(report: SeedReport) -> SeedReport {
 }
 
 /// A map whose keys are no text is a list of pairs in JSON.
-mod pairs {
+pub(super) mod pairs {
     use std::collections::BTreeMap;
 
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    pub(super) fn serialize<K, V, S>(map: &BTreeMap<K, V>, serializer: S) -> Result<S::Ok, S::Error>
+    pub fn serialize<K, V, S>(map: &BTreeMap<K, V>, serializer: S) -> Result<S::Ok, S::Error>
     where
         K: Serialize,
         V: Serialize,
@@ -618,7 +638,7 @@ mod pairs {
         serializer.collect_seq(map)
     }
 
-    pub(super) fn deserialize<'de, K, V, D>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
+    pub fn deserialize<'de, K, V, D>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
     where
         K: Deserialize<'de> + Ord,
         V: Deserialize<'de>,

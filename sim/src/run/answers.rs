@@ -1,5 +1,6 @@
 //! Compares the engine's answer to a step with the answers that the step accepts.
 
+use arrow::array::RecordBatch;
 use engine::Result;
 use engine::frontend::Output;
 
@@ -29,8 +30,28 @@ pub(super) fn mismatch(accepted: &Answer, sql: &str, found: &Result<Output>) -> 
             .map(|diff| format!("the rows differ from `returns` (- expected, + found)\n{diff}")),
         (Some(_), ..) => Some("`returns` needs a query, and the statement is not one".to_string()),
         (None, Some(rows), _) if count(output) != Some(rows) => {
-            Some(format!("{} expected, found {found}", counted(rows, "row")))
+            let mut lines = vec![format!("{} expected, found {found}", counted(rows, "row")), one_line(sql)];
+            if let Output::Rows { batches, .. } = output
+                && count(output) > Some(0)
+            {
+                lines.push(first_rows(batches));
+            }
+            Some(lines.join("\n"))
         }
         _ => None,
     }
+}
+
+/// A table of the first ten rows.
+pub(super) fn first_rows(batches: &[RecordBatch]) -> String {
+    let (mut shown, mut left) = (Vec::new(), 10);
+    for batch in batches {
+        shown.push(batch.slice(0, batch.num_rows().min(left)));
+        left = left.saturating_sub(batch.num_rows());
+    }
+    arrow::util::pretty::pretty_format_batches(&shown).map_or_else(|err| err.to_string(), |rows| rows.to_string())
+}
+
+pub(super) fn one_line(sql: &str) -> String {
+    sql.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -13,9 +13,12 @@ use madsim::runtime::Handle;
 use super::fork::{Resume, Trunk};
 use super::hub::now;
 use crate::draw::Draws;
+use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::injected::{Point, Scene, Source};
-use crate::plan::{At, Branch, Mute, Plan};
+use crate::plan::{At, Branch, FullPlan, Mute};
 use crate::scenario::fault::Fault;
+use crate::scenario::fault::properties::End;
+use crate::scenario::target::Target;
 use crate::trace::Trace;
 
 /// A reseed skips up to so many numbers of the scheduler's stream, because madsim cannot replace that stream.
@@ -50,7 +53,7 @@ struct State {
 
 impl Branches {
     /// Arms the branches of `plan` on the run that has these draws and this trace. A trunk also pauses for its forks.
-    pub(crate) fn new(plan: &Plan, draws: &Draws, trace: &Trace, trunk: Option<Trunk>) -> Branches {
+    pub(crate) fn new(plan: &FullPlan, draws: &Draws, trace: &Trace, trunk: Option<Trunk>) -> Branches {
         let first_pause = trunk.as_ref().map(|trunk| trunk.first);
         let mut places = plan.branches.iter().map(|branch| branch.at).chain(first_pause);
         let branches = Branches(Arc::new(Shared {
@@ -135,18 +138,35 @@ impl Branches {
         self.state().proposals.clone()
     }
 
-    /// A sentence for each branch that was not taken in a run of so many `events`.
-    pub fn unreached(&self, events: u64) -> Vec<String> {
+    /// Reports which branches the run has taken.
+    pub fn account(&self, events: u64, account: &mut Account) {
         let state = self.state();
-        let unreached = state.numbered().filter(|(number, _)| !state.taken.contains(number));
-        let describe = |(number, branch): (usize, &Branch)| {
+        for (number, branch) in state.numbered() {
+            // A fork gets its branches after the run has begun.
+            let demand = Demand::new(Kind::Branch, number);
+            account.list(demand.clone(), Need::EachRun);
+            if state.taken.contains(&number) {
+                account.report(&demand, Ok(()));
+                continue;
+            }
             let last = match branch.at {
                 At::Event(_) => At::Event(events),
                 At::Point(_) => At::Point(state.points_passed),
             };
-            format!("branch {number} at {} was not reached: the run ended after {last}", branch.at)
-        };
-        unreached.map(describe).collect()
+            let why = format!("branch {number} at {} was not reached: the run ended after {last}", branch.at);
+            account.void(&demand, Skip::NotReached, why);
+        }
+    }
+
+    /// The first fault of a taken branch that stays on one node's disk or links, and that node.
+    pub fn lasting_fault(&self) -> Option<(NodeId, Fault)> {
+        let state = self.state();
+        state.taken.iter().filter_map(|number| state.branches[number - 1].fault.as_ref()).find_map(|fault| {
+            let properties = fault.properties();
+            let Target::Node(node) = properties.targets.first()? else { return None };
+            let lasts = matches!(properties.awaits, Some(End::Heal | End::Calm));
+            lasts.then(|| (NodeId(u64::from(*node)), fault.clone()))
+        })
     }
 
     /// Adds the changes of the plan or of a fork.

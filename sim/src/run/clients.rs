@@ -32,7 +32,7 @@ use self::sessions::Sessions;
 use super::hub::{Hub, now};
 use crate::oracle::model::{Row, row_at};
 use crate::oracle::{Job, SILENT, Violation, judge_checksums};
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::run::cluster::{CLIENTS, Cluster};
 use crate::scenario::{Load, data};
 use crate::statement::{Kind, facts, kind};
@@ -75,7 +75,7 @@ struct Asked<'a> {
 
 impl Clients {
     /// Clients of `cluster`, whose data files are in `directory`.
-    pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &Plan) -> Clients {
+    pub fn new(cluster: Cluster, hub: Hub, directory: PathBuf, plan: &FullPlan) -> Clients {
         let written_scenario =
             crate::fuzz::Generator::named(&plan.scenario).is_none().then(|| format!("{}.toml", plan.scenario));
         let shared = Shared { sessions: Sessions::new(plan.cluster.clients.clone()), ..Shared::default() };
@@ -143,7 +143,7 @@ impl Clients {
 
     fn answered_with<T>(&self, asked: Asked<'_>, answer: &str, result: &Result<T>) {
         let Asked { number, client, word, write_sent } = asked;
-        self.hub.record_progress();
+        self.hub.record_answer();
         if let Some((meter, sent)) = self.hub.meter().zip(write_sent) {
             meter.on_write(now() - sent);
         }

@@ -20,7 +20,7 @@ use engine::event::{Events, Listen};
 use engine::frontend::Frontend;
 use engine::kafka::Brokers;
 use engine::net::Net;
-use engine::options::Options;
+use engine::options::{FullOptions, Options};
 use engine::pg;
 use engine::protocol::{Request, Response};
 use engine::rpc::Peers;
@@ -81,6 +81,8 @@ struct Shared {
     hub: Hub,
     listener: Arc<dyn Listen>,
     options: Mutex<Options>,
+    /// The options that `Options` lacks. Its `base` is not used.
+    later_options: Mutex<FullOptions>,
     addresses: BTreeMap<NodeId, String>,
     nodes: BTreeMap<NodeId, Machine>,
     clients: Frontend,
@@ -124,7 +126,7 @@ struct State {
     start: u64,
     node: Option<Node>,
     /// The options of its last start.
-    options: Option<Options>,
+    options: Option<FullOptions>,
     /// The number of starts with changed options.
     reconfigured: u64,
     /// The process ended by itself.
@@ -147,7 +149,7 @@ impl Cluster {
         trace: &Trace,
         hub: &Hub,
     ) -> Result<Cluster> {
-        Cluster::start_heard_by(Arc::new(hub.clone()), None, directory, wanted, draws, trace, hub).await
+        Cluster::start_heard_by(Arc::new(hub.clone()), None, directory, &wanted.into(), draws, trace, hub).await
     }
 
     /// As [`Cluster::start_in`]. The engine's events go to `listener`, which must pass them on to the hub.
@@ -155,12 +157,12 @@ impl Cluster {
         listener: Arc<dyn Listen>,
         real: Option<Arc<Real>>,
         directory: &Path,
-        wanted: &scenario::Cluster,
+        wanted: &scenario::FullCluster,
         draws: &Draws,
         trace: &Trace,
         hub: &Hub,
     ) -> Result<Cluster> {
-        let scenario::Cluster { nodes, options, disks, store, clients: own, kafka } = wanted;
+        let scenario::FullCluster { nodes, options, disks, store, clients: own, kafka } = wanted;
         let sector_bytes = disks.sector_bytes;
         let usual = DiskOptions::default();
         let disks = DiskOptions {
@@ -194,7 +196,7 @@ impl Cluster {
         let client_nets: BTreeMap<NodeId, Arc<dyn Net>> = hosts.map(|host| (host, net.boot(host))).collect();
         let tap = Tap::default();
         let client_net = tap.on(client_nets[&CLIENTS].clone());
-        let shared_options = Arc::new(options.clone());
+        let shared_options = Arc::new(options.base.clone());
         let events = Events::heard_by(CLIENTS, listener.clone());
         let (client_options, client_addresses) = (shared_options.clone(), addresses.clone());
         let client_name = name.clone();
@@ -212,7 +214,8 @@ impl Cluster {
             net,
             hub: hub.clone(),
             listener,
-            options: Mutex::new(options.clone()),
+            options: Mutex::new(options.base.clone()),
+            later_options: Mutex::new(options.clone()),
             addresses,
             nodes: machines,
             clients,
@@ -364,13 +367,15 @@ impl Cluster {
     pub fn boot(&self, node: NodeId) -> bool {
         let machine = self.machine(node);
         let config = self.config(node);
+        let options = self.full_options();
         self.0.hub.state().fills.allow_window(config.options.fill_window);
+        self.0.hub.state().views.allow_options(&options);
         let mut state = machine.state();
         if state.up || state.store == Store::Spare {
             return false;
         }
-        let before = state.options.replace(config.options.clone());
-        state.reconfigured += u64::from(before.is_some_and(|before| before != config.options));
+        let before = state.options.replace(options.clone());
+        state.reconfigured += u64::from(before.is_some_and(|before| before != options));
         state.up = true;
         state.start += 1;
         state.stopped = None;
@@ -398,8 +403,8 @@ impl Cluster {
         host.spawn(async move {
             cluster.join(node, &config, &seams, start).await;
             let ended = match cluster.real() {
-                Some(real) => real.run(config, seams, cluster.disk(node)).await,
-                None => cluster.run_node(config, seams, brokers, start).await,
+                Some(real) => real.run(config, options, seams, cluster.disk(node)).await,
+                None => cluster.run_node(config, options, seams, brokers, start).await,
             };
             let mut state = cluster.machine(node).state();
             if state.start == start {
@@ -414,12 +419,19 @@ impl Cluster {
     }
 
     /// Runs the node and its PostgreSQL port.
-    async fn run_node(&self, config: NodeConfig, seams: Seams, brokers: Brokers, start: u64) -> Result<(), Stop> {
+    async fn run_node(
+        &self,
+        config: NodeConfig,
+        options: FullOptions,
+        seams: Seams,
+        brokers: Brokers,
+        start: u64,
+    ) -> Result<(), Stop> {
         let node = config.node;
         let (started, net) = (self.clone(), seams.net.clone());
         let (frontend, running) = tokio::sync::oneshot::channel();
         let has_postgres = self.0.has_postgres;
-        let ended = Node::run_with_brokers(config, seams, brokers, move |handle| {
+        let ended = Node::run_full(config, options, seams, brokers, move |handle| {
             if has_postgres {
                 let _ = frontend.send(handle.frontend());
             }
@@ -529,6 +541,23 @@ impl Cluster {
     /// The options that nodes get at their next start.
     pub fn options(&self) -> MutexGuard<'_, Options> {
         self.0.options.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// All options that nodes get at their next start.
+    pub(crate) fn full_options(&self) -> FullOptions {
+        let mut options = self.0.later_options.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        options.base = self.options().clone();
+        options
+    }
+
+    pub(crate) fn set_options(&self, options: FullOptions) {
+        *self.options() = options.base.clone();
+        *self.0.later_options.lock().unwrap_or_else(PoisonError::into_inner) = options;
+    }
+
+    /// The options of the node's last start.
+    pub(crate) fn options_of(&self, node: NodeId) -> FullOptions {
+        self.machine(node).state().options.clone().unwrap_or_else(|| self.full_options())
     }
 
     /// Records an event of a machine in the [trace](crate::trace).

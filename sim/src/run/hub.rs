@@ -4,6 +4,7 @@
 //! All of that is synchronous. The hub never acts on the cluster: a rule that fires becomes a [`Strike`] for the
 //! injector.
 
+mod account;
 mod endings;
 mod explain;
 mod history;
@@ -23,9 +24,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use engine::catalog::TableDef;
-use engine::event::{Event, LaterEvent, Listen, Metadata};
-use engine::meta::{Entry, MetaState, Outcome, Step};
+use engine::catalog::{ClusterChange, TableDef};
+use engine::event::{AnyEvent, Event, LaterEvent, Listen, Metadata};
+use engine::meta::{Command, Entry, MetaState, Outcome, Step};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
 use tokio::sync::{mpsc, watch};
 
@@ -49,7 +50,10 @@ use crate::oracle::model::Model;
 use crate::oracle::{
     ClientOracle, DiskImageOracle, FillOracle, IndexOracle, Notice, ScanOracle, SourceOracle, ViewOracle, Violation,
 };
-use crate::plan::Plan;
+use crate::outcome::account::Account;
+use crate::outcome::full::FailedCheck;
+use crate::plan::{FullPlan, Plan};
+use crate::scenario::FullStep;
 use crate::scenario::Trigger;
 use crate::scenario::durable::Seen;
 use crate::scenario::happened::{Role, Tally};
@@ -101,6 +105,13 @@ pub struct State {
     pub(super) logbook: Logbook,
     /// What the scenario is doing now. A run that does not end reports it.
     pub under_way: BTreeSet<String>,
+    /// The step that runs now.
+    pub(super) step: Option<FullStep>,
+    /// What has become of each demand so far.
+    pub(super) account: Account,
+    /// The failed checks of the scenario's own statements, in order.
+    pub(super) failed_checks: Vec<FailedCheck>,
+    scenario: String,
     /// The catalog, built from the same entries as on the nodes.
     meta: MetaState,
     /// The run began with empty disks, or was given their history. Otherwise the model stays empty, and the oracles
@@ -132,6 +143,13 @@ impl Hub {
         plan: &Plan,
         trace: Trace,
     ) -> (Hub, mpsc::UnboundedReceiver<Strike>, mpsc::UnboundedReceiver<(NodeId, RegionId)>) {
+        Hub::of(&plan.into(), trace)
+    }
+
+    pub(crate) fn of(
+        plan: &FullPlan,
+        trace: Trace,
+    ) -> (Hub, mpsc::UnboundedReceiver<Strike>, mpsc::UnboundedReceiver<(NodeId, RegionId)>) {
         let (strikes, struck) = mpsc::unbounded_channel();
         let (swaps, swapped) = mpsc::unbounded_channel();
         let may_fail = plan.expect.happened.iter().any(|claim| claim.is_about(&["ViewFailed", "LegFailed"]));
@@ -143,12 +161,16 @@ impl Hub {
             fills: FillOracle::new(plan.cluster.options.fill_window),
             indexes: IndexOracle::default(),
             views: ViewOracle::new(may_fail),
-            sources: SourceOracle::new(plan.cluster.options.clone()),
+            sources: SourceOracle::new(plan.cluster.options.base.clone()),
             tally: Tally::new(&plan.expect.happened),
             story: Story::default(),
             journal: Journal::of(plan),
             logbook: Logbook::default(),
             under_way: BTreeSet::new(),
+            step: None,
+            account: plan.demands(),
+            failed_checks: Vec::new(),
+            scenario: plan.scenario.clone(),
             meta: MetaState::new(),
             history: History::default(),
             checkers: Checkers::new(plan),
@@ -250,6 +272,16 @@ impl Hub {
         state.hear(at, node, event)
     }
 
+    fn inject(&self, strikes: Vec<Strike>) {
+        for strike in strikes {
+            let executor = self.0.executor.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            match executor.filter(|_| strike.at_once) {
+                Some(executor) => executor(strike),
+                None => self.carry_out(strike),
+            }
+        }
+    }
+
     fn notify(&self, notice: Notice<'_>) {
         let violations = self.state().check_notice(now(), notice);
         violations.into_iter().for_each(|violation| self.fail(violation));
@@ -344,12 +376,25 @@ impl Listen for Hub {
     }
 
     fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
+        let payload = postcard::to_allocvec(event).expect("every event has an encoding");
+        let text = match self.0.trace.is_heard() {
+            true => self.state().logbook.names.named(&(event as &dyn AnyEvent).to_string()),
+            false => String::new(),
+        };
+        self.0.trace.event(now(), node.0, event.name(), &payload, format_args!("{text}"));
+
         if let Some(meter) = self.meter() {
             meter.on_later_event(event);
         }
         self.state().journal.iter_mut().for_each(|journal| journal.record_later(node, event));
         if matches!(event, LaterEvent::ViewGated { .. }) && self.state().knows_history {
             self.check(|state| state.views.on_later_event(event, &state.meta, &state.model, &state.fills));
+        }
+
+        let (strikes, is_awaited) = self.state().hear_later(node, event);
+        if is_awaited || !strikes.is_empty() {
+            self.inject(strikes);
+            self.0.pulse.send_modify(|count| *count += 1);
         }
     }
 
@@ -359,14 +404,10 @@ impl Listen for Hub {
         }
         if super::work::is_progress(event) {
             self.record_progress();
+        } else if super::work::is_of_a_client(event) {
+            self.record_answer();
         }
-        for strike in self.receive(node, event) {
-            let executor = self.0.executor.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            match executor.filter(|_| strike.at_once) {
-                Some(executor) => executor(strike),
-                None => self.carry_out(strike),
-            }
-        }
+        self.inject(self.receive(node, event));
         if let Event::VersionSwapped { region, .. } = event {
             let _ = self.0.swaps.send((node, *region));
         }
@@ -417,17 +458,37 @@ impl State {
         let table = |id: u32| tables.get(&id).cloned();
         self.tally.event(node, event, &table);
         self.story.hear(node, event, &table);
-        for (condition, count) in &mut self.rules.waits {
-            *count += u64::from(condition.matches(node, event, &table, None));
-        }
-        let mut strikes: Vec<Strike> =
-            self.rules.armed.iter_mut().filter_map(|armed| armed.hear(node, event, &table)).collect();
+        let mut strikes = self.count_for_rules(node, event, &table);
         strikes.extend(self.follow_fills(node, event, &table));
         self.places.tables = tables;
         for strike in &mut strikes {
             strike.seen = self.hit(strike.it);
         }
         strikes
+    }
+
+    /// Returns the rules that the event fires, and whether a step waits for its kind.
+    fn hear_later(&mut self, node: NodeId, event: &LaterEvent) -> (Vec<Strike>, bool) {
+        let tables = std::mem::take(&mut self.places.tables);
+        let table = |id: u32| tables.get(&id).cloned();
+        self.tally.count(node, event, false, &table);
+        let mut strikes = self.count_for_rules(node, event, &table);
+        self.places.tables = tables;
+        strikes.iter_mut().for_each(|strike| strike.seen = self.hit(strike.it));
+        (strikes, self.rules.waits.iter().any(|(condition, _)| condition.event == event.name()))
+    }
+
+    /// Counts an event for the waits and the rules, and returns the rules that it fires.
+    fn count_for_rules(
+        &mut self,
+        node: NodeId,
+        event: &dyn AnyEvent,
+        table: &dyn Fn(u32) -> Option<String>,
+    ) -> Vec<Strike> {
+        for (condition, count) in &mut self.rules.waits {
+            *count += u64::from(condition.matches_any(node, event, table, None));
+        }
+        self.rules.armed.iter_mut().filter_map(|armed| armed.hear(node, event, table)).collect()
     }
 
     fn learn(&mut self, table: &TableDef) {
@@ -448,7 +509,13 @@ impl State {
         let outcome = self.meta.apply_entry(entry);
         // The oracles are fields too, so the catalog leaves the state while they read it.
         let meta = std::mem::take(&mut self.meta);
-        let violations = self.check_notice(at, Notice::MetaApplied(&command, &outcome, &meta));
+        let mut violations = self.check_notice(at, Notice::MetaApplied(&command, &outcome, &meta));
+        if let Command::ChangeCluster { change: ClusterChange::Recovered { region, .. }, .. } = &command {
+            self.views.note_recovery(region.table());
+        }
+        if self.knows_history {
+            violations.extend(self.views.check_causes(&meta).err());
+        }
         self.meta = meta;
         violations.into_iter().for_each(|violation| self.fail(at, violation));
 
@@ -507,16 +574,16 @@ mod tests {
     use super::*;
     use crate::oracle::testing::{BY, PLACE, applied, done};
     use crate::oracle::{LIVENESS, NAMES};
-    use crate::scenario::parse;
 
-    fn plan(expect: &str) -> Plan {
+    fn plan(expect: &str) -> FullPlan {
         let text = format!("# Goal.\ntitle = \"x\"\n[expect]\nholds = [\"SELECT 1\"]\n{expect}\n");
-        let scenario = parse(&text, "x.toml", "x", std::path::Path::new(".")).unwrap_or_else(|err| panic!("{err}"));
-        Plan::resolve(&scenario, 1)
+        let scenario = crate::scenario::FullScenario::parse(&text, "x.toml", "x", std::path::Path::new("."))
+            .unwrap_or_else(|err| panic!("{err}"));
+        FullPlan::resolve(&scenario, 1)
     }
 
     fn hub(expect: &str) -> Hub {
-        Hub::new(&plan(expect), Trace::new()).0
+        Hub::of(&plan(expect), Trace::new()).0
     }
 
     fn found(oracle: &'static str) -> Violation {

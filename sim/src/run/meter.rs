@@ -1,6 +1,5 @@
 //! Counts the work of the nodes, phase by phase.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -19,8 +18,6 @@ const BUDGETS: [&str; 3] = ["seedbed_write_buffer_bytes", "seedbed_fill_buffer_b
 const SAMPLE: Duration = Duration::from_millis(2);
 
 pub(super) struct Meter {
-    /// The name of the phase that each step starts, by the step's index.
-    starts: BTreeMap<usize, String>,
     nodes: Vec<NodeId>,
     counts: Mutex<Counts>,
 }
@@ -39,16 +36,14 @@ struct Open {
 }
 
 impl Meter {
-    pub fn new(starts: &[(usize, String)], cluster: &Cluster) -> Meter {
-        Meter { starts: starts.iter().cloned().collect(), nodes: cluster.ids(), counts: Mutex::default() }
+    pub fn new(cluster: &Cluster) -> Meter {
+        Meter { nodes: cluster.ids(), counts: Mutex::default() }
     }
 
-    pub fn before_step(&self, index: usize, cluster: &Cluster) {
-        if let Some(name) = self.starts.get(&index) {
-            self.end_phase(cluster);
-            let phase = Phase { name: name.clone(), costs: Cost::ALL.map(|(cost, _)| (cost, 0)).into() };
-            self.counts().open = Some(Open { phase, before: totals(cluster), latencies: Vec::new() });
-        }
+    pub fn begin_phase(&self, name: &str, cluster: &Cluster) {
+        self.end_phase(cluster);
+        let phase = Phase { name: name.to_string(), costs: Cost::ALL.map(|(cost, _)| (cost, 0)).into() };
+        self.counts().open = Some(Open { phase, before: totals(cluster), latencies: Vec::new() });
     }
 
     pub fn end_phase(&self, cluster: &Cluster) {

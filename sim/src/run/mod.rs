@@ -65,7 +65,7 @@ use serde::{Deserialize, Serialize};
 use crate::bits::Bits;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::Plan;
+use crate::plan::{FullPlan, Plan};
 use crate::scenario::period::Period;
 use live::Live;
 
@@ -73,6 +73,19 @@ pub use escapes::Escape;
 pub use self_test::SelfTest;
 
 /// The inputs of a run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct FullSetup {
+    /// The plan to run.
+    pub plan: FullPlan,
+    /// The folder of the plan's data files. Its path does not affect the run.
+    pub directory: PathBuf,
+    /// Stops after this millisecond of virtual time. The events are an exact prefix of those of the whole run.
+    pub until: Option<Period>,
+    /// The folder that receives the nodes' files at the end.
+    pub disks: Option<PathBuf>,
+}
+
+/// The inputs of a run, in their released form.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Setup {
     /// The plan to run.
@@ -85,13 +98,13 @@ pub struct Setup {
     pub disks: Option<PathBuf>,
 }
 
-/// The successor of [`Setup`], whose fields are frozen.
-pub(crate) struct FullSetup {
-    pub base: Setup,
-    pub requests: Requests,
+impl From<Setup> for FullSetup {
+    fn from(Setup { plan, directory, until, disks }: Setup) -> FullSetup {
+        FullSetup { plan: (&plan).into(), directory, until, disks }
+    }
 }
 
-/// The part of a setup that may grow.
+/// What a run or a self-test does in addition to its setup.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Requests {
@@ -102,8 +115,8 @@ pub(crate) struct Requests {
     pub escapes: bool,
     /// Write the history beside the disks, for a later release.
     pub handover: bool,
-    /// Measure the phases that start at these steps. The oracles then read no node before the calm.
-    pub phases: Vec<(usize, String)>,
+    /// Measure the phases. The oracles then read no node before the calm.
+    pub measures: bool,
     /// Run on real processes.
     pub servers: Option<real::Servers>,
 }
@@ -111,11 +124,11 @@ pub(crate) struct Requests {
 /// Runs `setup`. The caller's thread must be fresh; `live` receives the recorded events, and keeps a partial report
 /// if the run panics.
 pub fn run_plan(setup: Setup, live: &Arc<Live>) -> SeedReport {
-    run_full(FullSetup { base: setup, requests: Requests::default() }, live).into()
+    run_full(setup.into(), Requests::default(), live).into()
 }
 
-pub(crate) fn run_full(setup: FullSetup, live: &Arc<Live>) -> FullReport {
-    simulate::run(setup, live, None)
+pub(crate) fn run_full(setup: FullSetup, requests: Requests, live: &Arc<Live>) -> FullReport {
+    simulate::run(setup, requests, live, None)
 }
 
 /// Tests the harness itself, with a small run that misbehaves on purpose.
@@ -124,6 +137,8 @@ pub fn run_self_test(test: SelfTest, seed: u64, live: &Arc<Live>) -> SeedReport 
 }
 
 pub(crate) fn run_self_test_full(test: SelfTest, seed: u64, requests: Requests, live: &Arc<Live>) -> FullReport {
-    let setup = FullSetup { base: self_test::setup(test, seed), requests };
-    simulate::run(setup, live, Some(self_test::Trial::of(test)))
+    let mut report = simulate::run(self_test::setup(test, seed), requests, live, Some(self_test::Trial::of(test)));
+    // These are not the demands of the scenario that it stands in for.
+    report.observed.checks.waive();
+    report
 }

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use super::hub::Hub;
 use super::leak::{Before, Leak};
-use super::{Escape, Setup};
+use super::{Escape, FullSetup};
 use crate::oracle::Violation;
 use crate::outcome::Outcome;
 use crate::outcome::report::Effect;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::scenario::fault::Profile;
 use crate::scenario::happened::{Claim, Happened};
 use crate::scenario::period::{Period, as_text};
-use crate::scenario::{Action, Cluster, Disks, Expect, Statement, Step, default_options};
+use crate::scenario::{Disks, Expect, FullAction, FullCluster, FullStep, Statement, default_options};
 
 /// What a worker does instead of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,9 +121,9 @@ as_text!(SelfTest);
 
 /// The run of a self-test: one node, one table, two rows. It is built in code, because the simulation's thread must not
 /// parse a scenario.
-pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
+pub(super) fn setup(test: SelfTest, seed: u64) -> FullSetup {
     let sql = |sql: &str| {
-        Action::Sql(Statement {
+        FullAction::Sql(Statement {
             sql: sql.to_string(),
             error: None,
             rows: None,
@@ -140,10 +140,10 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         sql("CREATE TABLE t (k BIGINT PRIMARY KEY, v BIGINT)"),
         sql("INSERT INTO t VALUES (1, 10), (2, 20)"),
         // The misbehaviour happens during this sleep.
-        Action::Sleep(Period::ms(500)),
+        FullAction::Sleep(Period::ms(500)),
     ];
     if test == SelfTest::Liveness {
-        actions.push(Action::Sleep(Period::ms(3_600_000)));
+        actions.push(FullAction::Sleep(Period::ms(3_600_000)));
     }
     let power_loss = Happened {
         text: "a node lost power".to_string(),
@@ -164,7 +164,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         fills: None,
         outcome: Outcome::Pass,
     };
-    let plan = Plan {
+    let plan = FullPlan {
         cell: None,
         scenario: "self_test".to_string(),
         title: "the harness is tried".to_string(),
@@ -172,24 +172,25 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> Setup {
         stir: 0,
         profile: Profile::Default,
         budget: Period::ms(120_000),
-        cluster: Cluster {
+        cluster: FullCluster {
             nodes: 1,
-            options: default_options(),
+            options: default_options().into(),
             disks: Disks::default(),
             store: None,
             clients: Default::default(),
             kafka: None,
         },
         expect,
-        steps: actions.into_iter().enumerate().map(|(at, action)| Step { line: at as u32 + 1, action }).collect(),
+        steps: actions.into_iter().enumerate().map(|(at, action)| FullStep::at(at as u32 + 1, action)).collect(),
         rules: Vec::new(),
         workloads: Vec::new(),
         faults: Vec::new(),
         mutes: Vec::new(),
+        dropped: Vec::new(),
         branches: Vec::new(),
         list_points: false,
     };
-    Setup { plan, directory: PathBuf::from("/"), until: None, disks: None }
+    FullSetup { plan, directory: PathBuf::from("/"), until: None, disks: None }
 }
 
 /// Misbehaves once the rows are written.

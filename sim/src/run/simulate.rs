@@ -23,7 +23,6 @@ use madsim::runtime::{Handle, Runtime};
 use madsim::task::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
 
-use super::FullSetup;
 use super::branch::Branches;
 use super::breakpoint::Armed;
 use super::calm::{self, late};
@@ -36,15 +35,18 @@ use super::live::Live;
 use super::real::Real;
 use super::refusal::Before;
 use super::self_test::{Trial, misbehave};
-use super::steps::{Beside, Failed, Steps, check};
+use super::steps::{Beside, Failed, Steps, account_for, check};
+use super::{FullSetup, Requests};
 use super::{escapes, fills, handover, meter, probes, scans, work, workload};
 use crate::draw::Draws;
 use crate::oracle::ViewOracle;
 use crate::outcome::Outcome;
+use crate::outcome::account::{Demand, Skip};
 use crate::outcome::cause::{Cause, Part};
 use crate::outcome::full::{FullReport, Observed};
+use crate::outcome::line::Line;
 use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::run::cluster::Cluster;
 use crate::scenario::period::Period;
 use crate::scenario::{Held, ending};
@@ -54,8 +56,7 @@ use crate::trace::{self, Trace};
 const DISK_PROBES: u64 = 3;
 
 /// Runs the setup's plan. A `trial` makes the run misbehave on purpose. The caller's thread must be fresh.
-pub fn run(setup: FullSetup, live: &Arc<Live>, trial: Option<Trial>) -> FullReport {
-    let FullSetup { base: setup, requests } = setup;
+pub fn run(setup: FullSetup, requests: Requests, live: &Arc<Live>, trial: Option<Trial>) -> FullReport {
     let plan = &setup.plan;
     let (real, pace) = requests.servers.map(Real::start_pacing).unzip();
     // madsim asks the kernel for zero random bytes here.
@@ -70,7 +71,7 @@ pub fn run(setup: FullSetup, live: &Arc<Live>, trial: Option<Trial>) -> FullRepo
 
         // Set up the hub and the records, which outlive a panic.
         let stopped = stopped_after(setup.until, breakpoint.last_event, &trace);
-        let (hub, fired, swapped) = Hub::new(plan, trace);
+        let (hub, fired, swapped) = Hub::of(plan, trace);
         if let Some(pace) = pace {
             madsim::task::spawn(pace);
         }
@@ -88,25 +89,28 @@ pub fn run(setup: FullSetup, live: &Arc<Live>, trial: Option<Trial>) -> FullRepo
 
         // Run until the plan is complete, or until something ends it early.
         let verdict = Arc::new(OnceLock::new());
+        let branches = records.branches.clone();
+        let (over_budget, is_over_budget) = oneshot::channel();
         let mut run = Run {
             hub: hub.clone(),
             records,
             breakpoint,
             parts: None,
-            phases: requests.phases,
+            is_measured: requests.measures,
             real: real.clone(),
             verdict: verdict.clone(),
+            idle_oracles: OnceLock::new(),
         };
         let ended = tokio::select! {
             biased;
             () = first_finding(&hub) => Ended::Found,
             Some(what) = async { real.as_ref()?.trouble().await } => Ended::Failed(Failed::new(Outcome::Harness, what)),
             until = stopped => Ended::Stopped(until),
-            ended = run.execute(plan, &setup.directory, fired, swapped) => match ended {
+            ended = run.execute(plan, &setup.directory, fired, swapped, is_over_budget) => match ended {
                 Ok(is_whole) => Ended::Finished { is_whole },
                 Err(failed) => Ended::Failed(failed),
             },
-            () = out_of_budget(plan, &verdict) => Ended::Failed(budget_failure(plan, &hub)),
+            () = out_of_budget(plan, &verdict, &branches, over_budget) => Ended::Failed(budget_failure(plan, &hub)),
         };
         if let Some(real) = &real {
             real.kill_all();
@@ -151,7 +155,7 @@ enum Ended {
 }
 
 /// Selects another task schedule for the same plan, by consuming random numbers.
-async fn stir_schedule(plan: &Plan) {
+async fn stir_schedule(plan: &FullPlan) {
     for _ in 0..plan.stir {
         let _: u64 = madsim::rand::random();
         tokio::task::yield_now().await;
@@ -159,15 +163,26 @@ async fn stir_schedule(plan: &Plan) {
 }
 
 /// The failure of a run that used up its virtual time. It names the work in flight.
-fn budget_failure(plan: &Plan, hub: &Hub) -> Failed {
+fn budget_failure(plan: &FullPlan, hub: &Hub) -> Failed {
     let waits = Vec::from_iter(hub.state().under_way.iter().cloned()).join(", ");
     let what = format!("the budget of {} of virtual time is used up: it waits for {waits}", plan.budget);
     Failed { outcome: Outcome::Liveness, cause: Cause::Budget(plan.budget.to_string()), what }
 }
 
 /// Ready when the budget is used up, unless the ending has begun. Its steps have their own timeouts.
-async fn out_of_budget(plan: &Plan, verdict: &OnceLock<FullReport>) {
+///
+/// Beside a lasting fault, `steps` ends the steps instead, so that the run checks what is stuck.
+async fn out_of_budget(
+    plan: &FullPlan,
+    verdict: &OnceLock<FullReport>,
+    branches: &Branches,
+    steps: oneshot::Sender<()>,
+) {
     sleep_in_a_task(plan.budget.duration()).await;
+    if branches.lasting_fault().is_some() {
+        let _ = steps.send(());
+        sleep_in_a_task(2 * plan.budget.duration()).await;
+    }
     if verdict.get().is_some() {
         std::future::pending::<()>().await;
     }
@@ -223,11 +238,12 @@ struct Run {
     records: Records,
     breakpoint: Armed,
     parts: Option<Parts>,
-    /// The steps that start a measured phase.
-    phases: Vec<(usize, String)>,
+    is_measured: bool,
     real: Option<Arc<Real>>,
     /// The report as of the start of the ending. Claims and snapshots do not count what an ending does.
     verdict: Arc<OnceLock<FullReport>>,
+    /// The oracles that had checked nothing by then.
+    idle_oracles: OnceLock<Vec<String>>,
 }
 
 /// The parts of a run that exist once the cluster has started.
@@ -243,10 +259,11 @@ impl Run {
     /// Runs all phases. Returns whether every step and workload finished.
     async fn execute(
         &mut self,
-        plan: &Plan,
+        plan: &FullPlan,
         directory: &Path,
         fired: mpsc::UnboundedReceiver<Strike>,
         swapped: mpsc::UnboundedReceiver<(NodeId, RegionId)>,
+        mut is_over_budget: oneshot::Receiver<()>,
     ) -> Result<bool, Failed> {
         let hub = self.hub.clone();
         let (cluster, clients, injector) = self.start_cluster(plan, directory).await?;
@@ -263,6 +280,7 @@ impl Run {
                 biased;
                 ended = &mut actors => break ended,
                 failed = &mut out_of_work => break Err(failed),
+                _ = &mut is_over_budget => break Err(budget_failure(plan, &hub)),
                 Some(failed) = failures.recv() => if let Err(failed) = excuse_timeout(&hub, Err(failed)) {
                     break Err(failed);
                 },
@@ -274,7 +292,12 @@ impl Run {
 
         // Run the checks that need the faults still in effect.
         let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone());
-        finale.beside_lasting_fault(plan).await?;
+        let is_late = ended.as_ref().is_err_and(|failed| failed.outcome == Outcome::Liveness);
+        if let Some(fault) = self.records.branches.lasting_fault()
+            && (is_late || ended.is_ok())
+        {
+            finale.beside_lasting_fault(plan, fault, is_late).await?;
+        }
         let is_whole = ended?;
         let has_ending = is_whole && !ending::of(&plan.steps).is_empty();
         if has_ending {
@@ -299,7 +322,11 @@ impl Run {
     }
 
     /// Starts the nodes, and attaches the clients and the injector to them.
-    async fn start_cluster(&mut self, plan: &Plan, directory: &Path) -> Result<(Cluster, Clients, Injector), Failed> {
+    async fn start_cluster(
+        &mut self,
+        plan: &FullPlan,
+        directory: &Path,
+    ) -> Result<(Cluster, Clients, Injector), Failed> {
         let hub = &self.hub;
         let broken = |err: engine::Error| Failed::new(Outcome::Harness, format!("the cluster does not start: {err}"));
         let start = "the cluster's start".to_string();
@@ -338,7 +365,7 @@ impl Run {
     /// Spawns the tasks that fire rules, inject the planned faults, and probe or measure the nodes.
     fn spawn_background(
         &self,
-        plan: &Plan,
+        plan: &FullPlan,
         cluster: &Cluster,
         injector: &Injector,
         fired: mpsc::UnboundedReceiver<Strike>,
@@ -349,9 +376,8 @@ impl Run {
         madsim::task::spawn(injector.clone().serve_rules(fired));
 
         // A measured run has no probes. They read through the nodes' disks and caches, which would count as costs.
-        let is_measured = !self.phases.is_empty();
-        if is_measured {
-            hub.measure_with(meter::Meter::new(&self.phases, cluster));
+        if self.is_measured {
+            hub.measure_with(meter::Meter::new(cluster));
             for node in cluster.ids() {
                 madsim::task::spawn(meter::watch_memory(cluster.clone(), hub.clone(), node));
             }
@@ -362,7 +388,7 @@ impl Run {
         for fault in plan.faults.clone() {
             madsim::task::spawn(injector.clone().inject_planned(fault));
         }
-        if !is_measured {
+        if !self.is_measured {
             for moment in 0..DISK_PROBES {
                 madsim::task::spawn(probe_disk(cluster.clone(), hub.clone(), hub.draws().clone(), moment));
             }
@@ -370,7 +396,7 @@ impl Run {
     }
 
     /// Lifts all faults and runs the final checks. `holds` and `result` run only if every step and workload finished.
-    async fn calm_and_check(&mut self, plan: &Plan, is_whole: bool) -> Result<(), Failed> {
+    async fn calm_and_check(&mut self, plan: &FullPlan, is_whole: bool) -> Result<(), Failed> {
         let Some(Parts { cluster, clients, injector, result }) = &mut self.parts else { return Ok(()) };
         self.hub.note("calm", "all faults are lifted");
         self.hub.state().under_way.insert("the checks after the faults".to_string());
@@ -400,16 +426,20 @@ impl Run {
 
         // Check the scenario's own expectations.
         if is_whole {
-            for Held { line, sql } in &plan.expect.holds {
-                check(clients, sql).await.map_err(|failed| failed.at_line(*line))?;
-            }
+            check_holds(clients, &plan.expect.holds).await?;
             for query in &plan.expect.result {
-                result.push(rows_of(clients, query).await?);
+                let rows = rows_of(clients, query).await;
+                account_for(&self.hub, Some(Demand::result(query)), query, rows.map(|rows| result.push(rows)).map(Ok))?;
             }
         }
 
-        // The engine's ADMIN CHECK must agree with the oracles: for all fills after an upgrade, else for one drawn view.
+        // The query of a `check` must return no row at any time, so also at the end.
         self.hub.state().tally.set_probing(true);
+        for planned in plan.workloads.iter().filter(|planned| !self.hub.holds_workload(&planned.name)) {
+            workload::ask_again(clients, planned).await?;
+        }
+
+        // The engine's ADMIN CHECK must agree with the oracles: for all fills after an upgrade, else for one drawn view.
         if self.hub.state().is_taken_over() {
             return handover::check_fills(cluster, clients).await;
         }
@@ -422,7 +452,7 @@ impl Run {
     }
 
     /// The report of the run so far.
-    async fn report(&self, plan: &Plan, ended: Ended) -> FullReport {
+    async fn report(&self, plan: &FullPlan, ended: Ended) -> FullReport {
         let mut report = SeedReport::new(Outcome::Pass);
         let mut quoted_result: Vec<ResultRows> = Vec::new();
         if let Some(parts) = &self.parts {
@@ -437,7 +467,9 @@ impl Run {
         if let Ended::Stopped(until) = ended {
             let mut report = SeedReport { stopped: true, virtual_ms: until.ms, ..summary(&self.records, report) };
             report.faults.retain(|fault| fault.at_us / 1_000 <= until.ms);
-            return report.into();
+            let mut checks = self.hub.state().account_with_oracles(&[]);
+            checks.close(Skip::Stopped);
+            return FullReport { base: report, observed: Observed { checks, ..Observed::default() } };
         }
 
         // Record the last findings.
@@ -471,7 +503,7 @@ impl Run {
                 ..Observed::default()
             },
         };
-        FullReport { base: self.decide(plan, report, ended, is_whole, fills.too_late), observed }
+        self.decide(plan, FullReport { base: report, observed }, ended, fills.too_late)
     }
 }
 
@@ -479,7 +511,7 @@ impl Run {
 type Workload = (String, JoinHandle<Result<(), Failed>>);
 
 /// Spawns a task for each workload. One that a rule starts waits for that rule.
-fn spawn_workloads(plan: &Plan, hub: &Hub, clients: &Clients, beside: &Beside) -> Vec<Workload> {
+fn spawn_workloads(plan: &FullPlan, hub: &Hub, clients: &Clients, beside: &Beside) -> Vec<Workload> {
     let mut workloads = Vec::new();
     let mut next_client = 0;
     for planned in plan.workloads.clone() {
@@ -505,7 +537,12 @@ fn spawn_workloads(plan: &Plan, hub: &Hub, clients: &Clients, beside: &Beside) -
 }
 
 /// Runs the steps, then waits for the workloads. Returns whether all of them finished.
-async fn run_actors(plan: &Plan, hub: &Hub, steps: &mut Steps, mut workloads: Vec<Workload>) -> Result<bool, Failed> {
+async fn run_actors(
+    plan: &FullPlan,
+    hub: &Hub,
+    steps: &mut Steps,
+    mut workloads: Vec<Workload>,
+) -> Result<bool, Failed> {
     let mut is_whole = excuse_timeout(hub, steps.run(&plan.steps).await)?;
 
     // A workload whose rule has not fired by the end of all others never starts.
@@ -583,6 +620,20 @@ async fn probe_disk(cluster: Cluster, hub: Hub, draws: Draws, moment: u64) {
     if let Some(node) = draws.pick(format!("look/{moment}/node"), &cluster.ids()) {
         probes::look_at_disk(&cluster, &hub, *node).await;
     }
+}
+
+/// Runs every query, so that one failure hides no other.
+async fn check_holds(clients: &Clients, holds: &[Held]) -> Result<(), Failed> {
+    let mut failures = Vec::new();
+    for held in holds {
+        let checked = check(clients, &held.sql).await.map_err(|failed| failed.at_line(&Line::Own(held.line)));
+        failures.extend(account_for(clients.hub(), Some(held.demand()), &held.sql, checked.map(Ok)).err());
+        if failures.last().is_some_and(|failed| failed.outcome != Outcome::Safety) {
+            break;
+        }
+    }
+    let joined = |first: Failed, next: Failed| Failed { what: format!("{}\n{}", first.what, next.what), ..first };
+    failures.into_iter().reduce(joined).map_or(Ok(()), Err)
 }
 
 async fn rows_of(clients: &Clients, query: &str) -> Result<(ResultRows, ResultRows), Failed> {

@@ -4,28 +4,29 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
-use arrow::array::RecordBatch;
 use engine::frontend::Output;
 use engine::types::NodeId;
 use engine::{Error, Result};
 use madsim::task::JoinHandle;
 use tokio::sync::{mpsc, watch};
 
-use super::answers;
+use super::answers::{self, one_line};
 use super::clients::Clients;
 use super::hub::{Hub, It, now};
 use super::inject::Injector;
 use super::probes;
 use super::refusal::Before;
 use crate::outcome::Outcome;
+use crate::outcome::account::{Demand, Skip};
 pub(super) use crate::outcome::cause::Failed;
 use crate::outcome::line::Line;
 use crate::run::cluster::Cluster;
 use crate::scenario::clients::STEPS;
 use crate::scenario::overlap::intrusion_of;
 use crate::scenario::period::Period;
+use crate::scenario::steps::setup_len;
 use crate::scenario::target::Target;
-use crate::scenario::{Action, Load, Statement, Step, Unknown, Until, Wait};
+use crate::scenario::{FullAction, FullStep, Load, Statement, Unknown, Until, Wait};
 use crate::statement::{Kind, kind};
 use crate::text::counted;
 
@@ -49,7 +50,11 @@ impl Beside {
         (Beside { failures, is_set_up: watch::Sender::new(false) }, failed)
     }
 
-    /// Waits for the CREATE, INSERT and `load` steps at the start of the scenario.
+    pub(super) fn is_set_up(&self) -> bool {
+        *self.is_set_up.borrow()
+    }
+
+    /// Waits for the [setup](setup_len) at the start of the scenario.
     pub(super) async fn until_set_up(&self) {
         let _ = self.is_set_up.subscribe().wait_for(|is_set_up| *is_set_up).await;
     }
@@ -90,12 +95,12 @@ impl Steps {
     }
 
     /// Runs the steps, then waits for the background steps that no step has joined.
-    pub async fn run(&mut self, steps: &[Step]) -> Result<(), Failed> {
-        let (setup, rest) = steps.split_at(steps.iter().take_while(|step| is_setup(step)).count());
-        let set_up = self.in_order(setup, 0).await;
+    pub async fn run(&mut self, steps: &[FullStep]) -> Result<(), Failed> {
+        let (setup, rest) = steps.split_at(setup_len(steps));
+        let set_up = self.in_order(setup).await;
         self.beside.is_set_up.send_replace(true);
         set_up?;
-        self.in_order(rest, setup.len()).await?;
+        self.in_order(rest).await?;
 
         for (name, started) in std::mem::take(&mut self.started) {
             let what = format!("the statement that was started as {name:?}");
@@ -106,65 +111,73 @@ impl Steps {
         Ok(())
     }
 
-    /// `first` is the index of the first of `steps` in the plan.
-    async fn in_order(&mut self, steps: &[Step], first: usize) -> Result<(), Failed> {
-        for (index, step) in (first..).zip(steps) {
-            if let Some(meter) = self.hub.meter() {
-                meter.before_step(index, &self.cluster);
-            }
+    async fn in_order(&mut self, steps: &[FullStep]) -> Result<(), Failed> {
+        for step in steps {
             self.step(step).await?;
         }
         Ok(())
     }
 
-    async fn step(&mut self, step: &Step) -> Result<(), Failed> {
-        if matches!(step.action, Action::Ending(_)) {
+    async fn step(&mut self, step: &FullStep) -> Result<(), Failed> {
+        if matches!(step.action, FullAction::Ending(_)) {
             return Ok(());
         }
-        let at_line = |failed: Failed| failed.at_line(step.line);
-        let what = format!("the step of {}", Line::of(step.line));
+        let at_line = |failed: Failed| failed.at_line(&step.line);
+        let what = format!("the step of {}", step.line);
         self.hub.state().under_way.insert(what.clone());
-        super::script::begun(step.line);
+        self.hub.state().step = Some(step.clone());
+        super::script::begun(step.id());
         // The injector counts a fault, because only it knows whether the fault hits.
-        if let Some(name) = intrusion_of(&step.action).filter(|_| !matches!(step.action, Action::Fault(_))) {
+        if let Some(name) = intrusion_of(&step.action).filter(|_| !matches!(step.action, FullAction::Fault(_))) {
             self.injector.intruded(self.injector.open_rows(), name);
         }
         match &step.action {
-            Action::Sql(statement) => self.sql(step.line, statement).await.map_err(at_line)?,
-            Action::Load(load) => self.load(step.line, load).await.map_err(at_line)?,
-            Action::Produce(produce) => {
+            FullAction::Sql(statement) => self.sql(step, statement).await?,
+            FullAction::Load(load) => self.load(&step.line, load).await?,
+            FullAction::Produce(produce) => {
                 let produced = self.clients.kafka().and_then(|kafka| kafka.produce(produce));
                 produced.map_err(|what| at_line(Failed::new(Outcome::Harness, what)))?;
                 let told =
                     format!("produce to {}: {}", produce.topic, counted(produce.messages.len() as u64, "message"));
-                self.hub.state().story.step(step.line, told);
+                self.hub.state().story.step(step.id(), told);
             }
-            Action::Join(name) => {
+            FullAction::Join(name) => {
                 let Some(started) = self.started.remove(name) else {
                     return Err(at_line(wrong(format!("no statement was started as {name:?}"))));
                 };
                 self.join(name, started).await?;
             }
-            Action::Wait(wait) => self.wait(wait).await.map_err(at_line)?,
-            Action::Check(sql) => check(&self.clients, sql).await.map_err(at_line)?,
-            Action::Sleep(period) => self.hub.sleep(period.duration()).await,
-            Action::Ending(_) => {}
-            Action::Repeat { times, steps } => {
+            FullAction::Wait(wait) => self.wait(wait).await.map_err(at_line)?,
+            FullAction::Check(sql) => {
+                let checked = check(&self.clients, sql).await.map_err(at_line);
+                account_for(&self.hub, step.demand(), sql, checked.map(Ok))?;
+            }
+            FullAction::Measure(name) => {
+                self.hub.meter().into_iter().for_each(|meter| meter.begin_phase(name, &self.cluster));
+                // Reviewed cost snapshots include this pause.
+                self.hub.sleep(Duration::from_millis(1)).await;
+            }
+            FullAction::Sleep(period) => self.hub.sleep(period.duration()).await,
+            FullAction::Ending(_) => {}
+            FullAction::Repeat { times, steps } => {
                 for _ in 0..*times {
                     for step in steps {
                         Box::pin(self.step(step)).await?;
                     }
                 }
             }
-            Action::Fault(fault) => {
-                let told = self.injector.inject_step(step.line, fault).await;
-                self.hub.state().story.step(step.line, told);
+            FullAction::Fault(fault) => {
+                let told = self.injector.inject_step(step.id(), fault).await;
+                // The verdict takes this back if the fault has no effect by the end.
+                step.demand().iter().for_each(|demand| self.hub.account(demand, Ok(())));
+                self.hub.state().story.step(step.id(), told);
             }
         }
         self.hub.state().under_way.remove(&what);
-        super::script::done(step.line);
+        self.hub.state().step = None;
+        super::script::done(step.id());
         self.hub.record_progress();
-        self.hub.note("step", &format!("step of line {} done", step.line));
+        self.hub.note("step", &format!("step of {} done", step.line));
         Ok(())
     }
 
@@ -172,30 +185,35 @@ impl Steps {
         started.await.map_err(|err| wrong(format!("{name}: {err}")))?
     }
 
-    async fn sql(&mut self, line: u32, statement: &Statement) -> Result<(), Failed> {
+    async fn sql(&mut self, step: &FullStep, statement: &Statement) -> Result<(), Failed> {
         let (clients, hub) = (self.clients.clone(), self.hub.clone());
         let node = statement.node.as_ref().and_then(|target| self.nodes("sql", target).first().copied());
         if statement.node.is_some() && node.is_none() {
-            return Err(wrong("`node` matches no node at this time".to_string()));
+            return Err(wrong("`node` matches no node at this time".to_string()).at_line(&step.line));
         }
-        self.run_or_start(line, statement.start.as_ref(), run_statement(clients, hub, line, statement.clone(), node))
-            .await
+        let (line, demand, sent) = (step.line.clone(), step.demand(), statement.clone());
+        let task = async move {
+            let checked = run_statement(clients, hub.clone(), line.number(), &sent, node).await;
+            account_for(&hub, demand, &sent.sql, checked.map_err(|failed| failed.at_line(&line)))
+        };
+        self.run_or_start(statement.start.as_ref(), task).await
     }
 
-    async fn load(&mut self, line: u32, load: &Load) -> Result<(), Failed> {
-        let task = run_load(self.clients.clone(), self.hub.clone(), line, load.clone());
-        self.run_or_start(line, load.start.as_ref(), task).await
+    async fn load(&mut self, line: &Line, load: &Load) -> Result<(), Failed> {
+        let task = run_load(self.clients.clone(), self.hub.clone(), line.number(), load.clone());
+        let line = line.clone();
+        let task = async move { task.await.map_err(|failed| failed.at_line(&line)) };
+        self.run_or_start(load.start.as_ref(), task).await
     }
 
     /// Runs `task`, or starts it in the background under the name `start`.
     async fn run_or_start(
         &mut self,
-        line: u32,
         start: Option<&String>,
         task: impl Future<Output = Result<(), Failed>> + Send + 'static,
     ) -> Result<(), Failed> {
         let Some(name) = start else { return task.await };
-        let task = async move { task.await.map_err(|failed: Failed| failed.at_line(line)) };
+
         self.started.insert(name.clone(), self.beside.spawn(task));
         Ok(())
     }
@@ -308,14 +326,6 @@ impl Steps {
     }
 }
 
-/// Whether the step creates something, or adds rows.
-fn is_setup(step: &Step) -> bool {
-    match &step.action {
-        Action::Sql(one) => kind(&one.sql).is_some_and(|kind| kind.is_create() || kind == Kind::Insert),
-        other => matches!(other, Action::Load(_)),
-    }
-}
-
 /// The time for a step: its own, else its client's, else what `unknown` needs.
 fn deadline_of(clients: &Clients, client: &str, within: Option<Period>, unknown: Unknown) -> Duration {
     let usual = if unknown == Unknown::Retry { PATIENCE } else { WITHIN };
@@ -330,13 +340,31 @@ pub(super) fn has_timed_out(err: &Error) -> bool {
     }
 }
 
+/// Reports what became of the check of a statement. A timeout has compared nothing.
+pub(super) fn account_for(
+    hub: &Hub,
+    demand: Option<Demand>,
+    sql: &str,
+    checked: Result<Result<(), Skip>, Failed>,
+) -> Result<(), Failed> {
+    if let Some(demand) = demand {
+        match &checked {
+            Ok(checked) => hub.account(&demand, *checked),
+            Err(failed) if failed.outcome == Outcome::Liveness => hub.account(&demand, Err(Skip::NoAnswer)),
+            Err(_) => hub.conclude(&demand, false),
+        }
+    }
+    checked.map(drop).inspect_err(|failed| hub.blame(failed, sql))
+}
+
+/// The inner error says why no answer was compared.
 async fn run_statement(
     clients: Clients,
     hub: Hub,
     line: u32,
-    statement: Statement,
+    statement: &Statement,
     node: Option<NodeId>,
-) -> Result<(), Failed> {
+) -> Result<Result<(), Skip>, Failed> {
     let client = statement.client.as_deref().unwrap_or(STEPS);
     let within = deadline_of(&clients, client, statement.within, statement.unknown);
     let deadline = now() + within;
@@ -371,10 +399,10 @@ async fn run_statement(
     };
     match (answer, mismatches) {
         (Ok(_), None) => {}
-        (Err(_), None) => return Ok(()),
-        (Err(err), _) if is_ignored && has_timed_out(&err) => return Ok(()),
+        (Err(_), None) => return Ok(Ok(())),
+        (Err(err), _) if is_ignored && has_timed_out(&err) => return Ok(Err(Skip::NoAnswer)),
         // After a disk error, the statement may or may not be applied.
-        (Err(Error::Io { .. }), _) if is_ignored && !hub.state().is_calm() => return Ok(()),
+        (Err(Error::Io { .. }), _) if is_ignored && !hub.state().is_calm() => return Ok(Err(Skip::Refused)),
         (Ok(_), Some(mismatches)) => return Err(wrong(describe(mismatches))),
         (Err(err), Some(mismatches)) => {
             return Err(before.failure(&clients, &statement.sql, &err, describe(mismatches)));
@@ -383,7 +411,7 @@ async fn run_statement(
     if kind(&statement.sql).is_some_and(|kind| kind.is_definition() || kind == Kind::Refill) {
         clients.learn().await.map_err(|err| failed(&err, format!("after the statement: {err}")))?;
     }
-    Ok(())
+    Ok(Ok(()))
 }
 
 async fn run_load(clients: Clients, hub: Hub, line: u32, load: Load) -> Result<(), Failed> {
@@ -431,20 +459,13 @@ pub async fn check(clients: &Clients, sql: &str) -> Result<(), Failed> {
             if count == 0 {
                 return Ok(());
             }
-            let shown: Vec<RecordBatch> =
-                batches.iter().map(|batch| batch.slice(0, batch.num_rows().min(10))).collect();
-            let rows = arrow::util::pretty::pretty_format_batches(&shown);
-            let rows = rows.map_or_else(|err| err.to_string(), |rows| rows.to_string());
+            let rows = answers::first_rows(&batches);
             let count = counted(count as u64, "row");
             Err(wrong(format!("a query that must return no row returns {count}\n{}\n{rows}", one_line(sql))))
         }
         Ok(_) => Err(wrong(format!("{sql}: the statement is not a query"))),
         Err(err) => Err(before.failure(clients, sql, &err, format!("{sql}: {err}"))),
     }
-}
-
-fn one_line(sql: &str) -> String {
-    sql.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// The first words of a statement, for the story.

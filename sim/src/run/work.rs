@@ -12,8 +12,9 @@ use super::steps::Failed;
 use crate::oracle::LIVENESS;
 use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
-use crate::plan::Plan;
-use crate::scenario::Scenario;
+use crate::plan::FullPlan;
+use crate::scenario::{FullAction, FullScenario, FullStep, Until};
+use crate::statement::kind;
 
 /// The limit for a scenario with the default `budget`. It grows with that.
 const EVENTS_MAX: u64 = 100_000;
@@ -22,37 +23,68 @@ const STRETCH: u64 = 20_000;
 /// A heartbeat and its answer are each sent and delivered.
 const EVENTS_OF_A_BEAT: u64 = 4;
 
-/// Whether the event shows progress. A finished step or statement does too.
+/// The events that a client's read or write may cause while the run waits for something else.
+const EVENTS_OF_AN_ANSWER: u64 = 200;
+/// The events that a replica may cause each time that it tries a node that is away.
+const EVENTS_OF_A_RETRY: u64 = 20;
+
+/// Whether the event shows progress. A finished step does too.
 pub(super) fn is_progress(event: &Event) -> bool {
     matches!(
         event,
         Event::BatchAcknowledged { .. }
             | Event::ViewWritten { .. }
             | Event::IndexBackfilled { .. }
-            | Event::WriteAnswered { .. }
-            | Event::PageRead { .. }
             | Event::CompactionFinished { .. }
             | Event::SnapshotInstalled { .. }
             | Event::ReplicaOpened { .. }
     )
 }
 
-/// Returns when the budget is used up. Heartbeats do not count, nor does the time of a sleep or of an outage.
-pub(super) async fn until_used_up(plan: &Plan, hub: &Hub, injector: &Injector) -> Failed {
-    let limit = EVENTS_MAX * plan.budget.ms.div_ceil(Scenario::USUAL_BUDGET.ms).max(1);
+/// Whether the event answers a read or a write. That is progress only while the run waits for clients.
+pub(super) fn is_of_a_client(event: &Event) -> bool {
+    matches!(event, Event::WriteAnswered { .. } | Event::PageRead { .. })
+}
+
+/// Whether the run waits for a state of the cluster, which the answers to other clients do not bring closer.
+fn waits_for_the_cluster(step: &FullStep) -> bool {
+    match &step.action {
+        FullAction::Sql(one) => kind(&one.sql).is_some_and(|kind| kind.is_wait() || kind.is_definition()),
+        FullAction::Wait(wait) => matches!(wait.until, Until::Ready(_) | Until::Leader(_)),
+        _ => false,
+    }
+}
+
+/// Returns when the budget is used up. Heartbeats, other clients and retries during an outage get an allowance. The time
+/// of a sleep does not count.
+pub(super) async fn until_used_up(plan: &FullPlan, hub: &Hub, injector: &Injector) -> Failed {
+    let limit = EVENTS_MAX * plan.budget.ms.div_ceil(FullScenario::USUAL_BUDGET.ms).max(1);
     let nodes = u64::from(plan.cluster.nodes);
     let mut wasted = 0;
     while wasted < limit {
-        let (progress, since) = (hub.progress(), now());
+        let (progress, answers, since) = (hub.progress(), hub.answers(), now());
         let (wake, woken) = oneshot::channel();
         hub.trace().after_event(hub.trace().events() + STRETCH, move || _ = wake.send(()));
         if woken.await.is_err() || hub.state().is_exempt(LIVENESS) {
             std::future::pending::<()>().await;
         }
 
-        let beats = (now() - since).as_millis() as u64 / plan.cluster.options.heartbeat_ms * nodes * (nodes - 1);
-        let is_excused = hub.progress() != progress || since < hub.end_of_sleep() || injector.has_outage();
-        wasted = if is_excused { 0 } else { wasted + STRETCH.saturating_sub(beats * EVENTS_OF_A_BEAT) };
+        let answers = hub.answers() - answers;
+        let waits_for_clients = !hub.state().step.as_ref().is_some_and(waits_for_the_cluster);
+        if hub.progress() != progress || since < hub.end_of_sleep() || answers > 0 && waits_for_clients {
+            wasted = 0;
+            continue;
+        }
+
+        let options = &plan.cluster.options;
+        let elapsed_ms = (now() - since).as_millis() as u64;
+        let beats = elapsed_ms / options.heartbeat_ms * nodes * (nodes - 1);
+        let mut allowed = beats * EVENTS_OF_A_BEAT + answers * EVENTS_OF_AN_ANSWER;
+        if injector.has_outage() {
+            let retries = elapsed_ms / options.heartbeat_ms.min(options.retry_max_ms).max(1);
+            allowed += retries * hub.state().standing().len() as u64 * nodes * EVENTS_OF_A_RETRY;
+        }
+        wasted += STRETCH.saturating_sub(allowed);
     }
 
     let claim = "the run works without progress";

@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{TableFactor, Visitor};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, TableFactor, UnaryOperator, Visitor,
+};
 use engine::sql::{Partition, Source, Statement, parse};
 
 use super::progress::Progress;
 use super::steps::all_steps;
 use super::target::Region;
-use super::{Action, Rule, Scenario, Step, Trigger, WorkloadKind, data};
+use super::{FullAction, FullScenario, FullStep, FullWorkloadKind, Rule, Trigger, data};
 use crate::outcome::Outcome;
 
 /// Windows of batches that should be left when a leader dies. One may be in flight.
@@ -30,7 +32,7 @@ const COMBINED_PAGE_ROWS: u64 = 32_768;
 const ROW_BYTES: u64 = 64;
 
 /// Sets the options that the rules need. `is_set` tells whether the file has an option.
-pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) -> Option<Picked> {
+pub(super) fn pick(scenario: &mut FullScenario, is_set: &dyn Fn(&str) -> bool) -> Option<Picked> {
     let rules = || scenario.rules.iter().map(|drawn| &drawn.rule);
     let must_fire = !scenario.expect.may_idle && scenario.expect.outcome == Outcome::Pass;
     let has_size = is_set("fill_chunk_rows") || is_set("fill_chunk_bytes");
@@ -51,7 +53,7 @@ pub(super) fn pick(scenario: &mut Scenario, is_set: &dyn Fn(&str) -> bool) -> Op
 }
 
 /// An estimate of the rows that the steps put into tables.
-pub(super) fn table_rows(scenario: &Scenario) -> u64 {
+pub(super) fn table_rows(scenario: &FullScenario) -> u64 {
     let tables = Estimate::of(scenario).relations.into_values().filter(|size| !size.is_view);
     tables.map(|size| size.rows).fold(0, u64::saturating_add)
 }
@@ -74,7 +76,7 @@ impl fmt::Display for Picked {
 }
 
 struct Estimate<'a> {
-    scenario: &'a Scenario,
+    scenario: &'a FullScenario,
     /// By name, in lower case.
     relations: BTreeMap<String, Size>,
     /// By view or index: its sources, and the most rows of a batch.
@@ -92,18 +94,18 @@ struct Size {
 }
 
 impl Estimate<'_> {
-    fn of(scenario: &Scenario) -> Estimate<'_> {
+    fn of(scenario: &FullScenario) -> Estimate<'_> {
         let mut estimate = Estimate { scenario, relations: BTreeMap::new(), fills: BTreeMap::new() };
         estimate.follow(&scenario.steps);
         estimate
     }
 
     /// A repeated step counts once, because it usually writes the same keys again.
-    fn follow(&mut self, steps: &[Step]) {
+    fn follow(&mut self, steps: &[FullStep]) {
         for step in all_steps(steps) {
             match &step.action {
-                Action::Sql(step) => parse(&step.sql).into_iter().for_each(|parsed| self.statement(parsed)),
-                Action::Load(load) => {
+                FullAction::Sql(step) => parse(&step.sql).into_iter().for_each(|parsed| self.statement(parsed)),
+                FullAction::Load(load) => {
                     let (rows, bytes) = data::size(&self.scenario.directory, load).unwrap_or_default();
                     self.add(&load.table, rows, bytes);
                 }
@@ -186,8 +188,10 @@ impl Estimate<'_> {
         let Trigger::Fill(place) = &rule.on else { return None };
         let options = &self.scenario.cluster.options;
         let is_limited = *batch < options.write_batch_rows;
-        let writes =
-            |kind: &WorkloadKind| !matches!(kind, WorkloadKind::Check { .. }) || !kind.scripted_writes().is_empty();
+        let writes = |kind: &FullWorkloadKind| {
+            !matches!(kind, FullWorkloadKind::Check { .. } | FullWorkloadKind::Script { .. })
+                || !kind.scripted_writes().is_empty()
+        };
         let has_clients = self.scenario.workloads.iter().any(|one| writes(&one.kind));
 
         // An empty table gets its rows from clients or from a topic, and nothing tells how many.
@@ -224,7 +228,14 @@ impl Visitor for Series {
 
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
         if let TableFactor::Table { args: Some(call), .. } = factor {
-            let arguments: Vec<i64> = call.args.iter().map_while(|one| one.to_string().parse().ok()).collect();
+            let arguments: Vec<i64> = call
+                .args
+                .iter()
+                .map_while(|one| match one {
+                    FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => constant(expr),
+                    _ => None,
+                })
+                .collect();
             self.0 = self.0.saturating_mul(match arguments[..] {
                 [] => 1,
                 [end] => end.unsigned_abs(),
@@ -233,6 +244,28 @@ impl Visitor for Series {
             });
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// The value of arithmetic on whole numbers.
+fn constant(expr: &Expr) -> Option<i64> {
+    match expr {
+        Expr::Nested(expr) | Expr::Cast { expr, .. } | Expr::UnaryOp { op: UnaryOperator::Plus, expr } => {
+            constant(expr)
+        }
+        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => constant(expr)?.checked_neg(),
+        Expr::BinaryOp { left, op, right } => {
+            let apply = match op {
+                BinaryOperator::Plus => i64::checked_add,
+                BinaryOperator::Minus => i64::checked_sub,
+                BinaryOperator::Multiply => i64::checked_mul,
+                BinaryOperator::Divide => i64::checked_div,
+                BinaryOperator::Modulo => i64::checked_rem,
+                _ => return None,
+            };
+            apply(constant(left)?, constant(right)?)
+        }
+        other => other.to_string().parse().ok(),
     }
 }
 

@@ -14,23 +14,23 @@ use super::progress::FillPlace;
 use super::sending::Sending;
 use super::target::{Region, Regions, Target};
 use super::{
-    Action, Cluster, Disks, DrawnRule, Each, Expect, Rule, Scenario, Statement, Step, Storm, Trigger, Unknown,
-    Workload, WorkloadKind, default_options,
+    Disks, DrawnRule, Each, Expect, FullAction, FullCluster, FullScenario, FullStep, FullWorkload, FullWorkloadKind,
+    Rule, Statement, Storm, Trigger, Unknown, default_options,
 };
 use crate::outcome::Outcome;
 
-impl Scenario {
+impl FullScenario {
     /// A cluster without steps and claims. Its faults need not have an effect.
-    pub(crate) fn blank(nodes: u32) -> Scenario {
-        let options = default_options();
-        Scenario {
+    pub(crate) fn blank(nodes: u32) -> FullScenario {
+        let options = default_options().into();
+        FullScenario {
             name: String::new(),
             directory: PathBuf::new(),
             goal: String::new(),
             title: String::new(),
             seeds: Vec::new(),
-            budget: Scenario::USUAL_BUDGET,
-            cluster: Cluster {
+            budget: FullScenario::USUAL_BUDGET,
+            cluster: FullCluster {
                 nodes,
                 options,
                 disks: Disks::default(),
@@ -54,6 +54,8 @@ impl Scenario {
                 outcome: Outcome::Pass,
             },
             cells: Vec::new(),
+            picked: Default::default(),
+            sql_files: Vec::new(),
         }
     }
 
@@ -62,10 +64,19 @@ impl Scenario {
         self.rules.push(DrawnRule { nth_most: rule.nth, rule: Rule { name, ..rule } });
     }
 
-    pub(crate) fn add_workload(&mut self, kind: WorkloadKind, clients: u64, ops: u64, sleep: Option<Period>) {
+    pub(crate) fn add_workload(&mut self, kind: FullWorkloadKind, clients: u64, ops: u64, sleep: Option<Period>) {
         let name = format!("workload {}", self.workloads.len() + 1);
         let clients = clients as u32;
-        self.workloads.push(Workload { name, kind, clients, ops, load_percent: None, sleep, data: None });
+        self.workloads.push(FullWorkload {
+            name,
+            kind,
+            forbid: Vec::new(),
+            clients,
+            ops,
+            load_percent: None,
+            sleep,
+            data: None,
+        });
     }
 
     /// Adds a storm that injects each kind `times` times.
@@ -94,8 +105,8 @@ pub(crate) fn millis(ms: u64) -> Option<Period> {
 }
 
 /// Steps get their lines when their text is parsed.
-pub(crate) fn steps(actions: Vec<Action>) -> Vec<Step> {
-    actions.into_iter().map(|action| Step { line: 0, action }).collect()
+pub(crate) fn steps(actions: Vec<FullAction>) -> Vec<FullStep> {
+    actions.into_iter().map(|action| FullStep::at(0, action)).collect()
 }
 
 /// A statement that is resent until it is answered, and accepts any success.
@@ -160,7 +171,7 @@ pub(crate) fn durable(file: FileKind, step: StepKind, when: When) -> Trigger {
     Trigger::Durable(Durable { when, step, file, node: None, regions: None })
 }
 
-/// A rule that fires once. [`Scenario::add_rule`] names it.
+/// A rule that fires once. [`FullScenario::add_rule`] names it.
 pub(crate) fn rule(on: Trigger, nth: u64, fault: Fault) -> Rule {
     Rule { name: String::new(), line: 0, on, nth, times: 1, after: None, at_once: false, each: None, fault }
 }

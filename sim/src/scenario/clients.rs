@@ -9,7 +9,7 @@ use super::period::Period;
 use super::position::one_of;
 use super::steps::all_steps;
 use super::target::Target;
-use super::{Action, Step, Workload};
+use super::{FullAction, FullStep, FullWorkload};
 
 /// The client of the steps that name none.
 pub const STEPS: &str = "steps";
@@ -78,12 +78,12 @@ pub fn settings<'a>(clients: &'a Clients, name: &str) -> Option<&'a Client> {
 }
 
 /// The names that settings can apply to, sorted.
-pub(crate) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a str> {
+pub(crate) fn names<'a>(steps: &'a [FullStep], workloads: &'a [FullWorkload]) -> Vec<&'a str> {
     let mut found: Vec<&str> = workloads.iter().map(|workload| workload.name.as_str()).collect();
     for step in all_steps(steps) {
         let client = match &step.action {
-            Action::Sql(statement) => &statement.client,
-            Action::Load(load) => &load.client,
+            FullAction::Sql(statement) => &statement.client,
+            FullAction::Load(load) => &load.client,
             _ => continue,
         };
         let client = client.as_deref().unwrap_or(STEPS);
@@ -96,9 +96,9 @@ pub(crate) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a
 }
 
 /// Whether a `load` step has the client called `name`.
-pub(super) fn loads(steps: &[Step], name: &str) -> bool {
+pub(super) fn loads(steps: &[FullStep], name: &str) -> bool {
     let is_named = |client: &Option<String>| client.as_deref().unwrap_or(STEPS) == name;
-    all_steps(steps).iter().any(|step| matches!(&step.action, Action::Load(load) if is_named(&load.client)))
+    all_steps(steps).iter().any(|step| matches!(&step.action, FullAction::Load(load) if is_named(&load.client)))
 }
 
 /// The clients of a workload are called `WORKLOAD/1`, `WORKLOAD/2` and so on.
@@ -112,7 +112,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::scenario::{parse, write};
+    use crate::scenario::write;
 
     fn text(clients: &str, step: &str) -> String {
         format!(
@@ -148,15 +148,23 @@ mod tests {
             ("", "{ messages = { effect = \"lose\", kinds = [] } }", "at least one kind"),
             ("", "{ messages = { effect = \"repeat\", kinds = [\"sql\"], delay = \"1s\" } }", "cannot be repeated"),
         ] {
-            let problems = parse(&text(clients, step), "x", "x", Path::new(".")).unwrap_err().to_string();
+            let problems = crate::scenario::FullScenario::parse(&text(clients, step), "x", "x", Path::new("."))
+                .unwrap_err()
+                .to_string();
             assert!(problems.contains(hint), "{clients}{step}: {problems}");
         }
     }
 
     #[test]
     fn a_client_without_statements_is_not_written() {
-        let mut scenario = parse(&text("a = {}, w = { beside = \"n2\" }", ""), "x", "x", Path::new(".")).unwrap();
+        let mut scenario = crate::scenario::FullScenario::parse(
+            &text("a = {}, w = { beside = \"n2\" }", ""),
+            "x",
+            "x",
+            Path::new("."),
+        )
+        .unwrap();
         scenario.workloads.clear();
-        assert!(write::text(&scenario).unwrap().contains("clients = { a = {} }\n"));
+        assert!(write::text_full(&scenario).unwrap().contains("clients = { a = {} }\n"));
     }
 }

@@ -1,12 +1,12 @@
 //! Which events a rule or a claim is about: `FlushFinished on n2 with region = flights/1 and rows >= 3`.
 //!
-//! Kinds and fields are those of [`Event::SCHEMA`], so the language cannot drift from the product. Not here: counting
+//! Kinds and fields are those of [`engine::event::SCHEMA`], so the language cannot drift from the product. Not here: counting
 //! (a rule's `nth`, a claim's `at least`).
 
 use std::fmt;
 use std::str::FromStr;
 
-use engine::event::Event;
+use engine::event::{AnyEvent, Event};
 use engine::types::{NodeId, RegionId};
 
 use super::period::as_text;
@@ -16,7 +16,7 @@ use super::target::{Region, Regions};
 /// Events of one kind whose fields have certain values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    /// The kind, as in [`Event::SCHEMA`].
+    /// The kind, as in [`engine::event::SCHEMA`].
     pub event: String,
     /// Only those of this node.
     pub node: Option<u32>,
@@ -49,7 +49,7 @@ pub enum Comparison {
 impl Condition {
     /// Events of this kind, whatever their fields. The error lists the kinds that there are.
     pub fn of(event: &str) -> Result<Condition, String> {
-        let kinds: Vec<&str> = Event::SCHEMA.iter().map(|(name, _)| *name).collect();
+        let kinds: Vec<&str> = engine::event::SCHEMA.iter().map(|(name, _)| *name).collect();
         if !kinds.contains(&event) {
             return Err(one_of("an event", event, &kinds));
         }
@@ -58,19 +58,19 @@ impl Condition {
 
     /// Adds that `field` must pass the test `text`: for a number `3` or `>= 3`, else the value itself.
     pub fn require(&mut self, field: &str, text: &str) -> Result<(), String> {
-        let kind = Event::SCHEMA.iter().find(|(name, _)| *name == self.event);
+        let kind = engine::event::SCHEMA.iter().find(|(name, _)| *name == self.event);
         let fields = kind.map_or(&[][..], |(_, fields)| *fields);
         let Some((_, kind)) = fields.iter().find(|(name, _)| *name == field) else {
             let names: Vec<&str> = fields.iter().map(|(name, _)| *name).collect();
             return Err(one_of(&format!("a field of {}", self.event), field, &names));
         };
         let test = match *kind {
-            "RegionId" => Test::Region(text.parse()?),
+            "RegionId" => Test::Region(unquoted(text).parse()?),
             // That is how a plan tells one field from the next.
             "String" if text.contains(" and ") => {
                 return Err(format!("expected a text without \" and \", found \"{text}\""));
             }
-            "String" => Test::Text(text.to_string()),
+            "String" => Test::Text(unquoted(text).to_string()),
             "bool" if ["true", "false"].contains(&text) => Test::Text(text.to_string()),
             "bool" => return Err(format!("expected true or false, found \"{text}\"")),
             "u64" | "u32" | "Sequence" | "Incarnation" | "NodeId" => number(text)?,
@@ -91,6 +91,16 @@ impl Condition {
         &self,
         node: NodeId,
         event: &Event,
+        table: &dyn Fn(u32) -> Option<String>,
+        it: Option<RegionId>,
+    ) -> bool {
+        self.matches_any(node, event, table, it)
+    }
+
+    pub(crate) fn matches_any(
+        &self,
+        node: NodeId,
+        event: &dyn AnyEvent,
         table: &dyn Fn(u32) -> Option<String>,
         it: Option<RegionId>,
     ) -> bool {
@@ -143,6 +153,13 @@ impl Regions {
             Regions::OfTable(name) => parts.is_some_and(|(table, _)| table == *name),
         }
     }
+}
+
+/// The text without the quotes that SQL puts around a name or a string.
+fn unquoted(text: &str) -> &str {
+    let inside =
+        |quote: char| text.strip_prefix(quote)?.strip_suffix(quote).filter(|it| !it.is_empty() && !it.contains(quote));
+    ['\'', '"', '`'].into_iter().find_map(inside).unwrap_or(text)
 }
 
 fn number(text: &str) -> Result<Test, String> {

@@ -1,4 +1,4 @@
-//! The second pass: from the checked values of a file to a [`Scenario`]. It checks how the parts fit together.
+//! The second pass: from the checked values of a file to a [`FullScenario`]. It checks how the parts fit together.
 //!
 //! A function returns `None` only after a problem has been recorded.
 
@@ -19,8 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
-use engine::options::Options;
+use engine::options::FullOptions;
 use seedbed_world::image::check_sector_bytes;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
@@ -31,7 +32,7 @@ use super::matrix::Cell;
 use super::position::{Problems, Source, fatal_problem, one_of};
 use super::raw::{self, Node, Shape};
 use super::target::{Regions, Target};
-use super::{Cluster, FullScenario, Scenario, Store, Unknown, implied};
+use super::{FullCluster, FullScenario, Store, Unknown, implied};
 use crate::archive::Archive;
 use crate::outcome::Outcome;
 
@@ -51,7 +52,7 @@ pub(super) fn scenario(
         directory,
         unknown: Unknown::Fail,
         sql_files: Vec::new(),
-        cluster: Scenario::blank(Scenario::USUAL_NODES).cluster,
+        cluster: FullScenario::blank(FullScenario::USUAL_NODES).cluster,
         started: BTreeMap::new(),
         rule_names: BTreeSet::new(),
         taken: BTreeSet::new(),
@@ -81,7 +82,7 @@ pub(super) fn scenario(
         }
     }
     decoder.source.finish()?;
-    let sql_files = BTreeMap::from([(cell.name.clone(), decoder.sql_files)]);
+    let sql_files = decoder.sql_files;
     scenario.map(|full| FullScenario { sql_files, ..full }).ok_or_else(|| Problems(Vec::new()))
 }
 
@@ -93,7 +94,7 @@ struct Decoder<'a> {
     /// The default of the steps.
     unknown: Unknown,
     sql_files: Vec<String>,
-    cluster: Cluster,
+    cluster: FullCluster,
     /// Statements that were started and not yet joined, with the place.
     started: BTreeMap<String, Range<usize>>,
     rule_names: BTreeSet<String>,
@@ -122,7 +123,7 @@ impl Decoder<'_> {
         let numbered = |name| raw.items(name).iter().zip(1..);
         let rules = numbered("on").filter_map(|(rule, number)| self.rule(rule, number)).collect();
         let mut steps = self.sql_steps(raw.items("sql"));
-        let phases = self.phases(raw.items("step"), steps.len());
+
         steps.extend(self.steps(raw.items("step"), ", which checks the statement's answer"));
         let workloads: Vec<_> = numbered("workload").filter_map(|(one, number)| self.workload(one, number)).collect();
         raw.child("cluster").into_iter().for_each(|cluster| self.clients(cluster.items("clients"), &steps, &workloads));
@@ -130,7 +131,7 @@ impl Decoder<'_> {
         let expect = self.expect(raw);
         self.check_names();
 
-        let mut scenario = Scenario {
+        let mut scenario = FullScenario {
             name: name.to_string(),
             directory: self.directory.to_path_buf(),
             title: self.title(raw, &goal),
@@ -143,7 +144,7 @@ impl Decoder<'_> {
             workloads,
             storms,
             expect: expect?,
-            cells: Vec::new(),
+            ..FullScenario::blank(1)
         };
         if is_short {
             scenario.steps.extend(implied::waits(&scenario));
@@ -156,7 +157,7 @@ impl Decoder<'_> {
         let options = raw.child("cluster").map(|cluster| cluster.items("options")).unwrap_or_default();
         let picked =
             super::batch_size::pick(&mut scenario, &|name| options.iter().any(|option| option.name.get_ref() == name));
-        Some(FullScenario { picked: picked.into_iter().collect(), phases, ..scenario.into() })
+        Some(FullScenario { picked: picked.into_iter().collect(), ..scenario })
     }
 
     /// The `title`, or else the first sentence of the goal.
@@ -186,7 +187,7 @@ impl Decoder<'_> {
     fn cluster(&mut self, raw: &Node) {
         self.cluster.nodes = raw.get("nodes").unwrap_or(self.cluster.nodes);
         if raw.get("server_defaults") == Some(true) {
-            self.cluster.options = Options::default();
+            self.cluster.options = FullOptions::default();
         }
         self.options(raw.items("options")).into_iter().for_each(|options| self.cluster.options = options);
         self.cluster.kafka = raw.child("kafka").and_then(|kafka| self.kafka(kafka));
@@ -209,7 +210,7 @@ impl Decoder<'_> {
     }
 
     /// The cluster's options with these changes.
-    fn options(&mut self, raw: &[Node]) -> Option<Options> {
+    fn options(&mut self, raw: &[Node]) -> Option<FullOptions> {
         let before = Table::try_from(&self.cluster.options);
         let mut table = self.source.take(0..0, before.map_err(|err| err.to_string()))?;
         let names: Vec<String> = table.keys().cloned().collect();
@@ -222,12 +223,12 @@ impl Decoder<'_> {
                 continue;
             }
             let before = table.insert(name.get_ref().clone(), value.value()?);
-            if let Err(err) = table.clone().try_into::<Options>() {
+            if let Err(err) = FullOptions::deserialize(table.clone()) {
                 self.source.wrong(value.span(), format!("{}: {}", name.get_ref(), err.message()));
                 table.extend(before.map(|before| (name.get_ref().clone(), before)));
             }
         }
-        let options: Options = self.source.take(last.clone(), table.try_into().map_err(|err| err.to_string()))?;
+        let options: FullOptions = self.source.take(last.clone(), table.try_into().map_err(|err| err.to_string()))?;
         let valid = options.validate().map_err(|err| err.to_string());
         self.source.take(last, valid).map(|()| options)
     }

@@ -9,8 +9,9 @@ use super::fault::words;
 use super::period::as_text;
 use super::position::one_of;
 use super::steps::all_steps;
-use super::{Action, Step};
+use super::{FullAction, FullStep};
 use crate::draw::Draws;
+use crate::outcome::line::Line;
 
 words! {
     /// One step of an ending.
@@ -65,24 +66,29 @@ pub(crate) fn draw(seed: u64) -> Vec<Ending> {
     if ending.is_empty() { vec![Ending::Idle] } else { ending }
 }
 
-/// The steps of the ending, with their lines.
-pub(crate) fn with_lines(steps: &[Step]) -> Vec<(u32, Ending)> {
-    let part = |step: &Step| if let Action::Ending(part) = step.action { Some((step.line, part)) } else { None };
-    all_steps(steps).into_iter().filter_map(part).collect()
+/// The steps of the ending.
+pub(crate) fn steps(steps: &[FullStep]) -> Vec<(&FullStep, Ending)> {
+    let part = |step: &FullStep| if let FullAction::Ending(part) = step.action { Some(part) } else { None };
+    all_steps(steps).into_iter().filter_map(|step| Some((step, part(step)?))).collect()
 }
 
 /// The ending among `steps`.
-pub(crate) fn of(steps: &[Step]) -> Vec<Ending> {
-    with_lines(steps).into_iter().map(|(_, part)| part).collect()
+pub(crate) fn of(steps: &[FullStep]) -> Vec<Ending> {
+    self::steps(steps).into_iter().map(|(_, part)| part).collect()
 }
 
 /// Replaces the ending. Its steps get the lines after the last one, unless the steps have no lines yet.
-pub(crate) fn set(steps: &mut Vec<Step>, ending: &[Ending]) {
-    steps.retain(|step| !matches!(step.action, Action::Ending(_)));
-    let mut line = all_steps(steps).iter().map(|step| step.line).max().unwrap_or_default();
+pub(crate) fn set(steps: &mut Vec<FullStep>, ending: &[Ending]) {
+    steps.retain(|step| !matches!(step.action, FullAction::Ending(_)));
+    let mut line = all_steps(steps)
+        .iter()
+        .filter_map(|step| if let Line::Own(line) = step.line { Some(line) } else { None })
+        .max()
+        .unwrap_or_default();
+    line += u32::from(line == 0 && steps.iter().any(|step| step.id() > 0));
     for part in ending {
         line += u32::from(line > 0);
-        steps.push(Step { line, action: Action::Ending(*part) });
+        steps.push(FullStep::at(line, FullAction::Ending(*part)));
     }
 }
 
@@ -92,7 +98,6 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::scenario::parse;
 
     #[test]
     fn every_step_that_fits_any_scenario_is_drawn() {
@@ -108,7 +113,8 @@ mod tests {
             ("repeat = 2\nsteps = [{ ending = \"lead\" }]", "cannot be inside `repeat`"),
         ] {
             let text = format!("# Goal.\ntitle = \"x\"\n[[step]]\n{step}\n[expect]\nholds = [\"SELECT 1\"]\n");
-            let message = parse(&text, "x.toml", "x", Path::new(".")).unwrap_err().to_string();
+            let message =
+                crate::scenario::FullScenario::parse(&text, "x.toml", "x", Path::new(".")).unwrap_err().to_string();
             assert!(message.contains(hint), "{message}");
         }
     }

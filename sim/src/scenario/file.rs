@@ -1,6 +1,6 @@
-//! From a file to a [`Scenario`]: the limit on its size, its encoding, and the cells of its matrix.
+//! From a file to a [`FullScenario`]: the limit on its size, its encoding, and the cells of its matrix.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use toml_parser::lexer::TokenKind;
 use super::data::encoding;
 use super::dry_run::DryRun;
 use super::position::{Problem, Problems, Source};
-use super::{FullScenario, Scenario, decode, matrix};
+use super::{FullScenario, decode, matrix};
 use crate::outcome::Outcome;
 
 /// The size of a scenario file at most. The TOML parser needs up to a hundred times as much memory.
@@ -19,23 +19,26 @@ pub const PLAN_BYTES_MAX: usize = 16 << 20;
 /// Each brace, and each dot in a key, makes the TOML parser allocate a table of over a kilobyte.
 const BRACES_AND_DOTS_MAX: usize = 500_000;
 
-/// Reads the scenario at `path`, and checks its SQL and its data files as [`dry_run`] does. Messages name the file `shown`.
-pub fn read(path: &Path, shown: &str) -> Result<Scenario, Problems> {
-    read_full(path, shown).map(|full| full.base)
-}
+impl FullScenario {
+    /// Reads the scenario at `path`, and checks it as [`FullScenario::dry_run`] does. Messages name the file `shown`.
+    pub fn read(path: &Path, shown: &str) -> Result<FullScenario, Problems> {
+        read_with(path, shown, |directory| Some(DryRun::new(directory)))
+    }
 
-pub(crate) fn read_full(path: &Path, shown: &str) -> Result<FullScenario, Problems> {
-    read_with(path, shown, |directory| Some(DryRun::new(directory)))
-}
+    /// Reads the scenario at `path`, and only parses its SQL.
+    pub fn read_quickly(path: &Path, shown: &str) -> Result<FullScenario, Problems> {
+        read_with(path, shown, |_| None)
+    }
 
-/// Reads the scenario at `path` as [`parse`] does, which is enough to list it.
-pub fn read_quickly(path: &Path, shown: &str) -> Result<Scenario, Problems> {
-    read_with(path, shown, |_| None).map(|full| full.base)
-}
+    /// The scenario of `text`. Its SQL is only parsed, and its data files are in `directory`.
+    pub fn parse(text: &str, shown: &str, name: &str, directory: &Path) -> Result<FullScenario, Problems> {
+        of_cells(text, shown, name, directory, None)
+    }
 
-/// See [`FullScenario::sql_files`]. A [`Scenario`] has only their statements, so its file is read again.
-pub(crate) fn sql_files(path: &Path) -> BTreeMap<String, Vec<String>> {
-    read_with(path, "", |_| None).map(|full| full.sql_files).unwrap_or_default()
+    /// Also refuses the statements that the engine is certain to refuse, and data that does not fit its table.
+    pub fn dry_run(text: &str, shown: &str, name: &str, directory: &Path) -> Result<FullScenario, Problems> {
+        of_cells(text, shown, name, directory, Some(DryRun::new(directory)))
+    }
 }
 
 fn read_with(path: &Path, shown: &str, dry_run: fn(&Path) -> Option<DryRun>) -> Result<FullScenario, Problems> {
@@ -94,16 +97,6 @@ pub(crate) fn within_limit(bytes: usize, shown: &str, what: &str, limit: usize) 
     Err(Problems(vec![Problem::of_file(shown, message)]))
 }
 
-/// Makes a scenario of `text`, or says what is wrong with it. Its SQL is only parsed. Looks for the data files in `directory`.
-pub fn parse(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
-    of_cells(text, shown, name, directory, None).map(|full| full.base)
-}
-
-/// As [`parse`], and also refuses the statements that the engine is certain to refuse, and data that does not fit its table.
-pub fn dry_run(text: &str, shown: &str, name: &str, directory: &Path) -> Result<Scenario, Problems> {
-    of_cells(text, shown, name, directory, Some(DryRun::new(directory))).map(|full| full.base)
-}
-
 fn of_cells(
     text: &str,
     shown: &str,
@@ -116,18 +109,10 @@ fn of_cells(
     check_tokens(text, shown)?;
     let cells = matrix::cells(text, shown)?;
     let mut scenarios = Vec::new();
-    let mut picked = BTreeSet::new();
-    let mut phases = Vec::new();
-    let mut sql_files = BTreeMap::new();
     let mut problems: BTreeMap<(String, usize, usize, String), Vec<&str>> = BTreeMap::new();
     for cell in &cells {
         match decode::scenario(text, cell, shown, name, directory, dry_run.as_mut()) {
-            Ok(scenario) => {
-                picked.extend(scenario.picked);
-                phases = scenario.phases;
-                sql_files.extend(scenario.sql_files);
-                scenarios.push((cell.name.clone(), scenario.base));
-            }
+            Ok(scenario) => scenarios.push((cell.name.clone(), scenario)),
             Err(Problems(found)) => found.into_iter().for_each(|Problem { path, line, column, message }| {
                 problems.entry((path, line, column, message)).or_default().push(&cell.name);
             }),
@@ -141,13 +126,13 @@ fn of_cells(
         };
         return Err(Problems(problems.into_iter().map(with_cell).collect()));
     }
-    let base = combined(scenarios).map_err(|message| Problems(vec![Problem::of_file(shown, message)]))?;
-    let can_be_measured = base.cells.is_empty() && base.storms.is_empty() && base.expect.outcome == Outcome::Pass;
-    if !phases.is_empty() && !can_be_measured {
+    let whole = combined(scenarios).map_err(|message| Problems(vec![Problem::of_file(shown, message)]))?;
+    let can_be_measured = whole.cells.is_empty() && whole.storms.is_empty() && whole.expect.outcome == Outcome::Pass;
+    if whole.is_measured() && !can_be_measured {
         let message = "`measure` needs runs that pass and do the same work at every seed: no storm, no matrix and no other `outcome`";
         return Err(Problems(vec![Problem::of_file(shown, message.to_string())]));
     }
-    Ok(FullScenario { base, picked, phases, sql_files })
+    Ok(whole)
 }
 
 /// Refuses a text that would exhaust the parser's memory before its tables can be counted.
@@ -161,13 +146,13 @@ fn check_tokens(text: &str, shown: &str) -> Result<(), Problems> {
 }
 
 /// The scenario of all cells.
-fn combined(cells: Vec<(String, Scenario)>) -> Result<Scenario, String> {
+fn combined(cells: Vec<(String, FullScenario)>) -> Result<FullScenario, String> {
     let Some((name, first)) = cells.first() else { return Err("expected a cell".to_string()) };
     let mut scenario = first.clone();
     if name.is_empty() {
         return Ok(scenario);
     }
-    let alike = |(_, cell): &(String, Scenario)| {
+    let alike = |(_, cell): &(String, FullScenario)| {
         (&cell.title, &cell.seeds) == (&first.title, &first.seeds)
             && (&cell.expect.result, cell.expect.outcome) == (&first.expect.result, first.expect.outcome)
     };
@@ -176,6 +161,7 @@ fn combined(cells: Vec<(String, Scenario)>) -> Result<Scenario, String> {
             "expected the same `title`, `seeds`, `result` and `outcome` in all cells, but \"{other}\" differs from \"{name}\""
         ));
     }
+    scenario.picked = cells.iter().flat_map(|(_, cell)| cell.picked.clone()).collect();
     scenario.cells = cells;
     Ok(scenario)
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use engine::event::Event;
+use engine::event::{AnyEvent, Event};
 use engine::types::{NodeId, RegionId, ReplicaId};
 
 use self::limit::Limit;
@@ -176,7 +176,7 @@ impl Happened {
 
 fn has_region(event: &str) -> bool {
     let name = event.split(' ').next().unwrap_or(event);
-    let fields = Event::SCHEMA.iter().find(|(kind, _)| *kind == name).map_or(&[][..], |(_, fields)| *fields);
+    let fields = engine::event::SCHEMA.iter().find(|(kind, _)| *kind == name).map_or(&[][..], |(_, fields)| *fields);
     fields.iter().any(|(field, _)| *field == "region")
 }
 
@@ -299,7 +299,7 @@ pub struct Tally {
     /// The harness is at work, and the scenario is not.
     is_probing: bool,
     /// A sentence for each resume that is beyond a claimed bound.
-    broken: Vec<String>,
+    broken: Vec<(Happened, String)>,
 }
 
 impl Tally {
@@ -329,7 +329,7 @@ impl Tally {
             for resumed in resumes.iter().filter(|resumed| limit.applies_to(resumed)) {
                 *counts.entry(String::new()).or_default() += 1;
                 if !limit.allows(resumed) {
-                    self.broken.push(format!("\"{sentence}\" does not hold: {}", resumed.line()));
+                    self.broken.push((sentence.clone(), format!("\"{sentence}\" does not hold: {}", resumed.line())));
                 }
             }
         }
@@ -337,21 +337,32 @@ impl Tally {
 
     /// An event of `node`. `table` gives the name of a table by its id.
     pub fn event(&mut self, node: NodeId, event: &Event, table: &dyn Fn(u32) -> Option<String>) {
+        // The first one is no change, nor is one that wins again.
+        let is_another = match event {
+            Event::BecameLeader { region, replica, .. } => {
+                self.leaders.insert(region.to_string(), *replica).is_some_and(|before| before != *replica)
+            }
+            _ => false,
+        };
+        self.count(node, event, is_another, table);
+    }
+
+    /// Counts any event. `is_another` says that it elects another leader.
+    pub(crate) fn count(
+        &mut self,
+        node: NodeId,
+        event: &dyn AnyEvent,
+        is_another: bool,
+        table: &dyn Fn(u32) -> Option<String>,
+    ) {
         if self.is_probing && OF_PROBES.contains(&event.name()) {
             return;
         }
         *self.seen.entry(event.name()).or_default() += 1;
         let region = event.field("region").unwrap_or_default();
-        // The first one is no change, nor is one that wins again.
-        let is_another = match event {
-            Event::BecameLeader { replica, .. } => {
-                self.leaders.insert(region.clone(), *replica).is_some_and(|before| before != *replica)
-            }
-            _ => false,
-        };
         for (sentence, counts) in &mut self.counts {
             let counted = match &sentence.claim {
-                Claim::Event(condition) => condition.matches(node, event, table, None) && !sentence.needs_journal(),
+                Claim::Event(condition) => condition.matches_any(node, event, table, None) && !sentence.needs_journal(),
                 Claim::LeaderChanged(regions) => is_another && regions.contain(&region, table, None),
                 Claim::Effect(_) | Claim::Lost(..) => false,
             };
@@ -388,30 +399,45 @@ impl Tally {
     /// The sentences that stay unproved, with what was seen. `regions_of` gives the number of regions of a table; `effects`
     /// are those of the faults.
     pub fn unproved(&self, regions_of: &dyn Fn(&str) -> u32, effects: &BTreeMap<Effect, u64>) -> Vec<String> {
-        let unproved = self.counts.iter().filter_map(|(sentence, counts)| {
-            if sentence.each {
-                let wanted = sentence.table().map_or(1, regions_of).max(1) as usize;
-                let reached = counts.values().filter(|count| **count >= sentence.at_least).count();
-                return (sentence.at_least > 0 && reached < wanted)
-                    .then(|| format!("\"{sentence}\": in {reached} of {wanted} regions{}", self.instead(sentence)));
-            }
-            let total = total(sentence, counts, effects);
-            (total < sentence.at_least)
-                .then(|| format!("\"{sentence}\": {total} of {} times{}", sentence.at_least, self.instead(sentence)))
-        });
-        unproved.collect()
+        self.counts.iter().filter_map(|(sentence, _)| self.shortfall(sentence, regions_of, effects)).collect()
+    }
+
+    /// What was seen in place of `claim`, if it stays unproved.
+    pub(crate) fn shortfall(
+        &self,
+        claim: &Happened,
+        regions_of: &dyn Fn(&str) -> u32,
+        effects: &BTreeMap<Effect, u64>,
+    ) -> Option<String> {
+        let (sentence, counts) =
+            self.counts.iter().find(|(sentence, _)| sentence == claim).expect("the claim is counted");
+        if sentence.each {
+            let wanted = sentence.table().map_or(1, regions_of).max(1) as usize;
+            let reached = counts.values().filter(|count| **count >= sentence.at_least).count();
+            return (sentence.at_least > 0 && reached < wanted)
+                .then(|| format!("\"{sentence}\": in {reached} of {wanted} regions{}", self.instead(sentence)));
+        }
+        let total = total(sentence, counts, effects);
+        (total < sentence.at_least)
+            .then(|| format!("\"{sentence}\": {total} of {} times{}", sentence.at_least, self.instead(sentence)))
     }
 
     /// The sentences that happened more often than they allow, with their counts.
     pub fn exceeded(&self, effects: &BTreeMap<Effect, u64>) -> Vec<String> {
-        let exceeded = self.counts.iter().filter_map(|(sentence, counts)| {
+        self.counts.iter().flat_map(|(sentence, _)| self.excess(sentence, effects)).collect()
+    }
+
+    /// The ways in which the run is beyond the bounds of `claim`.
+    pub(crate) fn excess(&self, claim: &Happened, effects: &BTreeMap<Effect, u64>) -> Vec<String> {
+        let exceeded = self.counts.iter().find(|(sentence, _)| sentence == claim).and_then(|(sentence, counts)| {
             let (count, place) = match sentence.each {
                 true => (*counts.values().max()?, " in one region"),
                 false => (total(sentence, counts, effects), ""),
             };
             (count > sentence.at_most?).then(|| format!("\"{sentence}\" does not hold: the count is {count}{place}"))
         });
-        exceeded.chain(self.broken.iter().cloned()).collect()
+        let broken = self.broken.iter().filter(|(sentence, _)| sentence == claim);
+        exceeded.into_iter().chain(broken.map(|(_, why)| why.clone())).collect()
     }
 
     fn instead(&self, sentence: &Happened) -> String {

@@ -16,7 +16,7 @@ pub mod ending;
 pub mod fault;
 pub(crate) mod file;
 pub(crate) mod folders;
-mod full;
+
 pub mod happened;
 mod implied;
 pub mod job;
@@ -29,6 +29,7 @@ pub mod period;
 pub mod position;
 pub mod progress;
 mod raw;
+mod released;
 pub(crate) mod rule_sql;
 pub mod schema;
 pub(crate) mod script;
@@ -41,13 +42,14 @@ pub mod target;
 pub(crate) mod warnings;
 pub mod write;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use engine::options::Options;
+use engine::options::{FullOptions, Options};
 use serde::{Deserialize, Serialize};
 
 use crate::outcome::Outcome;
+use crate::outcome::line::Line;
 use answer::{Answer, Rows};
 use condition::Condition;
 use data::Dialect;
@@ -60,15 +62,15 @@ use sending::Sending;
 use sql_type::SqlType;
 use target::{Regions, Target};
 
-pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX, dry_run, parse, read, read_quickly};
-pub(crate) use file::{read_full, read_text, within_limit};
-pub(crate) use full::FullScenario;
+pub use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX};
+pub(crate) use file::{read_text, within_limit};
 #[cfg(test)]
 pub(crate) use language::WORKLOADS;
+pub use released::{Action, Cluster, Scenario, Step, Workload, WorkloadKind, dry_run, parse, read, read_quickly};
 
 /// One scenario as its file says it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Scenario {
+pub(crate) struct FullScenario {
     /// The file's stem.
     pub name: String,
     /// Where the file is: paths of data are relative to it.
@@ -82,28 +84,47 @@ pub struct Scenario {
     /// Virtual time after which the run has failed.
     pub budget: Period,
     /// The nodes.
-    pub cluster: Cluster,
+    pub cluster: FullCluster,
     /// What is done, in order; each step waits for the one before.
-    pub steps: Vec<Step>,
+    pub steps: Vec<FullStep>,
     /// What is done at events.
     pub rules: Vec<DrawnRule>,
     /// Clients beside the steps.
-    pub workloads: Vec<Workload>,
+    pub workloads: Vec<FullWorkload>,
     /// Random faults.
     pub storms: Vec<Storm>,
     /// What must be true.
     pub expect: Expect,
     /// With a matrix: the scenario of each cell, with the name of the cell; what is said above is the first one's.
-    pub cells: Vec<(String, Scenario)>,
+    pub cells: Vec<(String, FullScenario)>,
+    /// The options that the simulator picked, for the scenario or for its cells.
+    pub picked: BTreeSet<batch_size::Picked>,
+    /// The SQL files that it includes, as it names them.
+    pub sql_files: Vec<String>,
 }
 
-impl Scenario {
+impl FullScenario {
     /// The budget of a scenario that names none.
     pub(crate) const USUAL_BUDGET: Period = Period::ms(600_000);
     const USUAL_NODES: u32 = 3;
 
+    /// A line for each choice of options.
+    pub fn picked_options(&self) -> Vec<String> {
+        self.picked.iter().map(|picked| format!("{}: {picked}", self.name)).collect()
+    }
+
+    /// Whether it has a `measure` step, and so a cost snapshot.
+    pub fn is_measured(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.action, FullAction::Measure(_)))
+    }
+
+    /// One seed for each cell, or one seed if there is no matrix.
+    pub fn seeds_of_cells(&self) -> std::ops::Range<u64> {
+        0..self.cells.len().max(1) as u64
+    }
+
     /// What a seed runs: this scenario, or one of its cells, with the cell's name. Cells take turns.
-    pub fn of_seed(&self, seed: u64) -> (&Scenario, Option<&str>) {
+    pub fn of_seed(&self, seed: u64) -> (&FullScenario, Option<&str>) {
         let turn = seed % (self.cells.len() as u64).max(1);
         match self.cells.get(turn as usize) {
             Some((name, cell)) => (cell, Some(name)),
@@ -115,11 +136,12 @@ impl Scenario {
 /// The nodes of a scenario.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Cluster {
+pub(crate) struct FullCluster {
     /// How many.
     pub nodes: u32,
     /// Their options: the scenario's over the simulation's over the product's.
-    pub options: Options,
+    #[serde(deserialize_with = "FullOptions::read")]
+    pub options: FullOptions,
     /// How good their disks are.
     #[serde(default, skip_serializing_if = "Disks::are_usual")]
     pub disks: Disks,
@@ -168,18 +190,31 @@ impl Disks {
 /// One step, with the line of the file that it stands on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Step {
-    /// Line of the scenario, for reports. Steps of SQL files and implied waits have numbers above 10,000,000.
-    pub line: u32,
+pub(crate) struct FullStep {
+    /// Where it is written.
+    #[serde(deserialize_with = "Line::read")]
+    pub line: Line,
     /// What is done.
     #[serde(rename = "do")]
-    pub action: Action,
+    pub action: FullAction,
+}
+
+impl FullStep {
+    /// A step on a line of the scenario's own file. Line 0 is none.
+    pub fn at(line: u32, action: FullAction) -> FullStep {
+        FullStep { line: Line::of(line), action }
+    }
+
+    /// The number that identifies it in signatures, scripts and lists of faults.
+    pub fn id(&self) -> u32 {
+        self.line.number()
+    }
 }
 
 /// What a step does.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Action {
+pub(crate) enum FullAction {
     /// A statement.
     Sql(Statement),
     /// Rows of a file, inserted.
@@ -197,7 +232,7 @@ pub enum Action {
         /// How often.
         times: u32,
         /// What.
-        steps: Vec<Step>,
+        steps: Vec<FullStep>,
     },
     /// A fault, on purpose.
     Fault(Fault),
@@ -205,6 +240,8 @@ pub enum Action {
     Produce(kafka::Produce),
     /// A step of the ending, which runs after all other steps and the checks of the scenario.
     Ending(ending::Ending),
+    /// Starts the phase with this name in the cost snapshot.
+    Measure(String),
 }
 
 /// One SQL statement and what must come of it.
@@ -392,11 +429,15 @@ pub enum Each {
 /// Clients that do something of a kind beside the steps; ends by count, never by time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Workload {
+pub(crate) struct FullWorkload {
     /// For reports and the names of its draws.
     pub name: String,
     /// What they do.
-    pub kind: WorkloadKind,
+    #[serde(deserialize_with = "FullWorkloadKind::read")]
+    pub kind: FullWorkloadKind,
+    /// The errors that fail the run after a client's first answer. Otherwise the client retries them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forbid: Vec<String>,
     /// How many clients.
     pub clients: u32,
     /// Statements of all clients together.
@@ -414,7 +455,7 @@ pub struct Workload {
 /// What the clients of a workload do. Each client owns its keys, so that the end does not depend on the seed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum WorkloadKind {
+pub(crate) enum FullWorkloadKind {
     /// Statements in these proportions on rows of a table.
     Mutate {
         /// The table.
@@ -449,9 +490,16 @@ pub enum WorkloadKind {
         /// The table: `hostname STRING, ts TIMESTAMP(3)`, and any of the fields.
         table: String,
     },
-    /// The user's own SQL. One query without parameters must never return a row. Anything else runs as a script.
+    /// The user's own statements.
+    Script {
+        /// The [script](script::Script), as the user wrote it.
+        sql: String,
+        /// How old its reads may be; none: not at all.
+        staleness: Option<Period>,
+    },
+    /// A query that must never return a row.
     Check {
-        /// The query or the script, as the user wrote it.
+        /// The query.
         query: String,
         /// How old what it reads may be; none: not at all.
         staleness: Option<Period>,

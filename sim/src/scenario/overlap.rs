@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use engine::command_kind::CommandKind;
 
-use super::Action;
+use super::FullAction;
 use super::fault::{Activity, Fault, verb_names};
 use crate::statement::{Kind, kind};
 
@@ -107,12 +107,12 @@ fn column_of_statement(sql: &str) -> Option<&'static str> {
 }
 
 /// The name of the intrusion that a step is.
-pub(crate) fn intrusion_of(action: &Action) -> Option<&'static str> {
+pub(crate) fn intrusion_of(action: &FullAction) -> Option<&'static str> {
     match action {
-        Action::Sql(statement) => column_of_statement(&statement.sql),
-        Action::Load(load) => Some(if load.ingest.is_some() { "ingest" } else { "insert" }),
-        Action::Produce(_) => Some("produce"),
-        Action::Fault(fault) => Some(fault.verb()).filter(|verb| !NO_INTRUSIONS.contains(verb)),
+        FullAction::Sql(statement) => column_of_statement(&statement.sql),
+        FullAction::Load(load) => Some(if load.ingest.is_some() { "ingest" } else { "insert" }),
+        FullAction::Produce(_) => Some("produce"),
+        FullAction::Fault(fault) => Some(fault.verb()).filter(|verb| !NO_INTRUSIONS.contains(verb)),
         _ => None,
     }
 }

@@ -150,13 +150,18 @@ impl<'a> Source<'a> {
         if written[open..].starts_with(value) { span.start + open + inside..span.end } else { span }
     }
 
-    /// The number of the [`Line`] at a position.
+    /// The line of a position in its file.
     pub(crate) fn line(&self, position: usize) -> u32 {
         let (file, at) = self.locate(position);
-        let line = file.line(at) as u32;
-        match (position / FILE_POSITIONS) as u32 {
-            0 => line,
-            file => Line::Shared { file, line }.number(),
+        file.line(at) as u32
+    }
+
+    /// The place of the step at a position. `names` are those of the included files.
+    pub(super) fn place(&self, position: usize, names: &[String]) -> Line {
+        let line = self.line(position);
+        match position / FILE_POSITIONS {
+            0 => Line::Own(line),
+            file => Line::Shared { file: file as u32, name: Some(names[file - 1].clone()), line },
         }
     }
 

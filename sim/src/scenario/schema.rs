@@ -1,6 +1,5 @@
 //! The JSON schema of scenario files, for editors. It derives from the same declarations as the parser.
 
-use engine::event::Event;
 use serde_json::{Value, json};
 
 use super::keys::TIME;
@@ -29,7 +28,7 @@ pub fn schema() -> Value {
         options[name] = json!({ "type": "integer", "minimum": 0, "default": default });
     }
     let rule = &mut schema["properties"]["on"]["items"]["properties"];
-    for (field, _) in Event::SCHEMA.iter().flat_map(|(_, fields)| fields.iter()) {
+    for (field, _) in engine::event::SCHEMA.iter().flat_map(|(_, fields)| fields.iter()) {
         if rule.get(field).is_none() {
             let help = format!("Only events whose field `{field}` matches this value count.");
             rule[field] = json!({ "type": ["string", "integer", "boolean"], "description": help });

@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-use super::WorkloadKind;
+use super::FullWorkloadKind;
 use super::sql_text::{self, Mistake};
 use crate::statement::{Kind, facts, kind};
 use crate::text::one_of;
@@ -45,11 +45,11 @@ pub(crate) struct Template {
     holes: Vec<Range<usize>>,
 }
 
-impl WorkloadKind {
+impl FullWorkloadKind {
     /// The script that the clients run. None for the built-in kinds.
     pub(crate) fn script(&self) -> Option<Script> {
-        let WorkloadKind::Check { query, .. } = self else { return None };
-        Script::parse(query).ok().filter(|script| !script.is_fixed_query())
+        let FullWorkloadKind::Script { sql, .. } = self else { return None };
+        Script::parse(sql).ok()
     }
 
     /// The tables that its script writes.
@@ -60,7 +60,7 @@ impl WorkloadKind {
 }
 
 impl Script {
-    pub(super) fn parse(text: &str) -> Result<Script, Mistake> {
+    pub(crate) fn parse(text: &str) -> Result<Script, Mistake> {
         let built_in = [("client_id", Parameter::Client), ("op", Parameter::Op)];
         let mut parameters = BTreeMap::from(built_in.map(|(name, one)| (name.to_string(), (0, one))));
 
@@ -103,6 +103,20 @@ impl Script {
         })
     }
 
+    /// The parameters that stand inside a quoted text, where they are not replaced.
+    pub(super) fn quoted_parameters(&self) -> Vec<&str> {
+        let mut found = Vec::new();
+        for (_, token) in self.statements.iter().flat_map(|one| sql_text::tokens(&one.text).unwrap_or_default()) {
+            let Token::SingleQuotedString(text) = token else { continue };
+            let words = text
+                .split(':')
+                .skip(1)
+                .filter_map(|rest| rest.split(|c: char| !c.is_alphanumeric() && c != '_').next());
+            found.extend(words.filter_map(|word| Some(self.parameters.get_key_value(word)?.0.as_str())));
+        }
+        found
+    }
+
     pub(super) fn draws_from_a_column(&self, statement: &Template) -> bool {
         statement.holes.iter().any(|hole| matches!(self.parameters[statement.name(hole)].1, Parameter::Column(_)))
     }
@@ -141,6 +155,10 @@ impl Template {
 
 /// Parses `set NAME FUNCTION(ARGUMENT, ..)`.
 fn parse_set(command: &str) -> Result<(String, Parameter), String> {
+    // The engine's parser refuses an expression that is too deep for the stack.
+    if let Some(Err(err)) = command.find('(').map(|at| engine::sql::parse(&format!("SELECT f{}", &command[at..]))) {
+        return Err(format!("{SET_FORMS}: {err}"));
+    }
     let (words, arguments) = parse_call(command).map_err(|_| SET_FORMS)?;
     let [verb, name, function] = words;
     let parameter = match (verb.to_lowercase().as_str(), function.to_lowercase().as_str(), &arguments[..]) {

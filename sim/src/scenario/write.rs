@@ -14,7 +14,7 @@ use super::fault::Fault;
 use super::language::SCENARIO;
 use super::language::step::STEP;
 use super::raw::Key;
-use super::{Action, DrawnRule, Expect, Scenario, Statement, Storm, Trigger, Workload, default_options};
+use super::{DrawnRule, Expect, FullAction, FullScenario, FullWorkload, Statement, Storm, Trigger, default_options};
 
 /// A list that is longer than this has one item a line, unless its items are single words.
 const LIST_WIDTH: usize = 100;
@@ -30,12 +30,16 @@ const FIRST: &[&str] =
 type Entries = Vec<(String, String)>;
 
 /// The text of `scenario`. Of a matrix it is the first cell.
-pub fn text(scenario: &Scenario) -> Result<String, String> {
+pub fn text(scenario: &super::Scenario) -> Result<String, String> {
+    text_full(&scenario.into())
+}
+
+pub(crate) fn text_full(scenario: &FullScenario) -> Result<String, String> {
     let mut head = vec![entry("title", &scenario.title)?];
     if !scenario.seeds.is_empty() {
         head.push(entry("seeds", &scenario.seeds)?);
     }
-    if scenario.budget != Scenario::USUAL_BUDGET {
+    if scenario.budget != FullScenario::USUAL_BUDGET {
         head.push(entry("budget", &scenario.budget)?);
     }
     let goal: Vec<String> = scenario.goal.lines().map(|line| format!("# {line}").trim_end().to_string()).collect();
@@ -57,7 +61,7 @@ pub fn text(scenario: &Scenario) -> Result<String, String> {
 }
 
 /// Writes the scenario into `folder` without the short forms, which earlier releases refuse. Returns it as that file has it.
-pub(crate) fn long_form(scenario: &Scenario, folder: &Path) -> Result<Scenario, String> {
+pub(crate) fn long_form(scenario: &FullScenario, folder: &Path) -> Result<FullScenario, String> {
     let mut scenario = scenario.clone();
     super::folders::move_to(&mut scenario, folder)?;
     // Those releases need an expectation beside the fill snapshot.
@@ -65,26 +69,27 @@ pub(crate) fn long_form(scenario: &Scenario, folder: &Path) -> Result<Scenario, 
 
     let name = format!("{}.toml", scenario.name);
     let file = folder.join(&name);
-    std::fs::write(&file, text(&scenario)?).map_err(|err| format!("{} cannot be written: {err}", file.display()))?;
-    super::read_quickly(&file, &name).map_err(|problems| problems.to_string())
+    std::fs::write(&file, text_full(&scenario)?)
+        .map_err(|err| format!("{} cannot be written: {err}", file.display()))?;
+    FullScenario::read_quickly(&file, &name).map_err(|problems| problems.to_string())
 }
 
-fn cluster(scenario: &Scenario) -> Result<Entries, String> {
+fn cluster(scenario: &FullScenario) -> Result<Entries, String> {
     // A shrunk scenario may have lost all statements of a client.
     let (mut cluster, names) = (scenario.cluster.clone(), super::clients::names(&scenario.steps, &scenario.workloads));
     cluster.clients.retain(|name, _| names.contains(&name.as_str()));
-    let (mut keys, usual) = (table(&cluster)?, table(&default_options())?);
+    let (mut keys, usual) = (table(&cluster)?, table(&engine::options::FullOptions::from(default_options()))?);
     if let Some(Value::Table(options)) = keys.get_mut("options") {
         options.retain(|name, value| usual.get(name) != Some(&*value));
     }
     Ok(entries(&[], keys))
 }
 
-fn action(action: &Action) -> Result<Entries, String> {
+fn action(action: &FullAction) -> Result<Entries, String> {
     match action {
-        Action::Fault(one) => fault(one),
-        Action::Sql(one) => statement(one),
-        Action::Repeat { times, steps } => {
+        FullAction::Fault(one) => fault(one),
+        FullAction::Sql(one) => statement(one),
+        FullAction::Repeat { times, steps } => {
             let steps = steps.iter().map(|step| Ok(format!("    {},\n", inline(&self::action(&step.action)?))));
             let steps = steps.collect::<Result<String, String>>()?;
             Ok(vec![entry("repeat", times)?, ("steps".to_string(), format!("[\n{steps}]"))])
@@ -188,17 +193,15 @@ fn trigger(trigger: &Trigger) -> Result<Entries, String> {
     Ok(keys)
 }
 
-fn workload(workload: &Workload) -> Result<Entries, String> {
+fn workload(workload: &FullWorkload) -> Result<Entries, String> {
     let mut keys = table(workload)?;
     let (kind, body) = variant(&workload.kind)?;
     keys.insert("kind".to_string(), Value::String(kind));
     if let Value::Table(body) = body {
         keys.extend(body);
     }
-    if workload.kind.script().is_some() {
+    if matches!(workload.kind, super::FullWorkloadKind::Script { .. }) {
         keys.remove("kind");
-        let script = keys.remove("query");
-        keys.extend(script.map(|script| ("sql".to_string(), script)));
     }
     if let Some(Value::Table(mix)) = keys.get_mut("mix") {
         mix.retain(|_, share| share.as_integer() != Some(0));
@@ -294,20 +297,22 @@ fn variant(of: &impl Serialize) -> Result<(String, Value), String> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::scenario::{parse, read_quickly, steps};
+    use crate::scenario::steps;
 
     /// The scenario without what depends on the layout of its file.
-    fn without_lines(scenario: &Scenario) -> Scenario {
-        let mut scenario = Scenario { cells: Vec::new(), ..scenario.clone() };
-        steps::each_step(&mut scenario.steps, &mut |step| step.line = 0);
+    fn without_lines(scenario: &FullScenario) -> FullScenario {
+        let mut scenario = FullScenario { cells: Vec::new(), ..scenario.clone() };
+        steps::each_step(&mut scenario.steps, &mut |step| step.line = crate::outcome::line::Line::Own(0));
+        scenario.picked.clear();
+        scenario.sql_files.clear();
         scenario.rules.iter_mut().for_each(|drawn| drawn.rule.line = 0);
         scenario.expect.holds.iter_mut().for_each(|held| held.line = 0);
         scenario
     }
 
-    pub(crate) fn assert_read_back(scenario: &Scenario) {
-        let written = text(scenario).unwrap();
-        let again = parse(&written, &scenario.name, &scenario.name, &scenario.directory);
+    pub(crate) fn assert_read_back(scenario: &FullScenario) {
+        let written = text_full(scenario).unwrap();
+        let again = FullScenario::parse(&written, &scenario.name, &scenario.name, &scenario.directory);
         let again = again.unwrap_or_else(|problems| panic!("{problems}\n{written}"));
         assert_eq!(without_lines(&again), without_lines(scenario), "{written}");
     }
@@ -318,8 +323,8 @@ pub(crate) mod tests {
         let files: Vec<_> = glob::glob(&pattern).unwrap().map(Result::unwrap).collect();
         assert!(files.len() > 100);
         for file in files {
-            let scenario =
-                read_quickly(&file, &file.display().to_string()).unwrap_or_else(|problems| panic!("{problems}"));
+            let scenario = FullScenario::read_quickly(&file, &file.display().to_string())
+                .unwrap_or_else(|problems| panic!("{problems}"));
             assert_read_back(&scenario);
             scenario.cells.iter().for_each(|(_, cell)| assert_read_back(cell));
         }
@@ -338,7 +343,9 @@ pub(crate) mod tests {
                 { sql = "SELECT * FROM t", one_of = [{ rows = 1 }, { returns = [] }, { error = "unknown_table" }] },
             ]
             expect = { happened = ["NodeStarted"] }"#;
-        assert_read_back(&parse(text, "x", "x", folder.path()).unwrap_or_else(|problems| panic!("{problems}")));
+        assert_read_back(
+            &FullScenario::parse(text, "x", "x", folder.path()).unwrap_or_else(|problems| panic!("{problems}")),
+        );
     }
 
     #[test]
@@ -348,6 +355,6 @@ pub(crate) mod tests {
             [[step]]\npartition = [[\"n1\"], [\"n2\"]]\nfor = \"2s\"\n\n\
             [[on]]\nevent = \"FlushStarted\"\nregion = \"t/0\"\nnth = 2\ndo = { crash = \"it\", restart_after = \"1s\" }\n\n\
             [expect]\nhappened = [\"a process crashed\"]\n";
-        assert_eq!(text(&parse(written, "x", "x", Path::new(".")).unwrap()).unwrap(), written);
+        assert_eq!(text_full(&FullScenario::parse(written, "x", "x", Path::new(".")).unwrap()).unwrap(), written);
     }
 }

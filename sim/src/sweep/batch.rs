@@ -1,5 +1,6 @@
 //! Runs the seeds of a sweep in workers, and checks each report. A failure runs again to record its events and logs.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
@@ -7,24 +8,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::case::{Case, Keeper};
+use super::case::{FullCase, Keeper};
 use super::mode::Mode;
 use super::pool;
 use super::process::{Keep, Workers};
-use super::project::{self, Project, file_of};
+use super::project::{self, Project};
+pub use super::released::Sweep;
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::report::directory::{COMPILER, DISKS, EVENTS, LOG, PLAN, Repro, RunDirectory, TARGET, write_seed_full};
 use crate::report::summary::Done;
 use crate::report::text::seconds;
-use crate::run::{Requests, SelfTest, Setup};
-use crate::scenario::Scenario;
+use crate::run::{FullSetup, Requests, SelfTest};
+use crate::scenario::FullScenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::period::Period;
-use crate::sweep::worker::{Job, Work};
+use crate::sweep::worker::{FullJob, FullWork};
 use crate::text::{command, quoted};
 
 /// The failures of one signature that get a run directory. Later ones are only counted.
@@ -35,12 +37,12 @@ pub const KEPT: u64 = 10;
 pub const TRACE: &str = "debug,openraft=info,engine::event=off";
 
 /// The settings that all seeds of a sweep share.
-#[derive(Debug)]
-pub struct Sweep<'a> {
+#[derive(Clone, Debug)]
+pub(crate) struct FullSweep<'a> {
     /// The project.
     pub project: &'a Project,
     /// The scenarios.
-    pub scenarios: &'a [Scenario],
+    pub scenarios: Cow<'a, [FullScenario]>,
     /// Each seed runs a generated scenario. The names of `scenarios` then choose the [`Generator`].
     pub generated: bool,
     /// The settings of the worker processes.
@@ -87,31 +89,9 @@ pub enum Snapshots {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SelfTests(Vec<(SelfTest, Option<u64>)>);
 
-impl Sweep<'_> {
-    /// Runs each pair of a scenario's index and a seed, until `stop` is set. Calls `done` on this thread for each.
-    pub fn run(
-        &self,
-        cases: impl Iterator<Item = (usize, u64)> + Send,
-        stop: &AtomicBool,
-        done: impl FnMut(Done),
-    ) -> Result<(), String> {
-        self.run_with(Snapshots::Compare, cases, stop, done)
-    }
-
-    /// [`Sweep::run`], with or without the reviewed snapshots.
-    pub fn run_with(
-        &self,
-        snapshots: Snapshots,
-        cases: impl Iterator<Item = (usize, u64)> + Send,
-        stop: &AtomicBool,
-        mut done: impl FnMut(Done),
-    ) -> Result<(), String> {
-        let case = |scenario: usize, seed: u64| self.case_at(scenario, seed, snapshots);
-        self.run_cases(&mut { cases }, &Mode::Simulated, &case, &|_, _| true, stop, &mut |one| done(one.convert()))
-    }
-
+impl FullSweep<'_> {
     /// The case of a seed of the sweep's scenario with this index.
-    pub(crate) fn case_at(&self, scenario: usize, seed: u64, snapshots: Snapshots) -> Result<Case<'_>, String> {
+    pub(crate) fn case_at(&self, scenario: usize, seed: u64, snapshots: Snapshots) -> Result<FullCase<'_>, String> {
         let scenario = &self.scenarios[scenario];
         match self.generated {
             true => self.generate(Generator::named(&scenario.name).unwrap_or(Generator::Long), seed),
@@ -125,7 +105,7 @@ impl Sweep<'_> {
         &self,
         cases: &mut (dyn Iterator<Item = (usize, u64)> + Send),
         mode: &Mode,
-        case: &(dyn Fn(usize, u64) -> Result<Case<'c>, String> + Sync),
+        case: &(dyn Fn(usize, u64) -> Result<FullCase<'c>, String> + Sync),
         goes_on: &(dyn Fn(usize, &Done<FullReport>) -> bool + Sync),
         stop: &AtomicBool,
         mut done: &mut dyn FnMut(Done<FullReport>),
@@ -140,10 +120,12 @@ impl Sweep<'_> {
                 ended.store(true, Ordering::Relaxed);
                 trouble.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(message);
             };
-            let case = case(index, seed).map_err(fails).ok()?;
+            let mut case = case(index, seed).map_err(fails).ok()?;
             let (done, kept) = match mode {
                 Mode::Simulated => {
-                    self.conclude_full(&case, self.run_case_full(&case, &Recording::default(), stop), &keeper, stop)
+                    let report = self.run_case(&case, &Recording::default(), stop);
+                    let report = self.first_wrong_state(&mut case, report, stop);
+                    self.conclude(&case, report, &keeper, stop)
                 }
                 Mode::Real(program) => (self.run_real(case, program, stop).map_err(fails).ok()?, Ok(())),
                 Mode::Upgrade(old) => self.run_upgrade(case, old, &keeper, stop),
@@ -162,9 +144,10 @@ impl Sweep<'_> {
     }
 
     /// The same sweep with another limit on the real time of a run.
-    pub fn with_wall(&self, wall: Duration) -> Sweep<'_> {
-        Sweep {
+    pub fn with_wall(&self, wall: Duration) -> FullSweep<'_> {
+        FullSweep {
             workers: Workers { wall, ..self.workers.clone() },
+            scenarios: Cow::Borrowed(&self.scenarios),
             self_tests: self.self_tests.clone(),
             build: self.build.clone(),
             commit: self.commit.clone(),
@@ -173,42 +156,42 @@ impl Sweep<'_> {
     }
 
     /// Runs one seed. The report is not checked against the expected outcome or the snapshots.
-    pub fn report(&self, scenario: &Scenario, seed: u64, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
-        let plan = Plan::resolve_as(scenario, seed, self.profile);
+    pub fn report(
+        &self,
+        scenario: &FullScenario,
+        seed: u64,
+        recording: &Recording<'_>,
+        stop: &AtomicBool,
+    ) -> SeedReport {
+        let plan = FullPlan::resolve_as(scenario, seed, self.profile);
         self.run_plan(plan, &scenario.directory, recording, stop)
     }
 
     /// Runs a plan. The report is not checked against the expected outcome or the snapshots.
-    pub fn run_plan(&self, plan: Plan, directory: &Path, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
+    pub fn run_plan(
+        &self,
+        plan: FullPlan,
+        directory: &Path,
+        recording: &Recording<'_>,
+        stop: &AtomicBool,
+    ) -> SeedReport {
         self.run_full(plan, directory, recording, &Requests::default(), stop).into()
     }
 
     /// The plan as a worker gets it, or the self-test that replaces it.
-    pub(crate) fn work_of(&self, plan: Plan, directory: &Path, recording: &Recording<'_>) -> Work {
+    pub(crate) fn work_of(&self, plan: FullPlan, directory: &Path, recording: &Recording<'_>) -> FullWork {
         match self.self_tests.of(plan.seed) {
-            Some(test) => Work::SelfTest { test, seed: plan.seed },
+            Some(test) => FullWork::SelfTest { test, seed: plan.seed },
             None => self.work(plan, directory, recording),
         }
     }
 
-    /// Writes a seed's plan, report and timeline into `directory`.
-    pub fn write(
+    pub(crate) fn write(
         &self,
         directory: &Path,
         source: &str,
         command: &str,
-        plan: &Plan,
-        report: &SeedReport,
-    ) -> Result<(), String> {
-        self.write_full(directory, source, command, plan, &report.clone().into())
-    }
-
-    pub(crate) fn write_full(
-        &self,
-        directory: &Path,
-        source: &str,
-        command: &str,
-        plan: &Plan,
+        plan: &FullPlan,
         report: &FullReport,
     ) -> Result<(), String> {
         // Callers give the source as it is shown, which may be relative to the working directory.
@@ -237,34 +220,34 @@ impl Sweep<'_> {
     }
 
     /// The command that runs a seed again.
-    pub fn replay(&self, scenario: &Scenario, seed: u64) -> String {
-        let name = if self.generated { scenario.name.clone() } else { self.project.argument(scenario) };
+    pub fn replay(&self, scenario: &FullScenario, seed: u64) -> String {
+        let name = if self.generated { scenario.name.clone() } else { self.project.selector(scenario) };
         command(&["replay", &name, "--seed", &seed.to_string()]) + &argument(self.profile) + &self.self_tests.argument()
     }
 
     /// The path of the scenario's file, for display.
-    pub fn source(&self, scenario: &Scenario) -> String {
-        self.project.shown(&file_of(scenario))
+    pub fn source(&self, scenario: &FullScenario) -> String {
+        self.project.shown(&scenario.file())
     }
 
-    fn work(&self, plan: Plan, directory: &Path, recording: &Recording<'_>) -> Work {
+    fn work(&self, plan: FullPlan, directory: &Path, recording: &Recording<'_>) -> FullWork {
         // The worker has another working directory.
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
         let disks = recording.directory.filter(|_| recording.disks).map(|kept| absolute(&kept.join(DISKS)));
-        Work::Run(Box::new(Setup { plan, directory: absolute(directory), until: recording.until, disks }))
+        FullWork::Run(Box::new(FullSetup { plan, directory: absolute(directory), until: recording.until, disks }))
     }
 
     /// The work with the sweep's limits.
-    pub(crate) fn job(&self, work: Work, recording: &Recording<'_>) -> Job {
+    pub(crate) fn job(&self, work: FullWork, recording: &Recording<'_>) -> FullJob {
         let record = recording.directory.is_some();
         let wall_ms = u64::try_from(self.workers.wall.as_millis()).unwrap_or(u64::MAX);
-        Job { work, memory_mb: self.memory_mb, wall_ms, record, trace: recording.trace.clone() }
+        FullJob { work, memory_mb: self.memory_mb, wall_ms, record, trace: recording.trace.clone() }
     }
 
-    /// As [`Sweep::run_plan`], with the successors of its setup and report.
+    /// As [`FullSweep::run_plan`], with the successors of its setup and report.
     pub(crate) fn run_full(
         &self,
-        plan: Plan,
+        plan: FullPlan,
         directory: &Path,
         recording: &Recording<'_>,
         requests: &Requests,

@@ -7,31 +7,36 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use super::batch::{Recording, Snapshots, Sweep, TRACE, argument, compared};
+use super::batch::{FullSweep, Recording, Snapshots, TRACE, argument, compared};
 use super::failed::Failed;
 use super::inputs;
-use super::judge::{judge_alone, judge_full};
+use super::judge::{judge_alone, judge_full, judge_kinds};
 use super::process::NO_WORKER;
+pub use super::released::Case;
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
+use crate::outcome::cause::Cause;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::report::directory::write;
 use crate::report::summary::{Done, SIGNATURES};
 use crate::run::Requests;
-use crate::scenario::Scenario;
+use crate::scenario::FullScenario;
 use crate::text::command;
+
+/// The variant of a run that is repeated without `scan_percent`.
+const ALL_SCANS: &str = "all-scans";
 
 /// A plan, and where it came from.
 #[derive(Clone, Debug)]
-pub struct Case<'a> {
+pub(crate) struct FullCase<'a> {
     /// The scenario.
-    pub scenario: Cow<'a, Scenario>,
+    pub scenario: Cow<'a, FullScenario>,
     /// The generator of the scenario, if it has no file.
     pub generator: Option<Generator>,
     /// The plan to run.
-    pub plan: Plan,
+    pub plan: FullPlan,
     /// A suffix for the run directory's name. It is set if the plan differs from the scenario's plan for this seed.
     pub variant: Option<String>,
     /// Whether the reviewed snapshots count.
@@ -66,57 +71,81 @@ impl Keeper {
     }
 }
 
-impl Sweep<'_> {
+impl FullSweep<'_> {
     /// The case of a written scenario.
-    pub fn case<'s>(&self, scenario: &'s Scenario, seed: u64, snapshots: Snapshots) -> Case<'s> {
-        let plan = Plan::resolve_as(scenario, seed, self.profile);
-        Case { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots }
+    pub fn case<'s>(&self, scenario: &'s FullScenario, seed: u64, snapshots: Snapshots) -> FullCase<'s> {
+        let plan = FullPlan::resolve_as(scenario, seed, self.profile);
+        FullCase { scenario: Cow::Borrowed(scenario), generator: None, plan, variant: None, snapshots }
     }
 
     /// The case that `generator` gives for `seed`.
-    pub fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<Case<'s>, String> {
-        let scenario = generator.scenario(seed, &self.directory.place(generator.name(), seed))?;
-        let plan = Plan::resolve_as(&scenario, seed, self.profile);
+    pub fn generate<'s>(&self, generator: Generator, seed: u64) -> Result<FullCase<'s>, String> {
+        let scenario = generator.scenario_full(seed, &self.directory.place(generator.name(), seed))?;
+        let plan = FullPlan::resolve_as(&scenario, seed, self.profile);
         let (scenario, generator) = (Cow::Owned(scenario), Some(generator));
-        Ok(Case { scenario, generator, plan, variant: None, snapshots: Snapshots::Ignore })
+        Ok(FullCase { scenario, generator, plan, variant: None, snapshots: Snapshots::Ignore })
     }
 
     /// Runs a case, and checks it against its expected outcome and its snapshots.
-    pub fn run_case(&self, case: &Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> SeedReport {
-        self.run_case_full(case, recording, stop).into()
-    }
-
-    pub(crate) fn run_case_full(&self, case: &Case<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> FullReport {
+    pub(crate) fn run_case(&self, case: &FullCase<'_>, recording: &Recording<'_>, stop: &AtomicBool) -> FullReport {
         let report = self.run_full(case.plan.clone(), &case.scenario.directory, recording, &Requests::default(), stop);
         self.checked(case, report)
     }
 
     /// Checks a worker's report of a case against its expected outcome and its snapshots.
-    pub(crate) fn checked(&self, case: &Case<'_>, mut report: FullReport) -> FullReport {
+    pub(crate) fn checked(&self, case: &FullCase<'_>, mut report: FullReport) -> FullReport {
         // A drawn fault may hit nothing, so only the run's own report lists faults.
         let drawn = case.generator.into_iter().flat_map(|generator| generator.features(case.plan.seed));
         report.features.extend(drawn.filter(|feature| !feature.starts_with("fault:")));
         match case.snapshots {
             Snapshots::Compare => judge_full(report, &case.scenario, case.plan.seed, self.profile),
+            // A scenario without a file has no snapshots.
+            Snapshots::Ignore if case.generator.is_none() && case.scenario.file().exists() => {
+                judge_kinds(report, &case.scenario, case.plan.seed, None, &[])
+            }
             Snapshots::Ignore => report.map(|report| judge_alone(report, case.scenario.expect.outcome)),
         }
     }
 
-    /// Keeps the case if it failed. The error says that its files could not be written.
-    pub fn conclude(
+    /// Repeats a failure with all scans, if its run had a limit on them. A wrong state may then show before its effects.
+    /// If an oracle finds one, that run replaces `case`.
+    pub(crate) fn first_wrong_state(
         &self,
-        case: &Case<'_>,
-        report: SeedReport,
-        keeper: &Keeper,
+        case: &mut FullCase<'_>,
+        report: FullReport,
         stop: &AtomicBool,
-    ) -> (Done, Result<(), String>) {
-        let (done, kept) = self.conclude_full(case, report.into(), keeper, stop);
-        (done.convert(), kept)
+    ) -> FullReport {
+        let has_failed = matches!(report.outcome, Outcome::Safety | Outcome::Liveness | Outcome::Panic);
+        if !has_failed || case.plan.expect.scan_percent.is_none() {
+            return report;
+        }
+        let mut scanned = case.clone();
+        scanned.plan.expect.scan_percent = None;
+        scanned.variant = Some(case.variant.as_ref().map_or(ALL_SCANS.to_string(), |own| format!("{own}-{ALL_SCANS}")));
+        let mut again = self.run_case(&scanned, &Recording::default(), stop);
+
+        // Scans change the schedule, so the times of the two runs decide only between two oracles.
+        let found_at = |report: &SeedReport| {
+            let is_finding =
+                report.outcome == Outcome::Safety && matches!(Cause::of(&report.signature), Cause::Oracle(..));
+            report.failure.as_ref().filter(|_| is_finding)?.at_ms
+        };
+        let is_earlier = found_at(&again).is_some_and(|at| found_at(&report).is_none_or(|first| at < first));
+        if !is_earlier || again.signature == report.signature {
+            return report;
+        }
+        let later = format!("found with all scans; with `scan_percent`, the run fails with \"{}\"", report.signature);
+        again.failure.get_or_insert_default().evidence.push(later);
+        again.cpu_ms += report.cpu_ms;
+        again.observed.later_signature = Some(report.base.signature);
+        *case = scanned;
+        again
     }
 
-    pub(crate) fn conclude_full(
+    /// Keeps the case if it failed. The error says that its files could not be written.
+    pub(crate) fn conclude(
         &self,
-        case: &Case<'_>,
+        case: &FullCase<'_>,
         mut report: FullReport,
         keeper: &Keeper,
         stop: &AtomicBool,
@@ -130,7 +159,7 @@ impl Sweep<'_> {
         (self.done(case, report, directory), kept.and(listed))
     }
 
-    pub(super) fn done(&self, case: &Case<'_>, report: FullReport, directory: Option<&Path>) -> Done<FullReport> {
+    pub(super) fn done(&self, case: &FullCase<'_>, report: FullReport, directory: Option<&Path>) -> Done<FullReport> {
         Done {
             scenario: case.scenario.name.clone(),
             file: self.file(case, directory),
@@ -143,15 +172,16 @@ impl Sweep<'_> {
     }
 
     /// The command that repeats a case. A variant without a run directory can only be found by exploring again.
-    pub fn command(&self, case: &Case<'_>, directory: Option<&Path>) -> String {
+    pub fn command(&self, case: &FullCase<'_>, directory: Option<&Path>) -> String {
         let name = match case.generator {
             Some(generator) => generator.name().to_string(),
-            None => self.project.argument(&case.scenario),
+            None => self.project.selector(&case.scenario),
         };
         let seed = case.plan.seed.to_string();
         let of_seed = |verb: &str| command(&[verb, &name, "--seed", &seed]) + &argument(self.profile);
         let line = match (&case.variant, directory) {
             (None, _) => of_seed("replay"),
+            (Some(variant), None) if variant == ALL_SCANS => of_seed("replay"),
             (Some(_), None) => of_seed("explore"),
             (Some(_), Some(directory)) => command(&["replay", &crate::text::near(directory)]),
         };
@@ -161,7 +191,7 @@ impl Sweep<'_> {
     /// Writes the run directory of a failure, and returns it. A run that is recorded and then differs is nondeterministic.
     pub(crate) fn keep(
         &self,
-        case: &Case<'_>,
+        case: &FullCase<'_>,
         report: &mut FullReport,
         keeper: &Keeper,
         stop: &AtomicBool,
@@ -185,7 +215,7 @@ impl Sweep<'_> {
         if runs_again && report.outcome != Outcome::Harness {
             let recording =
                 Recording { directory: Some(&directory), trace: Some(TRACE.to_string()), ..Recording::default() };
-            let again = self.run_case_full(case, &recording, stop).base;
+            let again = self.run_case(case, &recording, stop).base;
             if again.signature == NO_WORKER {
                 let what = again.failure.map(|failure| failure.what).unwrap_or_default();
                 return Err(format!("{}: {what}", directory.display()));
@@ -203,11 +233,11 @@ impl Sweep<'_> {
             }
         }
         let (source, command) = (self.file(case, Some(&directory)), self.command(case, Some(&directory)));
-        self.write_full(&directory, &source, &command, &case.plan, report)?;
+        self.write(&directory, &source, &command, &case.plan, report)?;
         Ok(Some(directory))
     }
 
-    fn file(&self, case: &Case<'_>, directory: Option<&Path>) -> String {
+    fn file(&self, case: &FullCase<'_>, directory: Option<&Path>) -> String {
         match (case.generator, directory) {
             (Some(generator), Some(directory)) => {
                 self.project.shown(&super::project::absolute(&directory.join(generator.file())))

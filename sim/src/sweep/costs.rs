@@ -7,22 +7,23 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 
-use super::batch::{Recording, Snapshots, Sweep};
+use super::batch::{FullSweep, Recording, Snapshots};
 use super::failed::Failed;
 use super::mode::Mode;
 use super::pool;
-use super::project::{Project, file_of};
+use super::project::Project;
 use crate::outcome::Outcome;
 use crate::outcome::costs::Phase;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::report::costs;
 use crate::report::diff::{diff, is_same};
 use crate::report::snapshot::{Stored, cost_file, new_header};
 use crate::report::summary::Done;
 use crate::run::Requests;
-use crate::scenario::Scenario;
+use crate::scenario::FullAction;
+use crate::scenario::FullScenario;
 use crate::text::{near, quoted};
 
 const SEEDS: RangeInclusive<u64> = 1..=5;
@@ -36,28 +37,29 @@ pub(crate) struct CostSnapshot {
     pub new: Stored,
 }
 
-impl Sweep<'_> {
+impl FullSweep<'_> {
     /// The error is the first seed that does not pass.
     pub(crate) fn measure(
         &self,
-        scenario: &Scenario,
-        phases: &[(usize, String)],
+        scenario: &FullScenario,
+
         stir: u64,
         stop: &AtomicBool,
     ) -> Result<Measured, Box<(u64, FullReport)>> {
-        if phases.is_empty() {
+        if !scenario.is_measured() {
             return Ok(Measured::new());
         }
-        let requests = Requests { phases: phases.to_vec(), ..Requests::default() };
+        let requests = Requests { measures: true, ..Requests::default() };
         let run = |seed| {
-            let plan = Plan { stir, ..Plan::resolve(scenario, seed) };
+            let plan = FullPlan { stir, ..FullPlan::resolve(scenario, seed) };
             (seed, self.run_full(plan, &scenario.directory, &Recording::default(), &requests, stop))
         };
         let mut reports = BTreeMap::new();
         pool::each(self.jobs, SEEDS, run, |(seed, report)| _ = reports.insert(seed, report));
 
+        let phases = scenario.steps.iter().filter(|step| matches!(step.action, FullAction::Measure(_))).count();
         let measured = |(seed, report): (u64, FullReport)| match report.outcome {
-            Outcome::Pass if report.observed.phases.len() == phases.len() => Ok((seed, report.observed.phases)),
+            Outcome::Pass if report.observed.phases.len() == phases => Ok((seed, report.observed.phases)),
             Outcome::Pass => {
                 let signature = format!("vacuous: {}", scenario.name);
                 Err(Box::new((
@@ -80,14 +82,14 @@ impl Sweep<'_> {
     ) -> Result<Done<FullReport>, String> {
         let case = self.case_at(index, seed, Snapshots::Compare)?;
         self.list(&Failed::of(self.project, &case, report.outcome, None))?;
-        let replay = Mode::Simulated.command(self.project.argument(&case.scenario), seed);
+        let replay = Mode::Simulated.command(self.project.selector(&case.scenario), seed);
         Ok(Done { replay, ..self.done(&case, report, None) })
     }
 }
 
 impl CostSnapshot {
     /// None if the scenario has neither phases nor a reviewed file.
-    pub fn of(project: &Project, scenario: &Scenario, measured: Measured) -> Result<Option<CostSnapshot>, String> {
+    pub fn of(project: &Project, scenario: &FullScenario, measured: Measured) -> Result<Option<CostSnapshot>, String> {
         let file = cost_file(&project.snapshots(), scenario);
         let reviewed = Stored::read(&file)?;
         if measured.is_empty() && reviewed.is_none() {
@@ -97,12 +99,12 @@ impl CostSnapshot {
             &Vec::from_iter(measured.into_values()),
             reviewed.as_ref().map_or("", |reviewed| &reviewed.text),
         );
-        let header = new_header(&project.relative(&file_of(scenario)), &format!("run {}", quoted(&scenario.name)));
+        let header = new_header(&project.relative(&scenario.file()), &format!("run {}", quoted(&scenario.name)));
         Ok(Some(CostSnapshot { file, reviewed, new: Stored { header, text } }))
     }
 
     /// The failure, if there is a reviewed file and it differs.
-    pub fn difference(&self, scenario: &Scenario) -> Option<(u64, FullReport)> {
+    pub fn difference(&self, scenario: &FullScenario) -> Option<(u64, FullReport)> {
         let reviewed = self.reviewed.as_ref().filter(|reviewed| !is_same(&reviewed.text, &self.new.text))?;
         let (first, last) = SEEDS.into_inner();
         let what = format!("the mean costs of the seeds {first} to {last} differ from their reviewed snapshot");

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::batch::{Snapshots, Sweep};
-use super::case::Case;
+use super::batch::{FullSweep, Snapshots};
+use super::case::FullCase;
 use super::inputs;
-use super::project::{Project, absolute, file_of};
+use super::project::{Project, absolute};
 use crate::fuzz::Generator;
 use crate::outcome::Outcome;
-use crate::plan;
+use crate::plan::FullPlan;
 use crate::report::directory::{PLAN, RunFile, read_repro, read_run, read_sum, write};
 use crate::report::policy::Policy;
-use crate::scenario::Scenario;
+use crate::scenario::FullScenario;
 use crate::scenario::fault::Profile;
 use crate::scenario::folders::SCENARIOS;
 use crate::text::near;
@@ -35,7 +35,7 @@ pub(crate) struct Failed {
     outcome: Outcome,
     /// The scenario's file, relative to the project. None if it is generated.
     source: Option<String>,
-    /// See [`Case::variant`].
+    /// See [`FullCase::variant`].
     variant: Option<String>,
     /// Its run directory, relative to the sweep's.
     directory: Option<String>,
@@ -51,7 +51,7 @@ pub(crate) enum Origin {
     Kept(PathBuf),
 }
 
-impl Sweep<'_> {
+impl FullSweep<'_> {
     /// Prepares the sweep's directory, and makes this the project's last sweep.
     pub(crate) fn begin(&self, run: &RunFile) -> Result<(), String> {
         self.directory.clear()?;
@@ -77,7 +77,7 @@ impl Sweep<'_> {
     }
 
     /// The case that repeats a failure. The sweep must have the scenario of an [`Origin::File`].
-    pub(crate) fn repeat(&self, failed: &Failed, origin: &Origin) -> Result<Case<'_>, String> {
+    pub(crate) fn repeat(&self, failed: &Failed, origin: &Origin) -> Result<FullCase<'_>, String> {
         let directory = match origin {
             Origin::Generator(generator) => return self.generate(*generator, failed.seed),
             Origin::File(file) => {
@@ -88,27 +88,33 @@ impl Sweep<'_> {
             Origin::Kept(directory) => directory,
         };
 
-        let plan = plan::read(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
+        let plan = FullPlan::open(&directory.join(PLAN)).map_err(|problems| problems.to_string())?;
         let found = inputs::find(self.project, directory, &read_repro(directory)?, &plan)?;
         let snapshots = if found.scenario.is_some() { Snapshots::Compare } else { Snapshots::Ignore };
-        let scenario = found.scenario.unwrap_or_else(|| Scenario {
+        let scenario = found.scenario.unwrap_or_else(|| FullScenario {
             name: plan.scenario.clone(),
             directory: found.data,
             expect: plan.expect.clone(),
-            ..Scenario::blank(1)
+            ..FullScenario::blank(1)
         });
-        Ok(Case { scenario: Cow::Owned(scenario), generator: None, plan, variant: failed.variant.clone(), snapshots })
+        Ok(FullCase {
+            scenario: Cow::Owned(scenario),
+            generator: None,
+            plan,
+            variant: failed.variant.clone(),
+            snapshots,
+        })
     }
 }
 
 impl Failed {
-    pub(super) fn of(project: &Project, case: &Case<'_>, outcome: Outcome, directory: Option<&Path>) -> Failed {
+    pub(super) fn of(project: &Project, case: &FullCase<'_>, outcome: Outcome, directory: Option<&Path>) -> Failed {
         Failed {
             scenario: case.scenario.name.clone(),
             seed: case.plan.seed,
             profile: case.plan.profile,
             outcome,
-            source: case.generator.is_none().then(|| project.relative(&file_of(&case.scenario))),
+            source: case.generator.is_none().then(|| project.relative(&case.scenario.file())),
             variant: case.variant.clone(),
             directory: directory.and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned()),
         }

@@ -12,15 +12,16 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use super::batch::{SelfTests, Sweep, compared};
-use super::case::Case;
+use super::batch::{FullSweep, SelfTests, compared};
+use super::case::FullCase;
 use super::process::{GLANCE, Heard, Workers, hear, signal, warn};
 use super::worker::trunk::HEADER;
-use super::worker::{Job, Work};
+use super::worker::{FullJob, FullWork};
 use crate::outcome::Outcome;
+use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::At;
-use crate::run::Setup;
+use crate::run::FullSetup;
 use crate::run::fork::Fork;
 use crate::run::message::FullMessage;
 
@@ -54,22 +55,23 @@ struct Process {
 
 impl Forks {
     /// The forks of `setup`. None: this system has no death signal, so a fork could outlive a killed runner.
-    pub(crate) fn new(workers: &Workers, setup: Setup, memory_mb: u64) -> Option<Forks> {
-        let job = Job { work: Work::Run(Box::new(setup)), memory_mb, wall_ms: u64::MAX, record: false, trace: None };
+    pub(crate) fn new(workers: &Workers, setup: FullSetup, memory_mb: u64) -> Option<Forks> {
+        let job =
+            FullJob { work: FullWork::Run(Box::new(setup)), memory_mb, wall_ms: u64::MAX, record: false, trace: None };
         let opening = format!("{HEADER}{}\n", serde_json::to_string(&job).ok()?);
         cfg!(target_os = "linux").then(|| Forks { workers: workers.clone(), opening, idle: Mutex::default() })
     }
 
     /// The forks of a case. A sweep with self-tests has none, because those replace the plan.
-    pub(crate) fn of_case(sweep: &Sweep<'_>, case: &Case<'_>) -> Option<Forks> {
+    pub(crate) fn of_case(sweep: &FullSweep<'_>, case: &FullCase<'_>) -> Option<Forks> {
         let directory = &case.scenario.directory;
         let directory = std::path::absolute(directory).unwrap_or_else(|_| directory.clone());
-        let setup = Setup { plan: case.plan.clone(), directory, until: None, disks: None };
+        let setup = FullSetup { plan: case.plan.clone(), directory, until: None, disks: None };
         Forks::new(&sweep.workers, setup, sweep.memory_mb).filter(|_| sweep.self_tests == SelfTests::default())
     }
 
     /// Runs a fork to its end, or until `stop` is set. Its CPU time includes the trunk's since the previous fork.
-    pub(crate) fn run(&self, fork: &Fork, stop: &AtomicBool) -> Result<SeedReport, Lost> {
+    pub(crate) fn run(&self, fork: &Fork, stop: &AtomicBool) -> Result<FullReport, Lost> {
         let started = || Process::start(&self.workers, &self.opening, fork.at);
         let mut trunk = self.take_nearest(fork.at).or_else(started).ok_or(Lost::default())?;
         let report = trunk.run(fork, self.workers.wall, stop)?;
@@ -93,15 +95,15 @@ impl Forks {
 }
 
 /// The report of a fresh worker that ran the plan of a fork, or nondeterminism if the two differ. It has the cost of both.
-pub(crate) fn confirmed(forked: Result<SeedReport, Lost>, mut fresh: SeedReport) -> SeedReport {
+pub(crate) fn confirmed(forked: Result<FullReport, Lost>, mut fresh: FullReport) -> FullReport {
     fresh.cpu_ms += forked.as_ref().map_or_else(|lost| lost.cpu_ms, |forked| forked.cpu_ms);
     let Some(forked) = forked.ok().filter(|_| fresh.outcome != Outcome::Interrupted) else { return fresh };
-    let report = compared(fresh, &forked);
+    let report = fresh.map(|fresh| compared(fresh, &forked));
     if report.outcome != Outcome::Nondeterminism {
         return report;
     }
     let what = "the plan ran differently in a fresh process (first) and in a fork (second)";
-    report.turned(Outcome::Nondeterminism, "nondeterminism: in a fork", what)
+    report.map(|report| report.turned(Outcome::Nondeterminism, "nondeterminism: in a fork", what))
 }
 
 impl Process {
@@ -122,19 +124,21 @@ impl Process {
         trunk.send(opening).map(|()| trunk)
     }
 
-    fn run(&mut self, fork: &Fork, wall: Duration, stop: &AtomicBool) -> Result<SeedReport, Lost> {
+    fn run(&mut self, fork: &Fork, wall: Duration, stop: &AtomicBool) -> Result<FullReport, Lost> {
         let started = Instant::now();
         self.at = fork.at;
         serde_json::to_string(fork).ok().and_then(|line| self.send(&(line + "\n"))).ok_or(Lost::default())?;
 
-        let mut report: Option<SeedReport> = None;
+        let mut report: Option<FullReport> = None;
         while !stop.load(Ordering::Relaxed) && started.elapsed() < wall {
             match self.heard.recv_timeout(GLANCE) {
-                Ok(Heard::Message(FullMessage::Report(sent))) => report = Some((*sent).into()),
+                Ok(Heard::Message(FullMessage::Report(sent))) => report = Some(*sent),
                 Ok(Heard::Message(FullMessage::Warning(warning))) => warn(warning),
                 Ok(Heard::Message(FullMessage::TotalCpuMs(total_ms))) => {
                     let cpu_ms = total_ms.saturating_sub(std::mem::replace(&mut self.charged_ms, total_ms));
-                    return report.map(|report| SeedReport { cpu_ms, ..report }).ok_or(Lost { cpu_ms });
+                    return report
+                        .map(|report| report.map(|base| SeedReport { cpu_ms, ..base }))
+                        .ok_or(Lost { cpu_ms });
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Ok(_) | Err(RecvTimeoutError::Disconnected) => break,
@@ -172,6 +176,8 @@ mod tests {
 
     #[test]
     fn a_fork_that_differs_from_the_fresh_run_is_nondeterminism() {
+        let confirmed =
+            |forked: Result<SeedReport, Lost>, fresh: SeedReport| confirmed(forked.map(Into::into), fresh.into()).base;
         let run = |fingerprint: &str| SeedReport {
             fingerprint: fingerprint.to_string(),
             cpu_ms: 10,

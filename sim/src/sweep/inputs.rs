@@ -10,18 +10,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::project::{Project, absolute, file_of};
+use super::project::{Project, absolute};
 use crate::hash::Hash128;
 use crate::outcome::Outcome;
-use crate::outcome::cause::Cause;
-use crate::outcome::line::Line;
 use crate::outcome::report::SeedReport;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::report::directory::{LARGE_INPUTS, PLAN, Repro, RunDirectory};
 use crate::report::snapshot::Kind;
-use crate::scenario::file::sql_files;
+
+use crate::scenario::FullScenario;
 use crate::scenario::folders::{DATA_INDEX, DataIndex, KeptFile, SCENARIOS, data_file};
-use crate::scenario::{Scenario, read_quickly};
 use crate::text::near;
 
 const INPUTS: &str = "inputs";
@@ -34,7 +32,7 @@ pub(crate) struct Inputs {
     /// The absolute path of the folder that the plan's data files are relative to.
     pub data: PathBuf,
     /// The scenario that gives exactly this plan: the project's, or else the copy. Its snapshots apply.
-    pub scenario: Option<Scenario>,
+    pub scenario: Option<FullScenario>,
     /// A warning for each file that differs from what the recorded run read. With any, the runs cannot be compared.
     pub changed: Vec<String>,
     /// The scenario's folder in the project, if it still has the same data.
@@ -42,7 +40,7 @@ pub(crate) struct Inputs {
 }
 
 /// Finds the inputs of the seed in `directory`. The project's data replaces copies that are missing or changed.
-pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &Plan) -> Result<Inputs, String> {
+pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &FullPlan) -> Result<Inputs, String> {
     let source = absolute(&project.locate(&repro.source));
     let home = source.parent().unwrap_or(&project.root);
     let kept = &absolute(&directory.join(INPUTS).join(SCENARIOS));
@@ -81,8 +79,8 @@ pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &Pl
     let copy = kept.join(format!("{}.toml", plan.scenario));
     let sources = (is_home_intact || data == home).then_some(&source).into_iter().chain([&copy]);
     let scenario = sources
-        .filter_map(|file| read_quickly(file, &repro.source).ok())
-        .find(|scenario| Plan::resolve_as(scenario, plan.seed, plan.profile) == *plan);
+        .filter_map(|file| FullScenario::read_quickly(file, &repro.source).ok())
+        .find(|scenario| FullPlan::resolve_as(scenario, plan.seed, plan.profile).is_stored_as(plan));
     let original = (is_home_intact && home.is_dir()).then(|| home.to_path_buf());
     Ok(Inputs { data: data.to_path_buf(), scenario, changed, original })
 }
@@ -90,10 +88,10 @@ pub(crate) fn find(project: &Project, directory: &Path, repro: &Repro, plan: &Pl
 /// Creates the directory of a seed, with copies of the scenario and of the files that `plan` reads from `data`.
 pub(crate) fn seed_directory(
     run: &RunDirectory,
-    plan: &Plan,
+    plan: &FullPlan,
     variant: Option<&str>,
     data: &Path,
-    scenario: Option<&Scenario>,
+    scenario: Option<&FullScenario>,
 ) -> Result<PathBuf, String> {
     keep(run, plan, data, scenario, &|| run.variant(&plan.scenario, plan.seed, variant))
 }
@@ -101,9 +99,9 @@ pub(crate) fn seed_directory(
 /// [`seed_directory`], in the directory that `create` makes in `run`.
 pub(crate) fn keep(
     run: &RunDirectory,
-    plan: &Plan,
+    plan: &FullPlan,
     data: &Path,
-    scenario: Option<&Scenario>,
+    scenario: Option<&FullScenario>,
     create: &dyn Fn() -> Result<PathBuf, String>,
 ) -> Result<PathBuf, String> {
     let unwritten = |err: io::Error| format!("{} cannot be written: {err}", run.path.display());
@@ -113,8 +111,8 @@ pub(crate) fn keep(
     let inputs = staging.path().join(INPUTS);
     let mut index = DataIndex { plan: hex(Hash128::of(plan.to_toml()?.as_bytes())), ..DataIndex::default() };
     let cells = scenario.iter().flat_map(|scenario| &scenario.cells);
-    let of_cells = cells.flat_map(|(_, cell)| files(&Plan::resolve(cell, plan.seed)));
-    let shared_sql = scenario.iter().flat_map(|scenario| sql_files(&file_of(scenario)).into_values().flatten());
+    let of_cells = cells.clone().flat_map(|(_, cell)| files(&FullPlan::resolve(cell, plan.seed)));
+    let shared_sql = scenario.into_iter().chain(cells.map(|(_, cell)| cell)).flat_map(|cell| cell.sql_files.clone());
     for file in of_cells.chain(files(plan)).chain(shared_sql).collect::<BTreeSet<_>>() {
         // The run itself reports a missing file.
         let Some(path) = Some(data_file(data, &file)).filter(|path| path.is_file()) else { continue };
@@ -133,7 +131,7 @@ pub(crate) fn keep(
 }
 
 /// A data file of the plan that was changed or removed after `started`.
-pub(crate) fn changed_since(plan: &Plan, data: &Path, started: SystemTime) -> Option<PathBuf> {
+pub(crate) fn changed_since(plan: &FullPlan, data: &Path, started: SystemTime) -> Option<PathBuf> {
     let is_older = |file: fs::Metadata| {
         UNIX_EPOCH + Duration::new(file.ctime().unsigned_abs(), file.ctime_nsec() as u32) < started
     };
@@ -141,7 +139,7 @@ pub(crate) fn changed_since(plan: &Plan, data: &Path, started: SystemTime) -> Op
 }
 
 /// Replaces a verdict of nondeterminism if the data changed after `started`: the two runs may have read different rows.
-pub(crate) fn unless_data_changed(report: SeedReport, plan: &Plan, data: &Path, started: SystemTime) -> SeedReport {
+pub(crate) fn unless_data_changed(report: SeedReport, plan: &FullPlan, data: &Path, started: SystemTime) -> SeedReport {
     match changed_since(plan, data, started).filter(|_| report.outcome == Outcome::Nondeterminism) {
         Some(file) => {
             let what = format!("{} changed while the seeds were running; run them again", near(&file));
@@ -151,21 +149,8 @@ pub(crate) fn unless_data_changed(report: SeedReport, plan: &Plan, data: &Path, 
     }
 }
 
-/// Names the SQL file of a failed statement. The worker has only the plan, and so only the file's number.
-pub(super) fn name_sql_file(mut report: SeedReport, scenario: &Scenario, seed: u64) -> SeedReport {
-    if let Cause::Step(number) = Cause::of(&report.signature)
-        && let place @ Line::Shared { file, line } = Line::of(number)
-        && let Some(files) = sql_files(&file_of(scenario)).get(scenario.of_seed(seed).1.unwrap_or_default())
-        && let Some(name) = files.get(file as usize - 1)
-        && let Some(failure) = &mut report.failure
-    {
-        failure.what = failure.what.replacen(&place.to_string(), &format!("{name}:{line}"), 1);
-    }
-    report
-}
-
 /// The data files and the store that a plan reads, as it names them.
-fn files(plan: &Plan) -> BTreeSet<String> {
+fn files(plan: &FullPlan) -> BTreeSet<String> {
     let stores = plan.cluster.store.iter().map(|store| store.file.clone());
     stores.chain(plan.loads().into_iter().map(|(_, file)| file.to_string())).collect()
 }
@@ -193,10 +178,10 @@ fn keep_data(file: &Path, inputs: &Path, sweep: &Path) -> io::Result<KeptFile> {
 }
 
 /// Copies the scenario's file, if it has one, and the reviewed snapshots of the seed.
-fn keep_scenario(scenario: &Scenario, seed: u64, inputs: &Path) -> io::Result<()> {
-    let project = Project::of(scenario);
-    let snapshot = |kind: Kind| Some((kind.file(&project.as_ref()?.snapshots(), scenario, seed)?, "snapshots"));
-    let all = Kind::ALL.into_iter().filter_map(snapshot).chain([(file_of(scenario), SCENARIOS)]);
+fn keep_scenario(scenario: &FullScenario, seed: u64, inputs: &Path) -> io::Result<()> {
+    let project = scenario.project();
+    let snapshot = |kind: Kind| Some((kind.path(&project.as_ref()?.snapshots(), scenario, seed)?, "snapshots"));
+    let all = Kind::ALL.into_iter().filter_map(snapshot).chain([(scenario.file(), SCENARIOS)]);
     for (file, folder) in all.filter(|(file, _)| file.is_file()) {
         copy(&file, &inputs.join(folder).join(file.file_name().unwrap_or_default()))?;
     }

@@ -1,65 +1,78 @@
 //! The final outcome of a seed: its report is checked against the scenario's `outcome` and the reviewed snapshots.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use super::project::Project;
+pub use super::released::{judge, judge_own, result_file, story_file};
 use crate::outcome::Outcome;
-use crate::outcome::full::FullReport;
+use crate::outcome::account::{Need, Skip};
+use crate::outcome::full::{FailedCheck, FullReport};
 use crate::outcome::report::SeedReport;
 use crate::report::diff::{bounded, diff, is_same};
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
-use crate::scenario::Scenario;
+use crate::scenario::FullScenario;
 use crate::scenario::fault::Profile;
 use crate::text::near;
 
 /// The most lines of one snapshot's diff in a report.
 pub const EVIDENCE_LINES: usize = 200;
 
-/// [`judge`] with the snapshots of the scenario's own project.
-///
-/// Nothing is compared if it has no project, or under the unbounded profile, where a run need not reach its end.
-pub fn judge_own(report: SeedReport, scenario: &Scenario, seed: u64, profile: Profile) -> SeedReport {
-    judge_full(report.into(), scenario, seed, profile).into()
-}
-
-pub(crate) fn judge_full(report: FullReport, scenario: &Scenario, seed: u64, profile: Profile) -> FullReport {
+/// Checks a report against the expected outcome and the snapshots. Under the unbounded profile, a run need not reach its end.
+pub(crate) fn judge_full(report: FullReport, scenario: &FullScenario, seed: u64, profile: Profile) -> FullReport {
     judge_only(report, scenario, seed, if profile == Profile::Unbounded { &[] } else { &Kind::ALL })
 }
 
-/// Checks a worker's report. A scenario that must fail passes if it failed as declared. A snapshot that differs from its
-/// file in the folder `snapshots` is a failure. A snapshot without a file is not compared.
-pub fn judge(report: SeedReport, scenario: &Scenario, seed: u64, snapshots: &Path) -> SeedReport {
-    judge_kinds(report.into(), scenario, seed, snapshots, &Kind::ALL).into()
-}
-
 /// [`judge`] with some kinds of the snapshots in the scenario's own project.
-pub(super) fn judge_only(report: FullReport, scenario: &Scenario, seed: u64, kinds: &[Kind]) -> FullReport {
-    let report = report.map(|report| super::inputs::name_sql_file(report, scenario, seed));
-    match Project::of(scenario) {
-        Some(project) => judge_kinds(report, scenario, seed, &project.snapshots(), kinds),
-        None => report.map(|report| judge_alone(report, scenario.expect.outcome)),
-    }
+pub(super) fn judge_only(report: FullReport, scenario: &FullScenario, seed: u64, kinds: &[Kind]) -> FullReport {
+    judge_kinds(report, scenario, seed, scenario.project().map(|project| project.snapshots()).as_deref(), kinds)
 }
 
-fn judge_kinds(report: FullReport, scenario: &Scenario, seed: u64, snapshots: &Path, kinds: &[Kind]) -> FullReport {
+/// Compares the snapshots of these `kinds` with their files in the folder `snapshots`, and accounts for all of them.
+pub(super) fn judge_kinds(
+    mut report: FullReport,
+    scenario: &FullScenario,
+    seed: u64,
+    snapshots: Option<&Path>,
+    kinds: &[Kind],
+) -> FullReport {
     let expected = scenario.expect.outcome;
     if expected != Outcome::Pass {
+        report.observed.checks.waive();
         return report.map(|report| canary(report, expected));
     }
-    if report.outcome != Outcome::Pass {
-        return report;
+
+    let folder = snapshots.unwrap_or(Path::new(""));
+    let produced = if kinds.is_empty() { Vec::new() } else { snapshot::to_compare(folder, scenario, seed, &report) };
+    let mut differences = Vec::new();
+    for kind in snapshot::demanded(folder, scenario, seed) {
+        let reviewed = produced.iter().find(|one| one.kind == kind && snapshots.is_some() && one.file.exists());
+        let compared = match (report.outcome, reviewed) {
+            _ if !kinds.contains(&kind) => Err(Skip::OtherMode),
+            (_, None) => Err(Skip::Unreviewed),
+            (Outcome::Pass, Some(one)) => Ok(difference(one, &report)),
+            (Outcome::Vacuous, _) => Err(Skip::Vacuous),
+            _ => Err(Skip::EarlierFailure),
+        };
+        let entry = report.observed.checks.list(kind.demand(seed), Need::SomeRun);
+        match compared {
+            Ok(None) => entry.checked = 1,
+            Ok(Some(evidence)) => {
+                entry.failed = 1;
+                differences.push((kind.to_string(), evidence));
+            }
+            Err(skip) => entry.skip(skip, 1),
+        }
     }
-    let mut produced = snapshot::to_compare(snapshots, scenario, seed, &report);
-    produced.retain(|one| kinds.contains(&one.kind));
-    let (kinds, evidence): (Vec<String>, Vec<Vec<String>>) =
-        produced.iter().filter_map(|one| Some((one.kind.to_string(), difference(one, &report)?))).unzip();
+
+    let (kinds, evidence): (Vec<String>, Vec<Vec<String>>) = differences.into_iter().unzip();
     let what = match kinds.as_slice() {
         [] => return report,
         [kind] => format!("the {kind} differs from its reviewed snapshot"),
         [others @ .., last] => format!("the {} and the {last} differ from their snapshots", others.join(", the ")),
     };
-    let signature = format!("snapshot: {} of {}", kinds[0], scenario.name);
-    let mut report = report.map(|report| report.turned(Outcome::Snapshot, signature, what));
+    let signature = |kind| format!("snapshot: {kind} of {}", scenario.name);
+    report.observed.further =
+        kinds[1..].iter().map(|kind| FailedCheck { signature: signature(kind), statement: None }).collect();
+    let mut report = report.map(|report| report.turned(Outcome::Snapshot, signature(&kinds[0]), what));
     report.failure.get_or_insert_default().evidence = evidence.concat();
     report
 }
@@ -99,22 +112,12 @@ fn canary(report: SeedReport, expected: Outcome) -> SeedReport {
     }
 }
 
-/// The file of the result snapshot, which all seeds share.
-pub fn result_file(snapshots: &Path, scenario: &Scenario) -> Option<PathBuf> {
-    Kind::Result.file(snapshots, scenario, 0)
-}
-
-/// The file of the story snapshot. Only a pinned seed of a scenario without storms has one.
-pub fn story_file(snapshots: &Path, scenario: &Scenario, seed: u64) -> Option<PathBuf> {
-    Kind::Story.file(snapshots, scenario, seed)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::outcome::report::ResultRows;
 
-    fn scenario(outcome: &str) -> Scenario {
+    fn scenario(outcome: &str) -> crate::scenario::Scenario {
         let expect = match outcome {
             "pass" => "result = [\"SELECT 1\"]".to_string(),
             _ => format!("outcome = \"{outcome}\""),

@@ -24,10 +24,12 @@ pub mod pool;
 pub mod process;
 pub mod project;
 pub(crate) mod real;
+mod released;
 pub mod seeds;
 pub mod update;
 pub(crate) mod upgrade;
 pub mod worker;
+pub mod written;
 
 // Former path.
 #[doc(hidden)]

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::project::{Project, file_of, files_below};
+use super::project::{Project, files_below};
 use crate::report::snapshot::{Kind, cost_file, is_of};
-use crate::scenario::Scenario;
+use crate::scenario::FullScenario;
 use crate::text::command;
 
 /// A warning for each TOML file that is no scenario, and for each unused snapshot.
-pub(crate) fn warnings(project: &Project, scenarios: &[&Scenario]) -> Vec<String> {
+pub(crate) fn warnings(project: &Project, scenarios: &[&FullScenario]) -> Vec<String> {
     let (_, mut others) = project.toml_files().unwrap_or_default();
     others.sort();
     let skipped = others
@@ -26,7 +26,15 @@ pub(crate) fn warnings(project: &Project, scenarios: &[&Scenario]) -> Vec<String
 }
 
 /// Each unused snapshot, with the reason: its scenario does not exist, or is one of `scenarios` and does not use it.
-pub(crate) fn snapshots(project: &Project, scenarios: &[&Scenario]) -> Vec<(PathBuf, String)> {
+pub(crate) fn snapshots(project: &Project, scenarios: &[&FullScenario]) -> Vec<(PathBuf, String)> {
+    let why = |source: Option<PathBuf>| {
+        source.map_or("has no scenario".to_string(), |source| format!("is not used by {}", project.shown(&source)))
+    };
+    unused(project, scenarios).into_iter().map(|(file, source)| (file, why(source))).collect()
+}
+
+/// The same snapshots, each with its scenario's file.
+pub(crate) fn unused(project: &Project, scenarios: &[&FullScenario]) -> Vec<(PathBuf, Option<PathBuf>)> {
     let folder = project.snapshots();
     let (Ok(mut snapshots), Ok(sources)) = (files_below(&folder, "snap"), project.files()) else { return Vec::new() };
     snapshots.sort();
@@ -34,22 +42,22 @@ pub(crate) fn snapshots(project: &Project, scenarios: &[&Scenario]) -> Vec<(Path
     let mut used = BTreeSet::new();
     for scenario in scenarios {
         used.insert(cost_file(&folder, scenario));
-        for seed in (0..scenario.cells.len().max(1) as u64).chain(scenario.seeds.iter().copied()) {
-            used.extend(Kind::ALL.into_iter().filter_map(|kind| kind.file(&folder, scenario, seed)));
+        for seed in scenario.seeds_of_cells().chain(scenario.seeds.iter().copied()) {
+            used.extend(Kind::ALL.into_iter().filter_map(|kind| kind.path(&folder, scenario, seed)));
         }
     }
-    let read: BTreeSet<PathBuf> = scenarios.iter().map(|scenario| file_of(scenario)).collect();
+    let read: BTreeSet<PathBuf> = scenarios.iter().map(|scenario| scenario.file()).collect();
     let sources: Vec<(&str, &PathBuf)> = sources.iter().map(|file| (stem(file), file)).collect();
 
     let mut unused = Vec::new();
     for file in snapshots.iter().filter(|file| !used.contains(*file)) {
         let name = stem(file);
-        let problem = match sources.iter().filter(|source| is_of(name, source.0)).max_by_key(|source| source.0.len()) {
-            None => "has no scenario".to_string(),
-            Some((_, source)) if read.contains(*source) => format!("is not used by {}", project.shown(source)),
+        let source = match sources.iter().filter(|source| is_of(name, source.0)).max_by_key(|source| source.0.len()) {
+            None => None,
+            Some((_, source)) if read.contains(*source) => Some((*source).clone()),
             Some(_) => continue,
         };
-        unused.push((file.clone(), problem));
+        unused.push((file.clone(), source));
     }
     unused
 }

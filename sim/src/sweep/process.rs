@@ -23,7 +23,7 @@ use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::run::Requests;
 use crate::run::message::FullMessage;
-use crate::sweep::worker::{self, ARGUMENT, Job, WALL_LIMIT};
+use crate::sweep::worker::{self, ARGUMENT, FullJob, WALL_LIMIT};
 
 /// The settings of a sweep's workers. Only `doctor` varies them, to check that no run depends on them.
 #[derive(Clone, Debug)]
@@ -88,12 +88,13 @@ impl Workers {
         Workers { program, wall, aslr: false, environment: Vec::new(), directory: PathBuf::from("/") }
     }
 
-    /// Runs one job to its end, or until `stop` is set. A crash of the worker gives a report too.
-    pub fn run(&self, job: &Job, keep: &Keep<'_>, stop: &AtomicBool) -> SeedReport {
-        self.run_full(job, &Requests::default(), keep, stop).into()
-    }
-
-    pub(crate) fn run_full(&self, job: &Job, requests: &Requests, keep: &Keep<'_>, stop: &AtomicBool) -> FullReport {
+    pub(crate) fn run_full(
+        &self,
+        job: &FullJob,
+        requests: &Requests,
+        keep: &Keep<'_>,
+        stop: &AtomicBool,
+    ) -> FullReport {
         let ran = worker::input(job, requests).and_then(|input| self.try_run(input, keep, stop));
         ran.unwrap_or_else(|message| SeedReport::failed(Outcome::Harness, NO_WORKER, message).into())
     }

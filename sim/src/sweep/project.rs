@@ -5,13 +5,14 @@ use std::fs;
 use std::path::{self, Component, Path, PathBuf};
 use std::process::Command;
 
+pub use super::released::file_of;
 use crate::report::directory::{REPRO, read_repro, seed_directories};
 use crate::report::program;
+use crate::scenario::FullScenario;
 use crate::scenario::file::is_other_toml;
 pub use crate::scenario::folders::REGRESSIONS;
 use crate::scenario::folders::{SCENARIOS, is_flat};
 use crate::scenario::position::{Problems, beside, one_of};
-use crate::scenario::{FullScenario, Scenario, read_full};
 use crate::text::near;
 
 /// A directory with `scenarios/`.
@@ -29,11 +30,6 @@ impl Project {
             Some(root) => Ok(Project { root: root.to_path_buf() }),
             None => Err(format!("there is no directory `scenarios` in {} or above it", from.display())),
         }
-    }
-
-    /// The project whose snapshots the scenario is compared with: see [`Project::of_file`].
-    pub fn of(scenario: &Scenario) -> Option<Project> {
-        Project::of_file(&file_of(scenario))
     }
 
     /// The project that has this scenario file in `scenarios/` or below it.
@@ -182,20 +178,19 @@ impl Project {
         format!("{one} and {other} have the same name: rename one, because snapshots and reports go by the name")
     }
 
-    /// Reads scenario files. The error has the problems of all of them.
-    pub fn read(&self, files: &[PathBuf]) -> Result<Vec<Scenario>, Problems> {
-        Ok(self.read_full(files)?.into_iter().map(|full| full.base).collect())
-    }
-
+    /// Reads scenario files. The error has the problems of all of them, each once.
     pub(crate) fn read_full(&self, files: &[PathBuf]) -> Result<Vec<FullScenario>, Problems> {
         let mut scenarios = Vec::new();
         let mut problems = Vec::new();
         for file in files {
-            match read_full(file, &self.shown(file)) {
+            match FullScenario::read(file, &self.shown(file)) {
                 Ok(scenario) => scenarios.push(scenario),
                 Err(Problems(found)) => problems.extend(found),
             }
         }
+        // Scenarios that share an SQL file share its mistakes.
+        let mut seen = std::collections::BTreeSet::new();
+        problems.retain(|problem| seen.insert(problem.to_string()));
         if problems.is_empty() { Ok(scenarios) } else { Err(Problems(problems)) }
     }
 
@@ -211,8 +206,8 @@ impl Project {
     }
 
     /// Whether the scenario's file is in this project.
-    pub fn has(&self, scenario: &Scenario) -> bool {
-        Project::of(scenario).is_some_and(|own| is_same(&self.root, &own.root))
+    pub(crate) fn contains(&self, scenario: &FullScenario) -> bool {
+        scenario.project().is_some_and(|own| is_same(&self.root, &own.root))
     }
 
     /// Whether a command in the working directory finds this project.
@@ -222,8 +217,8 @@ impl Project {
     }
 
     /// The argument that selects the scenario from the working directory: its name, or else its path.
-    pub fn argument(&self, scenario: &Scenario) -> String {
-        let (name, file) = (&scenario.name, file_of(scenario));
+    pub(crate) fn selector(&self, scenario: &FullScenario) -> String {
+        let (name, file) = (&scenario.name, scenario.file());
         let is_plain = !name.starts_with('-') && crate::fuzz::Generator::named(name).is_none();
         let is_listed = files_below(&self.root.join(SCENARIOS), "toml").is_ok_and(|files| {
             files.contains(&file) && !files.iter().any(|other| other.file_name() == file.file_name() && *other != file)
@@ -261,9 +256,16 @@ impl Project {
     }
 }
 
-/// The scenario's file, as an absolute path.
-pub fn file_of(scenario: &Scenario) -> PathBuf {
-    absolute(&scenario.directory.join(format!("{}.toml", scenario.name)))
+impl FullScenario {
+    /// Its file, as an absolute path.
+    pub(crate) fn file(&self) -> PathBuf {
+        absolute(&self.directory.join(format!("{}.toml", self.name)))
+    }
+
+    /// The project whose snapshots it is compared with: see [`Project::of_file`].
+    pub(crate) fn project(&self) -> Option<Project> {
+        Project::of_file(&self.file())
+    }
 }
 
 /// Whether an argument is written as a path, and not as a name.

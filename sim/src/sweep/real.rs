@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use super::batch::{Recording, Sweep};
-use super::case::Case;
+use super::batch::{FullSweep, Recording};
+use super::case::FullCase;
 use super::failed::Failed;
 use super::judge::judge_only;
 use super::mode::Mode;
@@ -13,7 +13,7 @@ use super::project::absolute;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::Effect;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
 use crate::run::Requests;
@@ -21,7 +21,7 @@ use crate::run::real::Servers;
 use crate::scenario::fault::Fault;
 use crate::scenario::happened::Claim;
 use crate::scenario::steps::retain_steps;
-use crate::scenario::{Action, Disks, Trigger};
+use crate::scenario::{Disks, FullAction, Trigger};
 
 /// The folder of a run directory with the servers' files.
 pub(crate) const NODES: &str = "nodes";
@@ -30,7 +30,7 @@ pub(super) const CAVEAT: &str = "on real processes, `power_loss` is SIGKILL and 
     disk_images reads no disk, the oracle leaks and endings are off, and stories are not compared.";
 
 /// The parts of a plan that need a simulated disk, broker or node.
-pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
+pub(super) fn obstacles(plan: &FullPlan) -> Vec<&'static str> {
     use Fault::{Broker, Disk, Hold, LoseLogEnd, WipeLog, WipeReplica};
     let faults = plan
         .all_faults()
@@ -45,26 +45,26 @@ pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
 }
 
 /// Removes the checks that [`CAVEAT`] names.
-fn adapt(plan: &mut Plan) {
+fn adapt(plan: &mut FullPlan) {
     use Effect::{DirectoryEntriesLost, SectorsTorn, UnsyncedBytesLost};
     plan.expect
         .happened
         .retain(|one| !matches!(one.claim, Claim::Effect(DirectoryEntriesLost | SectorsTorn | UnsyncedBytesLost)));
     plan.expect.image_percent = None;
-    retain_steps(&mut plan.steps, &|step| !matches!(step.action, Action::Ending(_)));
+    retain_steps(&mut plan.steps, &|step| !matches!(step.action, FullAction::Ending(_)));
 }
 
-impl Sweep<'_> {
+impl FullSweep<'_> {
     /// A run cannot be repeated, so each one is recorded. Only a failure keeps its files.
     pub(super) fn run_real(
         &self,
-        mut case: Case<'_>,
+        mut case: FullCase<'_>,
         program: &Path,
         stop: &AtomicBool,
     ) -> Result<Done<FullReport>, String> {
         adapt(&mut case.plan);
         case.variant = Some("real".to_string());
-        let Case { scenario, plan, variant, .. } = &case;
+        let FullCase { scenario, plan, variant, .. } = &case;
         let directory = self.directory.variant(&plan.scenario, plan.seed, variant.as_deref())?;
         let servers = Servers { program: program.to_path_buf(), folder: absolute(&directory.join(NODES)) };
         // A runner that was killed leaves its stores behind.
@@ -82,13 +82,13 @@ impl Sweep<'_> {
             report.base = report.base.turned(Outcome::Vacuous, "vacuous: the machine stalled", what);
         }
 
-        let replay = Mode::Real(servers.program).command(self.project.argument(scenario), plan.seed);
+        let replay = Mode::Real(servers.program).command(self.project.selector(scenario), plan.seed);
         if matches!(report.outcome, Outcome::Pass | Outcome::Interrupted) {
             fs::remove_dir_all(&directory)
                 .map_err(|err| format!("{} cannot be removed: {err}", directory.display()))?;
             return Ok(Done { replay, ..self.done(&case, report, None) });
         }
-        self.write_full(&directory, &self.source(scenario), &replay, plan, &report)?;
+        self.write(&directory, &self.source(scenario), &replay, plan, &report)?;
         self.list(&Failed::of(self.project, &case, report.outcome, None))?;
         Ok(Done { replay, ..self.done(&case, report, Some(&directory)) })
     }

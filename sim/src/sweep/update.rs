@@ -2,11 +2,12 @@
 //!
 //! Nothing is written for a scenario whose seeds disagree with each other, or that has a failing seed.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::judge::EVIDENCE_LINES;
-use super::project::{Project, file_of};
+use super::project::Project;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
@@ -14,13 +15,14 @@ use crate::report::diff::{bounded, diff, is_same};
 use crate::report::policy::Policy;
 use crate::report::snapshot::{self, Kind, Snapshot, Stored};
 use crate::report::summary::OfScenario;
-use crate::scenario::Scenario;
+use crate::scenario::{FullScenario, Scenario};
 
 /// The snapshots that the seeds of one scenario produced.
 #[derive(Debug)]
-pub struct Produced<'a> {
+pub struct Produced<'a, S = Scenario> {
     /// The scenario.
-    pub scenario: &'a Scenario,
+    pub scenario: &'a S,
+    full: Cow<'a, FullScenario>,
     /// Its own project. A scenario outside `scenarios/` has none, and so no snapshot files.
     pub project: Option<Project>,
     /// By reviewed file: the first seed that produced it.
@@ -62,19 +64,22 @@ pub struct Change {
 impl<'a> Produced<'a> {
     /// An empty collection.
     pub fn new(scenario: &'a Scenario) -> Produced<'a> {
+        Produced::bound_for(scenario, Cow::Owned(scenario.into()), Destination::Pending)
+    }
+}
+
+impl<'a, S> Produced<'a, S> {
+    /// An empty collection. An update of the reviewed files also brings them to the current format.
+    pub(crate) fn bound_for(scenario: &'a S, full: Cow<'a, FullScenario>, destination: Destination) -> Self {
         Produced {
             scenario,
-            project: Project::of(scenario),
+            project: full.project(),
+            full,
             first: BTreeMap::new(),
             covered: BTreeSet::new(),
             disagreement: None,
-            upgrades: false,
+            upgrades: destination == Destination::Reviewed,
         }
-    }
-
-    /// As [`Produced::new`]. An update of the reviewed files also brings them to the current format.
-    pub(crate) fn bound_for(scenario: &'a Scenario, destination: Destination) -> Produced<'a> {
-        Produced { upgrades: destination == Destination::Reviewed, ..Produced::new(scenario) }
     }
 
     /// Adds the snapshots of a seed, if its run passed every other check.
@@ -87,10 +92,10 @@ impl<'a> Produced<'a> {
             return None;
         }
         let folder = self.folder();
-        self.covered.extend(Kind::ALL.into_iter().filter_map(|kind| kind.file(&folder, self.scenario, seed)));
+        self.covered.extend(Kind::ALL.into_iter().filter_map(|kind| kind.path(&folder, &self.full, seed)));
         let mut found = None;
         let of_run = if self.upgrades { snapshot::to_record } else { snapshot::to_compare };
-        for new in of_run(&folder, self.scenario, seed, report) {
+        for new in of_run(&folder, &self.full, seed, report) {
             let (other, first) = self.first.entry(new.file.clone()).or_insert_with(|| (seed, new.clone()));
             if found.is_none() && !is_same(&first.text, &new.text) {
                 let what = format!("seeds {other} and {seed} disagree on the {}", new.kind);
@@ -107,7 +112,7 @@ impl<'a> Produced<'a> {
     pub fn missing(&self) -> BTreeSet<PathBuf> {
         let fills = self.first.iter().filter(|(_, (_, one))| one.kind == Kind::Fill && !one.text.is_empty());
         let needed =
-            snapshot::required(&self.folder(), self.scenario).into_iter().chain(fills.map(|(file, _)| file.clone()));
+            snapshot::required_full(&self.folder(), &self.full).into_iter().chain(fills.map(|(file, _)| file.clone()));
         needed.filter(|file| self.project.is_none() || !file.exists()).collect()
     }
 
@@ -151,7 +156,7 @@ impl<'a> Produced<'a> {
     pub fn write(&self, change: &Change, destination: Destination) -> Result<(), String> {
         let Some(project) = &self.project else { return Ok(()) };
         let Change { snapshot, reviewed } = change;
-        let stored = snapshot.stored(reviewed.clone(), &project.relative(&file_of(self.scenario)));
+        let stored = snapshot.stored(reviewed.clone(), &project.relative(&self.full.file()));
         match destination {
             Destination::Reviewed => stored.accept(&snapshot.file),
             Destination::Pending => stored.write(&snapshot::pending(&snapshot.file)),

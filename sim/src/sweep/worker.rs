@@ -1,6 +1,6 @@
 //! The worker's side: one process, one seed.
 //!
-//! The worker reads a [`Job`] from its standard input, and writes only [`Message`]s to its standard output. Prints
+//! The worker reads a [`FullJob`] from its standard input, and writes only [`Message`]s to its standard output. Prints
 //! are redirected to the standard error. The job is parsed first, and the simulation then runs on a fresh thread.
 //! Any panic fails the run, even a caught one. The runner detects an abort, a stack overflow or a lack of memory.
 
@@ -18,13 +18,14 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use serde::{Deserialize, Serialize};
 
+pub use super::released::{Job, Work};
 use crate::outcome::Outcome;
 use crate::outcome::full::{FullReport, Observed};
 use crate::outcome::report::SeedReport;
 use crate::run::live::Live;
 use crate::run::message::FullMessage;
 pub use crate::run::message::Message;
-use crate::run::{FullSetup, Requests, SelfTest, Setup, run_full, run_self_test_full};
+use crate::run::{FullSetup, Requests, SelfTest, run_full, run_self_test_full};
 use crate::run::{escapes, log};
 pub use crate::text::without_numbers;
 
@@ -42,9 +43,9 @@ const RSS_UNITS_PER_KB: u64 = if cfg!(target_os = "macos") { 1024 } else { 1 };
 
 /// What a worker is asked to do.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Job {
+pub(crate) struct FullJob {
     /// The run.
-    pub work: Work,
+    pub work: FullWork,
     /// The limit on the process's address space.
     pub memory_mb: u64,
     /// The real time after which the worker reports its progress and exits.
@@ -57,9 +58,9 @@ pub struct Job {
 
 /// The kind of run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Work {
+pub(crate) enum FullWork {
     /// A scenario.
-    Run(Box<Setup>),
+    Run(Box<FullSetup>),
     /// A test of the harness.
     SelfTest {
         /// The test.
@@ -143,11 +144,11 @@ fn work() -> Result<(), String> {
     send_report(report, &heard, &messages)
 }
 
-impl Work {
+impl FullWork {
     fn run(self, requests: Requests, live: &Arc<Live>) -> FullReport {
         match self {
-            Work::Run(setup) => run_full(FullSetup { base: *setup, requests }, live),
-            Work::SelfTest { test, seed } => run_self_test_full(test, seed, requests, live),
+            FullWork::Run(setup) => run_full(*setup, requests, live),
+            FullWork::SelfTest { test, seed } => run_self_test_full(test, seed, requests, live),
         }
     }
 }
@@ -197,16 +198,16 @@ fn send_report(report: Option<FullReport>, heard: &Live, mut messages: &File) ->
 }
 
 /// The standard input of a worker: the job, then its requests.
-pub(crate) fn input(job: &Job, requests: &Requests) -> Result<Vec<u8>, String> {
+pub(crate) fn input(job: &FullJob, requests: &Requests) -> Result<Vec<u8>, String> {
     let failed = |err: serde_json::Error| format!("the job cannot be written: {err}");
     let mut input = serde_json::to_vec(job).map_err(failed)?;
     serde_json::to_writer(&mut input, requests).map_err(failed)?;
     Ok(input)
 }
 
-fn decode(input: &str) -> serde_json::Result<(Job, Requests)> {
+fn decode(input: &str) -> serde_json::Result<(FullJob, Requests)> {
     let mut values = serde_json::Deserializer::from_str(input);
-    let job = Job::deserialize(&mut values)?;
+    let job = FullJob::deserialize(&mut values)?;
     let requests = values.into_iter::<Requests>().next().transpose()?;
     Ok((job, requests.unwrap_or_default()))
 }

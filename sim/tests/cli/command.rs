@@ -170,6 +170,7 @@ fn a_line_of_json_has_these_keys_and_no_others() {
     let project = Project::new();
     let (seeds, summary) = project.json("run one --seeds 1..2 --jobs 1 --self-test safety@2", 10);
     let common = [
+        "checks",
         "cpu_ms",
         "effects",
         "fingerprint",
@@ -191,6 +192,7 @@ fn a_line_of_json_has_these_keys_and_no_others() {
         keys(&summary),
         [
             "build",
+            "checks",
             "command",
             "coverage",
             "cpu_ms",
@@ -455,6 +457,9 @@ fn a_reviewed_snapshot_decides_and_a_missing_one_is_named() {
         "scenarios/one.toml",
         &SCENARIO.replace("result = [\"SELECT sum(v) AS v FROM t\"]", "outcome = \"safety\""),
     );
+    // A run that must fail has no result, so its reviewed file is compared with nothing.
+    run(15);
+    std::fs::remove_file(project.path("snapshots/one.snap")).unwrap();
     let (seeds, _) = run(14);
     assert_eq!(seeds[0]["outcome"], "vacuous");
     project.json("run one --seeds 3..3 --self-test safety@3", 0);

@@ -1,6 +1,7 @@
 //! The harness tried from outside: what it says of wrong scenarios, what becomes of workers that misbehave, what the
 //! command line prints and how it exits.
 
+mod account;
 mod artifact;
 mod bounds;
 mod branch;
@@ -30,3 +31,4 @@ mod truth;
 mod upgrade;
 mod why;
 mod workers;
+mod writing;

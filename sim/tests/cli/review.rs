@@ -108,8 +108,8 @@ fn a_snapshot_that_no_run_is_compared_with_is_reported() {
     for name in ["gone.fill", "one@seed-1", "one@seed-2", "elsewhere/one"] {
         project.write(&format!("snapshots/{name}.snap"), "");
     }
-    for command in ["check", "run one --seeds 2..2"] {
-        let output = project.sim(command, 0);
+    for (command, code) in [("check", 0), ("run one --seeds 2..2", 15)] {
+        let output = project.sim(command, code);
         for warning in ["gone.fill.snap has no scenario", "seed-2.snap is not used", "elsewhere/one.snap is not used"] {
             assert!(output.contains(warning), "{output}");
         }
@@ -206,7 +206,9 @@ fn an_allowed_vacuous_seed_is_a_warning_everywhere() {
         let output = project.sim(&format!("{command} {reports}"), 0);
         assert!(output.contains("::warning file=") && !output.contains("::error"), "{output}");
         let junit = fs::read_to_string(project.path("report.xml")).unwrap();
-        assert!(junit.contains("failures=\"0\"") && junit.contains("<system-out>warning: "), "{junit}");
+        // A test case without a passing seed is skipped.
+        let warning = if command.starts_with("fuzz") { "<skipped>warning: " } else { "<system-out>warning: " };
+        assert!(junit.contains("failures=\"0\"") && junit.contains(warning), "{junit}");
     }
     project.sim("merge part", 14);
     assert!(

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use crate::account::{edit, read};
 use crate::command::{Project, all};
 
 /// A project that has the scenario under the name x.
@@ -10,16 +11,6 @@ fn with(name: &str) -> Project {
     let file = format!("{}/tests/cli/truth/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     project.write("scenarios/x.toml", &fs::read_to_string(file).unwrap());
     project
-}
-
-fn read(project: &Project, file: &str) -> String {
-    fs::read_to_string(project.path(file)).unwrap()
-}
-
-fn edit(project: &Project, file: &str, old: &str, new: &str) {
-    let text = read(project, file);
-    assert!(text.contains(old), "{text}");
-    project.write(file, &text.replace(old, new));
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use engine::error::Error;
-use engine::event::Event;
 use engine::options::{FullOptions, Options};
 
 use crate::page::{Page, cell, files, read, table};
@@ -70,10 +69,10 @@ fn the_events_page_is_current() {
     let mut items = documented_items(&read("engine/src/event.rs"), "events! {").into_iter();
     let mut meaning = |expected: &str| {
         let (name, meaning) = items.next().unwrap_or_default();
-        assert_eq!(name, expected, "the source and `Event::SCHEMA` differ");
+        assert_eq!(name, expected, "the source and `engine::event::SCHEMA` differ");
         meaning
     };
-    let rows = Event::SCHEMA.iter().map(|(event, fields)| {
+    let rows = engine::event::SCHEMA.iter().map(|(event, fields)| {
         let of_event = meaning(event);
         let fields: Vec<String> = fields.iter().map(|(field, _)| format!("`{field}`: {}", meaning(field))).collect();
         [format!("`{event}`"), of_event, fields.join("<br>")]

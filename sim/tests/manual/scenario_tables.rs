@@ -1,7 +1,6 @@
 //! Generates the reference of scenario keys from the JSON schema.
 
 use engine::error::Error;
-use engine::event::Event;
 use serde_json::{Value, json};
 use sim::scenario::happened::Happened;
 
@@ -39,7 +38,7 @@ fn values(schema: &Value) -> String {
         let words: Vec<&str> = words.iter().filter_map(Value::as_str).collect();
         return if words == Error::CODES {
             "[error code](../../engine/docs/errors.md)".to_string()
-        } else if words.iter().eq(Event::SCHEMA.iter().map(|(name, _)| name)) {
+        } else if words.iter().eq(engine::event::SCHEMA.iter().map(|(name, _)| name)) {
             format!("[event]({EVENTS})")
         } else if words == requests() {
             "[request](#requests)".to_string()

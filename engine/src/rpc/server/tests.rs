@@ -12,7 +12,9 @@ use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 
 use super::*;
 use crate::net::{Net, Principal};
+use crate::protocol::Request;
 use crate::rpc::frame::Release;
+use crate::rpc::frame::decode;
 use crate::rpc::{Lane, Peers};
 use crate::types::NodeId;
 

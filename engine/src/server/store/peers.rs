@@ -3,15 +3,16 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _, Shared};
 
 use super::{Replica, State, Store, to_its_end};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::full::FullRequest;
-use crate::protocol::{Replacement, Response};
+use crate::protocol::Replacement;
+use crate::protocol::full::{FullRequest, Gate};
 use crate::raft::answer_beat;
 use crate::region::command::{LaterCommand, decode_outcome};
-use crate::types::{ProcedureId, RegionId};
+use crate::types::{LogId, ProcedureId, RegionId, ReplicaId};
 
 type Verdict = Shared<BoxFuture<'static, Result<()>>>;
 
@@ -19,24 +20,25 @@ type Verdict = Shared<BoxFuture<'static, Result<()>>>;
 pub(super) type Verification = Mutex<Option<(ProcedureId, Verdict)>>;
 
 impl Store {
-    pub(in crate::server) async fn answer_full(&self, request: FullRequest) -> Result<Response> {
-        match request {
-            FullRequest::Beat(claims) => {
-                let group = |id| Some(self.replica(id).ok()?.group.clone());
-                answer_beat(&claims, group, &self.context).map(Response::Raft)
-            }
-            FullRequest::Verify { replica, by } => self.replica(replica)?.verify(by).await.map(|()| Response::Done),
-            FullRequest::LastEntry(replica) => {
-                Ok(Response::ReadIndex(self.replica(replica)?.group.last_entry().unwrap_or_default()))
-            }
-            FullRequest::Gate { region, gate } => {
-                let (group, _) = self.region(region)?;
-                decode_outcome(&group.propose(LaterCommand::Gate(gate).encode()).await?).map(|_| Response::Done)
-            }
-            FullRequest::Recover(replica) => {
-                self.replica(replica)?.group.become_sole_voter(self.identity.node).await.map(|()| Response::Done)
-            }
-        }
+    pub(in crate::server) fn answer_beat(&self, claims: &Bytes) -> Result<Bytes> {
+        answer_beat(claims, |id| Some(self.replica(id).ok()?.group.clone()), &self.context)
+    }
+
+    pub(in crate::server) async fn verify(&self, replica: ReplicaId, by: ProcedureId) -> Result<()> {
+        self.replica(replica)?.verify(by).await
+    }
+
+    pub(in crate::server) fn last_entry(&self, replica: ReplicaId) -> Result<LogId> {
+        Ok(self.replica(replica)?.group.last_entry().unwrap_or_default())
+    }
+
+    pub(in crate::server) async fn recover(&self, replica: ReplicaId) -> Result<()> {
+        self.replica(replica)?.group.become_sole_voter(self.identity.node).await
+    }
+
+    pub(in crate::server) async fn gate(&self, region: RegionId, gate: Gate) -> Result<()> {
+        let (group, _) = self.region(region)?;
+        decode_outcome(&group.propose(LaterCommand::Gate(gate).encode()).await?).map(drop)
     }
 
     /// Removes a voter from a region that is led here. A replica without a peer cannot be repaired, so the last one
@@ -54,7 +56,7 @@ impl Store {
             let mut staying = group.standing().membership.replicas;
             staying.retain(|replica, _| change.stay.iter().eq([replica]));
             let Some((replica, node)) = staying.pop_first() else { return Ok(()) };
-            match self.context.router.call(node, FullRequest::Verify { replica, by }.into(), within / 2).await {
+            match self.context.router.call_full(node, FullRequest::Verify { replica, by }, within / 2).await {
                 Err(err @ (Error::Damaged { .. } | Error::Io { .. })) => {
                     Err(Error::invalid(Invalid::Mismatch, format!("replica {replica} cannot be the last one: {err}")))
                 }

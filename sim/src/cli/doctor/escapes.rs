@@ -4,14 +4,19 @@ use std::sync::atomic::AtomicBool;
 
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::run::Requests;
-use crate::scenario::Scenario;
-use crate::sweep::batch::{Recording, Sweep};
+use crate::scenario::FullScenario;
+use crate::sweep::batch::{FullSweep, Recording};
 
 /// Runs a seed as usual, and returns its calls too.
-pub(super) fn run(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, stop: &AtomicBool) -> (SeedReport, Vec<String>) {
-    let plan = Plan::resolve_as(scenario, seed, sweep.profile);
+pub(super) fn run(
+    sweep: &FullSweep<'_>,
+    scenario: &FullScenario,
+    seed: u64,
+    stop: &AtomicBool,
+) -> (SeedReport, Vec<String>) {
+    let plan = FullPlan::resolve_as(scenario, seed, sweep.profile);
     let requests = Requests { escapes: true, ..Requests::default() };
     let report = sweep.run_full(plan, &scenario.directory, &Recording::default(), &requests, stop);
     let calls = report.observed.escapes.clone();

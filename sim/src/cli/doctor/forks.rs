@@ -3,14 +3,14 @@
 use std::sync::atomic::AtomicBool;
 
 use crate::draw::Draws;
-use crate::explore::run_listing;
+use crate::explore::list_points;
 use crate::explore::trial::{Explorer, Settings};
 use crate::outcome::Outcome;
 use crate::outcome::report::SeedReport;
 use crate::plan::{At, Branch};
 use crate::run::fork::Fork;
-use crate::scenario::Scenario;
-use crate::sweep::batch::{Recording, Snapshots, Sweep};
+use crate::scenario::FullScenario;
+use crate::sweep::batch::{FullSweep, Recording, Snapshots};
 use crate::sweep::forks::{Forks, confirmed};
 
 /// The result of the check.
@@ -24,11 +24,11 @@ pub(super) struct Checked {
 }
 
 /// Forks the seed at a drawn point, as `sim explore` does, and at a drawn event, as `sim why` does.
-pub(super) fn check(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, stop: &AtomicBool) -> Checked {
-    let explorer = Explorer::new(sweep.case(scenario, seed, Snapshots::Ignore), Settings::default());
-    let base = explorer.case(None);
+pub(super) fn check(sweep: &FullSweep<'_>, scenario: &FullScenario, seed: u64, stop: &AtomicBool) -> Checked {
+    let explorer = Explorer::of(sweep.case(scenario, seed, Snapshots::Ignore), Settings::default());
+    let base = explorer.case_full(None);
     let Some(forks) = Forks::of_case(sweep, &base) else { return Checked::default() };
-    let (report, points) = run_listing(sweep, &base, stop);
+    let (report, points) = list_points(sweep, &base, stop);
 
     let draws = Draws::new(seed);
     let trials = explorer.first_trials(&points).trials;
@@ -41,7 +41,7 @@ pub(super) fn check(sweep: &Sweep<'_>, scenario: &Scenario, seed: u64, stop: &At
         let forked = forks.run(&fork, stop);
         let is_lost = forked.is_err();
         let fresh = sweep.run_plan(fork.plan(&base.plan), &scenario.directory, &Recording::default(), stop);
-        let mut report = confirmed(forked, fresh);
+        let mut report = confirmed(forked, fresh.into()).base;
         checked.cpu_ms += report.cpu_ms;
         if report.outcome == Outcome::Nondeterminism {
             report.failure.get_or_insert_default().evidence.push(format!("forked at {}", fork.at));

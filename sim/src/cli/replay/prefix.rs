@@ -11,18 +11,18 @@ use crate::cli::{Failure, note};
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::report::directory::{EVENTS, LOG};
 use crate::run::Requests;
 use crate::run::breakpoint::{Answer, Breakpoint};
-use crate::sweep::batch::{Recording, Sweep, where_they_part};
+use crate::sweep::batch::{FullSweep, Recording, where_they_part};
 use crate::sweep::process::Keep;
-use crate::sweep::worker::Job;
+use crate::sweep::worker::FullJob;
 
 /// The runs of one plan that a replay needs.
 pub(super) struct Runner<'a> {
-    pub sweep: &'a Sweep<'a>,
-    pub plan: &'a Plan,
+    pub sweep: &'a FullSweep<'a>,
+    pub plan: &'a FullPlan,
     pub data: &'a Path,
     pub stop: &'a AtomicBool,
 }
@@ -93,7 +93,7 @@ impl Runner<'_> {
     }
 
     /// The job of a worker that runs the plan.
-    pub fn job(&self, recording: &Recording<'_>) -> Job {
+    pub fn job(&self, recording: &Recording<'_>) -> FullJob {
         self.sweep.job(self.sweep.work_of(self.plan.clone(), self.data, recording), recording)
     }
 

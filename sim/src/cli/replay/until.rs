@@ -6,8 +6,6 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::str::FromStr;
 
-use engine::event::Event;
-
 use crate::report::timeline::recorded::Recorded;
 use crate::scenario::period::Period;
 use crate::text::{counted, nearest};
@@ -98,7 +96,7 @@ fn too_few(words: &[String], count: u64) -> String {
     if count > 0 {
         return format!("the run has only {}", counted(count, "such event"));
     }
-    let kinds: Vec<&str> = Event::SCHEMA.iter().map(|(name, _)| *name).collect();
+    let kinds: Vec<&str> = engine::event::SCHEMA.iter().map(|(name, _)| *name).collect();
     let near = nearest(first, &kinds).filter(|near| *near != first.as_str());
     format!("the run has no such event{}", near.map(|near| format!("; did you mean \"{near}\"?")).unwrap_or_default())
 }

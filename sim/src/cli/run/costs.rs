@@ -4,42 +4,75 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
 
-use super::{Done, Failure, Format, FullReport, FullSummary, Outcome, Run, Sweep, say};
+use super::{Done, Failure, Format, FullReport, FullSummary, FullSweep, Outcome, Run, say};
 use crate::cli::snapshots::Written;
+use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
 use crate::report::snapshot::{pending, remove};
 use crate::sweep::costs::CostSnapshot;
 use crate::sweep::project::Project;
 use crate::text::command;
 
+pub(super) fn demand() -> Demand {
+    Demand::new(Kind::Snapshot, "costs")
+}
+
 impl Run {
     /// Measures the scenario at `index`, which belongs to `project`, and compares or writes its cost snapshot.
     pub(super) fn check_costs(
         &self,
-        sweep: &Sweep<'_>,
+        sweep: &FullSweep<'_>,
         (index, project): (usize, Option<&Project>),
-        phases: &[(usize, String)],
+
         stop: &AtomicBool,
         summary: &mut FullSummary,
         files: &mut Written,
     ) -> Result<(), Failure> {
+        let mut entry = Entry { need: Need::SomeRun, ..Entry::default() };
+        self.compare_costs(sweep, (index, project), stop, summary, files, &mut entry)?;
+        let scenario = &sweep.scenarios[index];
+        if scenario.is_measured() || !entry.is_zero() {
+            summary.ledger.add(Some(&scenario.name), None, [(&demand(), &entry)].into_iter());
+        }
+        Ok(())
+    }
+
+    /// Reports to `entry` what became of the comparison.
+    fn compare_costs(
+        &self,
+        sweep: &FullSweep<'_>,
+        (index, project): (usize, Option<&Project>),
+        stop: &AtomicBool,
+        summary: &mut FullSummary,
+        files: &mut Written,
+        entry: &mut Entry,
+    ) -> Result<(), Failure> {
         let scenario = &sweep.scenarios[index];
         let mut failures =
             summary.base.scenarios.get(&scenario.name).into_iter().flat_map(|totals| totals.examples.keys());
-        if !phases.is_empty() && failures.any(|outcome| !matches!(outcome, Outcome::Snapshot | Outcome::Vacuous)) {
-            files.lines.push(format!("the costs of {} were not measured, because a seed failed", scenario.name));
+        if scenario.is_measured() && failures.any(|outcome| !matches!(outcome, Outcome::Snapshot | Outcome::Vacuous)) {
+            entry.skip(Skip::EarlierFailure, 1);
             return Ok(());
         }
         let mut fail = |failure| -> Result<(), Failure> {
             let done: Done<FullReport> = sweep.fail_costs(index, failure).map_err(Failure::harness)?;
             self.work.format.seed(&done)?;
-            summary.add(done.convert());
+            summary.add_failure(done);
             Ok(())
         };
 
-        let measured = match sweep.measure(scenario, phases, self.stir_costs, stop) {
+        let measured = match sweep.measure(scenario, self.stir_costs, stop) {
             _ if stop.load(Ordering::Relaxed) => return Ok(()),
             Ok(measured) => measured,
-            Err(failure) => return fail(*failure),
+            Err(failure) if failure.1.outcome == Outcome::Vacuous => {
+                let (seed, why) = (failure.0, failure.1.base.failure.unwrap_or_default().what);
+                entry.skip(Skip::Vacuous, 1);
+                entry.detail = Some(format!("it is measured at seed {seed}, which is vacuous: {why}"));
+                return Ok(());
+            }
+            Err(failure) => {
+                entry.skip(Skip::EarlierFailure, 1);
+                return fail(*failure);
+            }
         };
         if self.work.format == Format::Json {
             for (seed, phases) in &measured {
@@ -47,20 +80,31 @@ impl Run {
                     .to_string());
             }
         }
-        let Some(project) = project else { return Ok(()) };
+        let Some(project) = project else {
+            entry.skip(Skip::Unreviewed, 1);
+            return Ok(());
+        };
         let Some(snapshot) = CostSnapshot::of(project, scenario, measured).map_err(Failure::harness)? else {
             return Ok(());
         };
 
         let shown = sweep.project.shown(&snapshot.file);
         match (snapshot.difference(scenario), &snapshot.reviewed) {
-            (None, Some(_)) => return remove(&pending(&snapshot.file)).map_err(Failure::harness),
+            (None, Some(_)) => {
+                entry.checked = 1;
+                return remove(&pending(&snapshot.file)).map_err(Failure::harness);
+            }
             (_, reviewed) if self.update_snapshots => {
+                entry.skip(Skip::OtherMode, 1);
                 files.lines.push(format!("{} {shown}", if reviewed.is_some() { "updated" } else { "created" }));
                 return snapshot.new.accept(&snapshot.file).map_err(Failure::harness);
             }
-            (Some(difference), _) => fail(difference)?,
+            (Some(difference), _) => {
+                entry.failed = 1;
+                fail(difference)?;
+            }
             (None, None) => {
+                entry.skip(Skip::Unreviewed, 1);
                 files.lines.push(format!("{shown} is not reviewed, so the costs were not compared"));
                 summary.base.scenarios.entry(scenario.name.clone()).or_default().unreviewed.extend([shown]);
             }
@@ -70,7 +114,7 @@ impl Run {
             match snapshot.new.write(&pending(&snapshot.file)) {
                 Ok(()) => files.next.push(format!(
                     "to accept or reject the costs: {}",
-                    command(&["review", &sweep.project.argument(scenario)])
+                    command(&["review", &sweep.project.selector(scenario)])
                 )),
                 Err(err) => files.lines.push(format!("warning: {err}")),
             }

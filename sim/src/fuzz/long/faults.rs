@@ -6,7 +6,7 @@ use crate::scenario::build::{self, named};
 use crate::scenario::durable::{FileKind, StepKind, When};
 use crate::scenario::fault::{Fault, Side, StormKind};
 use crate::scenario::target::{Region, Target};
-use crate::scenario::{Action, Rule, Scenario, Trigger};
+use crate::scenario::{FullAction, FullScenario, Rule, Trigger};
 
 /// Storms that a seed has at most.
 const STORMS: u64 = 2;
@@ -38,7 +38,7 @@ const WITH_INDEX: &[(&str, u64)] = &[("IndexComplete", 1)];
 const PROGRESS: &[&str] =
     &["0%", "first batch", "25%", "50%", "90%", "100%", "end of round 1", "50% of round 2", "going live"];
 
-pub(super) fn add_rules(dice: &Dice, scenario: &mut Scenario, views: &[View], indexes: &[Index]) {
+pub(super) fn add_rules(dice: &Dice, scenario: &mut FullScenario, views: &[View], indexes: &[Index]) {
     let fault = |name: &str, draw: &str, choices: usize| {
         let ms = dice.spread(format_args!("{name}/time"), 100, 12_000);
         dice.pick(format_args!("{name}/{draw}"), &FAULTS[..choices])(ms)
@@ -86,7 +86,7 @@ pub(super) fn wiping(dice: &Dice, nodes: u64) -> Option<u64> {
     (1..=STORMS).find(|number| fits && dice.has(&format!("storm {number}"), StormKind::Wipe))
 }
 
-pub(super) fn add_storms(dice: &Dice, scenario: &mut Scenario) {
+pub(super) fn add_storms(dice: &Dice, scenario: &mut FullScenario) {
     let nodes = scenario.cluster.nodes;
     let targets = [&[][..], &[], &[Target::RandomNode, Target::EveryNode], &[build::leader("t1"), Target::Node(1)]];
     for number in 1..=STORMS {
@@ -104,7 +104,7 @@ pub(super) fn add_storms(dice: &Dice, scenario: &mut Scenario) {
 }
 
 /// Steps after the last storm. Each node writes, syncs, reads and sends, so a fault that is still armed has an effect.
-pub(super) fn outlast(scenario: &Scenario) -> Vec<Action> {
+pub(super) fn outlast(scenario: &FullScenario) -> Vec<FullAction> {
     let Some(until) = scenario.storms.iter().map(|storm| storm.until).max() else { return Vec::new() };
     let nodes = scenario.cluster.nodes;
     let table = "afterwards (k BIGINT PRIMARY KEY)";

@@ -18,13 +18,13 @@ use crate::draw::Draws;
 use crate::scenario::build::{self, millis};
 use crate::scenario::ending;
 use crate::scenario::period::Period;
-use crate::scenario::{Action, Held, Scenario, Statement, Unknown};
+use crate::scenario::{FullAction, FullScenario, Held, Statement, Unknown};
 
-pub(super) fn draw(seed: u64) -> Scenario {
+pub(super) fn draw(seed: u64) -> FullScenario {
     let dice = Dice(Draws::new(seed));
     let nodes = *dice.pick("nodes", &[1, 2, 3, 3, 3, 3, 4, 5]);
-    let mut scenario = Scenario { budget: Period::ms(3_600_000), ..Scenario::blank(nodes as u32) };
-    scenario.cluster.options = if seed % 4 == 3 { Default::default() } else { options::draw(&dice) };
+    let mut scenario = FullScenario { budget: Period::ms(3_600_000), ..FullScenario::blank(nodes as u32) };
+    scenario.cluster.options = if seed % 4 == 3 { Default::default() } else { options::draw(&dice).into() };
 
     // A region that loses a node for good needs a majority without it.
     let replicas = (if faults::wiping(&dice, nodes).is_some() { 3 } else { 1 }, nodes);
@@ -34,7 +34,7 @@ pub(super) fn draw(seed: u64) -> Scenario {
     faults::add_rules(&dice, &mut scenario, &views, &indexes);
     faults::add_storms(&dice, &mut scenario);
 
-    let mut steps: Vec<Action> = tables.iter().map(|table| sql(&table.create())).collect();
+    let mut steps: Vec<FullAction> = tables.iter().map(|table| sql(&table.create())).collect();
     steps.extend(clients::add_workloads(&dice, &mut scenario, &tables));
     steps.extend(changes::draw(&dice, &tables, &views, &indexes));
     steps.extend(views.iter().map(|view| sql(&format!("WAIT FOR MATERIALIZED VIEW {} TIMEOUT '400s'", view.name))));
@@ -80,17 +80,17 @@ impl Dice {
     }
 }
 
-fn sql(sql: &str) -> Action {
-    Action::Sql(build::statement(sql))
+fn sql(sql: &str) -> FullAction {
+    FullAction::Sql(build::statement(sql))
 }
 
 /// A statement for all replicas. It is not resent, because one of them may be lost for good.
-fn sql_to_all(sql: &str) -> Action {
-    Action::Sql(Statement { unknown: Unknown::Ignore, within: millis(20_000), ..build::statement(sql) })
+fn sql_to_all(sql: &str) -> FullAction {
+    FullAction::Sql(Statement { unknown: Unknown::Ignore, within: millis(20_000), ..build::statement(sql) })
 }
 
-fn sleep(ms: u64) -> Action {
-    Action::Sleep(Period::ms(ms))
+fn sleep(ms: u64) -> FullAction {
+    FullAction::Sleep(Period::ms(ms))
 }
 
 #[cfg(test)]
@@ -98,8 +98,8 @@ mod tests {
     use std::path::Path;
 
     use super::options;
-    use crate::fuzz::{scenario, text};
-    use crate::plan::Plan;
+    use crate::fuzz::text;
+    use crate::plan::FullPlan;
     use crate::scenario::default_options;
     use crate::scenario::fault::StormKind;
 
@@ -107,11 +107,11 @@ mod tests {
 
     #[test]
     fn a_generated_scenario_and_every_fault_of_its_storms_is_written_and_read_back() {
-        use crate::scenario::{Action, Step};
+        use crate::scenario::{FullAction, FullStep};
         for seed in 0..30 {
-            let mut scenario = scenario(seed, Path::new(".")).unwrap();
-            let faults = Plan::resolve(&scenario, seed).faults.into_iter();
-            scenario.steps.extend(faults.map(|planned| Step { line: 0, action: Action::Fault(planned.fault) }));
+            let mut scenario = crate::fuzz::Generator::Long.scenario_full(seed, Path::new(".")).unwrap();
+            let faults = FullPlan::resolve(&scenario, seed).faults.into_iter();
+            scenario.steps.extend(faults.map(|planned| FullStep::at(0, FullAction::Fault(planned.fault))));
             crate::scenario::write::tests::assert_read_back(&scenario);
         }
     }
@@ -119,9 +119,11 @@ mod tests {
     #[test]
     fn every_seed_is_a_scenario_that_the_language_takes() {
         for seed in 0..SEEDS {
-            let scenario = scenario(seed, Path::new(".")).unwrap_or_else(|err| panic!("{err}\n{}", text(seed)));
-            let plan = Plan::resolve(&scenario, seed);
-            let again = Plan::read(&plan.to_toml().unwrap(), "plan.toml");
+            let scenario = crate::fuzz::Generator::Long
+                .scenario_full(seed, Path::new("."))
+                .unwrap_or_else(|err| panic!("{err}\n{}", text(seed)));
+            let plan = FullPlan::resolve(&scenario, seed);
+            let again = FullPlan::read(&plan.to_toml().unwrap(), "plan.toml");
             assert_eq!(again.unwrap_or_else(|err| panic!("seed {seed}: {err}")), plan);
         }
     }

@@ -9,7 +9,7 @@ use crate::scenario::build;
 use crate::scenario::fault::{Activity, Fault};
 use crate::scenario::overlap::Intrusion;
 use crate::scenario::target::{Region, Target};
-use crate::scenario::{Action, Statement};
+use crate::scenario::{FullAction, Statement};
 
 /// How runs are made for an activity.
 pub(super) struct Recipe {
@@ -221,14 +221,14 @@ impl Walk {
     fn detach(&mut self, first: usize) -> Started {
         let mut started = Started::default();
         for at in first..self.steps.len() {
-            let Action::Sql(mut statement) = self.steps[at].clone() else { continue };
+            let FullAction::Sql(mut statement) = self.steps[at].clone() else { continue };
             let name = self.name("s");
             // The steps after a definition rely on its success, and on their frontend's knowledge of it.
             let defines = ["CREATE", "DROP", "ALTER"].iter().any(|verb| statement.sql.starts_with(verb));
             if !defines {
                 statement = self.by_observer(0, statement.or(RACED));
             }
-            self.steps[at] = Action::Sql(Statement { start: Some(name.clone()), ..statement });
+            self.steps[at] = FullAction::Sql(Statement { start: Some(name.clone()), ..statement });
             started.statements.push(name);
         }
         started

@@ -3,7 +3,7 @@
 use toml::Value;
 
 use super::walk::Walk;
-use crate::scenario::Action;
+use crate::scenario::FullAction;
 use crate::scenario::fault::Fault;
 
 /// The percentage of runs that have no bound.
@@ -27,7 +27,8 @@ const LIMITS: &[(&str, u64)] = &[
 impl Walk {
     /// A statement costs one unit, and one more for every two replicas that it may reach.
     pub(super) fn is_over_budget(&self) -> bool {
-        let statements = self.steps.iter().filter(|step| matches!(step, Action::Sql(_) | Action::Produce(_))).count();
+        let statements =
+            self.steps.iter().filter(|step| matches!(step, FullAction::Sql(_) | FullAction::Produce(_))).count();
         let replicas: u64 = self.catalog.relations.iter().map(|one| one.regions * one.replicas).sum();
         !self.is_heavy && statements as u64 * (1 + replicas / 2) > BUDGET
     }
@@ -47,7 +48,7 @@ impl Walk {
 
         self.settings.first.iter_mut().for_each(raise);
         let of_steps = self.steps.iter_mut().filter_map(|step| match step {
-            Action::Fault(fault) => Some(fault),
+            FullAction::Fault(fault) => Some(fault),
             _ => None,
         });
         for fault in of_steps.chain(self.scenario.rules.iter_mut().map(|drawn| &mut drawn.rule.fault)) {
@@ -59,10 +60,10 @@ impl Walk {
 }
 
 /// The rows that a step lists.
-fn rows_of(step: &Action) -> usize {
+fn rows_of(step: &FullAction) -> usize {
     match step {
-        Action::Sql(statement) if statement.is_write() => statement.sql.split("), (").count(),
-        Action::Produce(produce) => produce.messages.len(),
+        FullAction::Sql(statement) if statement.is_write() => statement.sql.split("), (").count(),
+        FullAction::Produce(produce) => produce.messages.len(),
         _ => 0,
     }
 }

@@ -1,7 +1,7 @@
 //! The ending of a short scenario.
 
 use super::walk::Walk;
-use crate::scenario::Action;
+use crate::scenario::FullAction;
 use crate::scenario::ending::{self, Ending};
 
 impl Walk {
@@ -14,11 +14,11 @@ impl Walk {
             self.wait_for(&job);
             // At a low rate, the rows of a workload take longer than an ending waits.
             if !job.is_limited || self.scenario.workloads.is_empty() {
-                self.steps.pop_if(|last| matches!(last, Action::Sql(wait) if wait.sql.starts_with("WAIT FOR")));
+                self.steps.pop_if(|last| matches!(last, FullAction::Sql(wait) if wait.sql.starts_with("WAIT FOR")));
             }
         }
         self.join_all();
-        self.steps.push(Action::Ending(Ending::FaultsStay));
+        self.steps.push(FullAction::Ending(Ending::FaultsStay));
         true
     }
 
@@ -33,6 +33,6 @@ impl Walk {
         if self.nodes >= 3 && !is_costly && !parts.contains(&Ending::SickMinority) && self.dice.percent(60) {
             parts.insert(0, Ending::SickMinority);
         }
-        self.steps.extend(parts.into_iter().map(Action::Ending));
+        self.steps.extend(parts.into_iter().map(FullAction::Ending));
     }
 }

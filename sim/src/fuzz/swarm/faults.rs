@@ -21,7 +21,7 @@ use crate::scenario::fault::{
 use crate::scenario::fault::{DiskEffect::*, DiskOp::*, FileClass::*};
 use crate::scenario::period::Period;
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{Action, Until, Wait, overlap};
+use crate::scenario::{FullAction, Until, Wait, overlap};
 
 /// Enough draws to get the rarest fault of a run.
 const VERB_DRAWS: u64 = 500;
@@ -510,7 +510,8 @@ impl Walk {
         for _ in 0..2 {
             let how = self.dice.pick(&[Fault::Wipe, Fault::Wipe, Fault::WipeLog, Fault::WipeReplica]);
             self.inject(build::kill(how, node.clone(), 100));
-            self.steps.push(Action::Wait(Wait { until: Until::Converged(Regions::All), within: Period::ms(240_000) }));
+            self.steps
+                .push(FullAction::Wait(Wait { until: Until::Converged(Regions::All), within: Period::ms(240_000) }));
             self.act(true);
         }
         true

@@ -64,9 +64,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::Generator;
+use crate::scenario::Scenario;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::fault::Activity;
-use crate::scenario::{Scenario, overlap};
+use crate::scenario::{FullScenario, overlap};
 use walk::Walk;
 
 /// The name of every short scenario, as reports and `sim replay` use it.
@@ -93,11 +94,11 @@ pub(crate) fn aimed(seed: u64, activity: Activity, column: &str) -> Option<Strin
     Some(super::printed(finish(walk), goal, seed))
 }
 
-pub(super) fn draw(seed: u64) -> Scenario {
+pub(super) fn draw(seed: u64) -> FullScenario {
     finish(Walk::of(seed))
 }
 
-fn finish(walk: Walk) -> Scenario {
+fn finish(walk: Walk) -> FullScenario {
     let is_large = walk.is_large();
     let Walk { mut scenario, steps, dice, focus, settings, features, .. } = walk;
     scenario.steps = build::steps(steps);

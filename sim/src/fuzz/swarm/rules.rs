@@ -10,7 +10,7 @@ use crate::scenario::build::{self, millis, named};
 use crate::scenario::durable::{FileKind, When};
 use crate::scenario::fault::{Fault, Side, StormKind};
 use crate::scenario::target::{Region, Regions, Target};
-use crate::scenario::{Rule, Trigger, WorkloadKind};
+use crate::scenario::{FullWorkloadKind, Rule, Trigger};
 
 pub(super) const PROGRESS: &[&str] = &[
     "0%",
@@ -51,7 +51,7 @@ impl Walk {
             }
         }
         let writer = self.scenario.workloads.iter().find(|workload| match &workload.kind {
-            WorkloadKind::Mutate { table, .. } | WorkloadKind::Increment { table, .. } => *table == feeder.name,
+            FullWorkloadKind::Mutate { table, .. } | FullWorkloadKind::Increment { table, .. } => *table == feeder.name,
             _ => false,
         });
         if let Some(workload) = writer.map(|workload| workload.name.clone()).filter(|_| self.dice.percent(40)) {

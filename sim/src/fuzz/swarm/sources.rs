@@ -12,7 +12,7 @@ use crate::fuzz::with;
 use crate::scenario::build::{self, millis};
 use crate::scenario::fault::{Fault, Side};
 use crate::scenario::kafka::{BrokerEffect, BrokerFault, Kafka, Message, Produce, Transaction};
-use crate::scenario::{Action, Statement};
+use crate::scenario::{FullAction, Statement};
 
 /// The name of the action, and of the topic.
 pub(super) const SOURCE: &str = "source";
@@ -98,7 +98,7 @@ impl Walk {
         let Some(source) = &self.source else { return };
         let messages = (0..self.dice.range(1, 4)).map(|_| self.message(source)).collect();
         let partition = Some(source.partitions as u32 - 1);
-        self.steps.push(Action::Produce(Produce {
+        self.steps.push(FullAction::Produce(Produce {
             topic: SOURCE.to_string(),
             partition,
             messages,
@@ -243,7 +243,13 @@ impl Walk {
             self.note("message", "feed lost");
             self.inject(build::cut("feed", Side::Answer, 1));
         }
-        self.steps.push(Action::Produce(Produce { topic: SOURCE.to_string(), partition, messages, gzip, transaction }));
+        self.steps.push(FullAction::Produce(Produce {
+            topic: SOURCE.to_string(),
+            partition,
+            messages,
+            gzip,
+            transaction,
+        }));
         if self.is_terse {
             return;
         }

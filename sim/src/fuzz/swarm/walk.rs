@@ -24,7 +24,7 @@ use super::topics;
 use crate::scenario::fault::Fault;
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
-use crate::scenario::{Action, Scenario, Statement};
+use crate::scenario::{FullAction, FullScenario, Statement};
 
 /// The walk stops when it has about this many steps.
 const STEPS: (u64, u64) = (14, 48);
@@ -80,9 +80,9 @@ pub(super) struct Walk {
     pub clients: Clients,
     pub faults: Faults,
     pub source: Option<Source>,
-    pub steps: Vec<Action>,
+    pub steps: Vec<FullAction>,
     /// Everything but the steps.
-    pub scenario: Scenario,
+    pub scenario: FullScenario,
     pub features: BTreeSet<String>,
     /// A change of the catalog runs in the background.
     pub is_racing: bool,
@@ -201,7 +201,7 @@ impl Walk {
             catalog: Catalog::default(),
             source: None,
             steps: Vec::new(),
-            scenario: Scenario::blank(nodes as u32),
+            scenario: FullScenario::blank(nodes as u32),
             features: BTreeSet::new(),
             is_racing: false,
             has_reused_a_name: false,
@@ -399,7 +399,7 @@ impl Walk {
             self.join_all();
         }
         for at in &self.started {
-            if let Action::Sql(started) = &mut self.steps[*at] {
+            if let FullAction::Sql(started) = &mut self.steps[*at] {
                 *started = std::mem::take(started).or(RACED);
             }
         }
@@ -407,13 +407,13 @@ impl Walk {
             return self.push(statement);
         }
         let name = self.name("s");
-        self.steps.push(Action::Sql(Statement { start: Some(name.clone()), ..statement }));
+        self.steps.push(FullAction::Sql(Statement { start: Some(name.clone()), ..statement }));
         self.note("client", "overlaps a definition");
         self.is_racing = true;
         self.short_sleep();
         self.act(true);
         self.is_racing = false;
-        self.steps.push(Action::Join(name));
+        self.steps.push(FullAction::Join(name));
     }
 
     /// Appends the statement as it is. A fault that was aimed at it is injected while it runs.
@@ -426,21 +426,21 @@ impl Walk {
         let mut statement = statement.or_if(may_be_misled || may_be_split, FORGOTTEN);
         let Some(relation) = self.faults.interrupts.take().filter(|_| !self.is_terse) else {
             self.started.extend(statement.start.is_some().then_some(self.steps.len()));
-            return self.steps.push(Action::Sql(statement));
+            return self.steps.push(FullAction::Sql(statement));
         };
         let join = statement.start.is_none().then(|| self.name("s"));
         self.started.extend(statement.start.is_some().then_some(self.steps.len()));
         statement.start = statement.start.take().or(join.clone());
-        self.steps.push(Action::Sql(statement));
+        self.steps.push(FullAction::Sql(statement));
         self.short_sleep();
         self.disturb(&relation);
-        self.steps.extend(join.map(Action::Join));
+        self.steps.extend(join.map(FullAction::Join));
     }
 
     pub(super) fn join_all(&mut self) {
         for at in std::mem::take(&mut self.started) {
-            if let Action::Sql(Statement { start: Some(name), .. }) = &self.steps[at] {
-                self.steps.push(Action::Join(name.clone()));
+            if let FullAction::Sql(Statement { start: Some(name), .. }) = &self.steps[at] {
+                self.steps.push(FullAction::Join(name.clone()));
             }
         }
     }
@@ -448,11 +448,11 @@ impl Walk {
     /// Appends a step with the fault.
     pub(super) fn inject(&mut self, fault: Fault) {
         self.note("fault", fault.verb());
-        self.steps.push(Action::Fault(fault));
+        self.steps.push(FullAction::Fault(fault));
     }
 
     pub(super) fn sleep(&mut self, ms: u64) {
-        self.steps.push(Action::Sleep(Period::ms(ms)));
+        self.steps.push(FullAction::Sleep(Period::ms(ms)));
     }
 
     /// Sleeps for a part of the time that a statement takes.

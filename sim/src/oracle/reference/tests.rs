@@ -70,7 +70,7 @@ fn what_cannot_be_decided_is_skipped() {
         ("SELECT row_number() OVER (ORDER BY n) FROM t", Skip::Unordered),
         ("SELECT sum(n / 3.0) FROM t", Skip::Rounding),
         ("SELECT count(*) FROM generate_series(1, 1000000)", Skip::TooLarge),
-        ("SELECT k / 0 FROM t", Skip::Failed),
+        ("SELECT k / 0 FROM t", Skip::Uncomputable),
     ] {
         assert_eq!(verdict(sql, &[&[-1]]).0, Err(skip), "{sql}");
     }

@@ -119,7 +119,7 @@ impl<'a> Comparison<'a> {
         }
         let mut found = Vec::new();
         for batch in batches {
-            found.extend(rows::of(batch.columns(), batch.num_rows()).ok_or(Skip::Failed)?);
+            found.extend(rows::of(batch.columns(), batch.num_rows()).ok_or(Skip::Uncomputable)?);
         }
         let convert = |at: usize, cells: &ArrayRef| cast(cells, schema.fields().get(at)?.data_type()).ok();
         let names = schema.fields().iter().map(|field| field.name().clone()).collect();
@@ -179,8 +179,8 @@ impl<'a> Comparison<'a> {
             given.iter().copied().enumerate().filter(is_known).unzip();
         let evaluator = self.scene.reference.evaluator();
         let arrays = positions.iter().map(|at| values.column(*at, given[*at], &table.name, &evaluator).ok());
-        let arrays: Vec<ArrayRef> = arrays.collect::<Option<_>>().ok_or(Skip::Failed)?;
-        let expected = rows::of(&arrays, values.rows()).ok_or(Skip::Failed)?;
+        let arrays: Vec<ArrayRef> = arrays.collect::<Option<_>>().ok_or(Skip::Uncomputable)?;
+        let expected = rows::of(&arrays, values.rows()).ok_or(Skip::Uncomputable)?;
         let convert = |_: usize, cells: &ArrayRef| Some(cells.clone());
         let found = found(&columns, written, self.is_complete, &convert);
         let all = Expected::unordered(expected.clone());
@@ -226,7 +226,7 @@ impl<'a> Comparison<'a> {
             }
         }
 
-        let (query, given) = query_of(change, schema).ok_or(Skip::Failed)?;
+        let (query, given) = query_of(change, schema).ok_or(Skip::Uncomputable)?;
         let written: Vec<&Row> =
             versions.iter().filter_map(|version| version.row.or(version.replaced.as_ref())).collect();
         if let Some(difference) = wrong_default(schema, &given, &written).filter(|_| is_update) {

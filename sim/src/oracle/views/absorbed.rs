@@ -143,7 +143,14 @@ impl Absorbed {
     }
 
     /// The rows that the touched units must show, and those that they do. Marks the units as checked.
-    pub(super) fn take_touched(&mut self, model: &Model, view: &TableDef, queries: &mut Queries) -> [Vec<Shown>; 2] {
+    ///
+    /// None: the query also fails without any row, so its error says nothing about the view.
+    pub(super) fn take_touched(
+        &mut self,
+        model: &Model,
+        view: &TableDef,
+        queries: &mut Queries,
+    ) -> Option<[Vec<Shown>; 2]> {
         let touched = Vec::from_iter(std::mem::take(&mut self.touched));
         self.broken.retain(|unit, _| touched.binary_search(unit).is_err());
         let own = model.region(self.region);
@@ -152,7 +159,13 @@ impl Absorbed {
 
         let mut units = touched.clone();
         units.retain(|unit| self.members.contains_key(unit) || self.only.as_ref() == Some(unit));
-        [self.expected(view, &units, queries), found]
+        let expected = self.expected(view, &units, queries);
+
+        // An aggregate without groups has a row for no input, and that row may have an error.
+        let is_doubtful = !self.broken.is_empty() && self.only.is_none();
+        let nothing = vec![Vec::new(); self.routes.len()];
+        let is_unplanned = self.stage.is_none() && !queries.is_planned(view);
+        (!(is_unplanned || is_doubtful && self.run(view, &nothing, queries).is_err())).then_some([expected, found])
     }
 
     /// The rows of `units`. It halves them until it has found those with errors.
@@ -161,10 +174,7 @@ impl Absorbed {
         for ((source, ..), row) in units.iter().filter_map(|unit| self.members.get(unit)).flatten() {
             inputs[source.leg as usize].push(row.clone());
         }
-        let result = match &self.stage {
-            Some(stage) => stage.run(view.view.as_ref().expect("it is a view"), &inputs, &queries.reference),
-            None => queries.run(view, &inputs).map(|rows| (rows, 0)),
-        };
+        let result = self.run(view, &inputs, queries);
         let (rows, bad) = result.map_or((Vec::new(), 1), |(rows, bad)| (rows_of(view, &rows), bad));
         match units {
             [unit] if bad > 0 => _ = self.broken.insert(unit.clone(), bad),
@@ -177,6 +187,19 @@ impl Absorbed {
             _ => {}
         }
         rows
+    }
+
+    /// The rows for `inputs`, and the number of those that cannot be computed.
+    fn run(
+        &self,
+        view: &TableDef,
+        inputs: &[Vec<Row>],
+        queries: &mut Queries,
+    ) -> datafusion::error::Result<(arrow::array::RecordBatch, usize)> {
+        match &self.stage {
+            Some(stage) => stage.run(view.view.as_ref().expect("it is a view"), inputs, &queries.reference),
+            None => queries.run(view, inputs).map(|rows| (rows, 0)),
+        }
     }
 
     /// The number of rows and groups that cannot be computed, as of the last check.

@@ -43,6 +43,11 @@ pub(super) struct Prepared {
 }
 
 impl Queries {
+    /// Whether a run has planned the view's query.
+    pub(super) fn is_planned(&self, view: &TableDef) -> bool {
+        self.prepared.contains_key(&view.id)
+    }
+
     /// Runs the view's whole query. `contents` has the rows of each of [`ViewDef::scans`].
     ///
     /// A stack may reorder and repeat the query's scans, so all its scans of one table must have the same rows.

@@ -9,12 +9,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::scenario::clients::names as client_names;
 use crate::scenario::fault::properties::{End, Role};
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
-use crate::scenario::{Action, Scenario, Statement, Step, Until, Wait, Workload, WorkloadKind};
+use crate::scenario::{FullAction, FullScenario, FullStep, FullWorkload, FullWorkloadKind, Statement, Until, Wait};
 use crate::statement::{facts, kind};
 use crate::text::counted;
 
@@ -29,15 +29,15 @@ pub struct Size {
 
 impl Size {
     /// The size of a plan. A load of a whole file counts as one statement.
-    pub fn of_plan(plan: &Plan) -> Size {
+    pub(crate) fn of_full_plan(plan: &FullPlan) -> Size {
         let mut size = Size::of_steps(&plan.steps);
         for rule in &plan.rules {
             size.add(&rule.fault, rule.times);
         }
         let open = open_faults(&plan.steps, plan.rules.iter().map(|rule| &rule.fault));
         let ends = needed_ends(&plan.steps, &open);
-        let is_restart = |step: &&Step| matches!(step.action, Action::Fault(Fault::Restart(_)));
-        size.faults -= plan.steps.iter().filter(is_restart).filter(|step| ends.contains(&step.line)).count() as u64;
+        let is_restart = |step: &&FullStep| matches!(step.action, FullAction::Fault(Fault::Restart(_)));
+        size.faults -= plan.steps.iter().filter(is_restart).filter(|step| ends.contains(&step.id())).count() as u64;
         size.faults += plan.faults.len() as u64;
         size.statements += plan.workloads.iter().map(|workload| workload.ops).sum::<u64>();
         size.statements += (plan.expect.holds.len() + plan.expect.result.len()) as u64;
@@ -45,23 +45,27 @@ impl Size {
     }
 
     /// The size of a scenario at a seed.
-    pub fn of(scenario: &Scenario, seed: u64, profile: Profile) -> Size {
-        Size::of_plan(&Plan::resolve_as(scenario, seed, profile))
+    pub(crate) fn of_scenario(scenario: &FullScenario, seed: u64, profile: Profile) -> Size {
+        Size::of_full_plan(&FullPlan::resolve_as(scenario, seed, profile))
     }
 
-    fn of_steps(steps: &[Step]) -> Size {
+    fn of_steps(steps: &[FullStep]) -> Size {
         let mut size = Size::default();
         for step in steps {
             match &step.action {
-                Action::Sql(_) | Action::Check(_) | Action::Produce(_) | Action::Ending(_) => size.statements += 1,
-                Action::Load(load) => size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1))),
-                Action::Fault(fault) => size.add(fault, 1),
-                Action::Repeat { times, steps } => {
+                FullAction::Sql(_) | FullAction::Check(_) | FullAction::Produce(_) | FullAction::Ending(_) => {
+                    size.statements += 1
+                }
+                FullAction::Load(load) => {
+                    size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1)))
+                }
+                FullAction::Fault(fault) => size.add(fault, 1),
+                FullAction::Repeat { times, steps } => {
                     let once = Size::of_steps(steps);
                     size.faults += once.faults * u64::from(*times);
                     size.statements += once.statements * u64::from(*times);
                 }
-                Action::Join(_) | Action::Wait(_) | Action::Sleep(_) => {}
+                FullAction::Join(_) | FullAction::Wait(_) | FullAction::Sleep(_) | FullAction::Measure(_) => {}
             }
         }
         size
@@ -83,14 +87,14 @@ impl fmt::Display for Size {
 }
 
 /// The first line that no step, rule or `holds` query has. All lines after it are free too.
-pub fn free_line(scenario: &Scenario) -> u32 {
-    let steps = all_steps(&scenario.steps).into_iter().map(|step| step.line);
+pub fn free_line(scenario: &FullScenario) -> u32 {
+    let steps = all_steps(&scenario.steps).into_iter().map(|step| step.id());
     let rules = scenario.rules.iter().map(|drawn| drawn.rule.line);
     steps.chain(rules).chain(scenario.expect.holds.iter().map(|held| held.line)).max().unwrap_or(0) + 1
 }
 
 /// The faults of all steps and rules.
-pub fn faults(scenario: &Scenario) -> Vec<&Fault> {
+pub fn faults(scenario: &FullScenario) -> Vec<&Fault> {
     let steps = all_steps(&scenario.steps).into_iter().filter_map(fault_of);
     steps.chain(scenario.rules.iter().map(|drawn| &drawn.rule.fault)).collect()
 }
@@ -101,17 +105,17 @@ fn is_ended_by(fault: &Fault, end: &Fault) -> bool {
 }
 
 /// The faults that need an end, each with its position among all steps. That of a rule is 0.
-fn open_faults<'a>(steps: &'a [Step], rules: impl Iterator<Item = &'a Fault>) -> Vec<(usize, &'a Fault)> {
+fn open_faults<'a>(steps: &'a [FullStep], rules: impl Iterator<Item = &'a Fault>) -> Vec<(usize, &'a Fault)> {
     let steps = all_steps(steps).into_iter().enumerate().filter_map(|(at, step)| Some((at + 1, fault_of(step)?)));
     steps.chain(rules.map(|fault| (0, fault))).filter(|(_, fault)| fault.properties().awaits.is_some()).collect()
 }
 
 /// The lines of the steps that end one of the `open` faults.
-fn needed_ends(steps: &[Step], open: &[(usize, &Fault)]) -> BTreeSet<u32> {
+fn needed_ends(steps: &[FullStep], open: &[(usize, &Fault)]) -> BTreeSet<u32> {
     let steps = all_steps(steps);
     let mut needed = BTreeSet::new();
     for (at, fault) in open {
-        let later = steps[*at..].iter().filter_map(|step| Some((step.line, fault_of(step)?)));
+        let later = steps[*at..].iter().filter_map(|step| Some((step.id(), fault_of(step)?)));
         let ends: Vec<(u32, &Fault)> = later.filter(|(_, end)| is_ended_by(fault, end)).collect();
         let fits = |end: &Fault| *end == Fault::Heal || end.targets() == fault.targets();
         match ends.iter().find(|(_, end)| fits(end)).filter(|_| *at > 0) {
@@ -124,7 +128,7 @@ fn needed_ends(steps: &[Step], open: &[(usize, &Fault)]) -> BTreeSet<u32> {
 }
 
 /// The lines of the steps and rules that end a fault of the scenario.
-pub fn ends(scenario: &Scenario) -> BTreeSet<u32> {
+pub fn ends(scenario: &FullScenario) -> BTreeSet<u32> {
     let open = open_faults(&scenario.steps, scenario.rules.iter().map(|drawn| &drawn.rule.fault));
     let mut ends = needed_ends(&scenario.steps, &open);
     let rules = scenario.rules.iter().map(|drawn| &drawn.rule);
@@ -134,8 +138,8 @@ pub fn ends(scenario: &Scenario) -> BTreeSet<u32> {
 }
 
 /// The name of the table, view, index, pin or column that a step creates.
-pub fn made_by(step: &Step) -> Option<String> {
-    let Action::Sql(Statement { sql, error: None, .. }) = &step.action else { return None };
+pub fn made_by(step: &FullStep) -> Option<String> {
+    let FullAction::Sql(Statement { sql, error: None, .. }) = &step.action else { return None };
     if kind(sql)?.is_write() {
         return None;
     }
@@ -153,19 +157,19 @@ pub fn words(part: &impl Serialize) -> BTreeSet<String> {
 }
 
 /// The tables and views that a workload needs are among these words.
-pub fn workload_words(workload: &Workload) -> BTreeSet<String> {
+pub fn workload_words(workload: &FullWorkload) -> BTreeSet<String> {
     match &workload.kind {
-        WorkloadKind::Nexmark => ["person", "auction", "bid"].map(String::from).into(),
+        FullWorkloadKind::Nexmark => ["person", "auction", "bid"].map(String::from).into(),
         kind => words(kind),
     }
 }
 
 /// Renames nodes (`n2`) or regions (`flights/1`) in all faults, waits, rules and clients.
-pub fn rename(scenario: &mut Scenario, new: &impl Fn(&str) -> Option<String>) {
+pub fn rename(scenario: &mut FullScenario, new: &impl Fn(&str) -> Option<String>) {
     each_step(&mut scenario.steps, &mut |step| match &mut step.action {
-        Action::Fault(fault) => reword(fault, new),
-        Action::Wait(wait) => reword(wait, new),
-        Action::Sql(statement) => reword(&mut statement.node, new),
+        FullAction::Fault(fault) => reword(fault, new),
+        FullAction::Wait(wait) => reword(wait, new),
+        FullAction::Sql(statement) => reword(&mut statement.node, new),
         _ => {}
     });
     for drawn in &mut scenario.rules {
@@ -196,8 +200,8 @@ fn each_text(value: &mut Value, change: &mut impl FnMut(&mut String)) {
 }
 
 /// Removes from `after`, an edit of `before`, what cannot stay without the parts that the edit removed.
-pub fn remove_orphans(before: &Scenario, after: &mut Scenario) {
-    let made = |scenario: &Scenario| -> BTreeSet<String> {
+pub fn remove_orphans(before: &FullScenario, after: &mut FullScenario) {
+    let made = |scenario: &FullScenario| -> BTreeSet<String> {
         all_steps(&scenario.steps).into_iter().filter_map(made_by).collect()
     };
     let (made_before, mut gone) = (made(before), BTreeSet::new());
@@ -208,7 +212,7 @@ pub fn remove_orphans(before: &Scenario, after: &mut Scenario) {
             break;
         }
         gone = missing;
-        let is_repeat = |step: &Step| matches!(step.action, Action::Repeat { .. });
+        let is_repeat = |step: &FullStep| matches!(step.action, FullAction::Repeat { .. });
         retain_steps(&mut after.steps, &|step| is_repeat(step) || words(&step.action).is_disjoint(&gone));
         after.rules.retain(|drawn| words(&(&drawn.rule.on, &drawn.rule.each, &drawn.rule.fault)).is_disjoint(&gone));
         after.workloads.retain(|workload| workload_words(workload).is_disjoint(&gone));
@@ -224,9 +228,9 @@ pub fn remove_orphans(before: &Scenario, after: &mut Scenario) {
     let started: BTreeSet<String> = all_steps(&after.steps).into_iter().filter_map(started_by).cloned().collect();
     let rules: BTreeSet<&String> = after.rules.iter().map(|drawn| &drawn.rule.name).collect();
     retain_steps(&mut after.steps, &|step| match &step.action {
-        Action::Join(name) => started.contains(name),
-        Action::Wait(Wait { until: Until::Fired(rule), .. }) => rules.contains(rule),
-        Action::Fault(_) => !idle_ends.contains(&step.line),
+        FullAction::Join(name) => started.contains(name),
+        FullAction::Wait(Wait { until: Until::Fired(rule), .. }) => rules.contains(rule),
+        FullAction::Fault(_) => !idle_ends.contains(&step.id()),
         _ => true,
     });
 
@@ -235,10 +239,10 @@ pub fn remove_orphans(before: &Scenario, after: &mut Scenario) {
 }
 
 /// The name under which a step goes on beside the later ones.
-fn started_by(step: &Step) -> Option<&String> {
+fn started_by(step: &FullStep) -> Option<&String> {
     match &step.action {
-        Action::Sql(statement) => statement.start.as_ref(),
-        Action::Load(load) => load.start.as_ref(),
+        FullAction::Sql(statement) => statement.start.as_ref(),
+        FullAction::Load(load) => load.start.as_ref(),
         _ => None,
     }
 }

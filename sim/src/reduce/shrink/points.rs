@@ -2,12 +2,12 @@
 
 use crate::outcome::injected::{InjectedFault, Point, Source};
 use crate::outcome::report::SeedReport;
-use crate::plan::{At, Plan};
+use crate::plan::{At, FullPlan};
 use crate::scenario::condition::Condition;
-use crate::scenario::{DrawnRule, Scenario, Trigger};
+use crate::scenario::{DrawnRule, FullScenario, Trigger};
 
 /// Moves the timed rules that stand for the branches of `plan` to their points. `report` is of a run that listed its points.
-pub fn tie_to_points(scenario: &mut Scenario, plan: &Plan, report: &SeedReport) {
+pub fn tie_to_points(scenario: &mut FullScenario, plan: &FullPlan, report: &SeedReport) {
     for injected in &report.faults {
         let Source::Branch(number) = injected.source else { continue };
         let Some(At::Point(at)) = plan.branches.get(number - 1).map(|branch| branch.at) else { continue };

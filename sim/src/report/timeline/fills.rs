@@ -15,10 +15,11 @@ pub(super) fn add(timeline: &mut Timeline, report: &SeedReport) {
     for fill in &report.curves {
         let curve = curve(timeline, &names, fill);
         let source = names.readable(&fill.source);
+        let version = version(report, fill).map_or(String::new(), |version| format!(" ({version})"));
         let name = match (fill.is_index, fill.leg) {
             (true, _) => format!("{source} > index {}", fill.name),
-            (false, 0) => format!("{source} > {}", fill.name),
-            (false, leg) => format!("{source} > {} #{leg}", fill.name),
+            (false, 0) => format!("{source} > {}{version}", fill.name),
+            (false, leg) => format!("{source} > {}{version} #{leg}", fill.name),
         };
         let groups = &mut timeline.groups;
         let group = groups.iter().position(|group| group.name == FILLS).unwrap_or_else(|| {
@@ -86,4 +87,11 @@ fn end_of_lead(timeline: &Timeline, node: u64, lead: &Bar, not_before: u64) -> (
 fn bars<'a>(timeline: &'a Timeline, group: &'a str, track: &'a str) -> impl Iterator<Item = &'a Bar> {
     let tracks = timeline.groups.iter().filter(move |one| one.name == group).flat_map(|group| &group.tracks);
     tracks.filter(move |one| one.name == track).flat_map(|track| &track.bars)
+}
+
+/// Which of the views with its name the fill belongs to. None for the first.
+fn version(report: &SeedReport, fill: &FillCurve) -> Option<usize> {
+    let own: u32 = fill.destinations.first()?.split_once('/')?.0.trim_start_matches('t').parse().ok()?;
+    let version = report.tables.range(..=own).filter(|(_, name)| **name == fill.name).count();
+    (version > 1).then_some(version)
 }

@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
-use engine::event::Event;
-
 use super::names::{Names, disk_fault};
 use super::recorded::{Census, Recorded, each};
 use super::{Bar, Group, Kind, Mark, SLICES, Timeline, Tone, Track};
@@ -403,7 +401,7 @@ fn ends(kind: &str) -> Option<&str> {
 }
 
 fn is_an_event(stem: &str, rest: &str) -> bool {
-    Event::SCHEMA.iter().any(|(name, _)| name.strip_prefix(stem) == Some(rest))
+    engine::event::SCHEMA.iter().any(|(name, _)| name.strip_prefix(stem) == Some(rest))
 }
 
 /// What a beginning and its end have in common.
@@ -417,7 +415,8 @@ fn identity(event: &Recorded<'_>, stem: &str) -> String {
 /// The track of what a view gets from a region.
 fn view_track(event: &Recorded<'_>) -> Option<String> {
     let leg = event.field("leg").filter(|leg| *leg != "0").map_or(String::new(), |leg| format!(" #{leg}"));
-    Some(format!("{} > {}{leg}", event.field("region")?, event.view()?))
+    let version = event.field("version").map_or(String::new(), |version| format!(" ({version})"));
+    Some(format!("{} > {}{version}{leg}", event.field("region")?, event.view()?))
 }
 
 /// Tracks in the order in which people look for them: regions by number, then the rest.

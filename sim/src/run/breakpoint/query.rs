@@ -10,7 +10,6 @@ use std::time::Duration;
 use arrow::array::{Array, RecordBatch};
 use arrow::error::ArrowError;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
-use async_trait::async_trait;
 use engine::catalog::TableDef;
 use engine::error::Invalid;
 use engine::event::Events;
@@ -23,6 +22,7 @@ use engine::rpc::router::{Remote, Router};
 use engine::server::Inspector;
 use engine::types::{NodeId, RegionId};
 use engine::{Error, Result};
+use futures::future::BoxFuture;
 use madsim::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
@@ -276,20 +276,27 @@ impl Replicas {
     }
 }
 
-#[async_trait]
 impl Remote for Replicas {
-    async fn call(&self, to: NodeId, request: Request, _within: Duration) -> Result<Response> {
-        if let Request::Meta(MetaRequest::Table { name }) = &request
-            && let Some(table) = self.table(name).await
-        {
-            return Ok(Response::Meta(MetaAnswer::Table(Some(table))));
-        }
-        let region = if matches!(request, Request::Meta(_)) { Some(RegionId::META) } else { region_of(&request) };
-        let Some(region) = region else { return self.ask_node(to, request).await };
+    fn call<'s: 'f, 'f>(&'s self, to: NodeId, request: Request, _within: Duration) -> BoxFuture<'f, Result<Response>> {
+        self.answer(to, request)
+    }
+}
 
-        let response = self.ask_region(region, request).await;
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(region, response.as_ref().err().cloned());
-        response.map_err(refused)
+impl Replicas {
+    fn answer(&self, to: NodeId, request: Request) -> BoxFuture<'_, Result<Response>> {
+        Box::pin(async move {
+            if let Request::Meta(MetaRequest::Table { name }) = &request
+                && let Some(table) = self.table(name).await
+            {
+                return Ok(Response::Meta(MetaAnswer::Table(Some(table))));
+            }
+            let region = if matches!(request, Request::Meta(_)) { Some(RegionId::META) } else { region_of(&request) };
+            let Some(region) = region else { return self.ask_node(to, request).await };
+
+            let response = self.ask_region(region, request).await;
+            self.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(region, response.as_ref().err().cloned());
+            response.map_err(refused)
+        })
     }
 }
 

@@ -10,12 +10,13 @@ use engine::protocol::region::{ReplicaStatus, SstStatus};
 use engine::protocol::{Request, Response};
 use engine::storage::manifest::{self, Manifest};
 use engine::storage::sst;
-use engine::types::{NodeId, RegionId};
+use engine::types::{NodeId, RegionId, ReplicaId};
 use madsim::runtime::Handle;
 
 use super::{ASK, Finale};
 use crate::disk::SimDisk;
 use crate::oracle::{Violation, leaks};
+use crate::outcome::account::{Demand, Skip};
 use crate::run::hub::now;
 
 /// The longest lease of the engine, in `rpc_timeout_ms`: that of a snapshot whose sender may still lead.
@@ -27,12 +28,11 @@ const NEWEST_SEGMENTS: u64 = 3;
 impl Finale {
     /// Waits until no node holds anything that it does not need. Reports a leak if that never happens.
     pub(super) async fn check_leaks(&self) {
-        let options = self.cluster.options().clone();
-        let leases = LONGEST_LEASE * options.rpc_timeout_ms;
+        let leases = LONGEST_LEASE * self.cluster.options().rpc_timeout_ms;
         let deadline = now() + self.timeout() + Duration::from_millis(leases);
         for node in self.nodes() {
             let mut pause = Duration::from_millis(50);
-            while let Err(mut leak) = self.check_node(node, &options).await {
+            while let Err(mut leak) = self.check_node(node, &self.cluster.options_of(node)).await {
                 if now() > deadline {
                     leak.evidence.push("the cluster has been idle for longer than any lease or timeout".to_string());
                     return self.hub.fail(leak);
@@ -45,13 +45,18 @@ impl Finale {
 
     async fn check_node(&self, node: NodeId, options: &Options) -> Result<(), Violation> {
         // A node that does not answer is a matter of convergence.
+        let silent = || {
+            self.hub.account(&Demand::oracle(leaks::NAME), Err(Skip::NoAnswer));
+            Ok(())
+        };
         let ask = |request| self.cluster.ask(node, request, ASK);
-        let Ok(Response::Status(replicas)) = ask(Request::Status { region: None }).await else { return Ok(()) };
-        let Ok(Response::Metrics(samples)) = ask(Request::Metrics).await else { return Ok(()) };
-        let Ok(Response::Files(files)) = ask(Request::Files).await else { return Ok(()) };
+        let Ok(Response::Status(replicas)) = ask(Request::Status { region: None }).await else { return silent() };
+        let Ok(Response::Metrics(samples)) = ask(Request::Metrics).await else { return silent() };
+        let Ok(Response::Files(files)) = ask(Request::Files).await else { return silent() };
         let disk = self.cluster.disk(node);
         let copy = disk.copy();
-        self.hub.state().count_leak_check();
+        self.hub.state().leaks().evaluations += 1;
+        let flushed = self.hub.state().leaks().flushed.clone();
 
         leaks::check_memory(node, &samples)?;
         leaks::check_tasks(
@@ -60,7 +65,9 @@ impl Finale {
             &tasks_of(node, &Handle::current().metrics().num_tasks_by_node_by_spawn()),
         )?;
         leaks::check_files(node, disk, unneeded_files(node, &copy, &replicas, &files, options).await)?;
-        leaks::check_log(node, unneeded_log(node, &copy, &replicas, options).await)
+        let placed =
+            self.replicas_on(node).into_iter().map(|(.., replica)| (replica, flushed.get(&replica).copied())).collect();
+        leaks::check_log(node, unneeded_log(node, &copy, &placed, options).await)
     }
 }
 
@@ -97,16 +104,34 @@ async fn unneeded_files(
     unneeded
 }
 
-/// What the log keeps for no replica. This changes `copy`.
-async fn unneeded_log(node: NodeId, copy: &SimDisk, replicas: &[ReplicaStatus], options: &Options) -> Option<String> {
+/// What the log keeps for no replica. `placed` has the node's replicas, with their last flushes. This changes `copy`.
+async fn unneeded_log(
+    node: NodeId,
+    copy: &SimDisk,
+    placed: &BTreeMap<ReplicaId, Option<u64>>,
+    options: &Options,
+) -> Option<String> {
     let disk = copy.mount();
     let segments = disk.list("log").await.ok()?.len() as u64;
+    // The newest segment may have been started by the purge of the oldest.
+    if segments > NEWEST_SEGMENTS.max(options.log_segments.saturating_add(1)) {
+        return Some(format!("has {segments} segments, although log_segments = {}", options.log_segments));
+    }
+
     let log = Log::open(disk, "log", options, Events::of(node)).await.ok()?;
-    let dropped = log.replicas().into_iter().find(|id| replicas.iter().all(|status| status.replica != *id));
+    let dropped = log.replicas().into_iter().find(|id| !placed.contains_key(id));
     let is_too_long = segments > NEWEST_SEGMENTS && log.holders(segments - NEWEST_SEGMENTS).is_empty();
+    let unpurged = placed.iter().find_map(|(replica, flushed)| {
+        let (purged, keep) = (log.replica(*replica).state().purged, options.raft_keep_entries);
+        let kept = (*flushed)?.saturating_sub(purged.map_or(0, |purged| purged.index));
+        (kept > keep)
+            .then(|| format!("has {kept} flushed entries of replica {replica}, although raft_keep_entries = {keep}"))
+    });
     log.close().await.ok()?;
-    let dropped = dropped.map(|id| format!("has records of replica {id}, which the node does not run"));
-    dropped.or_else(|| is_too_long.then(|| format!("has {segments} segments, and the oldest hold no needed entry")))
+    let dropped = dropped.map(|id| format!("has records of replica {id}, which the catalog does not place there"));
+    dropped
+        .or(unpurged)
+        .or_else(|| is_too_long.then(|| format!("has {segments} segments, and the oldest hold no needed entry")))
 }
 
 /// The tasks of `node` by the place that spawned them. madsim offers them only as a printed map of maps.

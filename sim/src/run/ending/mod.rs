@@ -2,19 +2,20 @@
 //!
 //! A wrong manifest or a stale copy does no harm until something reads it. Each step makes the engine use such state,
 //! and the usual oracles check the result. A step is skipped if a correct engine might not survive it, as when the
-//! other replicas are damaged already. The features of the report say which steps ran.
+//! other replicas are damaged already. The account of checks says which steps ran, and why not.
 
 mod leftovers;
 mod sick;
 mod sickness;
 mod statements;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::protocol::Request;
-use engine::types::{NodeId, RegionId, ReplicaId};
+use engine::types::{NodeId, RegionId, ReplicaId, TableId};
 use futures::future::try_join_all;
 
 use super::clients::{Clients, quoted};
@@ -24,9 +25,12 @@ use super::inject::{Injector, Outage};
 use super::probes::{self, Versions};
 use super::steps::Failed;
 use super::{calm, script};
+use crate::oracle::PROGRESS;
 use crate::outcome::Outcome;
+use crate::outcome::account::{Demand, Skip};
 use crate::outcome::cause::Cause;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
+use crate::scenario::FullStep;
 use crate::scenario::ending::{self, Ending};
 
 /// The timeout of a request that needs no disk.
@@ -41,6 +45,9 @@ const COPIES: u64 = 8;
 /// A simulated disk is in the worker's memory, so an ending fills no more of it than this.
 const DISK_BYTES_MAX: u64 = 512 << 20;
 
+/// How a step ended. The inner error says why it was skipped.
+type Ran = Result<Result<(), Skip>, Failed>;
+
 /// The ending of one run.
 pub(super) struct Finale {
     cluster: Cluster,
@@ -51,6 +58,8 @@ pub(super) struct Finale {
     turn: Cell<(Ending, u64)>,
     /// Replaces the usual timeout while a minority is sick.
     bound: Cell<Option<Duration>>,
+    /// The tables that need a sick node for a majority, and the views that read them. No work is demanded of those.
+    excused: RefCell<BTreeSet<TableId>>,
 }
 
 impl Finale {
@@ -62,38 +71,38 @@ impl Finale {
             injector,
             turn: Cell::new((Ending::Idle, 0)),
             bound: Cell::new(None),
+            excused: RefCell::default(),
         }
     }
 
     /// Runs [`Ending::FaultsStay`], if the plan has it. The calm follows.
-    pub(super) async fn before_calm(&self, plan: &Plan) -> Result<(), Failed> {
-        let steps = ending::with_lines(&plan.steps);
-        let Some((line, part)) = steps.into_iter().find(|(_, part)| *part == Ending::FaultsStay) else { return Ok(()) };
-        self.begin(line, part);
+    pub(super) async fn before_calm(&self, plan: &FullPlan) -> Result<(), Failed> {
+        let steps = ending::steps(&plan.steps);
+        let Some((step, part)) = steps.into_iter().find(|(_, part)| *part == Ending::FaultsStay) else { return Ok(()) };
+        self.begin(step, part);
         // A row would change what the scenario's own queries return.
         let writes = plan.expect.result.is_empty() && plan.expect.holds.is_empty();
-        let ended = if self.has_room() { self.outlast(writes).await } else { Ok(false) };
-        self.end(line, part, ended)
+        let ended = if self.has_room() { self.outlast(writes).await } else { Ok(Err(Skip::NoRoom)) };
+        self.end(step, part, ended)
     }
 
     /// Runs all other steps. The cluster has converged and has passed the scenario's checks.
-    pub(super) async fn after_checks(&self, plan: &Plan) -> Result<(), Failed> {
-        if !self.injector.can_recover() {
-            self.note("skipped");
-            return Ok(());
-        }
-        let mut steps = ending::with_lines(&plan.steps);
+    pub(super) async fn after_checks(&self, plan: &FullPlan) -> Result<(), Failed> {
+        let mut steps = ending::steps(&plan.steps);
         steps.retain(|(_, part)| *part != Ending::FaultsStay);
 
+        if !self.injector.can_recover() {
+            return steps.into_iter().try_for_each(|(step, part)| self.end(step, part, Ok(Err(Skip::BeyondRepair))));
+        }
         if !self.has_room() {
-            for (_, part) in steps.extract_if(.., |(_, part)| !matches!(*part, Ending::Idle | Ending::Drop)) {
-                self.note(&format!("{part} skipped"));
+            for (step, part) in steps.extract_if(.., |(_, part)| !matches!(*part, Ending::Idle | Ending::Drop)) {
+                self.end(step, part, Ok(Err(Skip::NoRoom)))?;
             }
         }
 
         let mut is_checked = true;
-        for (line, part) in steps {
-            self.begin(line, part);
+        for (step, part) in steps {
+            self.begin(step, part);
             // These steps destroy the evidence: wrong rows, or what a process has leaked.
             if !is_checked && matches!(part, Ending::LoseMajority | Ending::Rebuild | Ending::Retract | Ending::Drop) {
                 calm::check_replicas(&self.cluster, &self.hub, Versions::One).await;
@@ -111,7 +120,7 @@ impl Finale {
             }
             let ended = self.step(part).await;
             is_checked &= part == Ending::Idle;
-            self.end(line, part, ended)?;
+            self.end(step, part, ended)?;
         }
 
         if !is_checked {
@@ -121,37 +130,40 @@ impl Finale {
         Ok(())
     }
 
-    /// False: the step was skipped.
-    async fn step(&self, part: Ending) -> Result<bool, Failed> {
-        let is_done = match part {
-            Ending::FaultsStay | Ending::Idle => return Ok(true),
+    async fn step(&self, part: Ending) -> Ran {
+        let ran = match part {
+            Ending::FaultsStay | Ending::Idle => return Ok(Ok(())),
             Ending::LoseMinority => self.lose_minority().await?,
             Ending::SickMinority => self.sick_minority().await?,
             Ending::LoseMajority => self.lose_majority().await?,
-            Ending::Compact => self.compact().await.map(|()| true)?,
-            Ending::Restart => self.injector.restart_all(self.draw(3) > 0).await,
+            Ending::Compact => self.compact().await.map(Ok)?,
+            Ending::Restart => {
+                self.injector.restart_all(self.draw(3) > 0).await.then_some(()).ok_or(Skip::BeyondRepair)
+            }
             Ending::Rebuild => self.rebuild().await?,
-            Ending::Lead => self.lead().await.map(|()| true)?,
-            Ending::Retract => self.retract().await.map(|()| true)?,
-            Ending::Drop => self.drop_all().await.map(|()| true)?,
+            Ending::Lead => self.lead().await.map(Ok)?,
+            Ending::Retract => self.retract().await.map(Ok)?,
+            Ending::Drop => self.drop_all().await.map(Ok)?,
         };
-        self.converge().await.map(|()| is_done)
+        self.converge().await.map(|()| ran)
     }
 
-    async fn lose_minority(&self) -> Result<bool, Failed> {
+    async fn lose_minority(&self) -> Ran {
         if self.injector.minority(0).is_empty() {
-            return Ok(false);
+            return Ok(Err(self.why_no_minority()));
         }
         self.start_fills("").await?;
         self.until(&|| self.injector.open_change()).await?;
-        let is_done = self.outlast(true).await?;
+        let ran = self.outlast(true).await?;
         self.injector.calm();
-        Ok(is_done)
+        Ok(ran)
     }
 
     /// The replicas have converged, so the survivor has every entry, and all oracles still apply.
-    async fn lose_majority(&self) -> Result<bool, Failed> {
-        let Some(survivor) = self.injector.spare_one(self.draw(self.nodes().len())).await else { return Ok(false) };
+    async fn lose_majority(&self) -> Ran {
+        let Some(survivor) = self.injector.spare_one(self.draw(self.nodes().len())).await else {
+            return Ok(Err(Skip::NoWholeNode));
+        };
         let lost: Vec<NodeId> = self.cluster.ids().into_iter().filter(|node| *node != survivor).collect();
         let numbers: Vec<String> = lost.iter().map(|node| node.0.to_string()).collect();
         for consent in ["", " ACCEPT DATA LOSS"] {
@@ -164,14 +176,14 @@ impl Finale {
         {
             self.execute(&format!("REFILL MATERIALIZED VIEW {}", quoted(&view.name))).await?;
         }
-        self.write().await.map(|()| true)
+        self.write().await.map(Ok)
     }
 
     /// Heals all but a minority, and waits until the others serve each region and have finished the fills.
-    async fn outlast(&self, writes: bool) -> Result<bool, Failed> {
+    async fn outlast(&self, writes: bool) -> Ran {
         let minority = self.injector.minority(self.draw(self.nodes().len()));
         if minority.is_empty() {
-            return Ok(false);
+            return Ok(Err(self.why_no_minority()));
         }
         let outage = Outage::ALL[self.draw(Outage::ALL.len())];
         let broken = self.injector.keep_broken(&minority, outage).await;
@@ -183,11 +195,11 @@ impl Finale {
             let regions = self.hub.state().standing();
             try_join_all(regions.into_iter().map(|region| self.until_served(region, &minority))).await?;
             self.hub.state().forget_goals();
-            self.until(&|| self.open_fill()).await
+            self.until(&|| Some(self.open_fill()?.1)).await
         };
         recovered.await.map_err(|failed| Failed { what: format!("while {broken}: {}", failed.what), ..failed })?;
         self.hub.state().forget_goals();
-        Ok(true)
+        Ok(Ok(()))
     }
 
     /// Waits until a leader outside of `minority` has confirmed its majority.
@@ -206,16 +218,17 @@ impl Finale {
         Err(late(format!("the majority of {region} has no leader")))
     }
 
-    /// A source, view or index that has not caught up.
-    fn open_fill(&self) -> Option<String> {
+    /// A source, view or index that has not caught up, with the tables whose progress it needs.
+    fn open_fill(&self) -> Option<(Vec<TableId>, String)> {
         let unready = |table: &TableDef| {
             let mut running = table.schema.indexes().iter().filter(|index| !index.is_paused);
             let index = running.find(|index| table.indexes.get(&index.id).is_some_and(|state| !state.is_ready))?;
-            Some(format!("index {} on {} is not ready", index.name, table.name))
+            Some((vec![table.id], format!("index {} on {} is not ready", index.name, table.name)))
         };
         let mut state = self.hub.state();
-        let index = state.catalog().tables().find_map(unready);
-        index.or_else(|| state.behind())
+        let excused = self.excused.borrow();
+        let index = state.catalog().tables().filter(|table| !excused.contains(&table.id)).find_map(unready);
+        index.or_else(|| state.laggard(&excused))
     }
 
     async fn compact(&self) -> Result<(), Failed> {
@@ -239,23 +252,23 @@ impl Finale {
     }
 
     /// Gives a node an empty disk. If the cluster cannot do without that node, moves its replicas to others.
-    async fn rebuild(&self) -> Result<bool, Failed> {
+    async fn rebuild(&self) -> Ran {
         let nodes = self.nodes();
-        let Some(&node) = nodes.get(self.draw(nodes.len())) else { return Ok(false) };
+        let Some(&node) = nodes.get(self.draw(nodes.len())) else { return Ok(Err(self.why_no_minority())) };
         if self.injector.replace_disk(node).await {
-            return Ok(true);
+            return Ok(Ok(()));
         }
-        let mut is_done = false;
+        let mut has_moved = false;
         for (_, region, _) in self.replicas_on(node) {
             let taken = self.hub.state().replicas_of(region);
             let free = nodes.iter().find(|free| taken.iter().all(|(place, _)| place != *free));
             let table = self.hub.state().catalog().table_by_id(region.table()).map(|table| quoted(&table.name));
             if let (Some(free), Some(table)) = (free, table) {
                 let place = format!("REGION {} FROM NODE {} TO NODE {}", region.number(), node.0, free.0);
-                is_done |= self.execute(&format!("ADMIN MOVE REPLICA OF TABLE {table} {place}")).await?;
+                has_moved |= self.execute(&format!("ADMIN MOVE REPLICA OF TABLE {table} {place}")).await?;
             }
         }
-        Ok(is_done)
+        Ok(if has_moved { Ok(()) } else { Err(Skip::NoSpareNode) })
     }
 
     async fn lead(&self) -> Result<(), Failed> {
@@ -307,10 +320,10 @@ impl Finale {
         Ok(())
     }
 
-    fn begin(&self, line: u32, part: Ending) {
-        script::begun(line);
+    fn begin(&self, step: &FullStep, part: Ending) {
+        script::begun(step.id());
         self.turn.set((part, 0));
-        self.hub.note("step", &format!("the ending {part} of line {line} begins"));
+        self.hub.note("step", &format!("the ending {part} of {} begins", step.line));
         // Other rows may make a group overflow or divide by zero, and an outage may make a view lag.
         if matches!(
             part,
@@ -325,14 +338,29 @@ impl Finale {
         }
     }
 
-    fn end(&self, line: u32, part: Ending, ended: Result<bool, Failed>) -> Result<(), Failed> {
-        let is_done = ended.map_err(|failed| match failed.cause {
+    fn end(&self, step: &FullStep, part: Ending, ended: Ran) -> Result<(), Failed> {
+        let demand = step.demand().expect("an ending is a demand");
+        let ran = ended.inspect_err(|_| self.hub.conclude(&demand, false)).map_err(|failed| match failed.cause {
             Cause::Oracle(..) => failed,
             _ => Failed::new(failed.outcome, format!("the ending {part} does not finish: {}", failed.what)),
         })?;
-        self.note(&if is_done { part.to_string() } else { format!("{part} skipped") });
-        script::done(line);
+        self.hub.account(&demand, ran);
+        self.note(&if ran.is_ok() { part.to_string() } else { format!("{part} skipped") });
+        script::done(step.id());
         Ok(())
+    }
+
+    /// Reports one statement or one kind of work of a step.
+    fn account(&self, checked: Result<(), Skip>) {
+        self.hub.account(&Demand::oracle(PROGRESS), checked);
+    }
+
+    fn why_no_minority(&self) -> Skip {
+        match self.injector.open_change() {
+            _ if !self.injector.can_recover() => Skip::BeyondRepair,
+            Some(_) => Skip::OpenChange,
+            None => Skip::NoSpareNode,
+        }
     }
 
     fn note(&self, feature: &str) {

@@ -8,19 +8,25 @@
 use std::time::Duration;
 
 use engine::catalog::TableDef;
+use engine::meta::view::ViewState;
 use engine::options::Options;
+use engine::protocol::Request;
 use engine::types::{NodeId, RegionId};
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 
-use super::{Finale, POLL, late, sickness};
+use super::{ASK, Finale, POLL, Ran, late, sickness};
 use crate::oracle::availability;
 use crate::outcome::Outcome;
+use crate::outcome::account::Skip;
 use crate::outcome::cause::Cause;
-use crate::plan::Plan;
+use crate::outcome::report::SeedReport;
+use crate::plan::FullPlan;
 use crate::run::clients::quoted;
 use crate::run::hub::now;
 use crate::run::steps::Failed;
 use crate::scenario::fault::Fault;
+
+use crate::scenario::{FullAction, Until};
 
 #[derive(Clone, Copy, Debug)]
 enum Work {
@@ -30,6 +36,7 @@ enum Work {
     Flush,
     Ddl,
     Change,
+    Step,
 }
 
 struct Minority {
@@ -46,13 +53,16 @@ fn bound(options: &Options) -> Duration {
 }
 
 impl Finale {
-    /// The ending `sick_minority`. False: it was skipped.
-    pub(super) async fn sick_minority(&self) -> Result<bool, Failed> {
+    /// The ending `sick_minority`.
+    pub(super) async fn sick_minority(&self) -> Ran {
         let (tables, nodes) = (self.tables(), self.nodes());
-        let Some(table) = tables.get(self.draw(tables.len())).filter(|_| nodes.len() >= 3) else { return Ok(false) };
+        let Some(table) = tables.get(self.draw(tables.len())) else { return Ok(Err(Skip::NoTable)) };
+        if nodes.len() < 3 {
+            return Ok(Err(Skip::NoSpareNode));
+        }
         // The cluster has converged, so such a change waits for a node that is lost for good.
         if self.injector.open_change().is_some() {
-            return Ok(false);
+            return Ok(Err(self.why_no_minority()));
         }
         let count = if nodes.len() >= 5 { 1 + self.draw(2) } else { 1 };
         self.prepare(table, count).await?;
@@ -65,7 +75,7 @@ impl Finale {
         let mut victims = self.injector.minority(first.unwrap_or_else(|| self.draw(nodes.len())));
         victims.truncate(count);
         if victims.is_empty() {
-            return Ok(false);
+            return Ok(Err(self.why_no_minority()));
         }
         let is_changing = count == 1 && self.draw(3) == 0;
         if is_changing {
@@ -78,49 +88,114 @@ impl Finale {
         works.rotate_left(self.draw(4));
         works.extend([Work::Flush, Work::Change, Work::Write, Work::Read]);
         self.bound.set(Some(bound(&self.cluster.options())));
+        let mut ran = Err(Skip::ReliesOnSickNode);
         for work in works {
             // Meta cannot know of every fault, so a change may have come to rely on the minority.
-            if !self.injector.has_majorities_without(&minority.nodes) && closed.is_empty() {
-                self.note("sick_minority holds a majority");
-                break;
+            let relying = self.excuse_regions(if closed.is_empty() { &minority.nodes } else { &[] });
+            let needs_all = matches!(work, Work::Flush | Work::Change);
+            if relying.contains(&RegionId::META) || needs_all && !relying.is_empty() {
+                continue;
             }
             let done = match work {
                 Work::Read => self.read_all().await,
+                Work::Step => unreachable!("an ending runs after the steps"),
                 Work::Write => self.write().await,
                 Work::Fill => self.finish_fills().await,
                 Work::Flush => self.flush_views().await,
                 Work::Ddl => self.define(minority.nodes.len()).await,
                 Work::Change => self.change_cluster(table, &minority, is_changing, closed.is_empty()).await,
             };
-            self.check_work(work, &minority, done)?;
+            self.check_work(work, &minority, done).await?;
+            ran = Ok(());
         }
 
+        self.excused.take();
         self.bound.set(None);
         self.injector.calm();
         for node in closed {
             self.execute(&format!("ADMIN OPEN REPLICA OF TABLE {} ON NODE {}", quoted(&table.name), node.0)).await?;
         }
-        Ok(true)
+        Ok(ran)
     }
 
-    /// Checks the cluster beside the fault of a branch that has no end, as `sim explore` adds it. It changes no row.
-    pub(in crate::run) async fn beside_lasting_fault(&self, plan: &Plan) -> Result<(), Failed> {
-        let Some((node, fault)) = plan.lasting_fault() else { return Ok(()) };
-        if !self.injector.can_recover() || !self.injector.has_majorities_without(&[node]) {
-            self.note("sick_minority holds a majority");
+    /// Checks the cluster beside a branch's `fault` on `node`, which has no end. `sim explore` adds such faults. It changes no row.
+    ///
+    /// With `is_late`, the steps have timed out.
+    pub(in crate::run) async fn beside_lasting_fault(
+        &self,
+        plan: &FullPlan,
+        (node, fault): (NodeId, Fault),
+        is_late: bool,
+    ) -> Result<(), Failed> {
+        if !self.injector.can_recover() {
+            self.account(Err(Skip::BeyondRepair));
             return Ok(());
         }
-        self.injector.calm();
-        self.injector.sicken(fault).await;
         let minority = Minority { nodes: vec![node], faults: vec![fault.to_string()], is_grave: false };
-
         self.bound.set(Some(bound(&self.cluster.options())));
-        let regions = self.hub.state().standing();
-        let served = try_join_all(regions.into_iter().map(|region| self.until_served(region, &[]))).await;
-        self.check_work(Work::Read, &minority, served.map(drop))?;
-        self.check_work(Work::Fill, &minority, self.finish_fills().await)?;
+
+        // Lifting the fault would release what is stuck, so that is done only if the scenario's own faults may be the cause.
+        let mut checked = self.serve_and_fill(&minority).await;
+        let running = self.hub.state().step.clone();
+        let has_other_faults = sickness::has_lasting_fault(plan, running.as_ref(), self.timeout())
+            || self.core(&minority).iter().any(|node| self.injector.is_stopped(*node));
+        if checked.is_err() && has_other_faults {
+            self.account(Err(Skip::OtherFaults));
+            self.injector.calm();
+            self.injector.sicken(&fault).await;
+            checked = self.serve_and_fill(&minority).await;
+        }
+        checked?;
+
+        if let Some(step) = running
+            && is_late
+            && !has_other_faults
+            && self.injector.has_majorities_without(&[node])
+        {
+            let signature = Cause::Step(step.id()).signature(Outcome::Liveness, &plan.scenario);
+            let needs_every_replica =
+                matches!(&step.action, FullAction::Wait(wait) if matches!(wait.until, Until::Converged(_)));
+            if !needs_every_replica && !plan.is_inconclusive(&SeedReport::failed(Outcome::Liveness, signature, "")) {
+                let stuck = late(format!("the step of {} does not end", step.line));
+                self.check_work(Work::Step, &minority, Err(stuck)).await?;
+            }
+        }
+        self.excused.take();
         self.bound.set(None);
         Ok(())
+    }
+
+    async fn serve_and_fill(&self, minority: &Minority) -> Result<(), Failed> {
+        let relying = self.excuse_regions(&minority.nodes);
+        let mut regions = self.hub.state().standing();
+        regions.retain(|region| !relying.contains(region));
+        let served = try_join_all(regions.into_iter().map(|region| self.until_served(region, &[]))).await;
+        self.check_work(Work::Read, minority, served.map(drop)).await?;
+        if relying.contains(&RegionId::META) {
+            return Ok(());
+        }
+        self.check_work(Work::Fill, minority, self.finish_fills().await).await
+    }
+
+    /// Returns the regions that need a `sick` node for their majority, and demands no work that needs them.
+    fn excuse_regions(&self, sick: &[NodeId]) -> Vec<RegionId> {
+        let relying = self.injector.relying_on(sick);
+        relying.iter().for_each(|_| self.account(Err(Skip::ReliesOnSickNode)));
+        if !relying.is_empty() {
+            self.note("sick_minority holds a majority");
+        }
+
+        // Feeders have lower ids than their views.
+        let mut excused = self.excused.borrow_mut();
+        *excused = relying.iter().map(|region| region.table()).collect();
+        let mut views = self.hub.state().views();
+        views.sort_unstable_by_key(|(table, _)| table.id);
+        for (table, _) in views {
+            if table.view.iter().flat_map(|def| &def.legs).any(|leg| excused.contains(&leg.feeder)) {
+                excused.insert(table.id);
+            }
+        }
+        relying
     }
 
     /// Gives each group enough replicas to lose `victims` nodes, and starts fills.
@@ -158,11 +233,15 @@ impl Finale {
         Ok((minority, closed))
     }
 
-    fn check_work(&self, work: Work, minority: &Minority, done: Result<(), Failed>) -> Result<(), Failed> {
+    async fn check_work(&self, work: Work, minority: &Minority, done: Result<(), Failed>) -> Result<(), Failed> {
         self.hub.state().availability().evaluations += 1;
-        let Err(failed) = done else { return Ok(()) };
+        let Err(failed) = done else {
+            self.account(Ok(()));
+            return Ok(());
+        };
         let claim = match work {
             Work::Change if failed.outcome == Outcome::Safety => "a change of the cluster does harm",
+            Work::Step => "a step does not advance",
             Work::Read => "a read does not advance",
             Work::Write => "a write does not advance",
             Work::Fill => "a fill does not advance",
@@ -174,11 +253,40 @@ impl Finale {
         let (core, faults) = (core.join(", "), minority.faults.join("; "));
         let what =
             format!("{claim} while {core} are well\nsick: {faults}\nbound: {:?}\n{}", self.timeout(), failed.what);
+        let what = [vec![what], self.stuck_regions().await].concat().join("\n");
         Err(Failed { outcome: failed.outcome, cause: Cause::Oracle(availability::NAME.into(), claim.into()), what })
     }
 
+    /// A line for each region whose leader cannot confirm its majority, and for the regions of the fill that is behind.
+    async fn stuck_regions(&self) -> Vec<String> {
+        let mut waiting = self.open_fill().map(|(tables, _)| tables).unwrap_or_default();
+        for (table, _) in self.hub.state().views() {
+            if waiting.first() == Some(&table.id) {
+                waiting.extend(table.view.iter().flat_map(|def| &def.legs).map(|leg| leg.feeder));
+            }
+        }
+        let line = async |region: RegionId| {
+            let leader = self.hub.state().leader(region);
+            let is_served = match leader {
+                Some(_) if region == RegionId::META => true,
+                Some(leader) => self.cluster.call(leader, Request::ReadIndex { region }, ASK).await.is_ok(),
+                None => false,
+            };
+            let line = self.hub.state().availability().describe(region);
+            match is_served {
+                true => (region == RegionId::META || waiting.contains(&region.table())).then_some(line),
+                false => Some(format!("{line}; it confirms no read")),
+            }
+        };
+        let regions = self.hub.state().standing();
+        join_all(regions.into_iter().map(|region| line(region))).await.into_iter().flatten().collect()
+    }
+
     async fn read_all(&self) -> Result<(), Failed> {
-        for table in self.tables() {
+        let views = self.hub.state().views();
+        let is_readable =
+            |table: &TableDef| views.iter().all(|(def, view)| def.id != table.id || view.state == ViewState::Ready);
+        for table in self.relations().into_iter().filter(is_readable) {
             self.execute(&format!("SELECT count(*) FROM {}", quoted(&table.name))).await?;
         }
         Ok(())
@@ -186,7 +294,14 @@ impl Finale {
 
     async fn finish_fills(&self) -> Result<(), Failed> {
         self.hub.state().forget_goals();
-        self.while_advancing(&|| self.open_fill(), &|| self.hub.state().availability().batches).await?;
+        // Only the position of the fill that is behind renews its timeout.
+        let progress = || {
+            let tables = self.open_fill().map(|(tables, _)| tables).unwrap_or_default();
+            Vec::from_iter(
+                tables.into_iter().map(|table| (table, self.hub.state().availability().advances.get(&table).copied())),
+            )
+        };
+        self.while_advancing(&|| Some(self.open_fill()?.1), &progress).await?;
         self.hub.state().forget_goals();
         Ok(())
     }
@@ -288,7 +403,7 @@ impl Finale {
             .state()
             .catalog()
             .tables()
-            .filter(|table| table.public_name() == table.name.as_str())
+            .filter(|table| table.public_name() == table.name.as_str() && !self.excused.borrow().contains(&table.id))
             .cloned()
             .collect()
     }

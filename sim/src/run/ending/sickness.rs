@@ -1,12 +1,18 @@
 //! The faults that can last, for one node of a sick minority. This is pure: the caller passes the draws.
 
+use std::time::Duration;
+
 use engine::options::Options;
 use engine::types::NodeId;
 
+use crate::plan::FullPlan;
+use crate::scenario::FullStep;
 use crate::scenario::build::{self, millis};
+use crate::scenario::fault::properties::{End, Outage};
 use crate::scenario::fault::{
     Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, SlowLink, Stay,
 };
+use crate::scenario::steps::{all_steps, fault_of};
 use crate::scenario::target::Target;
 
 pub(super) struct Sickness {
@@ -63,4 +69,33 @@ pub(super) fn draw(node: NodeId, well: &[NodeId], options: &Options, draw: &dyn 
         _ => return Sickness { name: "closed replicas", fault: None, is_grave: false },
     };
     Sickness { name, fault: Some(fault), is_grave }
+}
+
+/// Whether the plan's own faults may keep a disk or a link unusable for `bound`, while the step `running` has not ended.
+///
+/// A distant node or a mildly slow disk is usable. The caller knows which nodes are down or paused.
+pub(super) fn has_lasting_fault(plan: &FullPlan, running: Option<&FullStep>, bound: Duration) -> bool {
+    let mut faults: Vec<&Fault> = Vec::new();
+    for fault in all_steps(&plan.steps).into_iter().take_while(|step| Some(*step) != running).filter_map(fault_of) {
+        if *fault == Fault::Heal {
+            faults.retain(|earlier| !matches!(earlier.properties().awaits, Some(End::Heal)));
+        }
+        faults.push(fault);
+    }
+    faults.extend(plan.rules.iter().map(|rule| &rule.fault));
+
+    let mild_ms = plan.cluster.options.election_min_ms.min(plan.cluster.options.rpc_timeout_ms) / 4;
+    let lasts = |fault: &Fault| match (fault, fault.properties()) {
+        (Fault::Link(SlowLink { latency: Some(delay), bytes_per_second: None, loss_percent: 0, .. }), _)
+        | (Fault::Disk(DiskFault { delay: Some(delay), .. }), _)
+            if delay.ms <= mild_ms =>
+        {
+            false
+        }
+        (_, properties) => match properties.outage {
+            Outage::Unreachable(Some(time)) => 2 * time.duration() > bound,
+            _ => matches!(properties.awaits, Some(End::Heal | End::Calm)),
+        },
+    };
+    !plan.faults.is_empty() || faults.into_iter().any(lasts)
 }

@@ -5,11 +5,14 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use engine::Error;
 use engine::catalog::TableDef;
+use engine::error::Invalid;
 use engine::frontend::Output;
+use engine::meta::view::ViewState;
 use engine::types::{Column, MergeMode, Sequence, Value};
 
 use super::Finale;
 use crate::oracle::model::{Model, Row};
+use crate::outcome::account::Skip;
 use crate::run::clients::{as_rows, keyed, quoted};
 use crate::run::hub::now;
 use crate::run::steps::{Failed, failed};
@@ -112,10 +115,13 @@ impl Finale {
         error: Option<Error>,
         deadline: Duration,
     ) -> Result<Option<bool>, Failed> {
-        let Some(err) = error else { return Ok(Some(true)) };
+        let Some(err) = error else {
+            self.account(Ok(()));
+            return Ok(Some(true));
+        };
         let cause: &Error = if let Error::Partial { cause, .. } = &err { cause } else { &err };
-        // The scenario's options and disks may allow less than an ending asks for.
-        if matches!(cause, Error::Invalid { .. }) || cause.code() == "storage_full" {
+        if let Some(skip) = self.excuse(cause) {
+            self.account(Err(skip));
             self.note(&format!("refused with {}", cause.code()));
             return Ok(Some(false));
         }
@@ -126,9 +132,27 @@ impl Finale {
         Ok(None)
     }
 
-    /// The tables and sources in the catalog.
+    /// Why the scenario explains a refusal, if it does. Any other refusal must end before the timeout.
+    fn excuse(&self, refusal: &Error) -> Option<Skip> {
+        if refusal.code() == "storage_full" {
+            // A fault that fills a sick node's disk explains nothing, because the majority has room.
+            return (!self.has_room()).then_some(Skip::NoRoom);
+        }
+        if refusal.code() == Invalid::ViewFailed.code() {
+            // The oracle `views` has checked the cause of each.
+            let state = self.hub.state();
+            let mut views = state.catalog().views();
+            let is_broken =
+                views.any(|(table, view)| matches!(view.state, ViewState::Failed(_)) || state.may_have_error(table));
+            return is_broken.then_some(Skip::Refused);
+        }
+        // The scenario's options and tables may allow less than an ending asks for.
+        matches!(refusal, Error::Invalid { .. }).then_some(Skip::Refused)
+    }
+
+    /// The tables and sources of which work is demanded.
     pub(super) fn tables(&self) -> Vec<TableDef> {
-        self.hub.state().catalog().tables().filter(|table| table.view.is_none()).cloned().collect()
+        self.relations().into_iter().filter(|table| table.view.is_none()).collect()
     }
 }
 

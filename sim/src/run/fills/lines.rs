@@ -69,7 +69,7 @@ impl<'a> Writer<'a> {
     }
 
     /// `title` is `view revenue`. Returns a sentence for each rule that came too late.
-    pub fn write(&self, title: &str, lines: &mut Vec<String>) -> Vec<String> {
+    pub fn write(&self, title: &str, lines: &mut Vec<String>) -> Vec<(String, String)> {
         let mut too_late = Vec::new();
         let record = self.record;
         let mut all = record.fired();
@@ -87,7 +87,7 @@ impl<'a> Writer<'a> {
         for fired in &all {
             lines.push(format!("  {}{}", self.place(fired), record.cause(fired.rule)));
             let sequel = self.sequel(fired).unwrap_or_else(|why| {
-                too_late.push(why);
+                too_late.push((fired.rule.name.clone(), why));
                 Some("not resumed".to_string())
             });
             lines.extend(sequel.map(|sequel| format!("    {sequel}")));
@@ -95,7 +95,7 @@ impl<'a> Writer<'a> {
 
         let again = if self.fixed.is_resized { self.batches_sent_again() } else { record.sent_again() };
         lines.push(record.totals(&again));
-        too_late.extend(all.iter().filter_map(|fired| self.late_write(fired)));
+        too_late.extend(all.iter().filter_map(|fired| Some((fired.rule.name.clone(), self.late_write(fired)?))));
         too_late
     }
 
@@ -202,7 +202,7 @@ fired.rule.name, self.record.fill.name))
                 Some(_) => anytime(&rule.fault),
             }
         };
-        let storm = if record.plan.has_storm() { Others::Any } else { Others::None };
+        let storm = if record.plan.faults.is_empty() { Others::None } else { Others::Any };
         let steps = self.fixed.faults.iter().map(|fault| anytime(fault));
         record.plan.rules.iter().map(of_rule).chain(steps).fold(storm, Others::max)
     }

@@ -39,7 +39,7 @@ pub(super) use self::snapshot::snapshot;
 use super::hub;
 use crate::oracle::model::{Frontier, Model};
 use crate::oracle::{EPOCH_ATTEMPTS, is_shown};
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::scenario::fault::Fault;
 use crate::scenario::target::Region;
 use crate::scenario::{Rule, Trigger};
@@ -174,10 +174,10 @@ pub(super) struct Moved {
 
 impl Journal {
     /// A journal, if the plan has a use for one.
-    pub fn of(plan: &Plan) -> Option<Journal> {
+    pub fn of(plan: &FullPlan) -> Option<Journal> {
         let is_claimed = plan.expect.happened.iter().any(|claim| claim.needs_journal());
         (is_claimed || has_snapshot(plan)).then(|| Journal {
-            options: plan.cluster.options.clone(),
+            options: plan.cluster.options.base.clone(),
             fills: BTreeMap::new(),
             leaders: BTreeMap::new(),
             elected: BTreeMap::new(),
@@ -596,7 +596,7 @@ impl Fill {
     }
 }
 
-fn has_snapshot(plan: &Plan) -> bool {
+fn has_snapshot(plan: &FullPlan) -> bool {
     plan.expect.fills.is_some() || plan.rules.iter().any(|rule| matches!(rule.on, Trigger::Fill(_)))
 }
 

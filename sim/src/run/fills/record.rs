@@ -12,7 +12,7 @@ use super::{Fill, FillId, Interruption, Journal, Subject};
 use crate::oracle::evidence::value_text;
 use crate::oracle::model::Model;
 use crate::oracle::rows_routed_to;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::scenario::fault::Fault;
 use crate::scenario::progress::Progress;
 use crate::scenario::target::{Region, Regions, Target};
@@ -21,7 +21,7 @@ use crate::text::{counted, printable_line};
 
 pub(super) struct Record<'a> {
     pub model: &'a Model,
-    pub plan: &'a Plan,
+    pub plan: &'a FullPlan,
     pub journal: &'a Journal,
     pub id: FillId,
     pub fill: &'a Fill,

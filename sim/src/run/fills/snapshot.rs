@@ -13,10 +13,10 @@ use crate::oracle::model::Model;
 use crate::oracle::rows_routed_to;
 use crate::outcome::injected::{self, InjectedFault};
 use crate::outcome::observed::Resumed;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::run::hub::{Ending, State};
 use crate::scenario::progress::Progress;
-use crate::scenario::{Rule, Trigger, WorkloadKind};
+use crate::scenario::{FullWorkloadKind, Rule, Trigger};
 use crate::text::{counted, printable_line};
 
 /// What the journal says at the end of a run.
@@ -32,16 +32,25 @@ pub(in crate::run) struct Snapshot {
     pub misapplied_rows: u64,
     pub resumes: Vec<Resumed>,
     /// Faults that were to interrupt a fill, and did not. They make the run vacuous.
-    pub too_late: Vec<String>,
+    pub too_late: Vec<(String, String)>,
 }
 
 /// Closes the journal, and gives its resumes to the claims. Only a run that `is_whole` can have lines.
-pub(in crate::run) fn snapshot(state: &mut State, plan: &Plan, faults: &[InjectedFault], is_whole: bool) -> Snapshot {
+pub(in crate::run) fn snapshot(
+    state: &mut State,
+    plan: &FullPlan,
+    faults: &[InjectedFault],
+    is_whole: bool,
+) -> Snapshot {
     let mut snapshot = Snapshot::default();
     let Some(mut journal) = state.journal.take() else { return snapshot };
     if is_whole && has_snapshot(plan) {
-        snapshot.too_late.extend(plan.rules.iter().filter_map(|rule| journal.met_only_the_end(rule)));
-        snapshot.too_late.extend(plan.rules.iter().filter_map(|rule| journal.forget_uninjected(rule, faults)));
+        snapshot
+            .too_late
+            .extend(plan.rules.iter().filter_map(|rule| Some((rule.name.clone(), journal.met_only_the_end(rule)?))));
+        snapshot.too_late.extend(
+            plan.rules.iter().filter_map(|rule| Some((rule.name.clone(), journal.forget_uninjected(rule, faults)?))),
+        );
         snapshot.write(state, plan, &mut journal);
     }
 
@@ -64,7 +73,7 @@ pub(in crate::run) fn snapshot(state: &mut State, plan: &Plan, faults: &[Injecte
 }
 
 impl Snapshot {
-    fn write(&mut self, state: &mut State, plan: &Plan, journal: &mut Journal) {
+    fn write(&mut self, state: &mut State, plan: &FullPlan, journal: &mut Journal) {
         let outline = Outline::of(plan, of_statement);
         let guessed = Outline::of(plan, former::guessed);
         let was_exact = former::is_exact(plan, &outline);
@@ -81,7 +90,7 @@ impl Snapshot {
             let name = journal.name(of_object[0]);
             let title = format!("{kind} {}", printable_line(name));
             // The schedule decides which fills of a `ddl` workload begin. A run from stores has no model of their rows.
-            let has_churn = plan.workloads.iter().any(|workload| matches!(workload.kind, WorkloadKind::Ddl { .. }));
+            let has_churn = plan.workloads.iter().any(|workload| matches!(workload.kind, FullWorkloadKind::Ddl { .. }));
             let is_listed = !has_churn || outline.creates(name) || ending == Ending::Wrong;
             let has_rows = state.knows_history();
 
@@ -130,6 +139,7 @@ impl Ending {
             (Ending::Unfinished, _) => "not ready",
             (Ending::Failed, _) => "failed",
             (Ending::Dropped, _) => "dropped",
+            (Ending::Overtaken, _) => "replaced before it was ready",
             (Ending::Replaced, _) => "served until the switch to its successor",
         }
     }

@@ -21,12 +21,15 @@ pub(in crate::run) enum Ending {
     Dropped,
     /// A successor has taken its name.
     Replaced,
+    /// A successor has taken its name before it was ready.
+    Overtaken,
 }
 
 impl State {
     pub(in crate::run) fn ending_of_view(&mut self, id: TableId) -> Ending {
         if self.views.was_replaced(id) {
-            return Ending::Replaced;
+            let has_served = self.model.table(id).is_some_and(|view| self.views.was_ready(view));
+            return if has_served { Ending::Replaced } else { Ending::Overtaken };
         }
         let Some((table, view)) = self.meta.views().find(|(table, _)| table.id == id) else { return Ending::Dropped };
         match view.state {

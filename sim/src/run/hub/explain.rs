@@ -46,7 +46,24 @@ impl State {
             return String::new();
         }
         self.logbook.names.learn(event, &self.places.tables, &self.places.replicas);
-        self.logbook.names.named(&wording::fields(event, &self.model))
+        let mut fields = wording::fields(event, &self.model);
+        fields.extend(
+            self.version_of_view(event).filter(|version| *version > 1).map(|version| format!(" version={version}")),
+        );
+        self.logbook.names.named(&fields)
+    }
+
+    /// Which of the views with its name the event is about, from 1. A successor has the name of the view that it replaces.
+    fn version_of_view(&self, event: &Event) -> Option<usize> {
+        let name = event.field("view")?;
+        let own = match event {
+            Event::BatchSent { destination, .. } | Event::BatchAcknowledged { destination, .. } => {
+                destination.table().0
+            }
+            // Only the newest one is being filled.
+            _ => u32::MAX,
+        };
+        Some(self.places.tables.range(..=own).filter(|(_, other)| **other == name).count())
     }
 
     /// Keeps an event for the screen and the timeline.

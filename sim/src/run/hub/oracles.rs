@@ -8,7 +8,7 @@ use engine::event::Event;
 use engine::meta::MetaState;
 use engine::meta::view::{View, ViewState};
 use engine::protocol::region::LegStatus;
-use engine::types::{NodeId, RegionId, Sequence};
+use engine::types::{NodeId, RegionId, Sequence, TableId};
 
 use super::{State, now};
 use crate::oracle::availability::Availability;
@@ -16,13 +16,14 @@ use crate::oracle::damage::Damage;
 use crate::oracle::images::Suspect;
 use crate::oracle::leaks::Leaks;
 use crate::oracle::model::Model;
+use crate::oracle::order::Order;
 use crate::oracle::placement::Placement;
 use crate::oracle::promises::Promises;
 use crate::oracle::statements::Statements;
 use crate::oracle::{
     Contents, Context, FillOracle, LivenessOracle, Notice, Oracle, RaftOracle, ReplicaOracle, Violation,
 };
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 
 /// For this long after the faults, a view must reach the newest rows of its feeders. Afterwards it must reach the rows
 /// that were there at the first check.
@@ -39,6 +40,7 @@ pub(super) struct Checkers {
     promises: Promises,
     liveness: LivenessOracle,
     leaks: Leaks,
+    order: Order,
     availability: Availability,
     /// What the ending did and skipped.
     ending_features: BTreeSet<String>,
@@ -47,7 +49,7 @@ pub(super) struct Checkers {
 }
 
 impl Checkers {
-    pub(super) fn new(plan: &Plan) -> Checkers {
+    pub(super) fn new(plan: &FullPlan) -> Checkers {
         // A built-in workload checks its own results. The reference checks those of a script.
         let built_in = plan.workloads.iter().filter(|workload| workload.kind.script().is_none());
         let workloads = built_in.map(|workload| workload.name.clone()).collect();
@@ -76,7 +78,8 @@ macro_rules! register {
 // Fields of `State`, in the order in which they receive an event. An oracle may read those before it.
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
-    checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability
+    checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability,
+    checkers.order
 }
 
 impl State {
@@ -137,8 +140,8 @@ impl State {
         self.checkers.liveness.convergence_checked();
     }
 
-    pub(in crate::run) fn count_leak_check(&mut self) {
-        self.checkers.leaks.evaluations += 1;
+    pub(in crate::run) fn leaks(&mut self) -> &mut Leaks {
+        &mut self.checkers.leaks
     }
 
     pub(in crate::run) fn raft(&mut self) -> &mut RaftOracle {
@@ -175,18 +178,28 @@ impl State {
 
     /// Why a running view is behind its feeders, if one is. Rows may keep expiring, so the goal is fixed after a while.
     pub fn behind(&mut self) -> Option<String> {
+        self.laggard(&BTreeSet::new()).map(|(_, why)| why)
+    }
+
+    /// As [`State::behind`], without the `excused` tables. Also returns the tables whose progress the wait needs.
+    pub(in crate::run) fn laggard(&mut self, excused: &BTreeSet<TableId>) -> Option<(Vec<TableId>, String)> {
+        let sources =
+            Vec::from_iter(self.meta.tables().filter(|table| table.schema.source().is_some()).map(|table| table.id));
         // What is due of a view is known only when its sources have all their messages.
-        if let Some(lag) = self.source_lag() {
-            return Some(lag);
+        if !sources.iter().any(|source| excused.contains(source))
+            && let Some(lag) = self.source_lag()
+        {
+            return Some((sources, lag));
         }
         let (since, mut due) = self.checkers.due.take().unwrap_or_else(|| (now(), BTreeMap::new()));
         let is_patient = now() < since + UP_TO_DATE;
         let mut views = self.views();
         if let Some(frozen) = reads_a_failed_view(&views) {
-            return Some(frozen);
+            return Some((Vec::new(), frozen));
         }
         let has_pause = views.iter().any(|(_, view)| view.is_paused);
         views.retain(|(_, view)| !view.is_paused && !matches!(view.state, ViewState::Failed(_)));
+        views.retain(|(table, _)| !excused.contains(&table.id));
         // Feeders have lower ids. A view's goal is known only when its feeders have reached theirs.
         views.sort_unstable_by_key(|(table, _)| table.id);
         let mut behind = None;
@@ -205,13 +218,18 @@ impl State {
                 _ => Some(lag.unwrap_or_else(|| "the catalog says so".to_string())),
             };
             let state = view.state.name();
-            behind = why.map(|why| format!("view {} is {state} and not up to its feeders: {why}", table.name));
+            behind = why.map(|why| {
+                (vec![table.id], format!("view {} is {state} and not up to its feeders: {why}", table.name))
+            });
             if behind.is_some() {
                 break;
             }
         }
         self.checkers.due = Some((since, due));
-        behind.or_else(|| self.open_switch(has_pause))
+        if behind.is_some() || !excused.is_empty() {
+            return behind;
+        }
+        self.open_switch(has_pause).map(|why| (Vec::new(), why))
     }
 
     /// Names a view that is closed, or whose successor could take over.

@@ -9,11 +9,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use async_trait::async_trait;
 use engine::net::{Listener, Net, Stream};
 use engine::protocol::{Kind, RaftVerb, Response};
 use engine::rpc::{HEADER_BYTES, Peek, peek};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
+use futures::future::BoxFuture;
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -54,31 +54,45 @@ impl<T: fmt::Debug> fmt::Debug for Watched<T> {
     }
 }
 
-#[async_trait]
+// With `async_trait`, rustc proves the whole hub `Send` once for each method, which takes many seconds.
 impl Net for Watched<Arc<dyn Net>> {
-    async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
-        Ok(Box::new(self.around(self.inner.listen(addr).await?)))
+    fn listen<'s: 'f, 'a: 'f, 'f>(&'s self, addr: &'a str) -> BoxFuture<'f, io::Result<Box<dyn Listener>>> {
+        self.watch_listener(addr)
     }
 
-    async fn resolve(&self, addr: &str) -> io::Result<Vec<String>> {
-        self.inner.resolve(addr).await
+    fn resolve<'s: 'f, 'a: 'f, 'f>(&'s self, addr: &'a str) -> BoxFuture<'f, io::Result<Vec<String>>> {
+        self.inner.resolve(addr)
     }
 
-    async fn connect(&self, addr: &str) -> io::Result<Box<dyn Stream>> {
-        self.inner.connect(addr).await
+    fn connect<'s: 'f, 'a: 'f, 'f>(&'s self, addr: &'a str) -> BoxFuture<'f, io::Result<Box<dyn Stream>>> {
+        self.inner.connect(addr)
     }
 }
 
-#[async_trait]
+impl Watched<Arc<dyn Net>> {
+    fn watch_listener<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move { Ok(Box::new(self.around(self.inner.listen(addr).await?)) as Box<dyn Listener>) })
+    }
+}
+
 impl Listener for Watched<Box<dyn Listener>> {
-    async fn accept(&mut self) -> io::Result<(Box<dyn Stream>, String)> {
-        let (stream, peer) = self.inner.accept().await?;
-        let (requests, answers) = Default::default();
-        Ok((Box::new(self.around(Connection { stream, requests, answers, open: BTreeMap::new() })), peer))
+    fn accept<'s: 'f, 'f>(&'s mut self) -> BoxFuture<'f, io::Result<(Box<dyn Stream>, String)>> {
+        self.watch_connection()
     }
 
     fn addr(&self) -> String {
         self.inner.addr()
+    }
+}
+
+impl Watched<Box<dyn Listener>> {
+    fn watch_connection(&mut self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, String)>> {
+        Box::pin(async move {
+            let (stream, peer) = self.inner.accept().await?;
+            let (requests, answers) = Default::default();
+            let connection = self.around(Connection { stream, requests, answers, open: BTreeMap::new() });
+            Ok((Box::new(connection) as Box<dyn Stream>, peer))
+        })
     }
 }
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::event::Event;
+use engine::event::{AnyEvent, Event};
 use engine::types::{NodeId, RegionId};
 
 use super::{Hub, State};
 use crate::net::Frame;
-use crate::plan::Plan;
+use crate::plan::FullPlan;
 use crate::run::fills::Moved;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
@@ -60,7 +60,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    pub(super) fn new(plan: &Plan) -> Rules {
+    pub(super) fn new(plan: &FullPlan) -> Rules {
         let armed = plan.rules.iter().map(|rule| Armed { rule: rule.clone(), met: BTreeMap::new(), struck: 0 });
         let waits = plan.awaited().into_iter().map(|condition| (condition.clone(), 0));
         let names = plan.workloads.iter().map(|workload| workload.name.clone());
@@ -219,6 +219,11 @@ impl State {
 
     /// Rules that never fired, with what was seen.
     pub fn idle_rules(&self) -> Vec<String> {
+        self.unfired_rules().into_iter().map(|(_, why)| why).collect()
+    }
+
+    /// The name of each rule that never fired, and a sentence that says why.
+    pub(in crate::run) fn unfired_rules(&self) -> Vec<(String, String)> {
         let idle = self.rules.armed.iter().filter(|armed| armed.struck == 0);
         idle.map(|armed| {
             let Rule { name, line, on, nth, .. } = &armed.rule;
@@ -230,16 +235,16 @@ impl State {
                     format!("{on} happened {}, and it fires at number {nth}", counted(armed.met.values().sum(), "time"))
                 }
             };
-            format!("rule \"{name}\" (line {line}) never fired: {why}")
+            (name.clone(), format!("rule \"{name}\" (line {line}) never fired: {why}"))
         })
         .collect()
     }
 }
 
 impl Armed {
-    pub(super) fn hear(&mut self, node: NodeId, event: &Event, table: TableNames) -> Option<Strike> {
+    pub(super) fn hear(&mut self, node: NodeId, event: &dyn AnyEvent, table: TableNames) -> Option<Strike> {
         match &self.rule.on {
-            Trigger::Event(condition) if condition.matches(node, event, table, None) => {
+            Trigger::Event(condition) if condition.matches_any(node, event, table, None) => {
                 self.count(node, event.region(), table)
             }
             _ => None,

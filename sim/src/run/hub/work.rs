@@ -11,6 +11,7 @@ use crate::run::meter::Meter;
 pub(super) struct Work {
     meter: OnceLock<Meter>,
     progress: AtomicU64,
+    answers: AtomicU64,
     skipped_scans: AtomicU64,
     end_of_sleep_ms: AtomicU64,
 }
@@ -32,6 +33,15 @@ impl Hub {
     /// A number that changes with each progress.
     pub(in crate::run) fn progress(&self) -> u64 {
         self.0.work.progress.load(Ordering::Relaxed)
+    }
+
+    /// A node or a client got an answer to a read or a write.
+    pub(in crate::run) fn record_answer(&self) {
+        self.0.work.answers.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(in crate::run) fn answers(&self) -> u64 {
+        self.0.work.answers.load(Ordering::Relaxed)
     }
 
     /// A large region was not scanned, or at fewer versions.

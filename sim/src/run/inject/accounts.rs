@@ -62,7 +62,7 @@ impl Injector {
 
     /// A sentence for each declared fault that had no effect and was not muted. `met` has the labels of the rules that fired.
     /// One effect is enough for a whole storm, because its victims are drawn and may be down or have nothing to spare.
-    pub fn idle(&self, planned: &[PlannedFault], met: &[String]) -> Vec<String> {
+    pub fn idle(&self, planned: &[PlannedFault], met: &[String]) -> Vec<(String, String)> {
         let placed: Vec<u64> = self.shared().obstacles.keys().copied().collect();
         placed.into_iter().for_each(|number| self.lift(number));
         let reconfigured = self.cluster.reconfigured();
@@ -79,17 +79,20 @@ impl Injector {
             shared.muted.contains(label) || storms.get(label).is_some_and(|storm| effective.contains(storm))
         };
         let idle = shared.accounts.iter().filter(|(label, account)| did(account) == 0 && !is_excused(label));
-        let mut idle: Vec<String> = idle
+        let mut idle: Vec<(String, String)> = idle
             .map(|(label, Account { fault, injections, .. })| {
-                format!("{label} ({fault}) was injected {} without effect", counted(*injections, "time"))
+                (
+                    label.clone(),
+                    format!("{label} ({fault}) was injected {} without effect", counted(*injections, "time")),
+                )
             })
             .collect();
         let declared = planned.iter().map(PlannedFault::label).chain(met.iter().map(String::as_str));
         let late: BTreeSet<&str> =
             declared.filter(|label| !shared.accounts.contains_key(*label) && !shared.muted.contains(*label)).collect();
-        idle.extend(
-            late.into_iter().map(|label| format!("{label} was never injected: the steps and workloads ended first")),
-        );
+        idle.extend(late.into_iter().map(|label| {
+            (label.to_string(), format!("{label} was never injected: the steps and workloads ended first"))
+        }));
         idle
     }
 

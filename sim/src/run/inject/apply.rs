@@ -259,12 +259,13 @@ impl Injector {
     }
 
     fn set_options(&self, changes: &BTreeMap<String, toml::Value>) -> bool {
-        let mut options = self.cluster.options();
-        let Ok(toml::Value::Table(mut table)) = toml::Value::try_from(&*options) else { return false };
+        let Ok(toml::Value::Table(mut table)) = toml::Value::try_from(self.cluster.full_options()) else {
+            return false;
+        };
         table.extend(changes.iter().map(|(name, value)| (name.clone(), value.clone())));
-        match toml::Value::Table(table).try_into::<engine::options::Options>() {
+        match engine::options::FullOptions::read(table) {
             Ok(changed) if changed.validate().is_ok() => {
-                *options = changed;
+                self.cluster.set_options(changed);
                 true
             }
             _ => false,

@@ -178,13 +178,19 @@ impl Injector {
     }
 
     pub(in crate::run) fn has_majorities_without(&self, minority: &[NodeId]) -> bool {
+        self.relying_on(minority).is_empty()
+    }
+
+    /// The regions that have no intact majority without these nodes.
+    pub(in crate::run) fn relying_on(&self, minority: &[NodeId]) -> Vec<RegionId> {
         let damaged = self.damaged_nodes();
-        let regions: Vec<RegionId> = self.hub.state().standing();
-        regions.into_iter().all(|region| {
+        let mut regions: Vec<RegionId> = self.hub.state().standing();
+        regions.retain(|&region| {
             let replicas = self.hub.state().replicas_of(region);
             let others = replicas.iter().filter(|(node, _)| !minority.contains(node) && !damaged.contains(node));
-            2 * others.filter(|replica| self.is_whole(replica)).count() > replicas.len()
-        })
+            2 * others.filter(|replica| self.is_whole(replica)).count() <= replicas.len()
+        });
+        regions
     }
 
     /// The nodes with a corrupted file that they may still read.
@@ -194,7 +200,7 @@ impl Injector {
         self.cluster.ids().into_iter().filter(is_damaged).collect()
     }
 
-    fn is_stopped(&self, node: NodeId) -> bool {
+    pub(in crate::run) fn is_stopped(&self, node: NodeId) -> bool {
         !self.cluster.is_up(node) || self.cluster.is_paused(node)
     }
 }

@@ -129,7 +129,7 @@ impl Injection {
     }
 
     fn of_step(line: u32, fault: &Fault) -> Injection {
-        Injection::new(Source::Step(line), "step", format!("the step of line {line}"), fault, It::default())
+        Injection::new(Source::Step(line), "step", step_label(line), fault, It::default())
     }
 
     fn of_rule(fired: &Strike) -> Injection {
@@ -291,4 +291,9 @@ impl Injector {
     fn shared(&self) -> MutexGuard<'_, Shared> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The name under which the faults of the steps on this line are counted.
+pub(super) fn step_label(line: u32) -> String {
+    format!("the step of line {line}")
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use engine::clock::Clock;
 use engine::event::{Event, Events};
+use engine::options::FullOptions;
 use engine::server::NodeConfig;
 use engine::types::NodeId;
 use serde_json::json;
@@ -35,11 +36,12 @@ impl Process {
     pub(super) fn start(
         program: &Path,
         config: &NodeConfig,
+        options: &FullOptions,
         data: &Path,
         clock: Arc<dyn Clock>,
     ) -> io::Result<(Process, Link)> {
         let (file, log) = (data.with_extension("toml"), data.with_extension("log"));
-        let NodeConfig { cluster, node, nodes, options, .. } = config;
+        let NodeConfig { cluster, node, nodes, .. } = config;
         let content = json!({
             "cluster": cluster, "node": node, "data": node.to_string(),
             "listen": "127.0.0.1:0", "nodes": nodes, "options": options

@@ -1,120 +1,164 @@
-//! Decides the outcome of a run that has ended. Snapshots are compared later, in `sweep::judge`.
+//! Closes the account of a run that has ended, and decides its outcome. Snapshots are compared later, in `sweep::judge`.
 
-use super::{Ended, Run};
-use crate::oracle::{LIVENESS, images};
+use super::{Ended, Parts, Run};
+use crate::oracle::{LIVENESS, Oracle, images};
 use crate::outcome::Outcome;
+use crate::outcome::account::{Demand, Kind, Need, Skip};
 use crate::outcome::cause::Cause;
-use crate::outcome::report::{Effect, Failure, SeedReport};
-use crate::plan::Plan;
+use crate::outcome::full::{FailedCheck, FullReport};
+use crate::outcome::report::{Effect, Failure};
+use crate::plan::FullPlan;
 use crate::run::hub::State;
-use crate::run::inject::rule_label;
+use crate::run::inject::{rule_label, step_label};
 use crate::run::steps::Failed;
+use crate::scenario::steps::{all_steps, fault_of};
 
 impl Run {
-    /// Gives the report its outcome. `too_late` names the rules that fired after their fill had ended.
+    /// Gives the report its account and its outcome. `too_late` has the rules that fired after their fill had ended.
     pub(super) fn decide(
         &self,
-        plan: &Plan,
-        mut report: SeedReport,
+        plan: &FullPlan,
+        mut report: FullReport,
         ended: Ended,
-        is_whole: bool,
-        too_late: Vec<String>,
-    ) -> SeedReport {
-        let state = self.hub.state();
+        too_late: Vec<(String, String)>,
+    ) -> FullReport {
+        let state = &mut *self.hub.state();
+        take_failure(plan, state, &mut report, ended);
 
-        // An oracle's finding comes first.
-        if let Some((failure, signature)) = state.failure() {
-            report.outcome = Outcome::Safety;
-            report.signature = signature.clone();
-            report.failure = Some(failure.clone());
-            return report;
-        }
-
-        // Next comes a failed expectation, or a timeout that is not exempt.
-        match ended {
-            Ended::Failed(Failed { outcome, cause, what })
-                if outcome != Outcome::Liveness || !report.exempted.contains_key(LIVENESS) =>
-            {
-                let at_ms = Some(report.virtual_ms);
-                let oracle = match &cause {
-                    Cause::Oracle(name, _) => name,
-                    _ if outcome == Outcome::Liveness => LIVENESS,
-                    _ => "",
-                };
-                report.failure = Some(Failure { oracle: oracle.to_string(), what, at_ms, ..Failure::default() });
-                report.outcome = outcome;
-                report.signature = cause.signature(outcome, &plan.scenario);
-                return report;
+        // Claims, rules and faults are settled once, before an ending. Damage beyond repair excuses them.
+        match (self.verdict.get(), &self.parts) {
+            _ if report.outcome != Outcome::Pass => {}
+            (Some(verdict), _) => {
+                (report.base.story, report.base.fills) = (verdict.story.clone(), verdict.fills.clone());
+                if verdict.outcome == Outcome::Safety {
+                    return verdict.clone();
+                }
             }
-            Ended::Finished { .. } | Ended::Found | Ended::Stopped(_) | Ended::Failed(_) => {}
+            (None, Some(parts)) if !state.is_beyond_repair() => {
+                report = settle_claims(plan, parts, state, report);
+                settle_faults(plan, parts, state, too_late);
+                self.records.branches.account(report.events, &mut state.account);
+                self.idle_oracles.get_or_init(|| state.idle_oracles(plan.expect.may_idle));
+            }
+            (None, _) => {}
         }
 
-        // An ending that found nothing keeps the verdict from before it.
-        if let Some(verdict) = self.verdict.get() {
-            let SeedReport { outcome, signature, failure, story, fills, .. } = verdict.base.clone();
-            return SeedReport { outcome, signature, failure, story, fills, ..report };
+        let mut account = state.account_with_oracles(self.idle_oracles.get().map_or(&[], Vec::as_slice));
+        account.entry(&Demand::oracle(state.scans.name())).skip(Skip::TooLarge, self.hub.skipped_scans());
+        if self.real.is_some() {
+            account.list(Demand::oracle(images::NAME), Need::Optional).skip(Skip::OtherMode, 1);
         }
 
-        // Damage beyond repair excuses unmet claims. The oracles have already checked for wrong data.
-        if state.is_beyond_repair() {
-            return report;
+        if let Some(failure) = &report.failure {
+            let oracle = Demand::oracle(&failure.oracle);
+            if account.has(&oracle) {
+                account.conclude(&oracle, false);
+            }
+            account.close(Skip::EarlierFailure);
+            let mut failed =
+                state.failed_checks.iter().skip_while(|one| one.signature != report.base.signature).cloned();
+            report.observed.statement = failed.next().and_then(|first| first.statement);
+            report.observed.further = failed.collect();
+        } else if state.is_beyond_repair() {
+            account.close(Skip::BeyondRepair);
+            account.waive();
+        } else {
+            // Nothing failed. The run passes if it has checked what it demands.
+            account.close(Skip::NotReached);
+            let unmet = account.unmet();
+            if !unmet.is_empty() {
+                report.base =
+                    report.base.turned(Outcome::Vacuous, format!("vacuous: {}", plan.scenario), unmet.join("; "));
+            }
         }
-
-        // Check the upper bounds in `happened`.
-        let exceeded =
-            self.parts.as_ref().map(|parts| state.tally.exceeded(&parts.injector.effects())).unwrap_or_default();
-        if !exceeded.is_empty() {
-            return report.turned(
-                Outcome::Safety,
-                format!("safety: `happened` of {}", plan.scenario),
-                exceeded.join("\n"),
-            );
-        }
-
-        // Nothing failed. The run passes if it tested what it claims.
-        let mut vacuous = self.idle(plan, &state);
-        if !plan.expect.may_idle {
-            vacuous.extend(too_late);
-        }
-        vacuous.extend(self.records.branches.unreached(report.events));
-        let reads = !plan.expect.result.is_empty() || !plan.expect.holds.is_empty();
-        if reads && !is_whole {
-            vacuous
-                .push("`result` and `holds` were not checked, because a step or workload did not finish".to_string());
-        }
-        if !vacuous.is_empty() {
-            let what = vacuous.join("; ");
-            return report.turned(Outcome::Vacuous, format!("vacuous: {}", plan.scenario), what);
-        }
+        report.observed.checks = account;
         report
     }
+}
 
-    /// The reasons why the run is vacuous: unmet claims, and rules, faults or oracles that did nothing.
-    fn idle(&self, plan: &Plan, state: &State) -> Vec<String> {
-        let regions_of = |table: &str| {
-            let of_table = state.model.tables().filter(|known| known.name == table).last();
-            of_table.map_or(1, |table| table.regions.len() as u32)
+/// An oracle's finding comes first. Next comes a failed expectation, or a timeout that is not exempt.
+fn take_failure(plan: &FullPlan, state: &State, report: &mut FullReport, ended: Ended) {
+    if let Some((failure, signature)) = state.failure() {
+        report.outcome = Outcome::Safety;
+        report.signature = signature.clone();
+        report.failure = Some(failure.clone());
+    } else if let Ended::Failed(Failed { outcome, cause, what }) = ended
+        && (outcome != Outcome::Liveness || !report.exempted.contains_key(LIVENESS))
+    {
+        let at_ms = Some(report.virtual_ms);
+        let oracle = match &cause {
+            Cause::Oracle(name, _) => name,
+            _ if outcome == Outcome::Liveness => LIVENESS,
+            _ => "",
         };
-        let injector = self.parts.as_ref().map(|parts| &parts.injector);
-        let unproved = self.parts.iter().flat_map(|parts| {
-            // A refusal proves that a disk was full. An upper bound counts only failed disk operations.
-            let mut effects = parts.injector.effects();
-            *effects.entry(Effect::DiskFull).or_default() += parts.clients.refused_as_full();
-            state.tally.unproved(&regions_of, &effects)
-        });
+        report.failure = Some(Failure { oracle: oracle.to_string(), what, at_ms, ..Failure::default() });
+        report.outcome = outcome;
+        report.signature = cause.signature(outcome, &plan.scenario);
+    }
+}
 
-        // On real processes, `disk_images` reads no disk.
-        let oracles = state.idle_oracles(plan.expect.may_idle).into_iter();
-        let oracles = oracles.filter(|oracle| self.real.is_none() || oracle != images::NAME);
-        let oracles = oracles.map(|oracle| format!("the oracle {oracle} checked nothing"));
-        if plan.expect.may_idle {
-            return unproved.chain(oracles).collect();
+/// Reports each claim of `happened`. One that is beyond its upper bound fails the run.
+fn settle_claims(plan: &FullPlan, parts: &Parts, state: &mut State, report: FullReport) -> FullReport {
+    let regions_of = |table: &str| {
+        let of_table = state.model.tables().filter(|known| known.name == table).last();
+        of_table.map_or(1, |table| table.regions.len() as u32)
+    };
+    // A refusal proves that a disk was full. An upper bound counts only failed disk operations.
+    let effects = parts.injector.effects();
+    let mut proofs = effects.clone();
+    *proofs.entry(Effect::DiskFull).or_default() += parts.clients.refused_as_full();
+
+    let signature = format!("safety: `happened` of {}", plan.scenario);
+    let mut exceeded = Vec::new();
+    for claim in &plan.expect.happened {
+        let demand = Demand::new(Kind::Claim, claim);
+        let excess = state.tally.excess(claim, &effects);
+        match state.tally.shortfall(claim, &regions_of, &proofs) {
+            Some(why) if excess.is_empty() => state.account.void(&demand, Skip::DidNotHappen, why),
+            _ => state.account.conclude(&demand, excess.is_empty()),
         }
+        if !excess.is_empty() {
+            state.failed_checks.push(FailedCheck { signature: signature.clone(), statement: Some(claim.to_string()) });
+        }
+        exceeded.extend(excess);
+    }
+    if exceeded.is_empty() {
+        report
+    } else {
+        report.map(|it| it.turned(Outcome::Safety, signature, exceeded.join("\n")))
+    }
+}
 
-        // Each rule must have fired, and each fault must have had an effect.
-        let met = plan.rules.iter().filter(|rule| state.struck(&rule.name) > 0);
-        let met: Vec<String> = met.map(|rule| rule_label(&rule.name)).collect();
-        let faults = injector.map(|injector| injector.idle(&plan.faults, &met)).into_iter().flatten();
-        state.idle_rules().into_iter().chain(unproved).chain(faults).chain(oracles).collect()
+/// Each rule must have fired in time, and each fault must have had an effect.
+fn settle_faults(plan: &FullPlan, parts: &Parts, state: &mut State, too_late: Vec<(String, String)>) {
+    // The injector counts effects by label.
+    let mut labels = Vec::new();
+    for rule in &plan.rules {
+        let (demand, fired) = (Demand::new(Kind::Rule, &rule.name), state.struck(&rule.name));
+        state.account.entry(&demand).checked = fired;
+        labels.extend((fired > 0).then(|| (rule_label(&rule.name), demand)));
+    }
+    let fired: Vec<String> = labels.iter().map(|(label, _)| label.clone()).collect();
+    for fault in &plan.faults {
+        let demand = Demand::new(Kind::Fault, fault.storm());
+        state.account.entry(&demand).checked = 1;
+        labels.push((fault.label().to_string(), demand));
+    }
+    for step in all_steps(&plan.steps).into_iter().filter(|step| fault_of(step).is_some()) {
+        labels.extend(step.demand().map(|demand| (step_label(step.id()), demand)));
+    }
+
+    for (label, why) in parts.injector.idle(&plan.faults, &fired) {
+        let demand = labels.iter().find(|(known, _)| *known == label).map(|(_, demand)| demand.clone());
+        let demand = demand.unwrap_or_else(|| {
+            // A branch has added the fault.
+            let added = Demand::new(Kind::Fault, label);
+            state.account.list(added.clone(), if plan.expect.may_idle { Need::Optional } else { Need::EachRun });
+            added
+        });
+        state.account.void(&demand, Skip::NoEffect, why);
+    }
+    for (skip, rules) in [(Skip::DidNotHappen, state.unfired_rules()), (Skip::TooLate, too_late)] {
+        rules.into_iter().for_each(|(name, why)| state.account.void(&Demand::new(Kind::Rule, name), skip, why));
     }
 }

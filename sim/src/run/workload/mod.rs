@@ -15,37 +15,43 @@ mod rows;
 mod script;
 mod transfer;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use engine::catalog::TableDef;
+use engine::error::Invalid;
 use engine::frontend::Output;
 use engine::{Error, Result};
 
+pub(super) use self::check::ask_again;
 use self::pace::Pace;
 use super::clients::{Clients, as_text};
 use super::hub::now;
 use crate::draw::Draws;
 use crate::oracle::{ClientOracle, Violation};
 use crate::outcome::Outcome;
-use crate::plan::PlannedWorkload;
+use crate::outcome::account::{Demand, Kind, Skip};
+use crate::outcome::cause::Cause;
+use crate::plan::FullPlannedWorkload;
 use crate::run::steps::{Beside, Failed, failed, has_timed_out};
-use crate::scenario::{Mix, WorkloadKind};
+use crate::scenario::{FullWorkloadKind, Mix};
 
 /// A statement that is not answered within this time ends the run.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// The errors for a table that does not exist yet, and for a view that is still being filled.
-const NOT_YET: [&str; 2] = ["unknown_table", "view_not_ready"];
+
 /// How often a client tries such a table or view again.
 const POLL: Duration = Duration::from_millis(50);
 
 /// Runs all clients of `workload` to their end. `before` counts the clients of the earlier workloads.
-pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, beside: &Beside) -> Result<(), Failed> {
+pub async fn run(clients: Clients, workload: FullPlannedWorkload, before: u64, beside: &Beside) -> Result<(), Failed> {
     if workload.kind.script().is_some() {
         beside.until_set_up().await;
     }
 
+    let demand = Demand::new(Kind::Workload, &workload.name);
+    let given_up = Arc::new(AtomicU64::new(0));
     let mut running = Vec::new();
     let count = workload.clients.len() as u64;
     let pace = workload.load_percent.map(|percent| Arc::new(Mutex::new(Pace::new(percent, count, workload.ops))));
@@ -59,6 +65,9 @@ pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, besid
             of: count,
             draws: Draws::new(*seed),
             pace: pace.clone(),
+            demand: demand.clone(),
+            given_up: given_up.clone(),
+            forbid: workload.forbid.clone(),
             sleep: workload.sleep.map(|sleep| sleep.duration()),
         };
         running.push(beside.spawn(client.run(workload.kind.clone(), ops)));
@@ -66,8 +75,17 @@ pub async fn run(clients: Clients, workload: PlannedWorkload, before: u64, besid
     for client in running {
         client.await.map_err(|err| Failed::new(Outcome::Harness, err.to_string()))??;
     }
+    let each = workload.kind.script().map_or(1, |script| script.statements.len() as u64);
+    let answered = (workload.ops * each).saturating_sub(given_up.load(Ordering::Relaxed));
+    clients.hub().state().account.entry(&demand).checked += answered;
+
     match &workload.kind {
-        WorkloadKind::Ddl { table } => ddl::end(&clients, &workload.name, table).await,
+        // It has not seen the loaded rows.
+        FullWorkloadKind::Check { .. } if !beside.is_set_up() => {
+            beside.until_set_up().await;
+            ask_again(&clients, &workload).await
+        }
+        FullWorkloadKind::Ddl { table } => ddl::end(&clients, &workload.name, table).await,
         _ => Ok(()),
     }
 }
@@ -96,23 +114,30 @@ struct Client {
     pace: Option<Arc<Mutex<Pace>>>,
     /// Its wait before each statement.
     sleep: Option<Duration>,
+    /// Its workload in the account of checks.
+    demand: Demand,
+    /// The statements of the workload that got no answer.
+    given_up: Arc<AtomicU64>,
+    /// The errors that it does not retry after its first answer.
+    forbid: Vec<String>,
 }
 
 impl Client {
-    async fn run(self, kind: WorkloadKind, ops: u64) -> Result<(), Failed> {
-        let script = kind.script();
+    async fn run(self, kind: FullWorkloadKind, ops: u64) -> Result<(), Failed> {
         match kind {
-            WorkloadKind::Mutate { table, mix, staleness } => mutate::run(self, &table, mix, staleness, ops).await,
-            WorkloadKind::Increment { table, column, rows } => increment::run(self, &table, &column, rows, ops).await,
-            WorkloadKind::Transfer { table, mix, staleness } => transfer::run(self, &table, mix, staleness, ops).await,
-            WorkloadKind::Produce { table, mix } => produce::run(self, &table, mix, ops).await,
-            WorkloadKind::Nexmark => nexmark::run(self, ops).await,
-            WorkloadKind::Metrics { table } => metrics::run(self, &table, ops).await,
-            WorkloadKind::Ddl { table } => ddl::run(self, &table, ops).await,
-            WorkloadKind::Check { query, staleness } => match script {
-                Some(script) => script::run(self, script, staleness, ops).await,
-                None => check::run(self, &query, staleness, ops).await,
-            },
+            FullWorkloadKind::Mutate { table, mix, staleness } => mutate::run(self, &table, mix, staleness, ops).await,
+            FullWorkloadKind::Increment { table, column, rows } => {
+                increment::run(self, &table, &column, rows, ops).await
+            }
+            FullWorkloadKind::Transfer { table, mix, staleness } => {
+                transfer::run(self, &table, mix, staleness, ops).await
+            }
+            FullWorkloadKind::Produce { table, mix } => produce::run(self, &table, mix, ops).await,
+            FullWorkloadKind::Nexmark => nexmark::run(self, ops).await,
+            FullWorkloadKind::Metrics { table } => metrics::run(self, &table, ops).await,
+            FullWorkloadKind::Ddl { table } => ddl::run(self, &table, ops).await,
+            FullWorkloadKind::Check { query, staleness } => check::run(self, &query, staleness, ops).await,
+            FullWorkloadKind::Script { sql, staleness } => script::run(self, &sql, staleness, ops).await,
         }
     }
 
@@ -198,7 +223,33 @@ impl Client {
 
     /// Whether it continues without an answer. Only a client with a deadline of its own does.
     fn gives_up<T>(&self, answer: &Result<T>) -> bool {
-        answer.as_ref().is_err_and(has_timed_out) && self.clients.deadline(&self.name).is_some()
+        let gives_up = answer.as_ref().is_err_and(has_timed_out) && self.clients.deadline(&self.name).is_some();
+        if gives_up {
+            self.given_up.fetch_add(1, Ordering::Relaxed);
+            self.clients.hub().account(&self.demand, Err(Skip::NoAnswer));
+        }
+        gives_up
+    }
+
+    /// Whether `err` only says that a table does not exist or a view is being filled. If so, it waits for the next try.
+    async fn retries(&self, op: u64, sql: &str, err: &Error) -> Result<bool, Failed> {
+        let skip = match err {
+            _ if err.code() == Invalid::UnknownTable.code() => Skip::UnknownTable,
+            _ if err.code() == Invalid::ViewNotReady.code() => Skip::ViewNotReady,
+            _ => return Ok(false),
+        };
+        // The first operation waits for the steps to create what it reads.
+        if op > 1 {
+            if self.forbid.iter().any(|code| code == err.code()) {
+                let failed =
+                    self.wrong(op, "a workload got an error that it forbids", vec![sql.to_string(), err.to_string()]);
+                self.clients.hub().blame(&failed, sql);
+                return Err(failed);
+            }
+            self.clients.hub().account(&self.demand, Err(skip));
+        }
+        madsim::time::sleep(POLL).await;
+        Ok(true)
     }
 
     /// As [`Client::insert`], within its deadline. False: it gave up.
@@ -232,11 +283,18 @@ impl Client {
     /// An answer is wrong, which ends the run now. The signature is the same for every client and seed.
     fn wrong(&self, op: u64, signature: &str, mut evidence: Vec<String>) -> Failed {
         evidence.insert(0, format!("client {}, statement {op}", self.name));
-        let what = format!("{signature}: {}", evidence.join("; "));
-        let (oracle, signature) = (ClientOracle::NAME, signature.to_string());
-        self.clients.fail_on(Err(Violation { oracle, signature, evidence }));
-        Failed::new(Outcome::Safety, what)
+        wrong(&self.clients, &self.demand, signature, evidence)
     }
+}
+
+/// Fails the workload's `demand`, as a finding of the oracle `clients`.
+fn wrong(clients: &Clients, demand: &Demand, signature: &str, evidence: Vec<String>) -> Failed {
+    let what = format!("{signature}: {}", evidence.join("; "));
+    let (oracle, signature) = (ClientOracle::NAME, signature.to_string());
+    let cause = Cause::Oracle(oracle.to_string(), signature.clone());
+    clients.hub().conclude(demand, false);
+    clients.fail_on(Err(Violation { oracle, signature, evidence }));
+    Failed { outcome: Outcome::Safety, cause, what }
 }
 
 /// A mistake in the scenario, such as a table that does not suit the workload.

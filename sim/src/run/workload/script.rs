@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::frontend::Output;
 
-use super::{Client, NOT_YET, POLL, unfit};
+use super::{Client, unfit};
 use crate::run::refusal::Before;
 use crate::run::script::literal;
 use crate::run::steps::Failed;
@@ -16,7 +16,9 @@ use crate::scenario::script::{Parameter, Script};
 const VALUES_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the script `ops` times.
-pub(super) async fn run(client: Client, script: Script, staleness: Option<Period>, ops: u64) -> Result<(), Failed> {
+pub(super) async fn run(client: Client, sql: &str, staleness: Option<Period>, ops: u64) -> Result<(), Failed> {
+    let script =
+        Script::parse(sql).map_err(|(_, message)| unfit(format!("the script of {}: {message}", client.name)))?;
     let mut columns = BTreeMap::new();
     for (_, parameter) in script.parameters.values() {
         if let Parameter::Column(query) = parameter {
@@ -73,7 +75,7 @@ async fn execute(client: &Client, op: u64, sql: &str) -> Result<Option<Output>, 
         match client.clients.execute(&client.name, sql, client.within()).await {
             output if client.gives_up(&output) => return Ok(None),
             Ok(output) => return Ok(Some(output)),
-            Err(err) if NOT_YET.contains(&err.code()) => madsim::time::sleep(POLL).await,
+            Err(err) if client.retries(op, sql, &err).await? => {}
             Err(err) => {
                 let what = format!("client {}, statement {op}: {sql}: {err}", client.name);
                 return Err(before.failure(&client.clients, sql, &err, what));

@@ -8,7 +8,7 @@ use crate::scenario::dry_run::Task;
 use crate::scenario::language::WORKLOADS;
 use crate::scenario::position::among;
 use crate::scenario::target::Target;
-use crate::scenario::{Mix, Step, Workload, WorkloadKind};
+use crate::scenario::{FullStep, FullWorkload, FullWorkloadKind, Mix};
 
 /// The keys that only some kinds of workload take: the key, whether they need it, and those kinds.
 const OF_KINDS: &[(&str, bool, &[&str])] = &[
@@ -21,7 +21,7 @@ const OF_KINDS: &[(&str, bool, &[&str])] = &[
 ];
 
 impl Decoder<'_> {
-    pub(super) fn workload(&mut self, raw: &Node, number: usize) -> Option<Workload> {
+    pub(super) fn workload(&mut self, raw: &Node, number: usize) -> Option<FullWorkload> {
         let name = self.unique("workload", raw, number);
         let kind: &str = &match (raw.has("kind"), raw.has("sql")) {
             (true, false) => raw.get::<String>("kind")?,
@@ -40,6 +40,13 @@ impl Decoder<'_> {
                 (false, true) => wrong(format!("`{key}` cannot be used with kind = \"{kind}\"")),
                 (false, false) => {}
             }
+        }
+
+        if raw.has("forbid") && !matches!(kind, "check" | "sql") {
+            self.source.wrong(
+                raw.at("forbid"),
+                format!("`forbid` cannot be used with kind = \"{kind}\", which retries no error"),
+            );
         }
 
         let table: Option<String> = raw.get("table");
@@ -70,16 +77,16 @@ impl Decoder<'_> {
             let problem = format!("there is a workload of kind \"{kind}\"{on} already; give it more clients");
             self.source.wrong(raw.at(if raw.has("table") { "table" } else { "kind" }), problem);
         }
-        let fields = with(raw.table(&["clients", "ops", "load_percent", "sleep", "data"]), "name", name);
+        let fields = with(raw.table(&["clients", "ops", "load_percent", "sleep", "data", "forbid"]), "name", name);
         let kind = match raw.child("sql") {
-            Some(sql) => with(Table::new(), "check", with(of_kind, "query", self.script(sql)?)),
+            Some(sql) => with(Table::new(), "script", with(of_kind, "sql", self.script(sql)?)),
             None => with(Table::new(), kind, of_kind),
         };
         self.build(raw, with(fields, "kind", kind))
     }
 
-    pub(super) fn clients(&mut self, clients: &[Node], steps: &[Step], workloads: &[Workload]) {
-        use WorkloadKind::{Ddl, Metrics, Nexmark, Produce};
+    pub(super) fn clients(&mut self, clients: &[Node], steps: &[FullStep], workloads: &[FullWorkload]) {
+        use FullWorkloadKind::{Ddl, Metrics, Nexmark, Produce};
         // A step or a workload with a mistake is missing, and so is its client.
         let names = self.source.is_right().then(|| names(steps, workloads));
         for raw in clients {

@@ -93,9 +93,30 @@ impl Decoder<'_> {
             self.source.wrong(span.clone(), one_of("the name of a rule", rule, &rules));
         }
         match &happened.claim {
-            Claim::Event(condition) => self.speaks_of_events(span, condition),
+            Claim::Event(condition) => {
+                if happened.at_least == 0 {
+                    self.check_bound(span.clone(), condition);
+                }
+                self.speaks_of_events(span, condition);
+            }
             Claim::Lost(_, regions) | Claim::LeaderChanged(regions) => self.speaks_of_regions(span, regions),
             Claim::Effect(_) => {}
+        }
+    }
+
+    /// An upper bound holds in every run if its filter matches nothing. So the filter must name things that exist.
+    fn check_bound(&mut self, span: Range<usize>, condition: &Condition) {
+        if let Some(node) = condition.node.filter(|node| *node > self.cluster.nodes) {
+            self.source.wrong(span.clone(), format!("expected a node up to n{}, found n{node}", self.cluster.nodes));
+        }
+        for (field, test) in &condition.fields {
+            match (field.as_str(), test) {
+                ("view", Test::Text(name)) if !name.starts_with("__") => self.speaks_of_fill(span.clone(), name),
+                ("view" | "index" | "table" | "source", Test::Text(name)) => {
+                    self.names.awaited.push((span.clone(), name.clone()))
+                }
+                _ => {}
+            }
         }
     }
 

@@ -1,6 +1,5 @@
 //! Rules: what they wait for and what they count by.
 
-use engine::event::Event;
 use toml::Value;
 
 use super::{Decoder, Node};
@@ -11,7 +10,7 @@ use crate::scenario::period::Period;
 use crate::scenario::position::among;
 use crate::scenario::sending::Sending;
 use crate::scenario::target::Target;
-use crate::scenario::{Action, DrawnRule, Each, Rule, Trigger};
+use crate::scenario::{DrawnRule, Each, FullAction, Rule, Trigger};
 
 impl Decoder<'_> {
     pub(super) fn rule(&mut self, raw: &Node, number: usize) -> Option<DrawnRule> {
@@ -54,8 +53,8 @@ impl Decoder<'_> {
         let action = self.action(step);
         self.in_rule = false;
         match action? {
-            Action::Fault(fault) => Some(fault),
-            Action::Sql(statement) => Some(Fault::Sql(statement.sql)),
+            FullAction::Fault(fault) => Some(fault),
+            FullAction::Sql(statement) => Some(Fault::Sql(statement.sql)),
             _ => {
                 let verbs = verb_names().join(", ");
                 self.refuse(step.span(), format!("expected `sql` or a fault ({verbs}): a rule cannot have other steps"))
@@ -135,7 +134,7 @@ impl Decoder<'_> {
 }
 
 fn fields_of(event: &str) -> Vec<&'static str> {
-    let fields = Event::SCHEMA.iter().filter(|(name, _)| *name == event).flat_map(|(_, fields)| *fields);
+    let fields = engine::event::SCHEMA.iter().filter(|(name, _)| *name == event).flat_map(|(_, fields)| *fields);
     fields.map(|(name, _)| *name).collect()
 }
 

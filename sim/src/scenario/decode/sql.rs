@@ -7,7 +7,7 @@ use crate::scenario::dry_run::Task;
 use crate::scenario::folders::data_file;
 use crate::scenario::position::{beside, opening};
 use crate::scenario::script::{Parameter, Script};
-use crate::scenario::{Action, SCENARIO_BYTES_MAX, Statement, Step, data, read_text, sql_text};
+use crate::scenario::{FullAction, FullStep, SCENARIO_BYTES_MAX, Statement, data, read_text, sql_text};
 use crate::statement::{Kind, kind, parse};
 use crate::text::near;
 
@@ -29,44 +29,81 @@ impl Sql {
 
 impl Decoder<'_> {
     /// A step for each statement of the scenario's `sql`.
-    pub(super) fn sql_steps(&mut self, parts: &[Node]) -> Vec<Step> {
+    pub(super) fn sql_steps(&mut self, parts: &[Node]) -> Vec<FullStep> {
         let mut steps = Vec::new();
         for part in parts {
-            let found = self.steps_of(part);
+            let found = self.steps_of(part, None);
             self.has_wrong_sql |= found.is_none();
             steps.extend(found.into_iter().flatten());
         }
         steps
     }
 
-    fn steps_of(&mut self, part: &Node) -> Option<Vec<Step>> {
+    /// Whether the `sql` of a step is a file or several statements. A step that accepts an error sends its text as it is.
+    pub(super) fn is_many(&self, step: &Node, sql: &Node) -> bool {
+        let is_several = || sql_text::statements(sql.text()).is_ok_and(|all| all.len() > 1);
+        is_file(sql.text()) || !step.has("error") && !step.has("one_of") && sql.text().contains(';') && is_several()
+    }
+
+    /// A step for each statement in the `sql` of `step`.
+    pub(super) fn many_statements(&mut self, step: &Node, sql: &Node) -> Option<Vec<FullStep>> {
+        self.verb(step)?;
+        if step.has("start") {
+            return self.refuse(step.at("start"), "`start` needs one statement that is written in its step");
+        }
+        let steps = self.steps_of(sql, Some(step));
+        self.has_wrong_sql |= steps.is_none();
+        let is_one = matches!(steps.as_deref()?, [FullStep { action: FullAction::Sql(_), .. }]);
+        match ["rows", "returns", "error", "one_of"].into_iter().find(|key| step.has(key) && !is_one) {
+            Some(key) => self.refuse(step.at(key), format!("`{key}` needs one statement; give that one its own step")),
+            None => steps,
+        }
+    }
+
+    /// The keys of `step` apply to each statement.
+    fn steps_of(&mut self, part: &Node, step: Option<&Node>) -> Option<Vec<FullStep>> {
         let sql = self.sql(part)?;
+        if is_dump(&sql.text) {
+            let message = "this is output of pg_dump, and dumps are not read. \"From a PostgreSQL dump\" in engine/docs/sql.md lists the edits";
+            return self.refuse(sql.at(0), message);
+        }
         let statements = match sql_text::statements(&sql.text) {
             Ok(statements) if statements.is_empty() => return self.refuse(sql.at(0), "expected a statement"),
             Ok(statements) => statements,
             Err((offset, message)) => return self.refuse(sql.at(offset), message),
         };
-        let step = |span: Range<usize>| {
+        let of_span = |span: Range<usize>| {
             let statement = part.excerpt(sql.at(span.start), &sql.text[span]);
-            Some(Step { line: self.source.line(statement.span().start), action: self.action_of(&statement)? })
+            Some(FullStep {
+                line: self.source.place(statement.span().start, &self.sql_files),
+                action: self.action_of(&statement, step)?,
+            })
         };
-        Some(statements.into_iter().filter_map(step).collect())
+        Some(statements.into_iter().filter_map(of_span).collect())
     }
 
-    fn action_of(&mut self, sql: &Node) -> Option<Action> {
+    fn action_of(&mut self, sql: &Node, step: Option<&Node>) -> Option<FullAction> {
         if !copy::is_copy(sql.text()) {
+            if let Some(step) = step {
+                return self.statement(step, sql).map(FullAction::Sql);
+            }
             self.parse_sql(sql, &[]);
             let statement = Statement { sql: sql.text().to_string(), unknown: self.unknown, ..Statement::default() };
             self.tasks.push((sql.span(), Task::Sql(statement.clone())));
-            return Some(Action::Sql(statement));
+            return Some(FullAction::Sql(statement));
         }
 
-        let load = self.source.take(sql.span(), copy::load(sql.text(), self.unknown_of_loads()))?;
+        let unknown = step.filter(|step| step.has("unknown")).and_then(|step| step.get("unknown"));
+        let mut load =
+            self.source.take(sql.span(), copy::load(sql.text(), unknown.unwrap_or(self.unknown_of_loads())))?;
+        if let Some(step) = step {
+            (load.client, load.within) = (step.get("client"), step.get("within"));
+        }
         self.speaks_of(sql.span(), &load.table);
         let file = relative(&load.file).and_then(|file| data::inspect(self.directory, file, load.dialect.format));
         self.source.take(sql.span(), file)?;
         self.tasks.push((sql.span(), Task::Load(load.clone())));
-        Some(Action::Load(load))
+        Some(FullAction::Load(load))
     }
 
     /// Checks the script of a workload, and returns its text.
@@ -90,13 +127,10 @@ impl Decoder<'_> {
                 Some(kind) if !kind.is_write() && !matches!(kind, Kind::Query | Kind::Flush) => {
                     self.source.wrong(at, "expected SELECT, INSERT, UPDATE, DELETE or FLUSH in a workload");
                 }
-                Some(_) if script.is_fixed_query() => {
-                    let message =
-                        "expected a parameter, a write or a second statement; kind = \"check\" repeats one query";
-                    self.source.wrong(at, message);
+
+                Some(Kind::Insert) if script.draws_from_a_column(statement) => {
+                    self.tasks.push((at, Task::WithNulls(example)))
                 }
-                // The table may refuse the example's NULL.
-                Some(Kind::Insert) if script.draws_from_a_column(statement) => {}
                 Some(_) => self.tasks.push((at, Task::Anytime(example))),
             }
         }
@@ -106,8 +140,7 @@ impl Decoder<'_> {
     /// The text of `raw`, or of the file that it names.
     fn sql(&mut self, raw: &Node) -> Option<Sql> {
         let text = raw.text();
-        let is_file = text.to_lowercase().ends_with(".sql") && !text.contains(['\n', ';']) && parse(text).is_none();
-        if is_file {
+        if is_file(text) {
             return self.sql_file(raw);
         }
 
@@ -138,4 +171,16 @@ impl Decoder<'_> {
         self.sql_files.push(file.to_string());
         Some(Sql { text, lines: vec![(0, start)] })
     }
+}
+
+fn is_file(text: &str) -> bool {
+    text.to_lowercase().ends_with(".sql") && !text.contains(['\n', ';']) && parse(text).is_none()
+}
+
+/// Whether the text still has the preamble of `pg_dump`, or a table's rows as that program writes them.
+fn is_dump(text: &str) -> bool {
+    text.lines().any(|line| {
+        line.starts_with("SELECT pg_catalog.set_config(")
+            || line.starts_with("COPY ") && line.trim_end().ends_with(" FROM stdin;")
+    })
 }

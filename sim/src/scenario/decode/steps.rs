@@ -6,37 +6,39 @@ use crate::scenario::dry_run::Task;
 use crate::scenario::language::step::verbs_with;
 use crate::scenario::position::{among, one_of};
 use crate::scenario::synonyms::meant;
-use crate::scenario::{Action, Statement, Step, Unknown, Until, Wait, rule_sql};
+use crate::scenario::{FullAction, FullStep, Statement, Unknown, Until, Wait, rule_sql};
 
 /// Up to so many tasks, a dry run replays the steps of a `repeat` twice. Nested ones would double without end.
 const REPLAYED_TWICE_MAX: usize = 10_000;
 
 impl Decoder<'_> {
     /// The steps must join what they start, and nothing else. `hint` ends the error for a missing join.
-    pub(super) fn steps(&mut self, raw: &[Node], hint: &str) -> Vec<Step> {
+    pub(super) fn steps(&mut self, raw: &[Node], hint: &str) -> Vec<FullStep> {
         let before = std::mem::take(&mut self.started);
-        let step = |raw: &Node| Some(Step { line: self.source.line(raw.span().start), action: self.action(raw)? });
-        let steps = raw.iter().filter_map(step).collect();
+        let mut steps = Vec::new();
+        for step in raw {
+            match step.child("sql").filter(|sql| self.is_many(step, sql)) {
+                Some(sql) => steps.extend(self.many_statements(step, sql).into_iter().flatten()),
+                None => steps
+                    .extend(self.action(step).map(|action| FullStep::at(self.source.line(step.span().start), action))),
+            }
+        }
         for (name, span) in std::mem::replace(&mut self.started, before) {
             self.source.wrong(span, format!("expected a later step `join = \"{name}\"`{hint}"));
         }
         steps
     }
 
-    /// The index and the name of each `measure` step. `first` is the index of the first of `steps`.
-    pub(super) fn phases(&mut self, steps: &[Node], first: usize) -> Vec<(usize, String)> {
-        let mut phases: Vec<(usize, String)> = Vec::new();
-        for (at, verb) in steps.iter().enumerate().filter_map(|(at, step)| Some((at, step.child("measure")?))) {
-            let name = verb.text().trim();
-            if name.is_empty() || name.contains(char::is_control) || phases.iter().any(|(_, other)| other == name) {
-                self.source.wrong(verb.span(), "expected a name of one line that no other phase has");
-            }
-            phases.push((first + at, name.to_string()));
+    /// The name of a `measure` step.
+    fn phase(&mut self, verb: &Node) -> String {
+        let name = verb.text().trim();
+        if name.is_empty() || name.contains(char::is_control) || !self.taken.insert(format!("phase {name}")) {
+            self.source.wrong(verb.span(), "expected a name of one line that no other phase has");
         }
-        phases
+        name.to_string()
     }
 
-    pub(super) fn action(&mut self, step: &Node) -> Option<Action> {
+    pub(super) fn action(&mut self, step: &Node) -> Option<FullAction> {
         let verb = self.verb(step)?;
         if let Some(name) = step.child("start").filter(|_| verb.key.modifiers.contains(&"start"))
             && self.started.insert(name.text().to_string(), name.span()).is_some()
@@ -44,25 +46,25 @@ impl Decoder<'_> {
             self.source.wrong(name.span(), format!("\"{}\" is already running; join it first", name.text()));
         }
         match verb.key.name {
-            "sql" => self.statement(step, verb).map(Action::Sql),
-            "load" => self.load(step, verb).map(Action::Load),
-            "produce" => self.produce(verb).map(Action::Produce),
-            "join" => Some(Action::Join(self.join(verb))),
-            "wait" => self.wait(verb).map(Action::Wait),
+            "sql" => self.statement(step, verb).map(FullAction::Sql),
+            "load" => self.load(step, verb).map(FullAction::Load),
+            "produce" => self.produce(verb).map(FullAction::Produce),
+            "join" => Some(FullAction::Join(self.join(verb))),
+            "wait" => self.wait(verb).map(FullAction::Wait),
             "check" => {
                 self.query(verb);
-                self.decoded(verb).map(Action::Check)
+                self.decoded(verb).map(FullAction::Check)
             }
-            "sleep" => self.decoded(verb).map(Action::Sleep),
-            "measure" => Some(Action::Sleep(crate::scenario::period::Period::ms(1))),
-            "ending" => self.decoded(verb).map(Action::Ending),
+            "sleep" => self.decoded(verb).map(FullAction::Sleep),
+            "measure" => Some(FullAction::Measure(self.phase(verb))),
+            "ending" => self.decoded(verb).map(FullAction::Ending),
             "repeat" => self.repeat(step),
-            _ => self.fault(step, verb).map(Action::Fault),
+            _ => self.fault(step, verb).map(FullAction::Fault),
         }
     }
 
     /// The one verb of a step. All other keys must be its modifiers.
-    fn verb<'a>(&mut self, step: &'a Node) -> Option<&'a Node> {
+    pub(super) fn verb<'a>(&mut self, step: &'a Node) -> Option<&'a Node> {
         let is_verb = |name: &str| verbs_with(step.key.keys(), name).is_empty();
         let (mut verbs, modifiers): (Vec<&Node>, _) = step.children.iter().partition(|child| is_verb(child.key.name));
         verbs.sort_by_key(|verb| verb.span().start);
@@ -92,7 +94,7 @@ impl Decoder<'_> {
         Some(verb)
     }
 
-    fn statement(&mut self, step: &Node, sql: &Node) -> Option<Statement> {
+    pub(super) fn statement(&mut self, step: &Node, sql: &Node) -> Option<Statement> {
         if sql.text().trim().is_empty() {
             self.source.wrong(sql.span(), "expected a statement");
         }
@@ -112,6 +114,7 @@ impl Decoder<'_> {
 
         let mut sent: Statement =
             self.build(step, step.table(&["sql", "client", "node", "within", "unknown", "start"]))?;
+        sent.sql = sql.text().to_string();
         let can_inherit = !(step.has("node") && self.unknown == Unknown::Retry);
         if can_inherit && !step.has("unknown") {
             sent.unknown = self.unknown;
@@ -150,14 +153,14 @@ impl Decoder<'_> {
         name.text().to_string()
     }
 
-    fn repeat(&mut self, step: &Node) -> Option<Action> {
+    fn repeat(&mut self, step: &Node) -> Option<FullAction> {
         let times = step.get("repeat")?;
         if !step.has("steps") {
             return self.refuse(step.at("repeat"), "expected `steps = [{ .. }, ..]`: the steps to repeat");
         }
         let first_task = self.tasks.len();
         let steps = self.steps(step.items("steps"), " in the same `repeat`");
-        if steps.iter().any(|step| matches!(step.action, Action::Ending(_))) {
+        if steps.iter().any(|step| matches!(step.action, FullAction::Ending(_))) {
             return self
                 .refuse(step.at("repeat"), "an `ending` cannot be inside `repeat`: it runs after all other steps");
         }
@@ -167,7 +170,7 @@ impl Decoder<'_> {
         if times > 1 && self.tasks.len() <= REPLAYED_TWICE_MAX {
             self.tasks.extend_from_within(first_task..);
         }
-        Some(Action::Repeat { times, steps })
+        Some(FullAction::Repeat { times, steps })
     }
 
     fn wait(&mut self, raw: &Node) -> Option<Wait> {

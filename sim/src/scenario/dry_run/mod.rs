@@ -15,7 +15,7 @@ use engine::Error;
 use engine::sql::{self, Planner};
 
 use super::answer::{Answer, check_types};
-use super::{Cluster, Load, Statement, Unknown, data, job};
+use super::{FullCluster, Load, Statement, Unknown, data, job};
 use catalog::{Catalog, Effect, Limits};
 
 /// The planner recurses over a statement, and the engine's limit on its depth assumes this much stack.
@@ -33,6 +33,8 @@ pub(super) enum Task {
     Query(String),
     /// A statement of a rule or a workload, which may run at any time.
     Anytime(String),
+    /// The same, for an INSERT in which NULL stands for the values that only a run knows.
+    WithNulls(String),
     /// A workload creates, changes and drops tables whose names begin with this.
     Churn(String),
 }
@@ -51,7 +53,7 @@ impl DryRun {
         DryRun { directory: directory.to_path_buf(), checked: Vec::new() }
     }
 
-    pub(super) fn check(&mut self, tasks: Vec<Task>, cluster: &Cluster) -> Findings {
+    pub(super) fn check(&mut self, tasks: Vec<Task>, cluster: &FullCluster) -> Findings {
         // A step may raise a small limit later.
         let query_memory_bytes = cluster.options.query_memory_bytes.max(super::default_options().query_memory_bytes);
         let limits = Limits { regions: cluster.options.table_regions, replicas: cluster.nodes, query_memory_bytes };
@@ -92,7 +94,7 @@ fn replay(tasks: &[Task], limits: Limits, directory: &Path) -> Findings {
                 replay.findings.extend(replay.started.remove(name));
                 continue;
             }
-            Task::Anytime(_) | Task::Churn(_) => continue,
+            Task::Anytime(_) | Task::Churn(_) | Task::WithNulls(_) => continue,
         };
         match (checked, start) {
             (Ok(()), _) => {}
@@ -102,9 +104,10 @@ fn replay(tasks: &[Task], limits: Limits, directory: &Path) -> Findings {
     }
     // Where tables were only added, a statement that the last catalog refuses is refused at any time.
     for (at, task) in tasks.iter().enumerate().filter(|_| replay.catalog.has_only_grown()) {
-        if let Task::Anytime(text) = task
+        if let Task::Anytime(text) | Task::WithNulls(text) = task
             && let Err(err) =
                 sql::parse(&job::with_id(text, |_| 1)).and_then(|statement| replay.catalog.plan(&statement))
+            && !(matches!(task, Task::WithNulls(_)) && err.code() == engine::error::Invalid::NotNull.code())
         {
             replay.findings.insert(at, refused(&err));
         }

@@ -98,7 +98,7 @@ pub(super) fn verb() -> Key {
     table("disk", "Makes disk operations fail, stall or damage data.", vec![
         target("node", "The nodes whose disks are affected.").required(""),
         word("files", is::<FileClass>, FileClass::WORDS, "The class of files that is affected.").or("any"),
-        word("op", is::<DiskOp>, DiskOp::WORDS, "The operation that is affected.").required("the disk operation"),
+        word("op", is::<DiskOp>, DiskOp::WORDS, "The operation that is affected.").or("any"),
         count("nth", 1, MANY, "The first matching operation that is affected.").or(1),
         count("times", 1, MANY, "The number of operations that are affected. Default: all, until the fault ends."),
         word("effect", is::<DiskEffect>, DiskEffect::WORDS, "What happens to an affected operation.").required(""),

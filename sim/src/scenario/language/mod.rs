@@ -6,7 +6,6 @@ pub(super) mod step;
 
 use std::sync::LazyLock;
 
-use engine::event::Event;
 use seedbed_world::image::SECTOR_BYTES_MAX;
 use serde_json::json;
 
@@ -21,7 +20,7 @@ use super::position::among;
 use super::progress::FillDetail;
 use super::raw::{Key, Shape};
 use super::target::{Target, table_name};
-use super::{Each, Scenario};
+use super::{Each, FullScenario};
 use crate::oracle::NAMES;
 
 /// The largest seed that is exact in JSON and in spreadsheets.
@@ -50,7 +49,7 @@ pub(super) static SCENARIO: LazyLock<Key> = LazyLock::new(|| {
         list("seeds", "Pinned seeds. They run every time, and each may have a story snapshot.", seed)
             .with("uniqueItems", true),
         time("budget", "The virtual time after which the run fails with `liveness`.")
-            .or(Scenario::USUAL_BUDGET.to_string()),
+            .or(FullScenario::USUAL_BUDGET.to_string()),
         cluster(),
         step::steps("step", "The steps, in order. Each has one action and waits for the step before it."),
         list("on", "Rules. Each injects a fault or sends a statement when its trigger occurs.", rule()),
@@ -63,7 +62,7 @@ pub(super) static SCENARIO: LazyLock<Key> = LazyLock::new(|| {
 #[rustfmt::skip]
 fn cluster() -> Key {
     table("cluster", "The nodes and their disks.", vec![
-        count("nodes", 1, 99, "The number of nodes, at most 99.").or(Scenario::USUAL_NODES),
+        count("nodes", 1, 99, "The number of nodes, at most 99.").or(FullScenario::USUAL_NODES),
         flag("server_defaults", "Starts from the real server's timers and sizes, and not from the simulator's smaller ones."),
         table("options", "The engine's options, for every node.", Vec::new()).open(),
         table("disks", "The size and the speed of each node's disk.", vec![
@@ -105,7 +104,7 @@ fn cluster() -> Key {
 /// Its undeclared keys are fields of the rule's event.
 #[rustfmt::skip]
 fn rule() -> Key {
-    let events: Vec<&str> = Event::SCHEMA.iter().map(|(name, _)| *name).collect();
+    let events: Vec<&str> = engine::event::SCHEMA.iter().map(|(name, _)| *name).collect();
     let when = |name, help| word(name, is::<When>, When::WORDS, help).required("before or after");
     let axis = json!({ "type": "string", "pattern": "^\\$" });
     let range = list("", "", count("", 1, i64::MAX, "An end of the range.")).with("minItems", 2).with("maxItems", 2);
@@ -166,6 +165,8 @@ fn workload() -> Key {
         time("sleep", "How long a client waits before each statement. Default: none."),
         text("data", "The name that seeds the workload's statements. Default: the scenario's name."),
         table("mix", "For `mutate`, `transfer` and `produce`: the weight of each kind of statement.", weights.into()),
+        list("forbid", "For `check` and `sql`: errors that fail the run after a client's first answer. Otherwise the client \
+            retries them, and the summary counts them.", word("", is_retried, RETRIED, "")),
         time("staleness", "For `mutate`, `transfer`, `check` and `sql`: reads may be this old, and may go to any replica. \
             Default: none."),
     ])
@@ -214,4 +215,11 @@ fn expect() -> Key {
         word("outcome", |name| among("an outcome", name, OUTCOMES), OUTCOMES,
             "How the run must end. Any value but `pass` tests that a failure is detected.").or("pass"),
     ])
+}
+
+/// The errors that the clients of `check` and `sql` retry.
+const RETRIED: &[&str] = &["unknown_table", "view_not_ready"];
+
+fn is_retried(code: &str) -> Result<(), String> {
+    super::position::among("an error that clients retry", code, RETRIED).map(drop)
 }

@@ -46,7 +46,8 @@ pub(super) fn steps(name: &'static str, help: &str) -> Key {
 #[rustfmt::skip]
 fn verbs() -> Vec<Key> {
     vec![
-        text("sql", "Runs one SQL statement. It must succeed, unless `error` or `one_of` says otherwise.")
+        text("sql", "Runs a statement, several with semicolons between them, or a `.sql` file. Each must succeed, \
+            unless `error` or `one_of` says otherwise.")
             .beside(&["error", "rows", "returns", "one_of", "client", "node", "within", "unknown", "start"]),
         load().beside(&["client", "within", "unknown", "start"]),
         table("produce", "Appends messages to a topic, as one record batch in each partition. It takes no virtual \

@@ -10,8 +10,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use self::old::OldSim;
-use super::batch::{Recording, Snapshots, Sweep};
-use super::case::{Case, Keeper};
+use super::batch::{FullSweep, Recording, Snapshots};
+use super::case::{FullCase, Keeper};
 use super::failed::Failed;
 use super::judge::judge_only;
 use super::mode::Mode;
@@ -20,36 +20,35 @@ use crate::draw::Draws;
 use crate::outcome::Outcome;
 use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
-use crate::plan::Plan;
-use crate::plan::tolerance::{damages_disks, has_fill, is_inconclusive};
+use crate::plan::FullPlan;
 use crate::report::snapshot::Kind;
 use crate::report::summary::Done;
 
 /// The parts of a plan that cannot be handed over to another release.
-pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
+pub(super) fn obstacles(plan: &FullPlan) -> Vec<&'static str> {
     let parts = [
-        (!has_fill(plan), "no fill"),
+        (!plan.has_fill(), "no fill"),
         (!plan.workloads.is_empty(), "a workload"),
         (plan.cluster.kafka.is_some(), "kafka"),
         (plan.cluster.store.is_some(), "a store"),
         (!plan.spares().is_empty(), "add_node"),
-        (damages_disks(plan), "a fault that destroys durable data"),
+        (plan.damages_disks(), "a fault that destroys durable data"),
         (plan.expect.outcome != Outcome::Pass, "an expected failure"),
     ];
     parts.into_iter().filter_map(|(has, name)| has.then_some(name)).collect()
 }
 
-impl Sweep<'_> {
+impl FullSweep<'_> {
     /// Runs both halves of a seed. The error says that the files of a failure could not be written.
     pub(super) fn run_upgrade(
         &self,
-        case: Case<'_>,
+        case: FullCase<'_>,
         old: &OldSim,
         keeper: &Keeper,
         stop: &AtomicBool,
     ) -> (Done<FullReport>, Result<(), String>) {
-        let replay = Mode::Upgrade(old.clone()).command(self.project.argument(&case.scenario), case.plan.seed);
-        let mut case = Case { variant: Some("upgrade".to_string()), snapshots: Snapshots::Ignore, ..case };
+        let replay = Mode::Upgrade(old.clone()).command(self.project.selector(&case.scenario), case.plan.seed);
+        let mut case = FullCase { variant: Some("upgrade".to_string()), snapshots: Snapshots::Ignore, ..case };
         let scratch = tempfile::tempdir_in(absolute(&self.directory.path));
         let begun = scratch.as_ref().map_err(ToString::to_string);
         let report = match begun.and_then(|scratch| self.first_half(&case, old, scratch.path(), stop)) {
@@ -58,8 +57,8 @@ impl Sweep<'_> {
             }
             Ok(Some(rest)) => {
                 case.plan = rest;
-                let report = check(&case, self.run_case_full(&case, &Recording::default(), stop));
-                let (done, kept) = self.conclude_full(&case, report, keeper, stop);
+                let report = check(&case, self.run_case(&case, &Recording::default(), stop));
+                let (done, kept) = self.conclude(&case, report, keeper, stop);
                 return (if done.directory.is_some() { done } else { Done { replay, ..done } }, kept);
             }
             Ok(None) => SeedReport::failed(Outcome::Vacuous, "vacuous: no point for an upgrade", cut::NONE),
@@ -72,24 +71,24 @@ impl Sweep<'_> {
     /// Returns the plan of the second half, whose archive is in `scratch`. None: the run has no point for an upgrade.
     fn first_half(
         &self,
-        case: &Case<'_>,
+        case: &FullCase<'_>,
         old: &OldSim,
         scratch: &Path,
         stop: &AtomicBool,
-    ) -> Result<Option<Plan>, String> {
+    ) -> Result<Option<FullPlan>, String> {
         let cell = case.scenario.of_seed(case.plan.seed).0;
         let long_form = old.refuses(cell).then(|| crate::scenario::write::long_form(cell, scratch)).transpose()?;
         let scenario = long_form.as_ref().unwrap_or(cell);
         let run = old::Replay { old, sweep: self, case, scenario, scratch, stop };
-        let cuts = cut::all(&Plan::resolve(scenario, case.plan.seed), &run.events()?);
+        let cuts = cut::all(&FullPlan::resolve(scenario, case.plan.seed), &run.events()?);
         let Some(cut) = Draws::new(case.plan.seed).pick("upgrade", &cuts).copied() else { return Ok(None) };
         Ok(Some(cut.rest(&case.plan, &run.hand_over(cut.at)?, old.has_history)))
     }
 }
 
 /// The upgrade is one more interruption, so only the totals of the fill snapshot apply.
-fn check(case: &Case<'_>, report: FullReport) -> FullReport {
-    if is_inconclusive(&case.plan, &report) && report.outcome != Outcome::Harness {
+fn check(case: &FullCase<'_>, report: FullReport) -> FullReport {
+    if case.plan.is_inconclusive(&report) && report.outcome != Outcome::Harness {
         let what = report.failure.as_ref().map_or("", |failure| &failure.what);
         let what = format!("a step relies on timing that the upgrade has changed: {what}");
         return report.map(|report| report.turned(Outcome::Vacuous, format!("vacuous: {}", case.plan.scenario), what));

@@ -11,12 +11,12 @@ use crate::oracle::NEED_HISTORY;
 use crate::outcome::Outcome;
 use crate::report::directory::{DISKS, EVENTS, only_seed};
 use crate::run::handover::Handover;
-use crate::scenario::Scenario;
+use crate::scenario::FullScenario;
 use crate::scenario::period::Period;
-use crate::sweep::batch::Sweep;
-use crate::sweep::case::Case;
+use crate::sweep::batch::FullSweep;
+use crate::sweep::case::FullCase;
 use crate::sweep::process::run_until;
-use crate::sweep::project::{absolute, file_of};
+use crate::sweep::project::absolute;
 use crate::text::near;
 
 #[derive(Clone, Debug)]
@@ -38,8 +38,8 @@ impl OldSim {
     }
 
     /// Whether its `check` finds a mistake in the file, such as a key of a later release.
-    pub(super) fn refuses(&self, scenario: &Scenario) -> bool {
-        let checked = Command::new(&self.program).arg("check").arg(file_of(scenario)).output();
+    pub(super) fn refuses(&self, scenario: &FullScenario) -> bool {
+        let checked = Command::new(&self.program).arg("check").arg(scenario.file()).output();
         checked.is_ok_and(|checked| !checked.status.success())
     }
 
@@ -57,10 +57,10 @@ impl OldSim {
 /// One seed under the old simulator.
 pub(super) struct Replay<'a> {
     pub old: &'a OldSim,
-    pub sweep: &'a Sweep<'a>,
-    pub case: &'a Case<'a>,
+    pub sweep: &'a FullSweep<'a>,
+    pub case: &'a FullCase<'a>,
     /// The case's scenario, in a file that the old simulator reads.
-    pub scenario: &'a Scenario,
+    pub scenario: &'a FullScenario,
     pub scratch: &'a Path,
     pub stop: &'a AtomicBool,
 }
@@ -95,7 +95,7 @@ impl Replay<'_> {
         let output = File::create(&log).map_err(unwritten)?;
         let wall = self.sweep.workers.wall;
         let mut command = Command::new(&self.old.program);
-        command.arg("replay").arg(absolute(&file_of(self.scenario))).arg("--out").arg(&out).args(flags);
+        command.arg("replay").arg(absolute(&self.scenario.file())).arg("--out").arg(&out).args(flags);
         command.args([format!("--seed={}", self.case.plan.seed), format!("--wall={}ms", wall.as_millis())]);
         command.stdin(Stdio::null()).stdout(output.try_clone().map_err(unwritten)?).stderr(output);
 

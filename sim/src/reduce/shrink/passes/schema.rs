@@ -12,7 +12,7 @@ use crate::reduce::shrink::search::Found;
 use crate::reduce::shrink::sql::{self, Sql};
 use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::target::Target;
-use crate::scenario::{Action, Disks, Scenario, Step, default_options};
+use crate::scenario::{Disks, FullAction, FullScenario, FullStep, default_options};
 
 /// Options of a table that decide which rows it has.
 const SEMANTIC: &[&str] = &["ttl", "merge_mode", "append_mode"];
@@ -22,7 +22,7 @@ type Setting = (Option<u32>, String);
 
 /// Gives tables and views one region, and the cluster fewer nodes.
 pub(super) fn thin(best: &Found, _: &Goal, _: usize) -> Vec<Edit> {
-    let made = all_steps(&best.scenario.steps).into_iter().filter_map(|step| Some((step.line, made_by(step)?)));
+    let made = all_steps(&best.scenario.steps).into_iter().filter_map(|step| Some((step.id(), made_by(step)?)));
     let mut edits = in_chunks(&made.collect::<Vec<_>>(), 0, |scenario, made| {
         for (line, name) in made {
             edit_sql(scenario, *line, |sql| {
@@ -39,14 +39,14 @@ pub(super) fn thin(best: &Found, _: &Goal, _: usize) -> Vec<Edit> {
     edits
 }
 
-fn with_nodes(scenario: &mut Scenario, nodes: u32) {
+fn with_nodes(scenario: &mut FullScenario, nodes: u32) {
     if nodes >= scenario.cluster.nodes || !Goal::may_thin(scenario) {
         return;
     }
     scenario.cluster.nodes = nodes;
     rename(scenario, &|word| Some(format!("n{}", (word.parse::<Target>().ok()?.node()? - 1) % nodes + 1)));
     each_step(&mut scenario.steps, &mut |step| {
-        if let Action::Sql(one) = &mut step.action {
+        if let FullAction::Sql(one) = &mut step.action {
             sql::edit(&mut one.sql, |sql| sql.remove_options(&["replicas".to_string()]));
         }
     });
@@ -58,7 +58,7 @@ pub(super) fn remove_options(best: &Found, goal: &Goal, round: usize) -> Vec<Edi
     let changed = own.iter().filter(|(name, value)| usual.get(*name) != Some(*value));
     let mut settings: Vec<Setting> = changed.map(|(name, _)| (None, name.clone())).collect();
     for (step, sql) in statements(&best.scenario) {
-        settings.extend(sql.options().into_iter().map(|name| (Some(step.line), name)));
+        settings.extend(sql.options().into_iter().map(|name| (Some(step.id()), name)));
     }
     let has_faults = super::without_faults(&best.scenario) != best.scenario;
     settings.retain(|(_, name)| match name.as_str() {
@@ -90,17 +90,17 @@ pub(super) fn remove_columns(best: &Found, _: &Goal, round: usize) -> Vec<Edit> 
     for (step, sql) in statements(&best.scenario).into_iter().rev() {
         let is_view = sql.starts_with(&["create", "materialized"]);
         if is_view || sql.starts_with(&["insert"]) && sql.find("values").is_some() {
-            let items: Vec<(u32, String)> = sql.items().into_iter().map(|item| (step.line, item)).collect();
+            let items: Vec<(u32, String)> = sql.items().into_iter().map(|item| (step.id(), item)).collect();
             edits.extend(in_chunks(&items, round, |scenario, gone| {
                 let items: Vec<String> = gone.iter().map(|(_, item)| item.clone()).collect();
                 edit_sql(scenario, gone[0].0, |sql| sql.remove_items(&items));
             }));
         }
         if is_view {
-            edits.push(change_sql(step.line, Sql::remove_condition));
+            edits.push(change_sql(step.id(), Sql::remove_condition));
         }
         if is_table(step) {
-            let columns: Vec<(u32, String)> = sql.columns().into_iter().map(|name| (step.line, name)).collect();
+            let columns: Vec<(u32, String)> = sql.columns().into_iter().map(|name| (step.id(), name)).collect();
             edits.extend(in_chunks(&columns, round, |scenario, gone| {
                 drop_columns(scenario, gone[0].0, gone.iter().map(|(_, name)| name.clone()).collect());
             }));
@@ -110,13 +110,13 @@ pub(super) fn remove_columns(best: &Found, _: &Goal, round: usize) -> Vec<Edit> 
 }
 
 /// Removes those of the columns `gone` that only the table's definition and its INSERTs name. One column stays.
-fn drop_columns(scenario: &mut Scenario, line: u32, mut gone: Vec<String>) {
+fn drop_columns(scenario: &mut FullScenario, line: u32, mut gone: Vec<String>) {
     let statements = statements(scenario);
-    let Some((step, create)) = statements.iter().find(|(step, _)| step.line == line) else { return };
+    let Some((step, create)) = statements.iter().find(|(step, _)| step.id() == line) else { return };
     let (Some(table), columns) = (made_by(step), create.columns()) else { return };
     let inserts = statements.iter().filter(|(_, sql)| sql.starts_with(&["insert", "into", &table]));
-    let inserts: Vec<u32> = inserts.map(|(step, _)| step.line).collect();
-    let others = statements.iter().filter(|(step, _)| step.line != line && !inserts.contains(&step.line));
+    let inserts: Vec<u32> = inserts.map(|(step, _)| step.id()).collect();
+    let others = statements.iter().filter(|(step, _)| step.id() != line && !inserts.contains(&step.id()));
     let others = others.map(|(step, _)| words(&step.action)).chain(scenario.workloads.iter().map(workload_words));
     for named in others.chain([words(&scenario.expect.holds)]).filter(|named| named.contains(&table)) {
         gone.retain(|column| !named.contains(column));
@@ -134,18 +134,18 @@ fn table(options: &Options) -> Table {
     Table::try_from(options).unwrap_or_default()
 }
 
-fn statements(scenario: &Scenario) -> Vec<(&Step, Sql)> {
+fn statements(scenario: &FullScenario) -> Vec<(&FullStep, Sql)> {
     let steps = all_steps(&scenario.steps).into_iter();
     let parsed = steps.filter_map(|step| match &step.action {
-        Action::Sql(one) => Some((step, Sql::parse(&one.sql)?)),
+        FullAction::Sql(one) => Some((step, Sql::parse(&one.sql)?)),
         _ => None,
     });
     parsed.collect()
 }
 
-fn edit_sql(scenario: &mut Scenario, line: u32, change: impl Fn(&mut Sql)) {
+fn edit_sql(scenario: &mut FullScenario, line: u32, change: impl Fn(&mut Sql)) {
     each_step(&mut scenario.steps, &mut |step| match &mut step.action {
-        Action::Sql(one) if step.line == line => sql::edit(&mut one.sql, &change),
+        FullAction::Sql(one) if step.line.number() == line => sql::edit(&mut one.sql, &change),
         _ => {}
     });
 }
@@ -153,7 +153,7 @@ fn edit_sql(scenario: &mut Scenario, line: u32, change: impl Fn(&mut Sql)) {
 /// An edit of the statement in one line.
 pub(super) fn change_sql(line: u32, change: impl Fn(&mut Sql) + 'static) -> Edit {
     change_step(line, move |action| {
-        if let Action::Sql(one) = action {
+        if let FullAction::Sql(one) = action {
             sql::edit(&mut one.sql, &change);
         }
     })

@@ -1,0 +1,72 @@
+//! Lists the demands of `sim run` that no single plan has: cells, pinned stories, costs and reviewed files.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::{FullScenario, FullSummary, Mode, Profile, Project, Run, Unchecked, costs};
+use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
+use crate::report::ledger::{Key, Ledger};
+use crate::report::snapshot;
+use crate::sweep::orphans;
+use crate::text::command;
+
+impl Run {
+    pub(super) fn list_demands(&self, scenarios: &[FullScenario], summary: &mut FullSummary) {
+        // The seeds that failed are only a part of their sweep.
+        summary.unchecked = if self.failed.is_some() { Unchecked::Allow } else { self.strictness.unchecked() };
+        summary.is_shard = self.shard.is_some_and(|shard| shard.of > 1);
+        summary.is_search = self.generator.is_some();
+        if summary.is_search || self.failed.is_some() {
+            return;
+        }
+
+        let has_all_snapshots = matches!(self.mode, Mode::Simulated) && self.work.profile == Profile::Default;
+        summary.has_all_scenarios = has_all_snapshots && self.scenarios.is_empty();
+        for scenario in scenarios {
+            let mut list = |cell: Option<&str>, demand| {
+                summary.ledger.list(Key {
+                    scenario: Some(scenario.name.clone()),
+                    cell: cell.map(String::from),
+                    demand,
+                });
+            };
+            for cell in scenario.seeds_of_cells().map(|seed| scenario.of_seed(seed).1) {
+                list(cell, Demand::new(Kind::Cell, cell.unwrap_or_default()));
+            }
+            if !has_all_snapshots {
+                continue;
+            }
+            let story = snapshot::Kind::Story;
+            for seed in scenario.seeds.iter().filter(|seed| story.path(Path::new(""), scenario, **seed).is_some()) {
+                list(scenario.of_seed(*seed).1, story.demand(*seed));
+            }
+            if scenario.is_measured() {
+                list(None, costs::demand());
+            }
+        }
+        if has_all_snapshots && !self.update_snapshots {
+            list_unused_files(scenarios, &mut summary.ledger);
+        }
+    }
+}
+
+/// A reviewed file is a demand, also if an edit has made its scenario stop producing it.
+fn list_unused_files(scenarios: &[FullScenario], ledger: &mut Ledger) {
+    let mut projects: BTreeMap<PathBuf, (Project, Vec<&FullScenario>)> = BTreeMap::new();
+    for (scenario, project) in scenarios.iter().filter_map(|scenario| Some((scenario, scenario.project()?))) {
+        projects.entry(project.root.clone()).or_insert((project, Vec::new())).1.push(scenario);
+    }
+
+    let detail =
+        format!("{}. Restore that, or remove the file with `{}`", Skip::Unused, command(&["review", "--unused"]));
+    for (project, scenarios) in projects.values() {
+        for (file, source) in orphans::unused(project, scenarios) {
+            let Some(scenario) = scenarios.iter().find(|scenario| Some(scenario.file()) == source) else { continue };
+            let demand = Demand::new(Kind::Snapshot, project.relative(&file));
+            let mut account = Account::default();
+            account.list(demand.clone(), Need::SomeRun);
+            account.void(&demand, Skip::Unused, detail.clone());
+            ledger.add(Some(&scenario.name), None, account.iter());
+        }
+    }
+}

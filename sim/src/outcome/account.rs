@@ -1,0 +1,288 @@
+//! The account of a run's checks. Pure.
+//!
+//! Every demand is listed before the run. It ends as checked, failed or skipped, and the verdict comes from that.
+//!
+//! # Invariants
+//!
+//! * A demand that nothing reports is skipped. So a path that forgets its check cannot pass.
+//! * Only a listed demand can be reported.
+//!
+//! Not here: which demands a plan has (`plan::demands`), and the sum over a sweep (`report::ledger`).
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::text::counted;
+
+/// Declares an enum whose variants have words for people, and their names in JSON.
+macro_rules! worded {
+    ($(#[$doc:meta])* $name:ident { $($variant:ident = $words:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(rename_all = "snake_case")]
+        pub(crate) enum $name {
+            $($variant,)*
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(match self {
+                    $($name::$variant => $words,)*
+                })
+            }
+        }
+    };
+}
+
+worded! {
+    /// The kinds of demand. `tests/cli/account.rs` reads this list, and needs a case for each.
+    Kind {
+        Rule = "rule",
+        Claim = "claim",
+        Fault = "fault",
+        Oracle = "oracle",
+        Branch = "branch",
+        Reply = "expected reply",
+        Workload = "workload",
+        Query = "query",
+        Ending = "ending",
+        Snapshot = "snapshot",
+        Cell = "cell",
+    }
+}
+
+worded! {
+    /// Why a check did not run.
+    Skip {
+        NotReached = "the run did not reach it",
+        EarlierFailure = "the run failed before it",
+        Stopped = "the run was stopped before it",
+        NotSelected = "the sweep has no seed for it",
+        NothingToCheck = "the run had nothing for it to check",
+        Exempt = "it is exempt",
+        Relaxed = "an added fault may legally break it",
+        OtherMode = "this kind of run does not check it",
+        BeyondRepair = "the damage may be beyond repair",
+        DidNotHappen = "it did not happen",
+        TooLate = "it came after the fill's end",
+        NoEffect = "it had no effect",
+        Vacuous = "the run was vacuous",
+        Unreviewed = "it has no reviewed file",
+        Unused = "the scenario no longer produces it",
+
+        // Statements.
+        NoAnswer = "no answer arrived in time",
+        Refused = "the engine refused the statement",
+        ViewNotReady = "the client got view_not_ready after its first answer",
+        UnknownTable = "the client got unknown_table after its first answer",
+
+        // Endings.
+        NoRoom = "the disks have too little room",
+        NoTable = "there is no table",
+        NoSpareNode = "the cluster cannot do without a node",
+        NoWholeNode = "no intact node has a replica of every region",
+        OpenChange = "a change of the cluster waits for a lost node",
+        ReliesOnSickNode = "a region needs the sick node for its majority",
+        OtherFaults = "other faults were in effect",
+
+        // The oracles' own queries.
+        Volatile = "it depends on time or chance",
+        Unordered = "it depends on the order of rows",
+        Rounding = "it depends on rounding",
+        NotInModel = "its table is not in the model",
+        Redefined = "its table was redefined meanwhile",
+        TooLarge = "it is too large",
+        TooManyStates = "it may have read too many states",
+        OverBudget = "the run's budget is used up",
+        Uncomputable = "the reference cannot compute it",
+        Unattributed = "its writes cannot be identified",
+    }
+}
+
+/// One thing that a scenario demands.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Demand {
+    pub kind: Kind,
+    pub name: String,
+    /// Where it is written, if its name is not unique.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub place: Option<String>,
+}
+
+/// What it means if a demand is never checked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Need {
+    /// It is only reported.
+    #[default]
+    Optional,
+    /// A sweep fails if none of its runs checks it.
+    SomeRun,
+    /// A run that does not check it is vacuous.
+    EachRun,
+}
+
+/// What became of one demand.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Entry {
+    pub need: Need,
+    /// The checks that held.
+    pub checked: u64,
+    pub failed: u64,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub skipped: BTreeMap<Skip, u64>,
+    /// A sentence that explains a skip with the run's own numbers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}
+
+/// All demands of one run. In JSON it is a list.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(from = "Vec<Listed>", into = "Vec<Listed>")]
+pub(crate) struct Account(BTreeMap<Demand, Entry>);
+
+#[derive(Serialize, Deserialize)]
+struct Listed {
+    #[serde(flatten)]
+    demand: Demand,
+    #[serde(flatten)]
+    entry: Entry,
+}
+
+impl Demand {
+    pub fn new(kind: Kind, name: impl ToString) -> Demand {
+        Demand { kind, name: name.to_string(), place: None }
+    }
+
+    pub fn at(self, place: impl ToString) -> Demand {
+        Demand { place: Some(place.to_string()), ..self }
+    }
+
+    pub fn oracle(name: &str) -> Demand {
+        Demand::new(Kind::Oracle, name)
+    }
+}
+
+impl fmt::Display for Demand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.kind, self.name.as_str()) {
+            (Kind::Cell, "") => write!(f, "the whole scenario")?,
+            (kind, "") => write!(f, "any {kind}")?,
+            (kind @ (Kind::Oracle | Kind::Ending | Kind::Snapshot), name) => write!(f, "{kind} {name}")?,
+            (kind, name) => write!(f, "{kind} \"{name}\"")?,
+        }
+        self.place.iter().try_for_each(|place| write!(f, " ({place})"))
+    }
+}
+
+impl Skip {
+    /// Whether the user has asked for it, or another failure already stands for it.
+    pub fn is_excuse(self) -> bool {
+        use Skip::*;
+        matches!(self, EarlierFailure | Stopped | Exempt | Relaxed | OtherMode | Unreviewed)
+    }
+}
+
+impl Entry {
+    pub fn is_zero(&self) -> bool {
+        self.checked == 0 && self.failed == 0
+    }
+
+    pub fn skip(&mut self, skip: Skip, times: u64) {
+        if times > 0 {
+            *self.skipped.entry(skip).or_default() += times;
+        }
+    }
+
+    pub fn reasons(&self) -> String {
+        Vec::from_iter(self.skipped.keys().map(Skip::to_string)).join("; ")
+    }
+
+    /// `checked 3 times, skipped 1 time: it is too large`
+    pub fn text(&self) -> String {
+        let mut parts = vec![format!("checked {}", counted(self.checked, "time"))];
+        parts.extend((self.failed > 0).then(|| format!("failed {}", counted(self.failed, "time"))));
+        parts.extend(self.skipped.iter().map(|(skip, times)| format!("skipped {}: {skip}", counted(*times, "time"))));
+        parts.join(", ")
+    }
+}
+
+impl Account {
+    /// Lists a demand, with nothing reported.
+    pub fn list(&mut self, demand: Demand, need: Need) -> &mut Entry {
+        self.0.entry(demand).insert_entry(Entry { need, ..Entry::default() }).into_mut()
+    }
+
+    pub fn entry(&mut self, demand: &Demand) -> &mut Entry {
+        self.0.get_mut(demand).unwrap_or_else(|| panic!("{demand} was not listed before the run"))
+    }
+
+    /// Reports a check that held, or why it did not run.
+    pub fn report(&mut self, demand: &Demand, checked: Result<(), Skip>) {
+        match checked {
+            Ok(()) => self.entry(demand).checked += 1,
+            Err(skip) => self.entry(demand).skip(skip, 1),
+        }
+    }
+
+    /// Reports a check that ran.
+    pub fn conclude(&mut self, demand: &Demand, holds: bool) {
+        let entry = self.entry(demand);
+        *if holds { &mut entry.checked } else { &mut entry.failed } += 1;
+    }
+
+    /// Reports that the demand has shown nothing, whatever was counted for it.
+    pub fn void(&mut self, demand: &Demand, skip: Skip, detail: String) {
+        let entry = self.entry(demand);
+        entry.checked = 0;
+        entry.skip(skip, 1);
+        entry.detail = Some(entry.detail.take().map_or(detail.clone(), |earlier| format!("{earlier}; {detail}")));
+    }
+
+    /// Gives `skip` to each demand that nothing has reported.
+    pub fn close(&mut self, skip: Skip) {
+        let unreported = self.0.values_mut().filter(|entry| entry.is_zero() && entry.skipped.is_empty());
+        unreported.for_each(|entry| entry.skip(skip, 1));
+    }
+
+    /// Makes all demands optional, for a run that need not reach its end.
+    pub fn waive(&mut self) {
+        self.0.values_mut().for_each(|entry| entry.need = Need::Optional);
+    }
+
+    /// A sentence for each demand that makes the run vacuous.
+    pub fn unmet(&self) -> Vec<String> {
+        let unmet = self.iter().filter(|(_, entry)| entry.need == Need::EachRun && entry.is_zero());
+        let sentence = |(demand, entry): (&Demand, &Entry)| {
+            entry.detail.clone().unwrap_or_else(|| format!("{demand} was not checked: {}", entry.reasons()))
+        };
+        unmet.map(sentence).collect()
+    }
+
+    pub fn has(&self, demand: &Demand) -> bool {
+        self.0.contains_key(demand)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Demand, &Entry)> {
+        self.0.iter()
+    }
+}
+
+impl From<Vec<Listed>> for Account {
+    fn from(list: Vec<Listed>) -> Account {
+        Account(list.into_iter().map(|one| (one.demand, one.entry)).collect())
+    }
+}
+
+impl From<Account> for Vec<Listed> {
+    fn from(account: Account) -> Vec<Listed> {
+        account.0.into_iter().map(|(demand, entry)| Listed { demand, entry }).collect()
+    }
+}

@@ -1,0 +1,88 @@
+//! Lists what a plan demands, before it runs. Pure.
+
+use super::FullPlan;
+use crate::oracle::{NAMES, PARTS};
+use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
+use crate::outcome::line::Line;
+use crate::scenario::answer::Answer;
+use crate::scenario::steps::all_steps;
+use crate::scenario::{FullAction, FullStep, Held};
+
+/// The most characters of a statement in the name of a demand.
+const NAME_MAX: usize = 200;
+
+impl FullPlan {
+    /// The account of a run that has not begun. The sweep adds the snapshots and the cell.
+    pub(crate) fn demands(&self) -> Account {
+        // Under `may_idle`, faults may miss, and may keep a run from some of its checks.
+        let (of_faults, of_checks) =
+            if self.expect.may_idle { (Need::Optional, Need::SomeRun) } else { (Need::EachRun, Need::EachRun) };
+        let mut account = Account::default();
+        for demand in &self.dropped {
+            account.list(demand.clone(), Need::Optional).skip(Skip::Relaxed, 1);
+        }
+        let mut list = |demand, need| _ = account.list(demand, need);
+
+        for demand in all_steps(&self.steps).into_iter().filter_map(FullStep::demand) {
+            let need = if demand.kind == Kind::Fault { of_faults } else { of_checks };
+            list(demand, need);
+        }
+        self.rules.iter().for_each(|rule| list(Demand::new(Kind::Rule, &rule.name), of_faults));
+        self.faults.iter().for_each(|fault| list(Demand::new(Kind::Fault, fault.storm()), of_faults));
+        self.workloads.iter().for_each(|workload| list(Demand::new(Kind::Workload, &workload.name), of_checks));
+        (1..=self.branches.len()).for_each(|number| list(Demand::new(Kind::Branch, number), Need::EachRun));
+
+        self.expect.happened.iter().for_each(|claim| list(Demand::new(Kind::Claim, claim), Need::EachRun));
+        self.expect.holds.iter().for_each(|held| list(held.demand(), Need::EachRun));
+        self.expect.result.iter().for_each(|query| list(Demand::result(query), Need::EachRun));
+
+        // The run lowers the need of an oracle that had nothing to check.
+        NAMES.iter().for_each(|name| list(Demand::oracle(name), Need::EachRun));
+        PARTS.iter().for_each(|name| list(Demand::oracle(name), Need::Optional));
+        account
+    }
+}
+
+impl FullStep {
+    /// What the step demands, beyond its own end.
+    pub(crate) fn demand(&self) -> Option<Demand> {
+        let expects = |answer: &Answer| answer.error.is_some() || answer.rows.is_some() || answer.returns.is_some();
+        let demand = match &self.action {
+            FullAction::Sql(one) if one.answers().iter().any(expects) => of_statement(Kind::Reply, &one.sql),
+            FullAction::Check(sql) => of_statement(Kind::Reply, sql),
+            FullAction::Fault(fault) => Demand::new(Kind::Fault, fault),
+            FullAction::Ending(part) => Demand::new(Kind::Ending, part),
+            FullAction::Sql(_)
+            | FullAction::Load(_)
+            | FullAction::Join(_)
+            | FullAction::Wait(_)
+            | FullAction::Sleep(_)
+            | FullAction::Repeat { .. }
+            | FullAction::Produce(_)
+            | FullAction::Measure(_) => return None,
+        };
+        Some(demand.at(&self.line))
+    }
+}
+
+impl Held {
+    pub(crate) fn demand(&self) -> Demand {
+        of_statement(Kind::Query, &self.sql).at(Line::Own(self.line))
+    }
+}
+
+impl Demand {
+    /// A query of `result` returns its rows.
+    pub(crate) fn result(query: &str) -> Demand {
+        of_statement(Kind::Query, query).at("result")
+    }
+}
+
+fn of_statement(kind: Kind, sql: &str) -> Demand {
+    let text = Vec::from_iter(sql.split_whitespace()).join(" ");
+    match text.char_indices().nth(NAME_MAX) {
+        // The checksum keeps two long statements of one line apart.
+        Some((end, _)) => Demand::new(kind, format!("{}.. {:08x}", &text[..end], crc32fast::hash(text.as_bytes()))),
+        None => Demand::new(kind, text),
+    }
+}

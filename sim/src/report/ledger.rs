@@ -1,0 +1,208 @@
+//! The sum of the [accounts](crate::outcome::account) of a sweep's runs, and the demands that none of them checked. Pure.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::outcome::Outcome;
+use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
+use crate::text::{counted, printable_line};
+
+/// The skips that the terminal names although other checks of their demand ran. An edit of the scenario can end them.
+const NOTABLE: &[Skip] = &[
+    Skip::TooLarge,
+    Skip::OverBudget,
+    Skip::Uncomputable,
+    Skip::ViewNotReady,
+    Skip::UnknownTable,
+    Skip::ReliesOnSickNode,
+];
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Ledger(#[serde(with = "super::summary::pairs")] BTreeMap<Key, Totals>);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Key {
+    /// None for the runs of a search. They have different scenarios, so their demands are summed by kind.
+    pub scenario: Option<String>,
+    pub cell: Option<String>,
+    pub demand: Demand,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Totals {
+    sum: Entry,
+    /// The runs that had the demand.
+    runs: u64,
+    /// Those among them that skipped it at least once, by the reason.
+    runs_skipped: BTreeMap<Skip, u64>,
+}
+
+/// A required demand that no run has checked.
+pub(crate) struct Zero<'a> {
+    pub scenario: &'a str,
+    pub why: Why,
+    /// The outcome whose exit code it gives.
+    pub outcome: Outcome,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Why {
+    /// Each run that could check it skipped it.
+    Skipped,
+    /// The sweep's seeds lack its cell, or its pinned seed.
+    NotSelected,
+    /// Each run failed before it.
+    Failed,
+}
+
+impl Ledger {
+    /// Lists a demand that only some seeds have, before any of them runs.
+    pub fn list(&mut self, key: Key) {
+        self.0.entry(key).or_default().sum.need = Need::SomeRun;
+    }
+
+    /// Adds the account of one run.
+    pub fn add<'a>(
+        &mut self,
+        scenario: Option<&str>,
+        cell: Option<&str>,
+        account: impl Iterator<Item = (&'a Demand, &'a Entry)>,
+    ) {
+        let mut run: BTreeMap<Demand, Entry> = BTreeMap::new();
+        for (demand, entry) in account {
+            let demand = match demand.kind {
+                _ if scenario.is_some() => demand.clone(),
+                Kind::Oracle | Kind::Ending | Kind::Snapshot => Demand::new(demand.kind, &demand.name),
+                kind => Demand::new(kind, ""),
+            };
+            add(run.entry(demand).or_default(), entry);
+        }
+        for (demand, sum) in run {
+            let key = Key { scenario: scenario.map(String::from), cell: scenario.and(cell).map(String::from), demand };
+            let runs_skipped = sum.skipped.keys().map(|skip| (*skip, 1)).collect();
+            self.0.entry(key).or_default().merge(Totals { sum, runs: 1, runs_skipped });
+        }
+    }
+
+    /// Adds a shard.
+    pub fn merge(&mut self, other: Ledger) {
+        other.0.into_iter().for_each(|(key, totals)| self.0.entry(key).or_default().merge(totals));
+    }
+
+    pub fn zeros(&self) -> Vec<Zero<'_>> {
+        let mut zeros: Vec<Zero<'_>> = Vec::new();
+        for (key, Totals { sum, runs, .. }) in &self.0 {
+            let Some(scenario) = &key.scenario else { continue };
+            let why = match () {
+                () if sum.need == Need::Optional || !sum.is_zero() => continue,
+                () if *runs == 0 => Why::NotSelected,
+                () if sum.skipped.is_empty() || !sum.skipped.keys().all(|skip| skip.is_excuse()) => Why::Skipped,
+                () if sum.skipped.contains_key(&Skip::EarlierFailure) => Why::Failed,
+                () => continue,
+            };
+            // The line of the skipped demand says more.
+            let is_named =
+                zeros.iter().rev().take_while(|zero| zero.scenario == scenario).any(|zero| zero.why == Why::Skipped);
+            if is_named && key.cell.is_none() && key.demand.kind == Kind::Cell {
+                continue;
+            }
+            let reasons = match &sum.detail {
+                _ if why == Why::NotSelected => Skip::NotSelected.to_string(),
+                Some(detail) if key.demand.kind == Kind::Snapshot => detail.clone(),
+                _ => sum.reasons(),
+            };
+            let outcome = if sum.skipped.contains_key(&Skip::Unused) { Outcome::Snapshot } else { Outcome::Vacuous };
+            let message = printable_line(&format!("{}: no seed checked {}: {reasons}", key.subject(), key.demand));
+            zeros.push(Zero { scenario, why, outcome, message });
+        }
+        zeros
+    }
+
+    /// A line for each demand of a written scenario that was checked less than it could be.
+    pub fn notes(&self) -> Vec<String> {
+        let is_notable = |totals: &Totals| totals.sum.skipped.keys().any(|skip| NOTABLE.contains(skip));
+        let notable = self.0.iter().filter(|(key, totals)| key.scenario.is_some() && is_notable(totals));
+        notable.map(line).collect()
+    }
+
+    /// For each check of a search that was skipped: the share of runs for each reason.
+    pub fn shares(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (key, totals) in
+            self.0.iter().filter(|(key, totals)| key.scenario.is_none() && !totals.runs_skipped.is_empty())
+        {
+            let share =
+                |(skip, runs): (&Skip, &u64)| format!("{} % ({skip})", (100 * runs).div_ceil(totals.runs.max(1)));
+            let shares = Vec::from_iter(totals.runs_skipped.iter().map(share)).join(", ");
+            lines.push(format!("  {}, of {}: {shares}", key.demand, counted(totals.runs, "run")));
+        }
+        if !lines.is_empty() {
+            lines.insert(0, "runs that skipped a check at least once:".to_string());
+        }
+        lines
+    }
+
+    /// A line for each demand.
+    pub fn lines(&self) -> Vec<String> {
+        self.0.iter().map(line).collect()
+    }
+
+    /// A line for each demand of one scenario, or of the search.
+    pub fn lines_of(&self, scenario: Option<&str>) -> Vec<String> {
+        self.0.iter().filter(|(key, _)| key.scenario.as_deref() == scenario).map(line).collect()
+    }
+
+    /// An object for each demand.
+    pub fn json(&self) -> Value {
+        let object = |(Key { scenario, cell, demand }, totals): (&Key, &Totals)| {
+            let sum = totals.entry();
+            json!({
+                "scenario": scenario, "cell": cell, "kind": demand.kind, "name": demand.name, "place": demand.place,
+                "need": sum.need, "checked": sum.checked, "failed": sum.failed, "skipped": sum.skipped,
+                "runs": totals.runs, "runs_skipped": totals.runs_skipped,
+            })
+        };
+        self.0.iter().map(object).collect()
+    }
+}
+
+impl Key {
+    fn subject(&self) -> String {
+        let scenario = self.scenario.as_deref().unwrap_or("all runs");
+        match self.cell.as_ref().filter(|_| self.demand.kind != Kind::Cell) {
+            Some(cell) => format!("{scenario} ({cell})"),
+            None => scenario.to_string(),
+        }
+    }
+}
+
+impl Totals {
+    fn merge(&mut self, other: Totals) {
+        add(&mut self.sum, &other.sum);
+        self.runs += other.runs;
+        other.runs_skipped.into_iter().for_each(|(skip, runs)| *self.runs_skipped.entry(skip).or_default() += runs);
+    }
+
+    /// The sum, with a reason if no run had the demand.
+    fn entry(&self) -> Entry {
+        let mut sum = self.sum.clone();
+        sum.skip(Skip::NotSelected, u64::from(self.runs == 0));
+        sum
+    }
+}
+
+fn line((key, totals): (&Key, &Totals)) -> String {
+    printable_line(&format!("  {}: {}: {}", key.subject(), key.demand, totals.entry().text()))
+}
+
+fn add(sum: &mut Entry, part: &Entry) {
+    sum.need = sum.need.max(part.need);
+    sum.checked += part.checked;
+    sum.failed += part.failed;
+    part.skipped.iter().for_each(|(skip, times)| sum.skip(*skip, *times));
+    // The order in which runs end must not select the example.
+    sum.detail = sum.detail.take().max(part.detail.clone());
+}

@@ -1,0 +1,55 @@
+//! Reports to the run's [account](crate::outcome::account).
+
+use super::{Hub, State};
+use crate::oracle::{RESULTS, ViewOracle};
+use crate::outcome::account::{Account, Demand, Need, Skip};
+use crate::outcome::cause::Failed;
+use crate::outcome::full::FailedCheck;
+
+impl Hub {
+    /// Reports a check that held, or why it did not run.
+    pub(in crate::run) fn account(&self, demand: &Demand, checked: Result<(), Skip>) {
+        self.state().account.report(demand, checked);
+    }
+
+    /// Reports a check that ran.
+    pub(in crate::run) fn conclude(&self, demand: &Demand, holds: bool) {
+        self.state().account.conclude(demand, holds);
+    }
+
+    /// Names the statement of a failure, which its signature does not.
+    pub(in crate::run) fn blame(&self, failed: &Failed, statement: &str) {
+        let mut state = self.state();
+        let signature = failed.cause.signature(failed.outcome, &state.scenario);
+        state.failed_checks.push(FailedCheck { signature, statement: Some(statement.to_string()) });
+    }
+}
+
+impl State {
+    /// The account so far, with the counts that the oracles keep themselves. The `idle` oracles had something to check
+    /// before the ending, and did not.
+    pub(in crate::run) fn account_with_oracles(&mut self, idle: &[String]) -> Account {
+        let mut account = self.account.clone();
+        *account.entry(&Demand::oracle(RESULTS)) = self.checkers.statements.tally().entry();
+        account.entry(&Demand::oracle(ViewOracle::NAME)).skip(Skip::Uncomputable, self.views.uncomputable);
+
+        for (name, checks) in self.evaluations() {
+            let demand = Demand::oracle(&name);
+            if idle.contains(&name) {
+                account.void(&demand, Skip::NotReached, format!("the oracle {name} checked nothing"));
+            } else if self.is_exempt(&name) {
+                account.list(demand, Need::Optional).skip(Skip::Exempt, checks.max(1));
+            } else if checks == 0 {
+                account.entry(&demand).need = Need::Optional;
+            } else {
+                account.entry(&demand).checked = checks;
+            }
+        }
+
+        for name in crate::oracle::NAMES.iter().chain(crate::oracle::PARTS) {
+            let entry = account.entry(&Demand::oracle(name));
+            entry.skip(Skip::NothingToCheck, u64::from(entry.is_zero() && entry.skipped.is_empty()));
+        }
+        account
+    }
+}
