@@ -330,7 +330,7 @@ impl Replay {
     fn of_scenario(&self, project: &Project, seed: u64) -> Result<Subject, Failure> {
         let generator = fuzz::Generator::named(&self.what);
         let scenario = match generator {
-            Some(generator) => generator.scenario_full(seed, &project.root).map_err(Failure::harness)?.into(),
+            Some(generator) => generator.scenario_full(seed, &project.root).map_err(Failure::harness)?,
             None => super::scenario(project, &self.what)?,
         };
         scenario.picked_options().iter().for_each(note);

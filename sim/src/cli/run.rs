@@ -144,10 +144,7 @@ impl Run {
         }
         self.mode.caveat().inspect(|caveat| note(format!("note: {caveat}")));
         if matches!(self.mode, Mode::Upgrade(_)) {
-            runnable
-                .iter()
-                .flat_map(|scenario| dropped_checks(scenario))
-                .for_each(|check| note(format!("note: {check}")));
+            runnable.iter().flat_map(dropped_checks).for_each(|check| note(format!("note: {check}")));
         }
         Ok(runnable)
     }

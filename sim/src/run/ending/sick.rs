@@ -279,7 +279,7 @@ impl Finale {
             }
         };
         let regions = self.hub.state().standing();
-        join_all(regions.into_iter().map(|region| line(region))).await.into_iter().flatten().collect()
+        join_all(regions.into_iter().map(line)).await.into_iter().flatten().collect()
     }
 
     async fn read_all(&self) -> Result<(), Failed> {
