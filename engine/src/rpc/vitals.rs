@@ -1,9 +1,10 @@
 //! What a node knows of its own disk, its links and its peers. This is pure: the beats supply the samples.
 //!
 //! One rule follows from it: a leader hands over to a node that can do the job better. That node has a working disk
-//! where this one's is sick, or a good link to a node that this one reaches poorly. If all nodes are equally slow, none
-//! is better, and the leaders stay.
+//! where this one's is sick, a working link where this one's is broken, or fewer poor links. If all nodes are equally
+//! slow, none is better, and the leaders stay.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -19,7 +20,10 @@ const UNANSWERED: f64 = 4.0;
 const WEIGHT: f64 = 0.25;
 /// This many unanswered beats in a row are an outage, which says nothing of the link afterwards.
 const OUTAGE: u32 = 3;
-/// Nodes with equally many poor links take turns at this multiple of `election_max_ms`.
+/// A link works up to the first of these multiples of the limit, and is broken beyond the second.
+const WORKING: f64 = 2.0;
+const BROKEN: f64 = 2.5;
+/// Nodes with equally many broken links take turns at this multiple of `election_max_ms`.
 const TURN: u32 = 4;
 /// The time for which a node has been better is forgotten this many times more slowly than it grows.
 const DECAY: u32 = 4;
@@ -41,6 +45,9 @@ pub(crate) struct Report {
     /// The peers whose mean round trip is below half of the limit, and those above the limit.
     good: BTreeSet<NodeId>,
     poor: BTreeSet<NodeId>,
+    /// The peers that it reaches at all, however slowly, and those that it does not.
+    working: BTreeSet<NodeId>,
+    broken: BTreeSet<NodeId>,
     /// It knows a better node.
     yields: bool,
 }
@@ -107,7 +114,14 @@ impl Vitals {
     pub fn assess(&mut self, node: NodeId, disk: DiskState, now: Instant, options: &Options) {
         let peers =
             |is: fn(f64) -> bool| self.peers.iter().filter(|(_, peer)| is(peer.delay)).map(|(node, _)| *node).collect();
-        self.own = Report { disk, good: peers(|delay| delay < 0.5), poor: peers(|delay| delay > 1.0), yields: false };
+        self.own = Report {
+            disk,
+            good: peers(|delay| delay < 0.5),
+            poor: peers(|delay| delay > 1.0),
+            working: peers(|delay| delay < WORKING),
+            broken: peers(|delay| delay > BROKEN),
+            yields: false,
+        };
         self.set_sick(node, disk == DiskState::Sick, now);
 
         let passed = self.assessed.replace(now).map_or(Duration::ZERO, |before| now - before);
@@ -174,16 +188,26 @@ impl Vitals {
 impl Report {
     /// For how many election timeouts `other` must be better before it takes over. None: it is not better.
     fn yields_to(&self, other: &Report) -> Option<u32> {
-        if other.disk != DiskState::Well {
-            return None;
+        match (self.disk, other.disk) {
+            (_, DiskState::Sick) => return None,
+            (DiskState::Sick, DiskState::Well) => return Some(0),
+            // The wait prefers a node that is well, and shows whether the other disk is getting sick too.
+            (DiskState::Sick, DiskState::Doubtful) => return Some(2),
+            _ => {}
         }
-        if self.disk == DiskState::Sick {
-            return Some(0);
+
+        // A broken link stops the fills between two leaders. Equals take turns, until the leaders reach each other.
+        let bridges = !self.broken.is_disjoint(&other.working);
+        match other.broken.len().cmp(&self.broken.len()) {
+            Ordering::Greater => return None,
+            Ordering::Less if bridges => return Some(1),
+            Ordering::Equal if bridges => return Some(TURN),
+            Ordering::Less | Ordering::Equal => {}
         }
-        if self.poor.is_disjoint(&other.good) || other.poor.len() > self.poor.len() {
-            return None;
-        }
-        Some(if other.poor.len() < self.poor.len() { 1 } else { TURN })
+
+        // A poor link only slows them down, so nodes at two sites keep their groups.
+        let is_closer = !self.poor.is_disjoint(&other.good) && other.poor.len() < self.poor.len();
+        (is_closer && other.disk == DiskState::Well).then_some(1)
     }
 }
 
@@ -230,12 +254,14 @@ mod tests {
         let none: [Vec<u64>; 3] = Default::default();
         assert_eq!(successors(|_, _| Some(300), [Well; 3]), none, "all links are slow");
         assert_eq!(successors(|_, to| (to != 2).then_some(1), [Well; 3]), none, "a node is dead");
-        assert_eq!(successors(|_, _| Some(1), [Sick, Doubtful, Sick]), none, "no disk is well");
+        assert_eq!(successors(|_, _| Some(1), [Sick; 3]), none, "all disks are sick");
+        assert_eq!(successors(|_, _| Some(1), [Sick, Doubtful, Sick]), [vec![1], vec![], vec![1]]);
         assert_eq!(
             successors(|from, _| Some(if from == 0 { 300 } else { 1 }), [Well; 3]),
             [vec![1, 2], vec![], vec![]]
         );
         assert_eq!(successors(|from, _| (from == 0).then_some(1), [Well; 3]), [vec![], vec![0], vec![0]]);
-        assert_eq!(successors(|_, _| Some(1), [Sick, Doubtful, Well]), [vec![2], vec![], vec![]]);
+        assert_eq!(successors(|_, _| Some(1), [Sick, Sick, Well]), [vec![2], vec![2], vec![]]);
+        assert_eq!(successors(|_, _| Some(1), [Doubtful, Well, Well]), none);
     }
 }
