@@ -13,11 +13,12 @@ use super::deadline::Deadline;
 use super::route::{Routes, mismatch};
 use super::system::{batch, texts};
 use super::{Output, Session};
-use crate::catalog::{ClusterChange, TableDef};
+use crate::catalog::{ClusterChange, RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::Response;
 use crate::protocol::full::FullRequest;
+use crate::protocol::meta::MetaAnswer;
 use crate::protocol::region::ReplicaStatus;
+use crate::protocol::{Request, Response};
 use crate::task::join_all;
 use crate::types::{LogId, NodeId, RegionId};
 
@@ -27,6 +28,8 @@ struct Survivor {
     last: LogId,
     /// Whether its voters still have a majority.
     has_majority: bool,
+    /// The nodes that run a replica of the region.
+    open_on: BTreeSet<NodeId>,
 }
 
 impl Session {
@@ -37,12 +40,13 @@ impl Session {
         deadline: Deadline,
     ) -> Result<Output> {
         let routes = self.frontend().routes();
-        let survivors = survivors(routes, without, deadline).await?;
+        let mut survivors = survivors(routes, without, deadline).await?;
         let Some(meta) = survivors.get(&RegionId::META) else {
             return Err(Error::invalid(Invalid::OutOfRange, "no replica of meta survives: restore a backup"));
         };
         if !accepts_loss {
-            let tables = if meta.has_majority { routes.tables(deadline).await? } else { Vec::new() };
+            let tables =
+                if meta.has_majority { routes.tables(deadline).await? } else { meta.tables(routes, deadline).await? };
             return report(&survivors, &tables);
         }
 
@@ -53,16 +57,23 @@ impl Session {
         if !meta.has_majority || meta.status.members.len() == 1 {
             self.change_cluster(&meta.record(), deadline).await?;
         }
-        for table in routes.tables(deadline).await? {
-            for survivor in
-                table.regions.iter().filter_map(|def| survivors.get(&def.id)).filter(|one| !one.has_majority)
-            {
-                self.change_cluster(&survivor.record(), deadline).await?;
-                survivor.take_over(routes, deadline).await?;
-            }
+        let tables = routes.tables(deadline).await?;
+        let regions = Vec::from_iter(tables.iter().flat_map(|table| &table.regions));
+        if open_closed(routes, &regions, &survivors, without, deadline).await? {
+            survivors = self::survivors(routes, without, deadline).await?;
+        }
+
+        // One region's failure stops no other.
+        let mut failure = None;
+        for survivor in regions.iter().filter_map(|def| survivors.get(&def.id)).filter(|one| !one.has_majority) {
+            let recovered = match self.change_cluster(&survivor.record(), deadline).await {
+                Ok(_) => survivor.take_over(routes, deadline).await,
+                Err(err) => Err(err),
+            };
+            failure = failure.or(recovered.err());
         }
         routes.forget_tables();
-        Ok(Output::Done)
+        failure.map_or(Ok(Output::Done), Err)
     }
 }
 
@@ -72,10 +83,63 @@ impl Survivor {
         ClusterChange::Recovered { region, survivor, schema_version }
     }
 
+    /// The catalog as this replica of meta has applied it.
+    async fn tables(&self, routes: &Routes, deadline: Deadline) -> Result<Vec<TableDef>> {
+        match routes.node("meta".to_string(), self.status.node, FullRequest::LocalTables, deadline).await? {
+            Response::Meta(MetaAnswer::Tables(tables)) => Ok(tables),
+            other => Err(mismatch(&other)),
+        }
+    }
+
     async fn take_over(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
         let ReplicaStatus { region, replica, node, .. } = self.status;
         routes.replica(region, node, FullRequest::Recover(replica), deadline).await
     }
+}
+
+/// Opens the closed replicas of the regions that have lost their majority, because one may have the newest rows.
+/// Returns whether it has opened any.
+async fn open_closed(
+    routes: &Routes,
+    regions: &[&RegionDef],
+    survivors: &BTreeMap<RegionId, Survivor>,
+    without: &BTreeSet<NodeId>,
+    deadline: Deadline,
+) -> Result<bool> {
+    let mut has_opened = false;
+    for def in regions {
+        let mut nodes = Vec::from_iter(def.replicas.values().filter(|node| !without.contains(node)));
+        if 2 * nodes.len() > def.replicas.len() {
+            continue;
+        }
+        nodes.retain(|node| survivors.get(&def.id).is_none_or(|one| !one.has_majority && !one.open_on.contains(node)));
+        for node in nodes {
+            // The answer has an error for a replica that is damaged, or was never created.
+            let open = Request::Open { regions: [def.id].into() };
+            match routes.node(format!("region {} on {node}", def.id), *node, open, deadline).await? {
+                Response::Opened(regions) => has_opened |= regions.values().any(Result::is_ok),
+                other => return Err(mismatch(&other)),
+            }
+        }
+    }
+    Ok(has_opened)
+}
+
+/// Refuses if one of the `silent` nodes runs replicas, and only this frontend cannot reach it.
+async fn refuse_if_reachable(routes: &Routes, silent: &[NodeId], others: &[NodeId], deadline: Deadline) -> Result<()> {
+    let pairs = Vec::from_iter(others.iter().flat_map(|asker| silent.iter().map(move |lost| (*asker, *lost))));
+    let mut asked = Vec::new();
+    for (asker, lost) in &pairs {
+        asked.push(routes.node(format!("node {lost}"), *asker, FullRequest::StatusOf(*lost), deadline));
+    }
+    for ((asker, lost), answer) in pairs.iter().zip(join_all(asked).await) {
+        if matches!(answer?, Response::Status(replicas) if !replicas.is_empty()) {
+            let message =
+                format!("{lost} is not lost: {asker} reaches it. Stop it first, or send the statement to {asker}");
+            return Err(Error::invalid(Invalid::OutOfRange, message));
+        }
+    }
+    Ok(())
 }
 
 /// A replica counts as lost only if its node is in `without`, and does not report it. All other nodes must answer.
@@ -89,10 +153,11 @@ async fn survivors(
         return Err(Error::invalid(Invalid::OutOfRange, format!("{unknown} is not a node of the cluster")));
     }
     let mut regions: BTreeMap<RegionId, Vec<ReplicaStatus>> = BTreeMap::new();
+    let mut silent = Vec::new();
     for (node, answer) in nodes.iter().zip(join_all(nodes.iter().map(|node| routes.status(*node, deadline))).await) {
         match answer {
             Ok(replicas) => replicas.into_iter().for_each(|one| regions.entry(one.region).or_default().push(one)),
-            Err(_) if without.contains(node) => {}
+            Err(_) if without.contains(node) => silent.push(*node),
             Err(err) => {
                 return Err(Error::Busy {
                     what: format!("{node} does not answer. Start it, or name it as lost: {err}"),
@@ -100,6 +165,9 @@ async fn survivors(
             }
         }
     }
+
+    let others = Vec::from_iter(nodes.iter().copied().filter(|node| !without.contains(node)));
+    refuse_if_reachable(routes, &silent, &others, deadline).await?;
 
     let mut survivors = BTreeMap::new();
     for (region, replicas) in regions {
@@ -112,7 +180,12 @@ async fn survivors(
             let has_majority = status.voters.iter().all(|set| 2 * set.iter().filter(is_lost).count() < set.len());
             let request = FullRequest::LastEntry(status.replica);
             match routes.node(format!("region {region}"), status.node, request, deadline).await? {
-                Response::ReadIndex(last) => candidates.push(Survivor { status: status.clone(), last, has_majority }),
+                Response::ReadIndex(last) => candidates.push(Survivor {
+                    status: status.clone(),
+                    last,
+                    has_majority,
+                    open_on: replicas.iter().map(|one| one.node).collect(),
+                }),
                 other => return Err(mismatch(&other)),
             }
         }
@@ -122,7 +195,7 @@ async fn survivors(
     Ok(survivors)
 }
 
-/// A row for each region without a majority. `tables` is empty if the catalog cannot be read.
+/// A row for each region without a majority.
 fn report(survivors: &BTreeMap<RegionId, Survivor>, tables: &[TableDef]) -> Result<Output> {
     let mut rows: BTreeMap<RegionId, Option<&Survivor>> =
         tables.iter().flat_map(|table| &table.regions).map(|def| (def.id, None)).collect();

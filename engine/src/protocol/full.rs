@@ -4,12 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Kind, Request};
 use crate::error::{Error, Invalid, Result};
-use crate::types::{ProcedureId, RegionId, ReplicaId};
+use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId};
 
 /// The successor of [`Request`], whose variants are frozen.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the variants describe their fields")]
+#[expect(clippy::large_enum_variant, reason = "nearly every request is a `Base`")]
 pub enum FullRequest {
     /// A request that released clients know. It keeps its encoding.
     #[non_exhaustive]
@@ -26,6 +27,11 @@ pub enum FullRequest {
     /// Closes or reopens a region of a view. It goes to the leader, and the answer is `Done`.
     #[non_exhaustive]
     Gate { region: RegionId, gate: Gate },
+    /// The tables in the node's replica of meta, which may be behind. The answer is `Meta`.
+    LocalTables,
+    /// Asks another node for its replicas. The answer is `Status`, and is empty if that node is silent.
+    #[non_exhaustive]
+    StatusOf(NodeId),
 }
 
 /// Whether a region of a view refuses new reads.
@@ -43,7 +49,7 @@ impl FullRequest {
         match self {
             FullRequest::Base(request) => request.kind(),
             FullRequest::Verify { .. } => Kind::Checksum,
-            FullRequest::LastEntry(_) => Kind::Status,
+            FullRequest::LastEntry(_) | FullRequest::LocalTables | FullRequest::StatusOf(_) => Kind::Status,
             FullRequest::Recover(_) => Kind::ChangeMembers,
             FullRequest::Gate { .. } => Kind::View,
         }
@@ -58,6 +64,8 @@ impl FullRequest {
             FullRequest::LastEntry(_) => "last_entry",
             FullRequest::Recover(_) => "recover",
             FullRequest::Gate { .. } => "gate",
+            FullRequest::LocalTables => "local_tables",
+            FullRequest::StatusOf(_) => "status_of",
         }
     }
 

@@ -101,14 +101,14 @@ impl Region {
         }
     }
 
-    /// Reads all files from the disk. Damage starts a repair, and is returned.
+    /// Reads each SST and the manifest from the disk, past every cache. Damage starts its repair.
     pub(crate) async fn verify_files(self: std::sync::Arc<Self>) -> Result<()> {
         let files: Vec<_> = self.version().trees().flat_map(|(_, tree)| tree.ssts.values().cloned()).collect();
         for file in files {
             let verified = sst::verify(self.spec.disk.as_ref(), &self.spec.folder, file.meta()).await;
             verified.inspect_err(|err| drop(self.noticed(err.clone())))?;
         }
-        Ok(())
+        self.files().await?.manifest.verify().await
     }
 
     /// A snapshot for a damaged peer, as of `from` or later. An entry of a later term counts as later even at a lower

@@ -277,6 +277,28 @@ impl Manifest {
         Ok(orphans.len())
     }
 
+    /// Reads the manifest from the disk. If a restart would not find this state there, it writes a checkpoint.
+    pub(crate) async fn verify(&mut self) -> Result<()> {
+        self.refuse_if_uncertain()?;
+        let damage = match self.compare_with_disk().await {
+            Err(damage @ Error::Damaged { .. }) => damage,
+            other => return other,
+        };
+        tracing::warn!(replica = %self.state.replica, %damage, "a manifest is damaged: it is written again");
+        self.checkpoint().await?;
+        self.compare_with_disk().await
+    }
+
+    async fn compare_with_disk(&self) -> Result<()> {
+        match read(&*self.disk, &self.dir).await? {
+            Some(stored) if stored.state.version == self.state.version => Ok(()),
+            _ => Err(Error::Damaged {
+                file: folder(&self.dir),
+                message: format!("it lacks version {}", self.state.version),
+            }),
+        }
+    }
+
     fn refuse_if_uncertain(&self) -> Result<()> {
         if !self.uncertain {
             return Ok(());

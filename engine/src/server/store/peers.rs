@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _, Shared};
+use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::{Replica, State, Store, to_its_end};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::Replacement;
 use crate::protocol::full::{FullRequest, Gate};
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::protocol::{Replacement, Request, Response};
 use crate::raft::answer_beat;
 use crate::region::command::{LaterCommand, decode_outcome};
-use crate::types::{LogId, ProcedureId, RegionId, ReplicaId};
+use crate::types::{LogId, NodeId, ProcedureId, RegionId, ReplicaId};
 
 type Verdict = Shared<BoxFuture<'static, Result<()>>>;
 
@@ -36,12 +38,26 @@ impl Store {
         self.replica(replica)?.group.become_sole_voter(self.identity.node).await
     }
 
+    /// The tables that this node's replica of meta has applied. It needs no majority.
+    pub(in crate::server) fn local_tables(&self) -> Result<MetaAnswer> {
+        let tables = match &self.of_region(RegionId::META)?.state {
+            State::Meta(meta) => meta.inspect(&MetaRequest::Tables),
+            State::Region(_) => None,
+        };
+        tables.ok_or(Error::RegionNotFound { region: RegionId::META })
+    }
+
+    pub(in crate::server) async fn relay_status(&self, node: NodeId, within: Duration) -> Result<Response> {
+        let answer = self.context.router.call(node, Request::Status { region: None }, within / 2).await;
+        Ok(answer.unwrap_or(Response::Status(Vec::new())))
+    }
+
     pub(in crate::server) async fn gate(&self, region: RegionId, gate: Gate) -> Result<()> {
         let (group, _) = self.region(region)?;
         decode_outcome(&group.propose(LaterCommand::Gate(gate).encode()).await?).map(drop)
     }
 
-    /// Removes a voter from a region that is led here. A replica without a peer cannot be repaired, so the last one
+    /// Removes a voter from a region that is led here. The voter may have the only intact copy, so one of the others
     /// reads its files first. `Mismatch` makes meta plan again.
     pub(in crate::server) async fn remove_voter(
         &self,
@@ -54,15 +70,26 @@ impl Store {
         let group = self.of_region(region)?.group.clone();
         let is_intact = async {
             let mut staying = group.standing().membership.replicas;
-            staying.retain(|replica, _| change.stay.iter().eq([replica]));
-            let Some((replica, node)) = staying.pop_first() else { return Ok(()) };
-            match self.context.router.call_full(node, FullRequest::Verify { replica, by }, within / 2).await {
-                Err(err @ (Error::Damaged { .. } | Error::Io { .. })) => {
-                    Err(Error::invalid(Invalid::Mismatch, format!("replica {replica} cannot be the last one: {err}")))
+            staying.retain(|replica, _| change.stay.contains(replica));
+            let verify =
+                |(replica, node)| self.context.router.call_full(node, FullRequest::Verify { replica, by }, within / 2);
+            let mut verdicts: FuturesUnordered<_> = staying.into_iter().map(verify).collect();
+            let mut refusal = None;
+            while let Some(verdict) = verdicts.next().await {
+                match verdict {
+                    Ok(_) => return Ok(()),
+                    Err(err @ (Error::Damaged { .. } | Error::Io { .. })) => {
+                        refusal.get_or_insert(Error::invalid(
+                            Invalid::Mismatch,
+                            format!("no intact replica would stay: {err}"),
+                        ));
+                    }
+                    Err(err) => {
+                        refusal = Some(Error::Busy { what: format!("a replica has not read its files yet: {err}") })
+                    }
                 }
-                Err(err) => Err(Error::Busy { what: format!("replica {replica} has not read its files yet: {err}") }),
-                Ok(_) => Ok(()),
             }
+            refusal.map_or(Ok(()), Err)
         };
         group.remove_voter_if(change, by, is_intact.boxed(), is_current).await
     }
