@@ -349,9 +349,10 @@ impl Finale {
         if is_changing || choice < 2 {
             self.set_replicas(table, 1 + self.draw(self.core(minority).len())).await?;
         }
+        let mut is_removed = false;
         match (choice, &minority.nodes[..]) {
             (2, _) => _ = self.execute("ADMIN REBALANCE").await?,
-            (3, [node]) if may_remove => _ = self.execute(&format!("ADMIN REMOVE NODE {}", node.0)).await?,
+            (3, [node]) if may_remove => is_removed = self.execute(&format!("ADMIN REMOVE NODE {}", node.0)).await?,
             _ => {}
         }
 
@@ -366,7 +367,15 @@ impl Finale {
             step.or(idle).filter(|_| is_safe)
         };
         let placement = || Vec::from_iter(self.hub.state().catalog().regions().cloned());
-        self.while_advancing(&open, &placement).await?;
+        // An emptied node still serves the running scans of a replaced view, for `version_keep_ms`.
+        let kept_until = now() + Duration::from_millis(self.cluster.options().version_keep_ms);
+        let serves_scans = || {
+            let is_emptied = |node: &NodeId| is_removed && self.replicas_on(*node).is_empty();
+            now() < kept_until
+                && minority.nodes.iter().all(is_emptied)
+                && self.hub.state().catalog().procedures().any(|one| one.kind() == "drop_view")
+        };
+        self.while_advancing(&open, &|| (placement(), serves_scans().then(now))).await?;
         if minority.is_grave && !is_safe() {
             return Err(Failed::new(Outcome::Safety, "the well nodes have lost the majority of a region".to_string()));
         }
