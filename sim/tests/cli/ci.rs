@@ -35,7 +35,9 @@ fn parts_add_up_to_the_whole_sweep_wherever_they_are_copied() {
     project.sim(replay, 10);
     let parts = "copied/machine-1 copied/machine-3 copied/machine-2 copied/machine-1";
     let text = project.sim(&format!("merge {parts} --html copied/all.html"), 10);
-    assert!(text.starts_with("12 seeds in "), "{text}");
+    let (unchecked, total) = text.split_once('\n').unwrap();
+    assert_eq!(unchecked, "  one: no seed checked snapshot story (seed 8123): the sweep has no seed for it");
+    assert!(total.starts_with("12 seeds in "), "{text}");
     assert!(text.contains("2 failed in this way"), "{text}");
     let page = fs::read_to_string(project.path("copied/all.html")).unwrap();
     assert!(page.contains(r#""one":{"2":"machine-2/one@2/timeline.html"}"#), "{page}");
