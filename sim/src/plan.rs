@@ -278,6 +278,7 @@ impl FullPlan {
             return Err(format!("nodes = {}: expected 1 to 99", self.cluster.nodes));
         }
         self.cluster.kafka.iter().try_for_each(|kafka| kafka.check())?;
+        self.cluster.environment.check()?;
         self.added().try_for_each(|target| check_spare(&self.cluster, target))?;
         if self.seed >= 1 << 53 {
             return Err(format!("seed = {}: expected a number below 2^53", self.seed));
@@ -303,6 +304,7 @@ impl FullPlan {
             let name = format!("the step of {}", step.line);
             match &step.action {
                 FullAction::Fault(fault) => self.check_fault(&name, fault)?,
+                FullAction::Wear(wear) => self.check_targets(&name, &[wear.node()], false)?,
                 FullAction::Sql(statement) => {
                     self.check_targets(&name, &statement.node.iter().collect::<Vec<_>>(), false)?;
                 }

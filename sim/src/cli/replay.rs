@@ -337,7 +337,7 @@ impl Replay {
         let name = if generator.is_some() { scenario.name.clone() } else { project.selector(&scenario) };
         Ok(Subject {
             plan: FullPlan::resolve_as(&scenario, seed, self.work.profile),
-            text: generator.map(|generator| generator.text(seed)),
+            text: generator.map(|generator| generator.text_full(seed)),
             data: scenario.directory.clone(),
             source: project.shown(&scenario.directory.join(format!("{}.toml", scenario.name))),
             command: command(&["replay", &name, "--seed", &seed.to_string()])

@@ -58,12 +58,25 @@ impl Generator {
         }
     }
 
-    /// The scenario of `seed` as a file that runs by itself.
+    /// The scenario of `seed` as a file that runs by itself, and that [`parse`](crate::scenario::parse) reads.
+    ///
+    /// It lacks what a [`Scenario`] cannot hold, such as the environment. `sim fuzz --print` prints all of it.
     pub fn text(self, seed: u64) -> String {
-        let drawn = match self {
+        self.print((&Scenario::from(&self.draw(seed))).into(), seed)
+    }
+
+    pub(crate) fn text_full(self, seed: u64) -> String {
+        self.print(self.draw(seed), seed)
+    }
+
+    fn draw(self, seed: u64) -> FullScenario {
+        match self {
             Generator::Long => long::draw(seed),
             Generator::Short => swarm::draw(seed),
-        };
+        }
+    }
+
+    fn print(self, drawn: FullScenario, seed: u64) -> String {
         let goal = format!(
             "Generated: sim {} --print {seed}. With the name {} and this seed it is the same run.\n\
              Goal: acknowledged rows survive, reads are right, replicas agree, and views equal their queries.",
@@ -92,7 +105,7 @@ impl Generator {
             let print = crate::text::command(&[self.command(), &["--print", number.as_str()][..]].concat());
             format!("the generated scenario of seed {seed} is invalid (`{print}` shows it)\n{err}")
         };
-        FullScenario::parse(&self.text(seed), self.file(), self.name(), directory).map_err(wrong)
+        FullScenario::parse(&self.text_full(seed), self.file(), self.name(), directory).map_err(wrong)
     }
 }
 

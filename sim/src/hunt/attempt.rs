@@ -182,7 +182,7 @@ impl Hunt<'_> {
             Origin::Written(name) => self.of_recipe(Recipe::written(&name, seed)).map_err(|_| Unprepared::Skipped),
             Origin::Generated(generator) => {
                 let case = self.sweep.generate(generator, seed).map_err(|what| invalid(generator, seed, what))?;
-                Ok(Attempt::new(case, Recipe::generated(generator.name(), &generator.text(seed), seed)))
+                Ok(Attempt::new(case, Recipe::generated(generator.name(), &generator.text_full(seed), seed)))
             }
             Origin::Cell(activity, column) => {
                 let text = swarm::aimed(seed, activity, column).ok_or(Unprepared::Skipped)?;
@@ -308,7 +308,7 @@ fn explored(explorer: Arc<Explorer<'static>>, trial: Option<Trial>, lists_points
     let case = explorer.case_full(trial.as_ref());
     let seed = case.plan.seed;
     let base = match case.generator {
-        Some(generator) => Recipe::generated(generator.name(), &generator.text(seed), seed),
+        Some(generator) => Recipe::generated(generator.name(), &generator.text_full(seed), seed),
         None => Recipe { relaxed: true, ..Recipe::written(&case.scenario.name, seed) },
     };
     let recipe = Recipe { branches: case.plan.branches.clone(), ..base };

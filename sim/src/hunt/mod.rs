@@ -21,6 +21,7 @@ pub(crate) mod library;
 mod recipe;
 pub mod schedule;
 mod settings;
+mod statements;
 mod supply;
 mod vary;
 

@@ -13,8 +13,10 @@ use crate::outcome::Outcome;
 use crate::outcome::cause::Cause;
 use crate::outcome::report::SeedReport;
 use crate::plan::{Branch, FullPlan};
+use crate::scenario::ending::{self, Ending};
 use crate::scenario::fault::Fault;
-use crate::scenario::{FullScenario, ending, overlap};
+use crate::scenario::{FullScenario, overlap, rule_sql};
+use crate::statement::{Kind, kind};
 use crate::sweep::batch::{FullSweep, Snapshots};
 use crate::sweep::case::FullCase;
 
@@ -82,6 +84,7 @@ impl Recipe {
                 ending::set(&mut plan.steps, &ending::draw(seed));
             }
             plan.branches = self.branches.clone();
+            self.add_endings(&mut plan);
             if !self.settings.is_empty() {
                 self.settings.apply(&mut plan)?;
             }
@@ -95,6 +98,22 @@ impl Recipe {
         Ok(FullCase { scenario: Cow::Owned(scenario), generator: None, plan, variant, snapshots })
     }
 
+    /// Adds the endings that check what a lasting fault or a statement of a branch leaves behind.
+    fn add_endings(&self, plan: &mut FullPlan) {
+        let mut parts = ending::of(&plan.steps);
+        let added = || self.branches.iter().filter_map(|branch| branch.fault.as_ref());
+        let wanted = [
+            (Ending::Settle, added().any(|fault| matches!(fault, Fault::Sql(_)))),
+            (Ending::Outlast, added().any(|fault| fault.properties().awaits.is_some())),
+        ];
+        for (part, is_wanted) in wanted {
+            if is_wanted && !parts.contains(&part) {
+                parts.insert(0, part);
+                ending::set(&mut plan.steps, &parts);
+            }
+        }
+    }
+
     /// Whether the run ended at something that the recipe's additions may legally break.
     pub fn is_inconclusive(&self, plan: &FullPlan, report: &SeedReport) -> bool {
         // The steps were written for other settings. The oracles hold under any.
@@ -106,14 +125,23 @@ impl Recipe {
         }
         // An added statement may meet a dropped table, and it may change what a step reads.
         let is_explained = |branch: &Branch| match (&branch.fault, Cause::of(&report.signature)) {
-            (Some(Fault::Sql(_)), Cause::Step(_) | Cause::Rule(_)) => report.outcome != Outcome::Liveness,
+            (Some(Fault::Sql(sql)), Cause::Step(_) | Cause::Rule(_)) => {
+                report.outcome != Outcome::Liveness || may_block_a_step(sql)
+            }
             (Some(Fault::Sql(sql)), Cause::Other(_)) => {
-                report.outcome != Outcome::Panic && report.failure.as_ref().is_some_and(|it| it.what.contains(sql))
+                let is_named = |what: &str| rule_sql::statements(sql).iter().any(|one| what.contains(one));
+                report.outcome != Outcome::Panic && report.failure.as_ref().is_some_and(|it| is_named(&it.what))
             }
             _ => false,
         };
         (self.relaxed && plan.is_inconclusive(report)) || plan.branches.iter().any(is_explained)
     }
+}
+
+/// Whether the statement may remove or change what a step waits for.
+fn may_block_a_step(sql: &str) -> bool {
+    !kind(sql)
+        .is_some_and(|kind| kind.is_write() || matches!(kind, Kind::Truncate | Kind::AdminFlush | Kind::AdminCompact))
 }
 
 /// Whether a correct engine survives the plan with one more fault or another ending.

@@ -1,5 +1,6 @@
 //! Variations of a corpus entry. A correct engine passes each of them. Pure.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use engine::command_kind::CommandKind;
@@ -11,7 +12,7 @@ use crate::outcome::injected::Point;
 use crate::plan::{At, Branch, FullPlan};
 use crate::scenario::fault::Activity;
 use crate::scenario::fault::properties::Role;
-use crate::scenario::fault::{Cutoff, Death, Direction, Fault, Stay};
+use crate::scenario::fault::{Cutoff, Death, Direction, Fault, Stay, lasting};
 use crate::scenario::period::Period;
 use crate::scenario::target::Target;
 use crate::scenario::{FullAction, FullScenario, FullStep, FullWorkload, FullWorkloadKind, write};
@@ -21,7 +22,7 @@ use crate::statement::{Kind, facts, kind};
 /// A run gets at most this many branches.
 const BRANCHES_MAX: usize = 3;
 /// Enough draws to get the rarest intrusion.
-const INTRUSION_DRAWS: u64 = 200;
+const INTRUSION_DRAWS: u64 = 400;
 
 /// With room for this many sessions and results, the cluster forgets none because of an added statement.
 const AMPLE_SESSIONS: u64 = 1_000;
@@ -109,7 +110,13 @@ fn intrusion(recipe: &Recipe, scenario: &FullScenario, point: &Point, draws: &Dr
         let region = draws.pick("region", &point.scene.regions)?.parse().ok()?;
         Some(Fault::TransferLeader { region, to: None, back_after: None })
     };
-    match draws.range("intrusion", 0..16) {
+    let lasting = || {
+        let drawn = Cell::new(0_u64);
+        let draw =
+            |count| draws.range(format_args!("lasting/{}", drawn.replace(drawn.get() + 1)), 0..count as u64) as usize;
+        Some(lasting::draw_outage(scenario.cluster.nodes.into(), &scenario.cluster.options, &draw)?.1)
+    };
+    match draws.range("intrusion", 0..26) {
         0..3 => Some(Fault::PowerLoss(Death { target, restart_after: lasts })),
         3 => Some(Fault::PowerLoss(Death { target: Target::EveryNode, restart_after: lasts })),
         4..6 => Some(Fault::Crash(Death { target, restart_after: lasts })),
@@ -117,15 +124,24 @@ fn intrusion(recipe: &Recipe, scenario: &FullScenario, point: &Point, draws: &Dr
         7 => Some(Fault::Isolate(Cutoff { target, direction: Direction::Both, lasts })),
         8 => Some(Fault::Reset { target, to: None }),
         9..11 => transfer(),
-        11..15 if recipe.text.is_some() => statement(scenario, point, draws).map(Fault::Sql),
+        // The rows of a written scenario's workloads may depend on its writes.
+        11..15 if recipe.text.is_some() || scenario.workloads.is_empty() => {
+            statement(scenario, point, draws).map(Fault::Sql)
+        }
+        15..22 if has_ample_sessions(scenario) => super::statements::draw(scenario, point, draws).map(Fault::Sql),
+        22..25 => lasting(),
         _ => None,
     }
 }
 
+fn has_ample_sessions(scenario: &FullScenario) -> bool {
+    let options = &scenario.cluster.options;
+    options.session_window.min(options.session_requests).min(options.meta_results) >= AMPLE_SESSIONS
+}
+
 /// One of the scenario's writes, or maintenance of the point's table or view, or else of the written table.
 fn statement(scenario: &FullScenario, point: &Point, draws: &Draws) -> Option<String> {
-    let options = &scenario.cluster.options;
-    if options.session_window.min(options.session_requests).min(options.meta_results) < AMPLE_SESSIONS {
+    if !has_ample_sessions(scenario) {
         return None;
     }
     let is_write =

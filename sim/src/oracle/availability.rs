@@ -3,7 +3,7 @@
 //! The controls are replayed from each feeder's log. An attempt must start with the control that precedes it there.
 //! Until the next control, it stores no batch if it is paused, and no more rows than its limit allows.
 //!
-//! `run::ending::sick` has the other part, which demands progress beside a sick minority.
+//! The other parts are `copies`, and `owed`, whose demands `run::ending::judge` checks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -13,6 +13,7 @@
 
 pub(crate) mod availability;
 mod clients;
+pub(crate) mod copies;
 pub(crate) mod damage;
 pub mod evidence;
 mod fills;
@@ -23,6 +24,7 @@ mod liveness;
 mod meaning;
 pub mod model;
 pub(crate) mod order;
+pub(crate) mod owed;
 pub(crate) mod placement;
 pub(crate) mod promises;
 mod raft;
@@ -82,9 +84,17 @@ pub const NAMES: &[&str] = &[
 pub(crate) const RESULTS: &str = "clients/results";
 /// The statements of endings, and the work that they demand beside a sick node.
 pub(crate) const PROGRESS: &str = "availability/progress";
+/// The [demands](owed) on a region. Each counts once for each region and each time that the cluster is judged.
+pub(crate) const SERVES: &str = "availability/serves";
+pub(crate) const HEALS: &str = "availability/heals";
+pub(crate) const RESTS: &str = "availability/rests";
+/// Each region counts once in a run: as checked if it was judged on all three demands at some time.
+pub(crate) const REGIONS: &str = "availability/regions";
+/// The same, for the times at which a node or a link was not usable.
+pub(crate) const REGIONS_BESIDE_FAULTS: &str = "availability/regions_beside_faults";
 
 /// The parts of oracles that have their own entry in the account of checks.
-pub(crate) const PARTS: &[&str] = &[RESULTS, PROGRESS];
+pub(crate) const PARTS: &[&str] = &[RESULTS, PROGRESS, SERVES, HEALS, RESTS, REGIONS, REGIONS_BESIDE_FAULTS];
 
 /// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.
 pub const NEED_HISTORY: &[&str] =

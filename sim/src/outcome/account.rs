@@ -87,6 +87,14 @@ worded! {
         ReliesOnSickNode = "a region needs the sick node for its majority",
         OtherFaults = "other faults were in effect",
 
+        // What a region is not owed.
+        NoMeta = "meta has no usable majority",
+        ApartFromMeta = "its majority does not reach that of meta",
+        NoFreeNode = "no usable node is free for another replica",
+        StillResponds = "the node of its unusable replica still responds",
+        LatentDamage = "no read has met its damage",
+        RepairIsLate = "node_dead_ms is 0 or above five minutes",
+
         // The oracles' own queries.
         Volatile = "it depends on time or chance",
         Unordered = "it depends on the order of rows",

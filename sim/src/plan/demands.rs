@@ -51,6 +51,7 @@ impl FullStep {
             FullAction::Sql(one) if one.answers().iter().any(expects) => of_statement(Kind::Reply, &one.sql),
             FullAction::Check(sql) => of_statement(Kind::Reply, sql),
             FullAction::Fault(fault) => Demand::new(Kind::Fault, fault),
+            FullAction::Wear(wear) => Demand::new(Kind::Fault, wear),
             FullAction::Ending(part) => Demand::new(Kind::Ending, part),
             FullAction::Sql(_)
             | FullAction::Load(_)

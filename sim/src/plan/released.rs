@@ -165,7 +165,9 @@ impl FullPlan {
     pub(crate) fn released(&self, shown: &str) -> Result<Plan, Problems> {
         let released = Plan::from(self);
         let again = FullPlan::from(&released);
-        let is_kept = self.cluster == again.cluster && self.workloads == again.workloads;
+        let is_kept = self.cluster == again.cluster
+            && self.workloads == again.workloads
+            && crate::scenario::steps::wear_of(&self.steps).is_empty();
         if is_kept { Ok(released) } else { Err(Problems::too_new(shown)) }
     }
 

@@ -18,7 +18,7 @@ use crate::scenario::clients::STEPS;
 use crate::scenario::fault::properties::{Loss, Role};
 use crate::scenario::happened::Happened;
 use crate::scenario::period::Period;
-use crate::scenario::steps::{all_steps, each_step};
+use crate::scenario::steps::{all_steps, each_step, wear_of};
 use crate::scenario::{FullAction, FullScenario, FullStep, Statement, Unknown, Until};
 use crate::statement::{Kind, facts, kind, without_timeout};
 
@@ -35,6 +35,7 @@ impl FullPlan {
     /// Whether the plan destroys durable data. The replicas may just be able to repair that, but not after one more fault.
     pub fn damages_disks(&self) -> bool {
         self.all_faults().any(|fault| fault.properties().destroys == Loss::Durable)
+            || wear_of(&self.steps).iter().any(|wear| wear.is_damage())
     }
 
     /// Whether a step of the plan starts a fill.

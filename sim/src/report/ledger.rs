@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::oracle::{REGIONS, REGIONS_BESIDE_FAULTS};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Entry, Kind, Need, Skip};
 use crate::text::{counted, printable_line};
@@ -142,7 +143,20 @@ impl Ledger {
         if !lines.is_empty() {
             lines.insert(0, "runs that skipped a check at least once:".to_string());
         }
+        lines.extend(self.judged(REGIONS, "regions"));
+        lines.extend(self.judged(REGIONS_BESIDE_FAULTS, "regions beside a lasting fault"));
         lines
+    }
+
+    /// The share of a search's regions that were judged on all three demands.
+    fn judged(&self, part: &str, what: &str) -> Option<String> {
+        let sum = &self.0.get(&Key { scenario: None, cell: None, demand: Demand::oracle(part) })?.sum;
+        // These count runs in which no region was judged.
+        let of_regions =
+            sum.skipped.iter().filter(|(skip, _)| !matches!(skip, Skip::NothingToCheck | Skip::EarlierFailure));
+        let all = sum.checked + of_regions.map(|(_, regions)| regions).sum::<u64>();
+        let percent = (100 * sum.checked).checked_div(all)?;
+        Some(format!("{what} that were judged on serving, healing and resting: {percent} % of {all}"))
     }
 
     /// A line for each demand.

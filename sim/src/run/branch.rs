@@ -18,7 +18,6 @@ use crate::outcome::injected::{Point, Scene, Source};
 use crate::plan::{At, Branch, FullPlan, Mute};
 use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::End;
-use crate::scenario::target::Target;
 use crate::trace::Trace;
 
 /// A reseed skips up to so many numbers of the scheduler's stream, because madsim cannot replace that stream.
@@ -158,15 +157,19 @@ impl Branches {
         }
     }
 
-    /// The first fault of a taken branch that stays on one node's disk or links, and that node.
-    pub fn lasting_fault(&self) -> Option<(NodeId, Fault)> {
+    /// Whether a taken branch has a fault that stays on a disk or a link.
+    pub fn has_lasting_fault(&self) -> bool {
+        self.has_taken(|fault| matches!(fault.properties().awaits, Some(End::Heal | End::Calm)))
+    }
+
+    /// Whether a taken branch has sent a statement.
+    pub fn has_sent_statement(&self) -> bool {
+        self.has_taken(|fault| matches!(fault, Fault::Sql(_)))
+    }
+
+    fn has_taken(&self, is_meant: fn(&Fault) -> bool) -> bool {
         let state = self.state();
-        state.taken.iter().filter_map(|number| state.branches[number - 1].fault.as_ref()).find_map(|fault| {
-            let properties = fault.properties();
-            let Target::Node(node) = properties.targets.first()? else { return None };
-            let lasts = matches!(properties.awaits, Some(End::Heal | End::Calm));
-            lasts.then(|| (NodeId(u64::from(*node)), fault.clone()))
-        })
+        state.taken.iter().filter_map(|number| state.branches[number - 1].fault.as_ref()).any(is_meant)
     }
 
     /// Adds the changes of the plan or of a fork.

@@ -9,6 +9,7 @@ use super::cluster::Cluster;
 use super::hub::{Hub, now};
 use super::probes::{self, Versions};
 use super::steps::Failed;
+use crate::oracle::owed::COMMITS_OF_A_COPY;
 use crate::oracle::{LIVENESS, Violation, images};
 use crate::outcome::Outcome;
 use crate::outcome::cause::{Cause, Part, headline};
@@ -18,9 +19,9 @@ pub(super) fn recovery_time(cluster: &Cluster) -> Duration {
     let has_lost = !lost(cluster).is_empty();
     let options = cluster.options();
     let replacing = if has_lost { 2 * options.node_dead_ms.min(probes::REPLACED_WITHIN_MS) } else { 0 };
-    Duration::from_millis(
-        10 * options.election_max_ms + 10 * options.retry_max_ms + 5 * options.rpc_timeout_ms + 60_000 + replacing,
-    )
+    let timers = 10 * options.election_max_ms + 10 * options.retry_max_ms + 5 * options.rpc_timeout_ms;
+    let commit = cluster.environment().round_trip_time() + 2 * cluster.environment().fsync_time();
+    Duration::from_millis(timers + 60_000 + replacing) + COMMITS_OF_A_COPY * commit
 }
 
 /// Waits until no procedure runs, the replicas agree, and the views have caught up.

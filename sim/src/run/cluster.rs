@@ -42,6 +42,7 @@ use crate::run::kafka::{self, Kafka};
 use crate::run::logbook::trace_network;
 use crate::run::real::Real;
 use crate::scenario;
+use crate::scenario::environment::Environment;
 use crate::trace::Trace;
 
 /// The host that clients live on: no node of the cluster has this number.
@@ -89,6 +90,7 @@ struct Shared {
     peers: Arc<Peers>,
     tap: Tap,
     kafka: Option<Kafka>,
+    environment: Environment,
     /// The network of each host of clients, without the tap.
     client_nets: BTreeMap<NodeId, Arc<dyn Net>>,
     client_options: Arc<Options>,
@@ -162,19 +164,25 @@ impl Cluster {
         trace: &Trace,
         hub: &Hub,
     ) -> Result<Cluster> {
-        let scenario::FullCluster { nodes, options, disks, store, clients: own, kafka } = wanted;
+        let scenario::FullCluster { nodes, options, disks, store, clients: own, kafka, environment } = wanted;
         let sector_bytes = disks.sector_bytes;
         let usual = DiskOptions::default();
         let disks = DiskOptions {
             capacity: disks.capacity.unwrap_or(usual.capacity),
             bytes_per_second: disks.bytes_per_second.or(usual.bytes_per_second),
             read_page: disks.read_page.map_or(usual.read_page, |cost| cost.duration()),
-            ..usual
+            sync_min: usual.sync_min + environment.fsync_time(),
+            sync_max: usual.sync_max + environment.fsync_time(),
         };
         let net = SimNet::new(draws.clone(), NetConfig::default());
         let names = hub.state().logbook.names.clone();
         trace_network(&net, trace.clone(), names, host_name);
         let ids: Vec<NodeId> = (1..=u64::from(*nodes)).map(NodeId).collect();
+        for (from, to) in ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to))) {
+            if let Some(profile) = environment.link(from, to) {
+                net.set_usual_link(from, to, profile);
+            }
+        }
         let addresses: BTreeMap<NodeId, String> = ids.iter().map(|id| (*id, address(*id))).collect();
         let mut machines = BTreeMap::new();
         for id in &ids {
@@ -222,6 +230,7 @@ impl Cluster {
             peers,
             tap,
             kafka,
+            environment: *environment,
             client_nets,
             client_options: shared_options,
             has_postgres: own.values().any(|client| client.protocol.is_some()),
@@ -265,6 +274,10 @@ impl Cluster {
     /// The network.
     pub fn net(&self) -> &SimNet {
         &self.0.net
+    }
+
+    pub(in crate::run) fn environment(&self) -> Environment {
+        self.0.environment
     }
 
     /// A node's disk.

@@ -179,6 +179,7 @@ pub(super) fn setup(test: SelfTest, seed: u64) -> FullSetup {
             store: None,
             clients: Default::default(),
             kafka: None,
+            environment: Default::default(),
         },
         expect,
         steps: actions.into_iter().enumerate().map(|(at, action)| FullStep::at(at as u32 + 1, action)).collect(),

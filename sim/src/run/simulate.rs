@@ -13,7 +13,7 @@ mod verdict;
 
 use std::path::Path;
 use std::pin::pin;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ use super::steps::{Beside, Failed, Steps, account_for, check};
 use super::{FullSetup, Requests};
 use super::{escapes, fills, handover, meter, probes, scans, work, workload};
 use crate::draw::Draws;
-use crate::oracle::ViewOracle;
+use crate::oracle::{LIVENESS, ViewOracle};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 use crate::outcome::cause::{Cause, Part};
@@ -48,8 +48,9 @@ use crate::outcome::line::Line;
 use crate::outcome::report::{Checkpoint, Failure, ResultRows, SeedReport};
 use crate::plan::FullPlan;
 use crate::run::cluster::Cluster;
+use crate::scenario::ending::{self, Ending};
 use crate::scenario::period::Period;
-use crate::scenario::{Held, ending};
+use crate::scenario::{FullScenario, Held};
 use crate::trace::{self, Trace};
 
 /// How often a run probes a drawn disk at a drawn moment.
@@ -90,6 +91,7 @@ pub fn run(setup: FullSetup, requests: Requests, live: &Arc<Live>, trial: Option
         // Run until the plan is complete, or until something ends it early.
         let verdict = Arc::new(OnceLock::new());
         let branches = records.branches.clone();
+        let is_judging = Arc::new(AtomicBool::new(ending::of(&plan.steps).contains(&Ending::Outlast)));
         let (over_budget, is_over_budget) = oneshot::channel();
         let mut run = Run {
             hub: hub.clone(),
@@ -100,6 +102,7 @@ pub fn run(setup: FullSetup, requests: Requests, live: &Arc<Live>, trial: Option
             real: real.clone(),
             verdict: verdict.clone(),
             idle_oracles: OnceLock::new(),
+            is_judging: is_judging.clone(),
         };
         let ended = tokio::select! {
             biased;
@@ -110,7 +113,7 @@ pub fn run(setup: FullSetup, requests: Requests, live: &Arc<Live>, trial: Option
                 Ok(is_whole) => Ended::Finished { is_whole },
                 Err(failed) => Ended::Failed(failed),
             },
-            () = out_of_budget(plan, &verdict, &branches, over_budget) => Ended::Failed(budget_failure(plan, &hub)),
+            () = out_of_budget(plan, &verdict, (&branches, &is_judging), over_budget) => Ended::Failed(budget_failure(plan, &hub)),
         };
         if let Some(real) = &real {
             real.kill_all();
@@ -175,13 +178,13 @@ fn budget_failure(plan: &FullPlan, hub: &Hub) -> Failed {
 async fn out_of_budget(
     plan: &FullPlan,
     verdict: &OnceLock<FullReport>,
-    branches: &Branches,
+    (branches, is_judging): (&Branches, &AtomicBool),
     steps: oneshot::Sender<()>,
 ) {
     sleep_in_a_task(plan.budget.duration()).await;
-    if branches.lasting_fault().is_some() {
+    if branches.has_lasting_fault() || is_judging.load(Ordering::Relaxed) {
         let _ = steps.send(());
-        sleep_in_a_task(2 * plan.budget.duration()).await;
+        sleep_in_a_task(2 * plan.budget.duration().max(FullScenario::USUAL_BUDGET.duration())).await;
     }
     if verdict.get().is_some() {
         std::future::pending::<()>().await;
@@ -244,6 +247,8 @@ struct Run {
     verdict: Arc<OnceLock<FullReport>>,
     /// The oracles that had checked nothing by then.
     idle_oracles: OnceLock<Vec<String>>,
+    /// An ending keeps faults before the calm, which takes time beyond the budget.
+    is_judging: Arc<AtomicBool>,
 }
 
 /// The parts of a run that exist once the cluster has started.
@@ -275,12 +280,21 @@ impl Run {
         let mut steps = Steps::new(cluster.clone(), hub.clone(), clients.clone(), injector.clone(), beside);
         let mut actors = pin!(run_actors(plan, &hub, &mut steps, workloads));
         let mut out_of_work = pin!(work::until_used_up(plan, &hub, &injector));
+        let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone());
+        let endings = ending::of(&plan.steps);
+        let outlasts = endings.contains(&Ending::Outlast);
+        let mut blocked = pin!(finale.until_blocked());
+        let mut is_stuck = false;
         let ended = loop {
             tokio::select! {
                 biased;
                 ended = &mut actors => break ended,
                 failed = &mut out_of_work => break Err(failed),
                 _ = &mut is_over_budget => break Err(budget_failure(plan, &hub)),
+                is_late = &mut blocked, if outlasts => {
+                    is_stuck = is_late;
+                    break Ok(false);
+                }
                 Some(failed) = failures.recv() => if let Err(failed) = excuse_timeout(&hub, Err(failed)) {
                     break Err(failed);
                 },
@@ -291,16 +305,27 @@ impl Run {
         }
 
         // Run the checks that need the faults still in effect.
-        let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone());
         let is_late = ended.as_ref().is_err_and(|failed| failed.outcome == Outcome::Liveness);
-        if let Some(fault) = self.records.branches.lasting_fault()
-            && (is_late || ended.is_ok())
-        {
-            finale.beside_lasting_fault(plan, fault, is_late).await?;
+        if !outlasts && self.records.branches.has_lasting_fault() && (is_late || ended.is_ok()) {
+            finale.beside_added_fault().await?;
+            is_stuck = is_late;
         }
-        let is_whole = ended?;
-        let has_ending = is_whole && !ending::of(&plan.steps).is_empty();
-        if has_ending {
+        if is_stuck && !hub.state().is_exempt(LIVENESS) {
+            finale.check_late_step(plan).await?;
+        }
+        let is_whole = match ended {
+            Err(_) if is_late && outlasts && finale.has_outage() => false,
+            // An added statement may explain why a step fails. It explains nothing that the calm finds.
+            Err(failed) if self.records.branches.has_sent_statement() && matches!(failed.cause, Cause::Step(_)) => {
+                self.calm_and_check(plan, false).await?;
+                finale.after_blocked_steps().await?;
+                return Err(failed);
+            }
+            ended => ended?,
+        };
+        let has_ending = is_whole && !endings.is_empty();
+        if has_ending || outlasts {
+            self.is_judging.store(endings.iter().any(|part| part.is_before_calm()), Ordering::Relaxed);
             finale.before_calm(plan).await?;
         }
 
@@ -317,6 +342,8 @@ impl Run {
             if matches!(self.verdict.get_or_init(|| verdict).outcome, Outcome::Pass | Outcome::Vacuous) {
                 finale.after_checks(plan).await?;
             }
+        } else if outlasts {
+            finale.after_blocked_steps().await?;
         }
         Ok(is_whole)
     }
@@ -345,6 +372,9 @@ impl Run {
         }
         hub.state().under_way.remove(&start);
 
+        if plan.cluster.environment.loss_percent.is_some() {
+            hub.note("fault", "the links between the sites lose packets");
+        }
         let clients = Clients::new(cluster.clone(), hub.clone(), directory.to_path_buf(), plan);
         let injector = Injector::new(cluster.clone(), clients.clone(), &listener, self.records.branches.clone());
         if let Some(percent) = plan.expect.image_percent {

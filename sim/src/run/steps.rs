@@ -166,6 +166,12 @@ impl Steps {
                     }
                 }
             }
+            FullAction::Wear(wear) => {
+                let has_hit = self.injector.wear(wear);
+                let checked = if has_hit { Ok(()) } else { Err(Skip::NoEffect) };
+                step.demand().iter().for_each(|demand| self.hub.account(demand, checked));
+                self.hub.state().story.step(step.id(), wear.to_string());
+            }
             FullAction::Fault(fault) => {
                 let told = self.injector.inject_step(step.id(), fault).await;
                 // The verdict takes this back if the fault has no effect by the end.

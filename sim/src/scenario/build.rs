@@ -37,6 +37,7 @@ impl FullScenario {
                 store: None,
                 clients: Clients::new(),
                 kafka: None,
+                environment: Default::default(),
             },
             steps: Vec::new(),
             rules: Vec::new(),

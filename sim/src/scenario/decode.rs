@@ -192,6 +192,7 @@ impl Decoder<'_> {
         self.options(raw.items("options")).into_iter().for_each(|options| self.cluster.options = options);
         self.cluster.kafka = raw.child("kafka").and_then(|kafka| self.kafka(kafka));
         self.cluster.store = raw.child("store").and_then(|store| self.store(store));
+        self.cluster.environment = raw.child("environment").and_then(|keys| self.decoded(keys)).unwrap_or_default();
         let Some(disks) = raw.child("disks") else { return };
         self.cluster.disks = self.decoded(disks).unwrap_or_default();
         if let Some(Err(err)) = self.cluster.disks.sector_bytes.map(check_sector_bytes) {

@@ -31,7 +31,7 @@ words! {
         Rebuild = "rebuild",
         /// Each replica leads in turn, and takes a write.
         Lead = "lead",
-        /// Every row is deleted.
+        /// Every field becomes NULL, and then every row is deleted.
         Retract = "retract",
         /// Every table, source and view is dropped.
         Drop = "drop",
@@ -39,6 +39,11 @@ words! {
         SickMinority = "sick_minority",
         /// All nodes but one lose their disks. `ADMIN RECOVER` must bring back every row.
         LoseMajority = "lose_majority",
+        /// The faults without an end stay before the calm, until each region has got what it is owed. A step that they
+        /// block ends the steps.
+        Outlast = "outlast",
+        /// Each region must serve, have its replicas, and come to rest.
+        Settle = "settle",
     }
 }
 
@@ -57,13 +62,19 @@ const DRAWN: &[(Ending, f64)] = &[
     (Ending::Restart, 0.06),
 ];
 
-/// A random ending for any scenario. It never has [`Ending::FaultsStay`], whose fault counts for the scenario's claims.
+/// A random ending for any scenario. It has no step that runs before the calm, whose fault counts for the scenario's claims.
 pub(crate) fn draw(seed: u64) -> Vec<Ending> {
     let draws = Draws::new(seed);
     let drawn = DRAWN.iter().enumerate().filter(|(at, (_, chance))| draws.chance(format_args!("ending/{at}"), *chance));
-    let mut ending: Vec<Ending> = drawn.map(|(_, (part, _))| *part).collect();
+    let mut ending: Vec<Ending> = [Ending::Settle].into_iter().chain(drawn.map(|(_, (part, _))| *part)).collect();
     ending.dedup();
-    if ending.is_empty() { vec![Ending::Idle] } else { ending }
+    ending
+}
+
+impl Ending {
+    pub(crate) fn is_before_calm(self) -> bool {
+        matches!(self, Ending::FaultsStay | Ending::Outlast)
+    }
 }
 
 /// The steps of the ending.
@@ -103,7 +114,7 @@ mod tests {
     fn every_step_that_fits_any_scenario_is_drawn() {
         let drawn: BTreeSet<Ending> = (0..200).flat_map(draw).collect();
         let missing: Vec<&Ending> = Ending::ALL.iter().filter(|part| !drawn.contains(*part)).collect();
-        assert_eq!(missing, [&Ending::FaultsStay]);
+        assert_eq!(missing, [&Ending::FaultsStay, &Ending::Idle, &Ending::Outlast]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod decode;
 mod dry_run;
 pub mod durable;
 pub mod ending;
+pub(crate) mod environment;
 pub mod fault;
 pub(crate) mod file;
 pub(crate) mod folders;
@@ -40,6 +41,7 @@ pub(crate) mod steps;
 mod synonyms;
 pub mod target;
 pub(crate) mod warnings;
+pub(crate) mod wear;
 pub mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,6 +156,9 @@ pub(crate) struct FullCluster {
     /// The Kafka cluster that sources read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kafka: Option<kafka::Kafka>,
+    /// What their links and disks are like for the whole run.
+    #[serde(default, skip_serializing_if = "environment::Environment::is_usual")]
+    pub environment: environment::Environment,
 }
 
 /// The stores of a stopped cluster, in an [archive](crate::archive).
@@ -242,6 +247,8 @@ pub(crate) enum FullAction {
     Ending(ending::Ending),
     /// Starts the phase with this name in the cost snapshot.
     Measure(String),
+    /// A change of what a disk holds.
+    Wear(wear::Wear),
 }
 
 /// One SQL statement and what must come of it.

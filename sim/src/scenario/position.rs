@@ -230,6 +230,8 @@ pub(super) const DURATION_KEYS: &[&str] = &[
     "latency",
     "offset",
     "read_page",
+    "round_trip",
+    "fsync",
     "restart_after",
     "sleep",
     "staleness",

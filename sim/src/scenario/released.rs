@@ -10,6 +10,7 @@ use super::fault::Fault;
 use super::period::Period;
 use super::position::{Problem, Problems};
 use super::script::Script;
+use super::steps::wear_of;
 use super::{
     Disks, DrawnRule, Expect, FullAction, FullCluster, FullScenario, FullStep, FullWorkload, FullWorkloadKind, Load,
     Mix, Statement, Store, Storm, Wait, clients, ending, kafka,
@@ -226,7 +227,7 @@ impl FullScenario {
         let again = FullScenario::from(&released);
         let is_kept = |seed| {
             let (cell, again) = (self.of_seed(seed).0, again.of_seed(seed).0);
-            cell.cluster == again.cluster && cell.workloads == again.workloads
+            cell.cluster == again.cluster && cell.workloads == again.workloads && wear_of(&cell.steps).is_empty()
         };
         if self.seeds_of_cells().all(is_kept) { Ok(released) } else { Err(Problems::too_new(shown)) }
     }
@@ -235,8 +236,7 @@ impl FullScenario {
 impl Problems {
     /// A released type has no place for a part of the file.
     pub(crate) fn too_new(shown: &str) -> Problems {
-        let message =
-            "the file has a key of the cluster or of a workload that this function cannot return; use `sweep::written`";
+        let message = "the file has a key of the cluster, of a step or of a workload that this function cannot return; use `sweep::written`";
         Problems(vec![Problem::of_file(shown, message.to_string())])
     }
 }
@@ -287,13 +287,13 @@ impl From<&FullScenario> for Scenario {
 impl From<&Cluster> for FullCluster {
     fn from(old: &Cluster) -> FullCluster {
         let Cluster { nodes, options, disks, store, clients, kafka } = old.clone();
-        FullCluster { nodes, options: options.into(), disks, store, clients, kafka }
+        FullCluster { nodes, options: options.into(), disks, store, clients, kafka, environment: Default::default() }
     }
 }
 
 impl From<&FullCluster> for Cluster {
     fn from(full: &FullCluster) -> Cluster {
-        let FullCluster { nodes, options, disks, store, clients, kafka } = full.clone();
+        let FullCluster { nodes, options, disks, store, clients, kafka, environment: _ } = full.clone();
         Cluster { nodes, options: options.base, disks, store, clients, kafka }
     }
 }
@@ -326,7 +326,7 @@ impl From<&Step> for FullStep {
 impl From<&FullStep> for Step {
     fn from(full: &FullStep) -> Step {
         let action = convert_action!(full.action.clone(), FullAction => Action,
-            FullAction::Measure(_) => Action::Sleep(Period::ms(1)),
+            FullAction::Measure(_) | FullAction::Wear(_) => Action::Sleep(Period::ms(1)),
         );
         Step { line: full.id(), action }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::fault::Fault;
+use super::wear::Wear;
 use super::{FullAction, FullStep};
 use crate::statement::{Kind, facts, kind};
 
@@ -44,6 +45,15 @@ pub(crate) fn fault_of(step: &FullStep) -> Option<&Fault> {
         FullAction::Fault(fault) => Some(fault),
         _ => None,
     }
+}
+
+/// The steps that change what a disk holds.
+pub(crate) fn wear_of(steps: &[FullStep]) -> Vec<&Wear> {
+    let wear = all_steps(steps).into_iter().filter_map(|step| match &step.action {
+        FullAction::Wear(wear) => Some(wear),
+        _ => None,
+    });
+    wear.collect()
 }
 
 /// The number of leading steps that create and load the tables. Scripts begin after them.

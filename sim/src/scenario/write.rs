@@ -89,6 +89,7 @@ fn action(action: &FullAction) -> Result<Entries, String> {
     match action {
         FullAction::Fault(one) => fault(one),
         FullAction::Sql(one) => statement(one),
+        FullAction::Wear(one) => variant(one).map(|(verb, body)| step(&verb, body)),
         FullAction::Repeat { times, steps } => {
             let steps = steps.iter().map(|step| Ok(format!("    {},\n", inline(&self::action(&step.action)?))));
             let steps = steps.collect::<Result<String, String>>()?;

@@ -206,7 +206,7 @@ impl FullSweep<'_> {
         let written = case.generator.is_none().then_some(&*case.scenario);
         let directory = inputs::seed_directory(self.directory, &case.plan, case.variant.as_deref(), data, written)?;
         if let Some(generator) = case.generator {
-            write(&directory.join(generator.file()), &generator.text(case.plan.seed))?;
+            write(&directory.join(generator.file()), &generator.text_full(case.plan.seed))?;
         }
 
         // If the data has changed, only a second run shows that the copy gives this failure.

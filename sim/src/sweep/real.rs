@@ -20,7 +20,7 @@ use crate::run::Requests;
 use crate::run::real::Servers;
 use crate::scenario::fault::Fault;
 use crate::scenario::happened::Claim;
-use crate::scenario::steps::retain_steps;
+use crate::scenario::steps::{retain_steps, wear_of};
 use crate::scenario::{Disks, FullAction, Trigger};
 
 /// The folder of a run directory with the servers' files.
@@ -38,6 +38,8 @@ pub(super) fn obstacles(plan: &FullPlan) -> Vec<&'static str> {
     let parts = [
         (plan.cluster.kafka.is_some(), "kafka"),
         (plan.cluster.disks != Disks::default(), "settings for disks"),
+        (plan.cluster.environment.fsync.is_some(), "slow fsyncs"),
+        (!wear_of(&plan.steps).is_empty(), "a step that changes what a disk holds"),
         (plan.cluster.clients.values().any(|client| client.protocol.is_some()), "a PostgreSQL client"),
         (plan.rules.iter().any(|rule| matches!(rule.on, Trigger::Durable(_))), "a rule on a durable step"),
     ];

@@ -1,5 +1,7 @@
 //! The list of everything that a walk can do next.
 
+use super::environment::DEEP_VIEW;
+use super::outages::{CORRUPT, CROWD, OUTAGE};
 use super::overlaps::OVERLAP;
 use super::quorums::QUORUMS;
 use super::sources::SOURCE;
@@ -56,6 +58,10 @@ pub(super) const ACTIONS: &[(&str, Act, u64, u64, bool)] = &[
     (OVERLAP, Walk::overlap, 50, 3, false),
     ("lose an answer", Walk::lose_an_answer, 20, 1, false),
     ("wipe twice", Walk::wipe_twice, 60, 4, false),
+    (OUTAGE, Walk::outage, 45, 3, false),
+    (CORRUPT, Walk::corrupt, 60, 4, false),
+    (CROWD, Walk::plan_crowding, 0, 1, false),
+    (DEEP_VIEW, Walk::deep_view, 0, 1, false),
     ("chain", Walk::chain_views, 10, 1, false),
     ("watch", Walk::watch_a_field, 5, 1, false),
     ("slide", Walk::slide, 3, 1, false),

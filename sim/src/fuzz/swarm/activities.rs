@@ -92,7 +92,7 @@ impl Walk {
         let fits = match cluster {
             Cluster::OneNode => true,
             Cluster::Spread => self.nodes > 1,
-            Cluster::Replicated | Cluster::Wide => table.replicas > 2,
+            Cluster::Replicated | Cluster::Wide | Cluster::Roomy => table.replicas > 2,
         };
         fits && match activity {
             Activity::Move => table.replicas < self.nodes,

@@ -116,7 +116,7 @@ impl Walk {
     pub(super) fn close_replica(&mut self) -> bool {
         // The node must come back to open them.
         let relation = self.relation(|relation| !relation.is_fragile).filter(|_| !self.faults.destroy_data());
-        let Some(relation) = relation else { return false };
+        let Some(relation) = relation.filter(|_| self.outages.is_empty()) else { return false };
         let region = if self.dice.percent(50) { format!(" REGION {}", self.region(&relation)) } else { String::new() };
         let replicas = format!("REPLICA OF TABLE {}{region} ON NODE {}", relation.name, self.node());
         self.join_all();

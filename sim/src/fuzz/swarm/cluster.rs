@@ -27,6 +27,10 @@ impl Walk {
     /// The statement. The change takes time, so later steps rely only on the smaller count.
     pub(super) fn set_replicas(&mut self, relation: &Relation) -> String {
         let count = self.dice.range(if self.faults.destroy_data() { 3 } else { 1 }, self.nodes);
+        self.set_replicas_to(relation, count)
+    }
+
+    pub(super) fn set_replicas_to(&mut self, relation: &Relation, count: u64) -> String {
         for known in self.catalog.relations.iter_mut().filter(|known| known.name == relation.name) {
             known.replicas = count.min(known.replicas);
         }

@@ -5,7 +5,9 @@
 
 use super::activities::recipe;
 use super::dice::Dice;
+use super::environment::DEEP_VIEW;
 use super::focus::{self, Focus};
+use super::outages::{CORRUPT, CROWD, OUTAGE};
 use super::overlaps::{Goal, OVERLAP};
 use super::quorums::QUORUMS;
 use super::sizes::LARGE;
@@ -36,6 +38,8 @@ pub(super) enum Cluster {
     Replicated,
     /// Three to five nodes.
     Wide,
+    /// Mostly more nodes than replicas, so that a repair has a place.
+    Roomy,
 }
 
 const fn drill(
@@ -76,6 +80,11 @@ const ALL: &[Drill] = &[
     drill(QUORUMS, "replication", 36, Cluster::Wide, &[], 1),
     drill("read behind", "replication", 4, Cluster::Replicated, &[], 1),
     drill("wipe twice", "replication", 3, Cluster::Replicated, &[], 1),
+    drill(OUTAGE, "catalog", 36, Cluster::Roomy, &[("create view", 80), ("wait", 60), ("flush", 50)], 1),
+    drill(CORRUPT, "replication", 16, Cluster::Replicated, &[("create view", 30)], 1),
+    drill(CROWD, "storage", 7, Cluster::Roomy, &[], 1),
+    drill(CROWD, "storage", 3, Cluster::OneNode, &[], 1),
+    drill(DEEP_VIEW, "view fills", 5, Cluster::Replicated, &[], 1),
     drill("carry", "catalog", 7, Cluster::Spread, &[("create view", 65)], 1),
     drill("move", "catalog", 6, Cluster::Spread, CHANGES, 2),
     drill("race", "catalog", 5, Cluster::Spread, &[], 2),
@@ -135,6 +144,7 @@ impl Deal {
             Cluster::OneNode => (1, true),
             Cluster::Spread => (dice.pick(&[2, 2, 3]), true),
             Cluster::Wide => (dice.pick(&[3, 3, 4, 5, 5]), false),
+            Cluster::Roomy => (dice.pick(&[3, 4, 4, 5, 5]), false),
             Cluster::Replicated => (3 + u64::from(self.goal.is_some() && dice.percent(15)), false),
         }
     }

@@ -24,14 +24,27 @@ impl Walk {
 
     pub(super) fn add_ending(&mut self) {
         let mut parts = ending::draw(self.dice.range(0, u64::from(u32::MAX)));
+        // A minority needs three nodes, and a rebuild two.
+        parts.retain(|part| match part {
+            Ending::SickMinority | Ending::LoseMinority => self.scenario.cluster.nodes >= 3,
+            Ending::Rebuild => self.nodes >= 2,
+            _ => true,
+        });
         // With many rows or replicas, each step can cost as much as the rest of the run.
         let is_costly = self.is_large() || self.features.contains("drill:quorums");
         if is_costly {
-            parts = vec![self.dice.pick(&parts)];
+            parts = vec![Ending::Settle, self.dice.pick(&parts)];
+            parts.dedup();
         }
         // Most runs have too few nodes for it.
         if self.nodes >= 3 && !is_costly && !parts.contains(&Ending::SickMinority) && self.dice.percent(60) {
-            parts.insert(0, Ending::SickMinority);
+            parts.insert(1, Ending::SickMinority);
+        }
+        if parts.contains(&Ending::SickMinority) {
+            self.shorten_node_dead();
+        }
+        if self.is_crowded || !self.outages.is_empty() {
+            parts.insert(0, Ending::Outlast);
         }
         self.steps.extend(parts.into_iter().map(FullAction::Ending));
     }

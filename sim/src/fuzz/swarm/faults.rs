@@ -1,6 +1,6 @@
 //! The faults of a run: a few kinds, injected a few times, before, during and after the statements that they can disturb.
 //!
-//! Every fault ends by itself. At most one at a time destroys data, and only in a run whose regions all have three replicas or more.
+//! Every fault here ends by itself; `outages` has the others. At most one at a time destroys data, and only in a run whose regions all have three replicas or more.
 
 use std::collections::BTreeSet;
 
@@ -68,7 +68,7 @@ pub(super) struct Faults {
     percent: u64,
     /// How many more faults the steps may inject.
     left: u64,
-    has_damaged: bool,
+    pub has_damaged: bool,
     /// After this many more actions, the steps sleep for so many milliseconds, so that the last fault ends before the run does.
     recovery: Option<(u64, u64)>,
     groups: u64,

@@ -3,8 +3,8 @@
 //! Swarm style: each run has only some of the actions, options and faults, and a few of them dominate it. The result is ordinary
 //! scenario text, so it can be replayed, edited and shrunk. The generator predicts no rows; the oracles check them.
 //!
-//! Invariant: a correct engine passes every scenario. Each statement lists its legal errors, each fault ends by itself, and no
-//! combination of faults destroys a majority.
+//! Invariant: a correct engine passes every scenario. Each statement lists its legal errors, and no combination of faults
+//! destroys a majority. A fault without an end may block a step, and the ending `outlast` then decides what is owed.
 //!
 //! | module | job |
 //! |---|---|
@@ -12,6 +12,7 @@
 //! | `drills` | very short runs that repeat one action |
 //! | `overlaps`, `activities` | holds an activity open while actions and faults meet it |
 //! | `quorums` | changes the majority of a raft group, round after round |
+//! | `environment`, `outages` | sites, slow and crowded disks, faults without an end, and latent damage |
 //! | `novelties` | uses at once what an action has made |
 //! | `sizes`, `cost` | the few runs with a large table, and the bounds of all others |
 //! | `vary` | changes a stored scenario |
@@ -31,6 +32,7 @@ mod cost;
 mod dice;
 mod drills;
 mod endings;
+mod environment;
 mod episodes;
 mod expressions;
 mod faults;
@@ -39,6 +41,7 @@ mod focus;
 mod novelties;
 mod operators;
 pub(super) mod options;
+mod outages;
 mod overlaps;
 mod postgres;
 mod queries;
@@ -104,6 +107,10 @@ fn finish(walk: Walk) -> FullScenario {
     scenario.steps = build::steps(steps);
     scenario.cluster.options = settings.first.clone().try_into().expect("each range fits the type of its option");
 
+    if !scenario.cluster.environment.is_usual() {
+        scenario.budget.ms *= 3;
+    }
+
     let disks = &mut scenario.cluster.disks;
     disks.sector_bytes = dice.percent(40).then(|| dice.pick(&[8, 64, 4_096]));
     // Reads take no virtual time by default, so nothing could happen in the middle of a scan or a compaction.
@@ -132,6 +139,13 @@ pub fn features(seed: u64) -> BTreeSet<String> {
     let mut walk = Walk::of(seed);
     let (nodes, options) = (walk.nodes, options::changes(&options::usual(), &walk.settings.first));
     walk.note("nodes", &nodes.to_string());
+    let environment = walk.scenario.cluster.environment;
+    let parts = [
+        ("sites", environment.sites),
+        ("loss", environment.loss_percent),
+        ("slow disks", environment.fsync.map(|it| it.ms)),
+    ];
+    parts.iter().filter(|(_, value)| value.is_some()).for_each(|(name, _)| walk.note("environment", name));
     walk.note("focus", walk.focus.name);
     if walk.settings.are_server_defaults {
         walk.note("options", "the server's defaults");

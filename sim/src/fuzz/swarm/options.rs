@@ -189,6 +189,23 @@ impl Settings {
         settings
     }
 
+    /// The simulator's options, with these changes.
+    pub(super) fn usual_with(options: &[(&str, u64)]) -> Settings {
+        let mut settings = Settings { first: usual(), second: usual(), are_server_defaults: false };
+        settings.fix(options);
+        settings
+    }
+
+    /// Gives options at least these values for the whole run.
+    pub(super) fn raise(&mut self, least: &[(&str, u64)]) {
+        for options in [&mut self.first, &mut self.second] {
+            for (name, least) in least {
+                options.insert(name.to_string(), Value::Integer(number(options, name).max(*least) as i64));
+            }
+            put_in_order(options);
+        }
+    }
+
     /// Sets options for the whole run.
     pub(super) fn fix(&mut self, options: &[(&str, u64)]) {
         for (name, value) in options {

@@ -4,7 +4,9 @@ use super::catalog::{Job, Relation};
 use super::script::{JOB_FAILED, VIEW_FAILED};
 use super::topics;
 use super::walk::Walk;
-use crate::scenario::Statement;
+use crate::scenario::build::named;
+use crate::scenario::period::Period;
+use crate::scenario::{FullAction, Statement, Until, Wait};
 
 impl Walk {
     pub(super) fn replace_view(&mut self) -> bool {
@@ -18,6 +20,19 @@ impl Walk {
         self.read_either(1, &old);
         let (new, job) = self.start_successor(&old, job);
         let either = Relation { is_fragile: old.is_fragile || new.is_fragile, ..new };
+
+        // Sometimes the successor is lost while the old view is closed for it.
+        let loses_successor = !either.is_fragile && self.dice.percent(20);
+        if loses_successor {
+            let until = Until::Event(named("ProcedureStep with step = closing"));
+            self.steps.push(FullAction::Wait(Wait { until, within: Period::ms(480_000) }));
+            self.push(Statement::new(format!("CANCEL JOB OF {}", old.name)).or(&["unsupported"]));
+            self.read_either(1, &either);
+            self.catalog.put_job(job.clone());
+            self.join_all();
+            self.drop_job(&job);
+            return true;
+        }
 
         // Other actions cannot know which columns and regions the name has meanwhile.
         self.catalog.remove(&old.name);

@@ -12,7 +12,7 @@ use crate::plan::FullPlan;
 use crate::scenario::clients::Protocol;
 use crate::scenario::fault::{DiskEffect, Fault, MessageEffect, StormKind};
 use crate::scenario::kafka::BrokerEffect;
-use crate::scenario::{FullAction, dry_run, job};
+use crate::scenario::{FullAction, job};
 
 /// Enough seeds for the rarest feature. They are only generated, not run.
 const MANY: u64 = 6_000;
@@ -20,8 +20,9 @@ const MANY: u64 = 6_000;
 #[test]
 fn every_seed_parses_and_passes_the_sql_check() {
     for seed in 0..200 {
-        let scenario = dry_run(&text(seed), FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
-        let plan = FullPlan::resolve(&(&scenario).into(), seed);
+        crate::scenario::parse(&text(seed), FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
+        let scenario = FullScenario::dry_run(&Generator::Short.text_full(seed), FILE, NAME, Path::new("."));
+        let plan = FullPlan::resolve(&scenario.unwrap_or_else(|err| panic!("{seed}: {err}")), seed);
         assert_eq!(FullPlan::read(&plan.to_toml().unwrap(), "plan.toml").unwrap_or_else(|err| panic!("{err}")), plan);
     }
 }
@@ -63,7 +64,7 @@ fn a_varied_scenario_differs_and_passes_the_sql_check() {
         };
         assert_ne!(varied, stored);
         let text = crate::scenario::write::text_full(&varied).unwrap();
-        dry_run(&text, FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
+        FullScenario::dry_run(&text, FILE, NAME, Path::new(".")).unwrap_or_else(|err| panic!("{seed}: {err}"));
     }
 }
 
@@ -88,6 +89,8 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(BrokerEffect::WORDS.iter().map(|effect| format!("broker:{effect}")));
     wanted.extend(Protocol::WORDS.map(|protocol| format!("client:{protocol}")));
     wanted.extend(["definition", "replica", "partition"].map(|novelty| format!("used at once:{novelty}")));
+    wanted.extend(["sites", "loss", "slow disks", "crowded disks"].map(|part| format!("environment:{part}")));
+    wanted.extend(crate::scenario::wear::StoredFile::WORDS.iter().map(|file| format!("corrupted:{file}")));
     wanted.retain(|feature| !found.contains(feature));
     let kinds = Kind::ALL.iter().map(|(_, kind)| format!("message:{kind} "));
     wanted.extend(kinds.filter(|kind| !found.iter().any(|feature| feature.starts_with(kind))));

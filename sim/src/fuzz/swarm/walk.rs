@@ -12,9 +12,11 @@ use super::clients::Clients;
 use super::cost::HEAVY_PERCENT;
 use super::dice::Dice;
 use super::drills::{self, Deal};
+use super::environment;
 use super::faults::Faults;
 use super::focus::Focus;
 use super::options::Settings;
+use super::outages::{CROWD, CROWDED_OPTIONS};
 use super::overlaps::Goal;
 use super::quorums::QUORUMS;
 use super::script::{FORGOTTEN, RACED};
@@ -88,6 +90,10 @@ pub(super) struct Walk {
     pub is_racing: bool,
     /// A table has taken the name of a dropped one.
     pub has_reused_a_name: bool,
+    /// The nodes that have a fault without an end.
+    pub outages: Vec<u32>,
+    /// The run ends on disks that are near their reserve.
+    pub is_crowded: bool,
     /// The actions of this run with their weights, as indexes into [`ACTIONS`].
     actions: Vec<(usize, u64)>,
     /// The actions that the run takes in any case, until it has.
@@ -138,12 +144,16 @@ impl Walk {
         let has_expiry = dice.percent(12);
         let mut settings = match deal.is_drill_of(LARGE) {
             true => Settings::for_large_tables(&dice),
+            false if deal.is_drill_of(CROWD) => Settings::usual_with(CROWDED_OPTIONS),
             false => Settings::draw(&dice, focus, has_expiry),
         };
         if let Some(goal) = goal {
             settings.fix(recipe(goal.activity).options);
         }
         let (nodes, is_single) = deal.cluster(&dice);
+        let mut scenario = FullScenario::blank(nodes as u32);
+        scenario.cluster.environment = environment::draw(&dice, deal, nodes);
+        environment::raise_timeouts(&mut settings, scenario.cluster.environment);
         let is_wide = dice.percent(if focus.is_view_logic() && drill.is_none() { 40 } else { 8 });
         let data = Data {
             first: dice.pick(&[0, 0, -3, 250]),
@@ -201,7 +211,9 @@ impl Walk {
             catalog: Catalog::default(),
             source: None,
             steps: Vec::new(),
-            scenario: FullScenario::blank(nodes as u32),
+            scenario,
+            outages: Vec::new(),
+            is_crowded: false,
             features: BTreeSet::new(),
             is_racing: false,
             has_reused_a_name: false,
@@ -287,9 +299,17 @@ impl Walk {
         self.keep_a_view();
         self.last_faults();
         self.finish_source();
-        self.replace_a_node();
-        if !self.leave_fills_to_a_majority() {
+        if self.is_crowded {
             self.finish_fills();
+            self.crowd();
+        } else if self.outages.is_empty() {
+            self.replace_a_node();
+            if !self.leave_fills_to_a_majority() {
+                self.finish_fills();
+            }
+        } else {
+            self.finish_fills();
+            self.remove_a_sick_node();
         }
         self.add_ending();
     }

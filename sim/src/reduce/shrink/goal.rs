@@ -11,7 +11,7 @@ use crate::outcome::cause::{CHECK_FAILED, Cause, headline};
 use crate::outcome::report::SeedReport;
 use crate::scenario::build::statement;
 use crate::scenario::fault::{Fault, Profile};
-use crate::scenario::steps::{all_steps, fault_of, retain_steps};
+use crate::scenario::steps::{all_steps, fault_of, retain_steps, wear_of};
 use crate::scenario::{FullAction, FullScenario, FullStep, FullWorkloadKind, Statement, Until};
 use crate::statement::{Kind, facts, kind};
 use crate::text::without_numbers;
@@ -94,7 +94,11 @@ impl Goal {
     /// Whether the cluster may lose nodes and replicas: no fault relies on the other replicas.
     pub fn may_thin(scenario: &FullScenario) -> bool {
         let relies = |fault: &&Fault| fault.properties().needs_replicas() || fault.properties().awaits.is_some();
-        scenario.storms.is_empty() && scenario.cluster.store.is_none() && !faults(scenario).iter().any(relies)
+        let is_damaged = wear_of(&scenario.steps).iter().any(|wear| wear.is_damage());
+        scenario.storms.is_empty()
+            && scenario.cluster.store.is_none()
+            && !is_damaged
+            && !faults(scenario).iter().any(relies)
     }
 
     /// What the expectation depends on. Nothing if there is none, or if the control run checks it.
@@ -160,7 +164,7 @@ impl Goal {
             FullAction::Wait(_) | FullAction::Sleep(_) | FullAction::Measure(_) => {
                 repairs(at) || grounds.needs_faults || grounds.may_lag()
             }
-            FullAction::Fault(_) => grounds.needs_faults,
+            FullAction::Fault(_) | FullAction::Wear(_) => grounds.needs_faults,
             FullAction::Load(load) => !grounds.is_monotone && grounds.relations.contains(&load.table),
             FullAction::Sql(one) => {
                 grounds.is_changed_by(&one.sql) || repairs(at) && kind(&one.sql).is_some_and(Kind::is_wait)

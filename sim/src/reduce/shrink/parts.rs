@@ -60,6 +60,7 @@ impl Size {
                     size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1)))
                 }
                 FullAction::Fault(fault) => size.add(fault, 1),
+                FullAction::Wear(_) => size.faults += 1,
                 FullAction::Repeat { times, steps } => {
                     let once = Size::of_steps(steps);
                     size.faults += once.faults * u64::from(*times);
@@ -168,6 +169,7 @@ pub fn workload_words(workload: &FullWorkload) -> BTreeSet<String> {
 pub fn rename(scenario: &mut FullScenario, new: &impl Fn(&str) -> Option<String>) {
     each_step(&mut scenario.steps, &mut |step| match &mut step.action {
         FullAction::Fault(fault) => reword(fault, new),
+        FullAction::Wear(wear) => reword(wear, new),
         FullAction::Wait(wait) => reword(wait, new),
         FullAction::Sql(statement) => reword(&mut statement.node, new),
         _ => {}

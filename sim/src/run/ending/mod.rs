@@ -1,16 +1,19 @@
 //! Carries out a scenario's [ending](crate::scenario::ending).
 //!
 //! A wrong manifest or a stale copy does no harm until something reads it. Each step makes the engine use such state,
-//! and the usual oracles check the result. A step is skipped if a correct engine might not survive it, as when the
-//! other replicas are damaged already. The account of checks says which steps ran, and why not.
+//! and the usual oracles check the result. The steps that keep a fault ask what each region is
+//! [owed](crate::oracle::owed). The account of checks says which steps ran, and each region's excuse.
 
+mod judge;
+mod lasting;
 mod leftovers;
 mod sick;
-mod sickness;
 mod statements;
+mod survey;
+mod work;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
@@ -21,11 +24,11 @@ use futures::future::try_join_all;
 use super::clients::{Clients, quoted};
 use super::cluster::Cluster;
 use super::hub::{Hub, now};
-use super::inject::{Injector, Outage};
+use super::inject::Injector;
 use super::probes::{self, Versions};
 use super::steps::Failed;
 use super::{calm, script};
-use crate::oracle::PROGRESS;
+use crate::oracle::{LIVENESS, PROGRESS};
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 use crate::outcome::cause::Cause;
@@ -60,6 +63,8 @@ pub(super) struct Finale {
     bound: Cell<Option<Duration>>,
     /// The tables that need a sick node for a majority, and the views that read them. No work is demanded of those.
     excused: RefCell<BTreeSet<TableId>>,
+    /// The best verdict on each region so far, by the part of the account that counts it.
+    judged: RefCell<BTreeMap<&'static str, judge::Verdicts>>,
 }
 
 impl Finale {
@@ -72,30 +77,54 @@ impl Finale {
             turn: Cell::new((Ending::Idle, 0)),
             bound: Cell::new(None),
             excused: RefCell::default(),
+            judged: RefCell::default(),
         }
     }
 
-    /// Runs [`Ending::FaultsStay`], if the plan has it. The calm follows.
+    /// Runs the steps that keep the scenario's faults. The calm follows.
     pub(super) async fn before_calm(&self, plan: &FullPlan) -> Result<(), Failed> {
-        let steps = ending::steps(&plan.steps);
-        let Some((step, part)) = steps.into_iter().find(|(_, part)| *part == Ending::FaultsStay) else { return Ok(()) };
-        self.begin(step, part);
         // A row would change what the scenario's own queries return.
         let writes = plan.expect.result.is_empty() && plan.expect.holds.is_empty();
-        let ended = if self.has_room() { self.outlast(writes).await } else { Ok(Err(Skip::NoRoom)) };
-        self.end(step, part, ended)
+        for (step, part) in ending::steps(&plan.steps).into_iter().filter(|(_, part)| part.is_before_calm()) {
+            self.begin(step, part);
+            let ended = match self.why_nothing_is_owed() {
+                Some(skip) => Ok(Err(skip)),
+                None if part == Ending::Outlast => self.outlast(writes).await,
+                None => self.faults_stay(writes).await,
+            };
+            self.end(step, part, ended)?;
+        }
+        Ok(())
+    }
+
+    /// Judges the cluster after the calm, in a run whose steps were cut short.
+    pub(super) async fn after_blocked_steps(&self) -> Result<(), Failed> {
+        if self.why_nothing_is_owed().is_none() {
+            let _ = self.judge(self.demand(work::Work::Read)).await?;
+        }
+        Ok(())
     }
 
     /// Runs all other steps. The cluster has converged and has passed the scenario's checks.
     pub(super) async fn after_checks(&self, plan: &FullPlan) -> Result<(), Failed> {
         let mut steps = ending::steps(&plan.steps);
-        steps.retain(|(_, part)| *part != Ending::FaultsStay);
+        steps.retain(|(_, part)| !part.is_before_calm());
 
-        if !self.injector.can_recover() {
-            return steps.into_iter().try_for_each(|(step, part)| self.end(step, part, Ok(Err(Skip::BeyondRepair))));
+        if let Some(skip) = self.why_nothing_is_owed() {
+            return steps.into_iter().try_for_each(|(step, part)| self.end(step, part, Ok(Err(skip))));
         }
-        if !self.has_room() {
-            for (step, part) in steps.extract_if(.., |(_, part)| !matches!(*part, Ending::Idle | Ending::Drop)) {
+        // The other steps are followed by a check of every replica, which such damage would fail.
+        if !self.injector.can_recover() {
+            for (step, part) in steps {
+                self.begin(step, part);
+                let ran = if part == Ending::Settle { self.step(part).await } else { Ok(Err(Skip::BeyondRepair)) };
+                self.end(step, part, ran)?;
+            }
+            return Ok(());
+        }
+        if !self.fits_in_memory() {
+            let adds_rows = |part| !matches!(part, Ending::Idle | Ending::Settle | Ending::Drop);
+            for (step, part) in steps.extract_if(.., |(_, part)| adds_rows(*part)) {
                 self.end(step, part, Ok(Err(Skip::NoRoom)))?;
             }
         }
@@ -119,7 +148,7 @@ impl Finale {
                 self.check_leaks().await;
             }
             let ended = self.step(part).await;
-            is_checked &= part == Ending::Idle;
+            is_checked &= matches!(part, Ending::Idle | Ending::Settle);
             self.end(step, part, ended)?;
         }
 
@@ -131,8 +160,12 @@ impl Finale {
     }
 
     async fn step(&self, part: Ending) -> Ran {
+        if !matches!(part, Ending::Idle | Ending::Settle) {
+            self.make_room();
+        }
         let ran = match part {
-            Ending::FaultsStay | Ending::Idle => return Ok(Ok(())),
+            Ending::FaultsStay | Ending::Outlast | Ending::Idle => return Ok(Ok(())),
+            Ending::Settle => return self.judge(self.demand(work::Work::Read)).await,
             Ending::LoseMinority => self.lose_minority().await?,
             Ending::SickMinority => self.sick_minority().await?,
             Ending::LoseMajority => self.lose_majority().await?,
@@ -146,17 +179,6 @@ impl Finale {
             Ending::Drop => self.drop_all().await.map(Ok)?,
         };
         self.converge().await.map(|()| ran)
-    }
-
-    async fn lose_minority(&self) -> Ran {
-        if self.injector.minority(0).is_empty() {
-            return Ok(Err(self.why_no_minority()));
-        }
-        self.start_fills("").await?;
-        self.until(&|| self.injector.open_change()).await?;
-        let ran = self.outlast(true).await?;
-        self.injector.calm();
-        Ok(ran)
     }
 
     /// The replicas have converged, so the survivor has every entry, and all oracles still apply.
@@ -177,45 +199,6 @@ impl Finale {
             self.execute(&format!("REFILL MATERIALIZED VIEW {}", quoted(&view.name))).await?;
         }
         self.write().await.map(Ok)
-    }
-
-    /// Heals all but a minority, and waits until the others serve each region and have finished the fills.
-    async fn outlast(&self, writes: bool) -> Ran {
-        let minority = self.injector.minority(self.draw(self.nodes().len()));
-        if minority.is_empty() {
-            return Ok(Err(self.why_no_minority()));
-        }
-        let outage = Outage::ALL[self.draw(Outage::ALL.len())];
-        let broken = self.injector.keep_broken(&minority, outage).await;
-
-        let recovered = async {
-            if writes {
-                self.write().await?;
-            }
-            let regions = self.hub.state().standing();
-            try_join_all(regions.into_iter().map(|region| self.until_served(region, &minority))).await?;
-            self.hub.state().forget_goals();
-            self.until(&|| Some(self.open_fill()?.1)).await
-        };
-        recovered.await.map_err(|failed| Failed { what: format!("while {broken}: {}", failed.what), ..failed })?;
-        self.hub.state().forget_goals();
-        Ok(Ok(()))
-    }
-
-    /// Waits until a leader outside of `minority` has confirmed its majority.
-    async fn until_served(&self, region: RegionId, minority: &[NodeId]) -> Result<(), Failed> {
-        let deadline = now() + self.timeout();
-        while now() < deadline {
-            let leader = self.hub.state().leader(region).filter(|leader| !minority.contains(leader));
-            if let Some(leader) = leader
-                && (region == RegionId::META
-                    || self.cluster.call(leader, Request::ReadIndex { region }, ASK).await.is_ok())
-            {
-                return Ok(());
-            }
-            madsim::time::sleep(4 * POLL).await;
-        }
-        Err(late(format!("the majority of {region} has no leader")))
     }
 
     /// A source, view or index that has not caught up, with the tables whose progress it needs.
@@ -254,8 +237,10 @@ impl Finale {
     /// Gives a node an empty disk. If the cluster cannot do without that node, moves its replicas to others.
     async fn rebuild(&self) -> Ran {
         let nodes = self.nodes();
-        let Some(&node) = nodes.get(self.draw(nodes.len())) else { return Ok(Err(self.why_no_minority())) };
-        if self.injector.replace_disk(node).await {
+        let Some(&node) = nodes.get(self.draw(nodes.len())) else { return Ok(Err(Skip::NoSpareNode)) };
+        let others = nodes.iter().copied().filter(|other| *other != node).collect();
+        let is_spare = self.survey().regions.values().all(|group| group.has_majority_in(&others));
+        if is_spare && self.injector.replace_disk(node).await {
             return Ok(Ok(()));
         }
         let mut has_moved = false;
@@ -328,6 +313,7 @@ impl Finale {
         if matches!(
             part,
             Ending::FaultsStay
+                | Ending::Outlast
                 | Ending::LoseMinority
                 | Ending::SickMinority
                 | Ending::LoseMajority
@@ -355,12 +341,10 @@ impl Finale {
         self.hub.account(&Demand::oracle(PROGRESS), checked);
     }
 
-    fn why_no_minority(&self) -> Skip {
-        match self.injector.open_change() {
-            _ if !self.injector.can_recover() => Skip::BeyondRepair,
-            Some(_) => Skip::OpenChange,
-            None => Skip::NoSpareNode,
-        }
+    /// The reasons that cover every region.
+    fn why_nothing_is_owed(&self) -> Option<Skip> {
+        let has_lied = self.cluster.ids().into_iter().any(|node| self.cluster.disk(node).effects().lies > 0);
+        (has_lied || self.hub.state().is_exempt(LIVENESS)).then_some(Skip::BeyondRepair)
     }
 
     fn note(&self, feature: &str) {
@@ -375,12 +359,21 @@ impl Finale {
         self.hub.draws().range(format_args!("ending/{part}/{number}"), 0..count.max(1) as u64) as usize
     }
 
-    /// Whether the disks can take several more copies of all that was written. A node with a full disk may stay down.
-    fn has_room(&self) -> bool {
-        self.nodes().into_iter().all(|node| {
+    /// Whether the worker can hold several more copies of what the disks have.
+    fn fits_in_memory(&self) -> bool {
+        self.nodes().into_iter().all(|node| COPIES * self.cluster.disk(node).used() <= DISK_BYTES_MAX)
+    }
+
+    /// Enlarges each disk that cannot take those copies, as an operator would.
+    fn make_room(&self) {
+        for node in self.nodes() {
             let disk = self.cluster.disk(node);
-            COPIES * disk.effects().bytes_written <= disk.options().capacity.min(DISK_BYTES_MAX)
-        })
+            let wanted = COPIES * disk.used() + (16 << 20);
+            if disk.free_bytes() < wanted {
+                disk.crowd(0, wanted);
+                self.hub.note("step", &format!("the disk of {node} is enlarged"));
+            }
+        }
     }
 
     fn timeout(&self) -> Duration {

@@ -66,14 +66,35 @@ impl Finale {
         self.execute(&create).await.map(drop)
     }
 
-    /// Deletes all rows. A view then has to find each of them in its state.
+    /// Sets the fields to NULL, and then empties one table after the other. A view has to find each row in its state.
     pub(super) async fn retract(&self) -> Result<(), Failed> {
-        for table in self.tables() {
+        let mut tables = self.tables();
+        let first = self.draw(tables.len());
+        tables.rotate_left(first);
+        let is_writable = |table: &TableDef| !appends(table) && table.schema.source().is_none();
+
+        for table in tables.iter().filter(|table| is_writable(table) && self.draw(4) > 0) {
+            let is_field = |name| table.schema.column(name).is_some_and(|(at, _)| !table.schema.is_key(at));
+            let fields = table.schema.visible_columns().filter(|column| column.nullable && is_field(&column.name));
+            let nulls = Vec::from_iter(fields.map(|column| format!("{} = NULL", quoted(&column.name))));
+            if !nulls.is_empty() {
+                self.execute(&format!("UPDATE {} SET {}", quoted(&table.name), nulls.join(", "))).await?;
+            }
+        }
+        for table in &tables {
+            self.check_views().await?;
             let name = quoted(&table.name);
-            let deletes = !appends(&table) && table.schema.source().is_none();
-            if !(deletes && self.execute(&format!("DELETE FROM {name}")).await?) {
+            if !(is_writable(table) && self.execute(&format!("DELETE FROM {name}")).await?) {
                 self.execute(&format!("TRUNCATE TABLE {name}")).await?;
             }
+        }
+        Ok(())
+    }
+
+    async fn check_views(&self) -> Result<(), Failed> {
+        if !self.hub.state().views().is_empty() {
+            self.converge().await?;
+            self.hub.check(crate::run::hub::State::judge_whole_views);
         }
         Ok(())
     }
@@ -136,7 +157,8 @@ impl Finale {
     fn excuse(&self, refusal: &Error) -> Option<Skip> {
         if refusal.code() == "storage_full" {
             // A fault that fills a sick node's disk explains nothing, because the majority has room.
-            return (!self.has_room()).then_some(Skip::NoRoom);
+            let owed = super::judge::Watch::new(self).owed;
+            return owed.regions.values().any(|demands| demands.works == Err(Skip::NoRoom)).then_some(Skip::NoRoom);
         }
         if refusal.code() == Invalid::ViewFailed.code() {
             // The oracle `views` has checked the cause of each.

@@ -12,6 +12,7 @@ use engine::types::{NodeId, RegionId, Sequence, TableId};
 
 use super::{State, now};
 use crate::oracle::availability::Availability;
+use crate::oracle::copies::Copies;
 use crate::oracle::damage::Damage;
 use crate::oracle::images::Suspect;
 use crate::oracle::leaks::Leaks;
@@ -42,6 +43,7 @@ pub(super) struct Checkers {
     leaks: Leaks,
     order: Order,
     availability: Availability,
+    copies: Copies,
     /// What the ending did and skipped.
     ending_features: BTreeSet<String>,
     /// The time of the first check that views are up to date, and the sequences that their feeders had then.
@@ -79,7 +81,7 @@ macro_rules! register {
 register! {
     images, checkers.raft, checkers.replicas, sources, indexes, fills, views, clients, scans, checkers.liveness,
     checkers.placement, checkers.damage, checkers.promises, checkers.statements, checkers.leaks, checkers.availability,
-    checkers.order
+    checkers.order, checkers.copies
 }
 
 impl State {
@@ -150,6 +152,10 @@ impl State {
 
     pub(in crate::run) fn availability(&mut self) -> &mut Availability {
         &mut self.checkers.availability
+    }
+
+    pub(in crate::run) fn copies(&self) -> &Copies {
+        &self.checkers.copies
     }
 
     pub(in crate::run) fn ending_features(&mut self) -> &mut BTreeSet<String> {

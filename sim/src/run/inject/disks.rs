@@ -152,9 +152,13 @@ impl Injector {
 
     /// Whether the replica is intact on its node's disk. A replaced disk has none of the old replicas.
     pub(super) fn is_whole(&self, (node, replica): &(NodeId, ReplicaId)) -> bool {
-        let is_wiped = self.shared().wiped.get(node).is_some_and(|wiped| wiped.contains(replica));
-        let is_lost = is_wiped || self.hub.state().is_lost(*node, *replica);
-        !is_lost && self.cluster.disk(*node).is_sound(&format!("replicas/{}", replica.0))
+        !self.is_erased(*node, *replica) && self.cluster.disk(*node).is_sound(&format!("replicas/{}", replica.0))
+    }
+
+    /// Whether the replica's files or its log are gone.
+    pub(in crate::run) fn is_erased(&self, node: NodeId, replica: ReplicaId) -> bool {
+        let is_wiped = self.shared().wiped.get(&node).is_some_and(|wiped| wiped.contains(&replica));
+        is_wiped || self.hub.state().is_lost(node, replica)
     }
 
     /// Whether the cluster can do without the disk: meta has a majority elsewhere, and all else that is on it can be replaced.

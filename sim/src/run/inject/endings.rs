@@ -48,30 +48,8 @@ impl Injector {
         Some(format!("procedure {} ({}) has not ended", open.id, open.kind()))
     }
 
-    /// As many nodes as every group can do without. Those that are down or paused come first, then the others from
-    /// the one at `first`.
-    pub(in crate::run) fn minority(&self, first: usize) -> Vec<NodeId> {
-        let has_statements = self.shared().statements.iter().any(|statement| !statement.is_finished());
-        if has_statements || self.open_change().is_some() || !self.can_recover() {
-            return Vec::new();
-        }
-        let mut nodes = self.cluster.members();
-        nodes.rotate_left(first);
-        nodes.retain(|node| !self.cluster.is_wiped(*node));
-        nodes.sort_by_key(|node| !self.is_stopped(*node));
-
-        let mut minority = Vec::new();
-        for node in nodes {
-            minority.push(node);
-            if !self.has_majorities_without(&minority) {
-                minority.pop();
-            }
-        }
-        minority
-    }
-
-    /// Lifts all faults but those that stop a node of `minority`, and breaks its other nodes. Returns a description.
-    pub(in crate::run) async fn keep_broken(&self, minority: &[NodeId], outage: Outage) -> String {
+    /// Lifts all faults but those that stop a node of `minority`, and breaks its other nodes.
+    pub(in crate::run) async fn keep_broken(&self, minority: &[NodeId], outage: Outage) {
         let down: Vec<NodeId> = minority.iter().copied().filter(|node| !self.cluster.is_up(*node)).collect();
         let paused: Vec<NodeId> = minority.iter().copied().filter(|node| self.cluster.is_paused(*node)).collect();
         self.calm_except(&down);
@@ -101,9 +79,7 @@ impl Injector {
             };
             states.push(format!("{node} {state}"));
         }
-        let broken = states.join(" and ");
-        self.hub.note("fault", &format!("fault ending: {broken}"));
-        broken
+        self.hub.note("fault", &format!("fault ending: {}", states.join(" and ")));
     }
 
     /// Injects a fault after the calm. It stays until the next one.
@@ -167,7 +143,7 @@ impl Injector {
 
     /// Gives the node an empty disk, with which it joins again. False: the cluster cannot do without it.
     pub(in crate::run) async fn replace_disk(&self, node: NodeId) -> bool {
-        if !self.can_lose(node) || !self.has_majorities_without(&[node]) {
+        if !self.can_lose(node) {
             return false;
         }
         self.hub.note("fault", &format!("fault ending: {node} gets an empty disk"));
@@ -175,22 +151,6 @@ impl Injector {
         self.kill(node, true).await;
         self.cluster.wipe(node, true);
         self.cluster.replace_disk(node)
-    }
-
-    pub(in crate::run) fn has_majorities_without(&self, minority: &[NodeId]) -> bool {
-        self.relying_on(minority).is_empty()
-    }
-
-    /// The regions that have no intact majority without these nodes.
-    pub(in crate::run) fn relying_on(&self, minority: &[NodeId]) -> Vec<RegionId> {
-        let damaged = self.damaged_nodes();
-        let mut regions: Vec<RegionId> = self.hub.state().standing();
-        regions.retain(|&region| {
-            let replicas = self.hub.state().replicas_of(region);
-            let others = replicas.iter().filter(|(node, _)| !minority.contains(node) && !damaged.contains(node));
-            2 * others.filter(|replica| self.is_whole(replica)).count() <= replicas.len()
-        });
-        regions
     }
 
     /// The nodes with a corrupted file that they may still read.

@@ -6,7 +6,7 @@
 //! | `images` | power losses of copies of a disk, which the cluster does not notice |
 //! | `reads` | reads at the old and the new leader, right after an election |
 //! | `targets` | which nodes it hits |
-//! | `apply` | what each kind does, with `processes`, `links`, `disks`, `holds`, `members` and `wipes` |
+//! | `apply` | what each kind does, with `processes`, `links`, `disks`, `holds`, `members`, `wear` and `wipes` |
 //! | `accounts`, `history` | what it did, for the report |
 
 mod accounts;
@@ -26,6 +26,7 @@ mod processes;
 mod reads;
 mod schedule;
 mod targets;
+mod wear;
 mod wipes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,6 +89,8 @@ struct Shared {
     spared: BTreeSet<NodeId>,
     /// The replicas that have lost their files or their log, by node.
     wiped: BTreeMap<NodeId, BTreeSet<ReplicaId>>,
+    /// The node, the path and the offset of each flipped bit that the calm restores.
+    corrupted_small_files: Vec<(NodeId, String, u64)>,
     /// The statements that rules have sent.
     statements: Vec<JoinHandle<Result<(), Failed>>>,
     /// No fault is injected any more.
@@ -263,20 +266,26 @@ impl Injector {
         self.calm_except(&[]);
     }
 
-    /// As [`Injector::calm`], but the nodes in `down` are not started.
-    fn calm_except(&self, down: &[NodeId]) {
-        let placed: Vec<u64> = {
+    /// Injects no further fault, and lifts those of messages and brokers. Nodes, links and disks stay as they are.
+    pub(in crate::run) fn freeze(&self) {
+        {
             let mut shared = self.shared();
             shared.calm = true;
             shared.cuts.clear();
             shared.aims.clear();
-            shared.obstacles.keys().copied().collect()
-        };
-        placed.into_iter().for_each(|number| self.lift(number));
-        self.cluster.net().calm();
+        }
         self.cluster.tap().clear();
         self.cluster.kafka().into_iter().for_each(|kafka| kafka.calm());
         self.hub.strike_at_once_by(None);
+    }
+
+    /// As [`Injector::calm`], but the nodes in `down` are not started.
+    fn calm_except(&self, down: &[NodeId]) {
+        let placed: Vec<u64> = self.shared().obstacles.keys().copied().collect();
+        placed.into_iter().for_each(|number| self.lift(number));
+        self.cluster.net().calm();
+        self.freeze();
+        self.restore_small_files();
         for node in self.cluster.ids() {
             self.cluster.disk(node).calm();
             self.cluster.clock(node).correct();

@@ -26,10 +26,16 @@ impl Injector {
     pub(super) async fn supervise(self) {
         while !self.shared().calm {
             madsim::time::sleep(SUPERVISED_EVERY).await;
-            for (node, stop) in self.cluster.stopped() {
-                if !self.shared().calm && !matches!(stop.0, engine::Error::Damaged { .. }) {
-                    self.bring_back(node);
-                }
+            if !self.shared().calm {
+                self.restart_stopped();
+            }
+        }
+    }
+
+    pub(in crate::run) fn restart_stopped(&self) {
+        for (node, stop) in self.cluster.stopped() {
+            if !matches!(stop.0, engine::Error::Damaged { .. }) {
+                self.bring_back(node);
             }
         }
     }

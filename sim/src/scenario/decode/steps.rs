@@ -1,6 +1,8 @@
 //! Steps: their verbs, statements and waits.
 
-use super::{Decoder, Node};
+use toml::Table;
+
+use super::{Decoder, Node, with};
 use crate::scenario::answer::Answer;
 use crate::scenario::dry_run::Task;
 use crate::scenario::language::step::verbs_with;
@@ -58,6 +60,9 @@ impl Decoder<'_> {
             "sleep" => self.decoded(verb).map(FullAction::Sleep),
             "measure" => Some(FullAction::Measure(self.phase(verb))),
             "ending" => self.decoded(verb).map(FullAction::Ending),
+            "corrupt" | "crowd" => {
+                self.build(verb, with(Table::new(), verb.key.name, verb.value()?)).map(FullAction::Wear)
+            }
             "repeat" => self.repeat(step),
             _ => self.fault(step, verb).map(FullAction::Fault),
         }

@@ -3,6 +3,7 @@
 mod disk;
 mod environment;
 mod hold;
+pub(crate) mod lasting;
 mod network;
 mod process;
 pub(crate) mod properties;

@@ -73,6 +73,7 @@ fn cluster() -> Key {
             count("sector_bytes", 1, SECTOR_BYTES_MAX as i64, "The unit that a power loss keeps or loses as a whole: a \
                 power of two up to 65536. Default: 512."),
         ]),
+        crate::scenario::environment::key(),
         table("store", "Starts the nodes from stored data folders instead of empty disks.", vec![
             text("file", "A .tar.gz with the data folders, relative to the scenario.")
                 .required("a .tar.gz with the stores of the nodes"),

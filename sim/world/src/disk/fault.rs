@@ -237,6 +237,12 @@ impl<C: FileClass> Rules<C> {
         }
     }
 
+    /// The active rules. `times` is the number of operations that each may still hit.
+    pub(super) fn active(&self) -> Vec<Rule<C>> {
+        let active = self.armed.iter().filter(|armed| armed.active);
+        active.map(|armed| Rule { times: armed.rule.times - armed.fired, ..armed.rule.clone() }).collect()
+    }
+
     pub(super) fn fired(&self, id: RuleId) -> u64 {
         self.armed.iter().find(|armed| armed.id == id).map_or(0, |armed| armed.fired)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::fault::Met;
-use super::{FileClass, Op, SimDisk};
+use super::{FileClass, Op, Rule, SimDisk};
 
 /// What a fault did to a file or folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +38,23 @@ impl<C: FileClass> SimDisk<C> {
     /// The synced bytes of the file at `path` from `offset` on. Empty if its name is not durable.
     pub fn durable_read(&self, path: &str, offset: u64) -> Vec<u8> {
         self.0.state().store.durable_read(path, offset)
+    }
+
+    /// The armed rules. `times` is the number of operations that each may still hit.
+    pub fn armed(&self) -> Vec<Rule<C>> {
+        self.0.state().rules.active()
+    }
+
+    /// The bytes that a process sees as the disk's size: its capacity, and what [other programs](SimDisk::crowd) use.
+    pub fn total_bytes(&self) -> u64 {
+        let state = self.0.state();
+        state.options.capacity + state.foreign_bytes
+    }
+
+    /// The bytes that can still be written.
+    pub fn free_bytes(&self) -> u64 {
+        let state = self.0.state();
+        state.options.capacity.saturating_sub(state.store.used())
     }
 
     /// The paths that faults have hit, also of files that are gone. [`SimDisk::wipe`] replaces them with the root, `""`.

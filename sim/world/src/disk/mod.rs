@@ -104,6 +104,8 @@ struct Shared<C> {
 struct State<C> {
     store: Store,
     options: DiskOptions,
+    /// The bytes that other programs use. They are not part of the capacity.
+    foreign_bytes: u64,
     /// The number of crashes and power losses.
     incarnation: u64,
     /// The process is dying. Operations have no effect until [`SimDisk::crash`] or [`SimDisk::power_loss`].
@@ -160,6 +162,7 @@ impl<C: FileClass> SimDisk<C> {
             state: Mutex::new(State {
                 store: image.0,
                 options,
+                foreign_bytes: 0,
                 incarnation: 0,
                 frozen: false,
                 stall: None,
@@ -373,6 +376,34 @@ impl<C: FileClass> SimDisk<C> {
     /// Sets the capacity. It may be less than the bytes in use.
     pub fn set_capacity(&self, bytes: u64) {
         self.0.state().options.capacity = bytes;
+    }
+
+    /// Makes it a disk of at least `total_bytes`, on which other programs use all that is unused but `free_bytes`.
+    pub fn crowd(&self, total_bytes: u64, free_bytes: u64) {
+        let mut state = self.0.state();
+        state.options.capacity = state.store.used().saturating_add(free_bytes);
+        state.foreign_bytes = total_bytes.saturating_sub(state.options.capacity);
+    }
+
+    /// Flips a bit of the byte at `offset`, in the cache and on the medium. Returns whether the file has that byte.
+    pub fn corrupt(&self, path: &str, offset: u64) -> bool {
+        let mut state = self.0.state();
+        let Ok(file) = state.store.file(path) else { return false };
+        if !state.store.rot(file, offset, 1) {
+            return false;
+        }
+        state.effects.rotted += 1;
+        state.harms.insert((path.to_string(), Harm::Changed));
+        self.0.traced(time(&state), "disk.corrupt", |digest| digest.word(offset), format_args!("{path} at {offset}"));
+        true
+    }
+
+    /// Undoes the only [`SimDisk::corrupt`] of a file, unless the file was replaced since.
+    pub fn restore(&self, path: &str, offset: u64) {
+        let mut state = self.0.state();
+        if let Ok(file) = state.store.file(path) {
+            state.store.undo_rot(file, offset);
+        }
     }
 
     /// Ends all faults: removes the rules and the hook, lifts stalls, repairs bad sectors and restores the speed. The

@@ -250,7 +250,8 @@ impl<C: FileClass> Mounted<C> {
 impl<C: FileClass> Disk for Mounted<C> {
     fn space(&self) -> Option<Space> {
         let state = self.shared.state();
-        Some(Space::new(state.options.capacity, state.options.capacity.saturating_sub(state.store.used())))
+        let capacity = state.options.capacity;
+        Some(Space::new(capacity + state.foreign_bytes, capacity.saturating_sub(state.store.used())))
     }
 
     async fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {

@@ -195,7 +195,7 @@ impl<F: Framing> SimNet<F> {
         self.shared.with(|wire, _| wire.held(obstacle.0))
     }
 
-    /// Lifts every obstacle, restores the default profile of every link, and removes the frame hook.
+    /// Lifts every obstacle, restores the usual profile of every link, and removes the frame hook.
     pub fn calm(&self) {
         self.on_frame(None);
         self.shared.with(|wire, now| {
@@ -207,6 +207,16 @@ impl<F: Framing> SimNet<F> {
     /// Sets the profile of the direction from `from` to `to`.
     pub fn set_link(&self, from: NodeId, to: NodeId, profile: Profile) {
         self.shared.with(|wire, _| wire.set_link(from, to, profile));
+    }
+
+    /// As [`SimNet::set_link`], for a property of the network and not a fault: [`SimNet::calm`] restores this profile.
+    pub fn set_usual_link(&self, from: NodeId, to: NodeId, profile: Profile) {
+        self.shared.with(|wire, _| wire.set_usual_link(from, to, profile));
+    }
+
+    /// How the direction from `from` to `to` behaves now. `None`: a partition or a clog blocks it.
+    pub fn effective_link(&self, from: NodeId, to: NodeId) -> Option<Profile> {
+        self.shared.with(|wire, _| wire.effective_link(from, to))
     }
 
     /// Resets every connection between two hosts, and returns their number. Bytes in flight are lost.

@@ -74,6 +74,8 @@ struct Listening {
 /// One direction between two hosts.
 struct Link {
     profile: Profile,
+    /// The profile that the calm restores.
+    usual: Profile,
     /// When the queued segments will have left.
     free_at: At,
     /// The number of connections opened in this direction. It is part of their names.
@@ -421,7 +423,12 @@ impl Wire {
 
     fn link(&mut self, from: NodeId, to: NodeId) -> &mut Link {
         let profile = self.config.link;
-        self.links.entry((from, to)).or_insert(Link { profile, free_at: Duration::ZERO, connections: 0 })
+        self.links.entry((from, to)).or_insert(Link {
+            profile,
+            usual: profile,
+            free_at: Duration::ZERO,
+            connections: 0,
+        })
     }
 
     fn note(&self, id: EndId, what: TraceWhat, bytes: &[u8], now: At) {

@@ -60,7 +60,8 @@ pub(super) fn remove_options(best: &Found, goal: &Goal, round: usize) -> Vec<Edi
     for (step, sql) in statements(&best.scenario) {
         settings.extend(sql.options().into_iter().map(|name| (Some(step.id()), name)));
     }
-    let has_faults = super::without_faults(&best.scenario) != best.scenario;
+    let has_faults =
+        super::without_faults(&best.scenario) != best.scenario || !best.scenario.cluster.environment.is_usual();
     settings.retain(|(_, name)| match name.as_str() {
         "regions" => false,
         "replicas" => Goal::may_thin(&best.scenario),
@@ -69,6 +70,10 @@ pub(super) fn remove_options(best: &Found, goal: &Goal, round: usize) -> Vec<Edi
         name => !goal.is_expectation() || !SEMANTIC.contains(&name),
     });
     let mut edits = vec![edit(|scenario, _| scenario.cluster.disks = Disks::default())];
+    if !best.scenario.cluster.environment.is_usual() {
+        edits.push(edit(|scenario, _| scenario.cluster.environment = Default::default()));
+        edits.push(edit(|scenario, _| scenario.cluster.environment.fsync = None));
+    }
     edits.extend(in_chunks(&settings, round, |scenario, gone| {
         let (mut own, usual) = (table(&scenario.cluster.options), table(&default_options()));
         for (line, name) in gone {

@@ -154,4 +154,11 @@ impl Store {
         }
         true
     }
+
+    /// Flips the bit at `offset` back, if the file is corrupted.
+    pub(crate) fn undo_rot(&mut self, id: Id, offset: u64) {
+        if self.files[&id].rotten && self.rot(id, offset, 1) {
+            self.files.get_mut(&id).expect("an open file is there").rotten = false;
+        }
+    }
 }

@@ -41,8 +41,25 @@ impl Wire {
     }
 
     pub(in crate::net) fn reset_links(&mut self) {
-        let usual = self.config.link;
-        self.links.values_mut().for_each(|link| link.profile = usual);
+        self.links.values_mut().for_each(|link| link.profile = link.usual);
+    }
+
+    pub(in crate::net) fn set_usual_link(&mut self, from: NodeId, to: NodeId, profile: Profile) {
+        let link = self.link(from, to);
+        (link.profile, link.usual) = (profile, profile);
+    }
+
+    /// The direction's profile with its slowdowns. None: a partition or a clog blocks it.
+    pub(in crate::net) fn effective_link(&self, from: NodeId, to: NodeId) -> Option<Profile> {
+        let mut slowness = Slowness::default();
+        for obstacle in self.obstacles.values().filter(|obstacle| obstacle.ways.contains(&(from, to))) {
+            let ObstacleKind::Slow(by) = obstacle.kind else { return None };
+            slowness = slowness.and(&by);
+        }
+        let mut profile = self.links.get(&(from, to)).map_or(self.config.link, |link| link.profile).with(&slowness);
+        profile.latency_min += slowness.latency;
+        profile.latency_max += slowness.latency;
+        Some(profile)
     }
 
     /// Resets both ends of each connection between two hosts. Segments in flight are lost.

@@ -1,21 +1,13 @@
-//! The faults that can last, for one node of a sick minority. This is pure: the caller passes the draws.
-
-use std::time::Duration;
+//! Draws a fault that lasts, for endings, generated scenarios and hunts. This is pure: the caller passes the draws.
 
 use engine::options::Options;
 use engine::types::NodeId;
 
-use crate::plan::FullPlan;
-use crate::scenario::FullStep;
+use super::{Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, SlowLink, Stay};
 use crate::scenario::build::{self, millis};
-use crate::scenario::fault::properties::{End, Outage};
-use crate::scenario::fault::{
-    Cutoff, Death, Direction, DiskEffect, DiskFault, DiskOp, Fault, FileClass, SlowLink, Stay,
-};
-use crate::scenario::steps::{all_steps, fault_of};
 use crate::scenario::target::Target;
 
-pub(super) struct Sickness {
+pub(crate) struct Sickness {
     /// The name in the run's features.
     pub name: &'static str,
     /// None: an operator closes the node's replicas of one table.
@@ -24,8 +16,8 @@ pub(super) struct Sickness {
     pub is_grave: bool,
 }
 
-/// `draw(n)` is a number below `n`. `well` are the nodes outside of the minority.
-pub(super) fn draw(node: NodeId, well: &[NodeId], options: &Options, draw: &dyn Fn(usize) -> usize) -> Sickness {
+/// `draw(n)` is a number below `n`. `well` are other nodes, at least one.
+pub(crate) fn draw(node: NodeId, well: &[NodeId], options: &Options, draw: &dyn Fn(usize) -> usize) -> Sickness {
     let target = || Target::Node(node.0 as u32);
     let direction = [Direction::Both, Direction::Both, Direction::In, Direction::Out][draw(4)];
     let death = Death { target: target(), restart_after: None };
@@ -37,20 +29,26 @@ pub(super) fn draw(node: NodeId, well: &[NodeId], options: &Options, draw: &dyn 
     let timers = [options.heartbeat_ms, options.election_min_ms, options.election_max_ms, options.rpc_timeout_ms];
     let delay_ms = timers[draw(timers.len())] * [9, 11][draw(2)] / 10;
 
-    let (name, is_grave, fault) = match draw(17) {
-        0 => ("power loss", true, Fault::PowerLoss(death)),
+    let (name, is_grave, fault) = match draw(24) {
+        0 | 16 | 17 => ("power loss", true, Fault::PowerLoss(death)),
         1 => ("crash", true, Fault::Crash(death)),
         2 => ("pause", true, Fault::Pause(Stay { target: target(), lasts: None })),
         3 => ("isolation", true, Fault::Isolate(Cutoff { target: target(), direction, lasts: None })),
         4 | 5 => {
             let first = draw(well.len());
-            let cut = well.iter().cycle().skip(first).take(1 + draw(well.len() - 1));
+            let cut = well.iter().cycle().skip(first).take(1 + draw(well.len().max(2) - 1));
             let to = cut.map(|node| Target::Node(node.0 as u32)).collect();
             ("cut links", false, Fault::Partition { from: vec![target()], to, direction, lasts: None })
         }
         6 | 7 => ("slow links", false, Fault::Link(SlowLink { latency: millis(delay_ms / 2), ..link })),
         8 => ("lossy links", false, Fault::Link(SlowLink { loss_percent: [10, 40, 70][draw(3)], direction, ..link })),
-        9 | 10 => ("hung disk", true, Fault::Disk(disk(FileClass::Any, DiskOp::Any, DiskEffect::Stall))),
+        9 | 10 | 21 | 22 => ("hung disk", true, Fault::Disk(disk(FileClass::Any, DiskOp::Any, DiskEffect::Stall))),
+        18 => ("hung reads", false, Fault::Disk(disk(FileClass::Sst, DiskOp::Read, DiskEffect::Stall))),
+        19 => ("lossy links", false, Fault::Link(SlowLink { loss_percent: 10, ..link })),
+        20 => {
+            let slow = disk(FileClass::Any, DiskOp::Fsync, DiskEffect::Slow);
+            ("slow fsyncs", false, Fault::Disk(DiskFault { delay: millis(delay_ms / 4), ..slow }))
+        }
         11 => ("hung calls", false, Fault::Disk(disk(files, op, DiskEffect::Stall))),
         12 => (
             "slow disk",
@@ -71,31 +69,21 @@ pub(super) fn draw(node: NodeId, well: &[NodeId], options: &Options, draw: &dyn 
     Sickness { name, fault: Some(fault), is_grave }
 }
 
-/// Whether the plan's own faults may keep a disk or a link unusable for `bound`, while the step `running` has not ended.
-///
-/// A distant node or a mildly slow disk is usable. The caller knows which nodes are down or paused.
-pub(super) fn has_lasting_fault(plan: &FullPlan, running: Option<&FullStep>, bound: Duration) -> bool {
-    let mut faults: Vec<&Fault> = Vec::new();
-    for fault in all_steps(&plan.steps).into_iter().take_while(|step| Some(*step) != running).filter_map(fault_of) {
-        if *fault == Fault::Heal {
-            faults.retain(|earlier| !matches!(earlier.properties().awaits, Some(End::Heal)));
-        }
-        faults.push(fault);
+/// As [`draw`], for one of the first `nodes` nodes. It destroys no data, and fails no call of a disk.
+pub(crate) fn draw_outage(
+    nodes: u64,
+    options: &Options,
+    draw: &dyn Fn(usize) -> usize,
+) -> Option<(&'static str, Fault)> {
+    let node = NodeId(1 + draw(nodes as usize) as u64);
+    let others = Vec::from_iter((1..=nodes).map(NodeId).filter(|other| *other != node));
+    if others.is_empty() {
+        return None;
     }
-    faults.extend(plan.rules.iter().map(|rule| &rule.fault));
-
-    let mild_ms = plan.cluster.options.election_min_ms.min(plan.cluster.options.rpc_timeout_ms) / 4;
-    let lasts = |fault: &Fault| match (fault, fault.properties()) {
-        (Fault::Link(SlowLink { latency: Some(delay), bytes_per_second: None, loss_percent: 0, .. }), _)
-        | (Fault::Disk(DiskFault { delay: Some(delay), .. }), _)
-            if delay.ms <= mild_ms =>
-        {
-            false
-        }
-        (_, properties) => match properties.outage {
-            Outage::Unreachable(Some(time)) => 2 * time.duration() > bound,
-            _ => matches!(properties.awaits, Some(End::Heal | End::Calm)),
-        },
+    let is_outage = |fault: &Fault| match fault {
+        Fault::Disk(disk) => matches!(disk.effect, DiskEffect::Slow | DiskEffect::Stall),
+        _ => true,
     };
-    !plan.faults.is_empty() || faults.into_iter().any(lasts)
+    let mut drawn = (0..20).map(|_| self::draw(node, &others, options, draw));
+    drawn.find_map(|sickness| Some((sickness.name, sickness.fault.filter(is_outage)?)))
 }

@@ -1,0 +1,86 @@
+//! What lasts for a whole run: sites, loss and slow disks. Also a view that is deep enough to feel them.
+
+use super::dice::Dice;
+use super::drills::Deal;
+use super::options::Settings;
+use super::outages::OUTAGE;
+use super::script::VIEW_FAILED;
+use super::sizes::LARGE;
+use super::walk::Walk;
+use crate::scenario::Statement;
+use crate::scenario::environment::Environment;
+use crate::scenario::period::Period;
+
+pub(super) const DEEP_VIEW: &str = "deep view";
+
+pub(super) fn draw(dice: &Dice, deal: Deal, nodes: u64) -> Environment {
+    let percent = match () {
+        // A hold waits for only a moment, and a large table takes thousands of round trips.
+        () if deal.goal.is_some() || deal.is_drill_of(LARGE) => 0,
+        () if deal.is_drill_of(DEEP_VIEW) => 100,
+        () if deal.is_drill_of(OUTAGE) => 50,
+        () if nodes == 1 => 8,
+        () => 25,
+    };
+    let mut environment = Environment::default();
+    if !dice.percent(percent) {
+        return environment;
+    }
+
+    let has_sites = nodes > 1 && dice.percent(75);
+    if has_sites {
+        environment.sites = Some(dice.range(2, nodes.min(3)));
+        environment.round_trip = Some(Period::ms(dice.pick(&[20, 80, 140, 300, 300, 300, 440])));
+        environment.loss_percent = dice.percent(25).then(|| dice.pick(&[1, 2, 5]));
+    }
+    if !has_sites || dice.percent(20) {
+        environment.fsync = Some(Period::ms(dice.pick(&[10, 40, 120, 300, 300])));
+    }
+    environment
+}
+
+/// Raises the timeouts that are shorter than one vote takes. They are legal, but no election would end.
+pub(super) fn raise_timeouts(settings: &mut Settings, environment: Environment) {
+    if environment.is_usual() {
+        return;
+    }
+    // The usual links and disks add this much.
+    let round_trip = environment.round_trip.unwrap_or_default().ms + 10;
+    let fsync = environment.fsync.unwrap_or_default().ms + 3;
+    let vote = (round_trip + 2 * fsync).max(2 * round_trip).max(3 * fsync);
+    let least = vote + vote / 10;
+    settings.raise(&[
+        ("election_min_ms", least),
+        ("rpc_timeout_ms", 2 * least),
+        ("pg_login_timeout_ms", 5 * least),
+        ("statement_timeout_ms", 10 * least),
+        ("node_dead_ms", 10 * least),
+    ]);
+}
+
+impl Walk {
+    /// Fills a view of several stages, and replaces it. Each stage adds round trips to the switch.
+    pub(super) fn deep_view(&mut self) -> bool {
+        let (table, view) = (self.name("d"), self.name("v"));
+        let options = format!("WITH (replicas = {})", self.replicas());
+        self.define(Statement::new(format!("CREATE TABLE {table} (k INT PRIMARY KEY, n INT) {options}")));
+        let insert = Statement::new(format!("INSERT INTO {table} VALUES (1, 0), (2, 1), (3, 0), (4, 1)"));
+        self.send_write(&table, insert);
+
+        let join = |level: u64| format!(" JOIN {table} AS t{level} ON t{}.n + 1 = t{level}.k", level - 1);
+        let joins: String = (1..=self.dice.range(3, 7)).map(join).collect();
+        let query = format!("SELECT t0.n, count(*) AS c FROM {table} AS t0{joins} GROUP BY t0.n");
+        let wait = format!("WAIT FOR MATERIALIZED VIEW {view} TIMEOUT '8m'");
+        for sql in [
+            format!("CREATE MATERIALIZED VIEW {view} {options} AS {query}"),
+            wait.clone(),
+            format!("REFILL MATERIALIZED VIEW CONCURRENTLY {view}"),
+            wait,
+            format!("DROP MATERIALIZED VIEW {view}"),
+        ] {
+            self.join_all();
+            self.push(Statement::new(sql).or_if(self.settings.fail_views(), VIEW_FAILED));
+        }
+        true
+    }
+}

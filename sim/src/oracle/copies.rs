@@ -1,0 +1,140 @@
+//! No own step of the cluster removes the last intact copy of a region. This is a check of the oracle `availability`.
+//!
+//! The disks tell what is intact. Damage that comes after a change has begun is not held against it.
+//!
+//! It also records what [`owed`](super::owed) and its checks need to know of each replica.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::event::Event;
+use engine::meta::MetaState;
+use engine::types::{LogId, NodeId, RegionId, ReplicaId};
+
+use super::availability::NAME;
+use super::owed::reserve_of;
+use super::{Notice, Oracle, Violation, fail};
+use crate::disk::SimDisk;
+
+/// Something that a region at rest does not do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Unrest {
+    Election,
+    Transfer,
+    Snapshot,
+    NewReplica,
+}
+
+pub(crate) struct Disturbance {
+    pub at: Duration,
+    pub kind: Unrest,
+    /// The node that acts, and the replica that it acts on.
+    pub node: NodeId,
+    pub replica: ReplicaId,
+}
+
+#[derive(Default)]
+pub(crate) struct Copies {
+    disks: BTreeMap<NodeId, SimDisk>,
+    /// The removals that have begun beside only damaged replicas, by the replica that leaves.
+    doubtful: BTreeMap<ReplicaId, (RegionId, NodeId)>,
+    /// The replicas whose removal has begun.
+    leaving: BTreeSet<ReplicaId>,
+    pub closed: BTreeSet<ReplicaId>,
+    /// The replicas whose damage a read has met, until they are repaired.
+    pub broken: BTreeSet<ReplicaId>,
+    /// The newest membership of each replica.
+    pub voters: BTreeMap<ReplicaId, (LogId, Vec<Vec<ReplicaId>>)>,
+    /// In the order of their times.
+    pub unrest: BTreeMap<RegionId, Vec<Disturbance>>,
+    /// For each node that had its reserve when it last got a replica: the bytes that clients have written since.
+    written_since_copy: BTreeMap<NodeId, u64>,
+}
+
+impl Copies {
+    /// Whether clients have written too little to explain why the node has used up its reserve.
+    pub(crate) fn is_filled_by_copies(&self, node: NodeId, reserve: u64) -> bool {
+        self.written_since_copy.get(&node).is_some_and(|written| *written < reserve / 8)
+    }
+
+    fn is_damaged(&self, (replica, node): (&ReplicaId, &NodeId)) -> bool {
+        let folder = format!("replicas/{}/", replica.0);
+        self.disks.get(node).is_some_and(|disk| disk.rotten().iter().any(|path| path.starts_with(&folder)))
+    }
+
+    fn check(&mut self, meta: &MetaState) -> Result<(), Violation> {
+        for of in meta.procedures().filter_map(|procedure| procedure.state.moves()) {
+            let (replica, node) = of.change.leaves;
+            if of.change.joining().is_some() || !self.leaving.insert(replica) {
+                continue;
+            }
+            let replicas = meta.regions().filter(|def| def.id == of.region).flat_map(|def| &def.replicas);
+            if replicas.filter(|(other, _)| **other != replica).all(|other| self.is_damaged(other)) {
+                self.doubtful.insert(replica, (of.region, node));
+            }
+        }
+
+        for (replica, (region, node)) in &self.doubtful {
+            let Some(def) = meta.regions().find(|def| def.id == *region) else { continue };
+            let has_left = !def.replicas.contains_key(replica);
+            let is_intact = !self.is_damaged((replica, node)) && !meta.is_lost((replica, node));
+            if has_left && is_intact && def.replicas.iter().all(|other| self.is_damaged(other)) {
+                let stays = Vec::from_iter(def.replicas.iter().map(|(replica, node)| format!("{replica} on {node}")));
+                let evidence = [
+                    format!("region {region}: {replica} on {node} has left"),
+                    format!("each replica that stays has a damaged file: {}", stays.join(", ")),
+                ];
+                return fail(NAME, "the last intact copy of a region is removed", evidence);
+            }
+        }
+
+        // An aborted removal may begin again.
+        let open = meta.procedures().filter_map(|procedure| Some(procedure.state.moves()?.change.leaves.0));
+        let open = BTreeSet::from_iter(open);
+        self.leaving.retain(|replica| open.contains(replica));
+        self.doubtful.retain(|replica, _| open.contains(replica));
+        Ok(())
+    }
+}
+
+impl Oracle for Copies {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn on_event(&mut self, at: Duration, node: NodeId, event: &Event) -> Result<(), Violation> {
+        let mut note = |region, kind, replica| {
+            self.unrest.entry(region).or_default().push(Disturbance { at, kind, node, replica })
+        };
+        match *event {
+            Event::BecameLeader { region, replica, .. } => note(region, Unrest::Election, replica),
+            Event::TransferStarted { region, to, .. } => note(region, Unrest::Transfer, to),
+            Event::SnapshotSending { region, to, .. } => note(region, Unrest::Snapshot, to),
+            Event::ReplicaCreated { region, replica } => {
+                note(region, Unrest::NewReplica, replica);
+                if self.disks.get(&node).is_some_and(|disk| disk.free_bytes() >= reserve_of(disk.total_bytes()) / 2) {
+                    self.written_since_copy.insert(node, 0);
+                }
+            }
+            Event::WriteProposed { bytes, .. } => self.written_since_copy.values_mut().for_each(|sum| *sum += bytes),
+            Event::ReplicaClosed { replica, .. } => _ = self.closed.insert(replica),
+            Event::ReplicaOpened { replica, .. } => _ = self.closed.remove(&replica),
+            Event::FileDamaged { replica, .. } | Event::ReplicaLost { replica, .. } => _ = self.broken.insert(replica),
+            Event::ReplicaMended { replica, .. } => _ = self.broken.remove(&replica),
+            Event::MembershipEffective { replica, log_id, ref voters } => {
+                self.voters.insert(replica, (log_id, voters.clone()));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            Notice::Started(node, disk) => _ = self.disks.insert(node, disk.clone()),
+            Notice::MetaApplied(.., meta) => return self.check(meta),
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,316 @@
+//! What the cluster owes each region, given its nodes, links and disks. Pure.
+//!
+//! | demand | owed when |
+//! |---|---|
+//! | serves | A majority of intact replicas is on usable nodes that reach each other. |
+//! | works: writes, fills and DDL | That majority is in the *core*, and has room. |
+//! | heals | It serves in the core, and a node there has room for each replica that is gone. |
+//! | rests | It serves. Lossy links get a rate. |
+//!
+//! The core is one set of usable nodes that all reach each other, with a majority of meta. Work between regions needs it.
+//!
+//! The [`World`] has what the simulator did to the cluster, and where the catalog puts the replicas. It has nothing of
+//! the engine's opinion on a node. An excuse covers one region.
+//!
+//! Not here: the waits and the probes (`run::ending::judge`), and the harm that is never allowed (`copies`).
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::types::{NodeId, RegionId};
+
+use crate::outcome::account::Skip;
+
+/// A procedure or the copy of a small replica takes at most this many commits, one after the other.
+pub(crate) const COMMITS_OF_A_COPY: u32 = 100;
+
+/// A link that loses more is not usable.
+const MILD_LOSS: f64 = 0.05;
+
+/// A lost packet arrives up to this much later.
+const RETRANSMISSION: Duration = Duration::from_secs(1);
+
+/// A longer `node_dead_ms` is not waited for.
+const DEAD_AFTER_MAX: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Debug)]
+pub(crate) struct World {
+    /// The members of the cluster.
+    pub nodes: BTreeMap<NodeId, Machine>,
+    /// By both ends, the lower one first. A link that is cut in either direction is absent.
+    pub links: BTreeMap<(NodeId, NodeId), Link>,
+    pub regions: BTreeMap<RegionId, Group>,
+    pub timers: Timers,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Health {
+    Works,
+    /// It responds, but some calls of its disk fail or hang.
+    Impaired,
+    /// It is down or paused, or its whole disk hangs.
+    Silent,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Machine {
+    pub health: Health,
+    pub fsync: Duration,
+    /// The free bytes beyond its reserve and a margin.
+    pub room: u64,
+    /// An operator is removing it.
+    pub is_leaving: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Link {
+    pub round_trip: Duration,
+    pub loss: f64,
+    pub bytes_per_second: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Group {
+    pub replicas: BTreeMap<NodeId, Replica>,
+    /// The other sets of voters whose majority counts, during a change of the members.
+    pub other_voters: Vec<BTreeSet<NodeId>>,
+    pub wanted: usize,
+    /// The size of its largest replica.
+    pub bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replica {
+    Intact,
+    /// A file is damaged, and no read has met that.
+    Latent,
+    /// A read has met its damage, or its files are gone.
+    Broken,
+    /// An operator has closed it.
+    Closed,
+}
+
+/// The options of the nodes. Where nodes differ, each has the value that demands the least.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timers {
+    pub heartbeat: Duration,
+    pub election_min: Duration,
+    pub election_max: Duration,
+    /// The shorter one of `election_min_ms` and `rpc_timeout_ms`.
+    pub shortest_timeout: Duration,
+    /// The sum of `election_max_ms`, `rpc_timeout_ms` and `retry_max_ms`.
+    pub attempt: Duration,
+    /// None: no node is ever declared dead.
+    pub dead_after: Option<Duration>,
+    pub snapshot_chunk_bytes: u64,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Owed {
+    /// The longest time without progress.
+    pub bound: Duration,
+    /// Empty if meta has no majority.
+    pub core: BTreeSet<NodeId>,
+    pub regions: BTreeMap<RegionId, Demands>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Demands {
+    pub serves: Result<(), Skip>,
+    pub works: Result<(), Skip>,
+    pub heals: Result<Heals, Skip>,
+    pub rests: Result<Rests, Skip>,
+}
+
+/// The region must have `goal` intact replicas on usable nodes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Heals {
+    pub has: usize,
+    pub goal: usize,
+    pub within: Duration,
+}
+
+/// A `window` must pass with at most `allowed` elections, and as few transfers, snapshots and new replicas.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Rests {
+    pub window: Duration,
+    pub allowed: usize,
+}
+
+/// The bytes that the manual tells a node to keep free.
+pub(crate) fn reserve_of(total_bytes: u64) -> u64 {
+    (total_bytes / 16).min(256 << 20)
+}
+
+pub(crate) fn owed(world: &World) -> Owed {
+    let core = world.core();
+    let bound = 10 * world.timers.attempt + COMMITS_OF_A_COPY * world.commit_time();
+    let demands = |group: &Group| {
+        let serves = world.serves(group);
+        let in_core = serves.and_then(|()| match () {
+            () if core.is_empty() => Err(Skip::NoMeta),
+            () if !group.has_majority_in(&core) => Err(Skip::ApartFromMeta),
+            () => Ok(()),
+        });
+        let roomy = core.iter().copied().filter(|node| world.nodes[node].room > 0).collect();
+        Demands {
+            serves,
+            works: in_core.and(if group.has_majority_in(&roomy) { Ok(()) } else { Err(Skip::NoRoom) }),
+            heals: serves.and_then(|()| world.heals(group, in_core.map(|()| &core), bound)),
+            rests: serves.map(|()| world.rests(group)),
+        }
+    };
+    let regions = world.regions.iter().map(|(region, group)| (*region, demands(group))).collect();
+    Owed { bound, core, regions }
+}
+
+impl World {
+    /// Whether the node works, and stores an entry well within the timeouts.
+    pub fn is_usable(&self, node: NodeId) -> bool {
+        let is_fast = |machine: &Machine| 3 * machine.fsync <= self.timers.shortest_timeout;
+        self.nodes.get(&node).is_some_and(|machine| machine.health == Health::Works && is_fast(machine))
+    }
+
+    /// Whether no node of `core` gets an answer from the node.
+    pub fn is_silent(&self, node: NodeId, core: &BTreeSet<NodeId>) -> bool {
+        let is_cut_off = !core.contains(&node) && core.iter().all(|other| self.link(node, *other).is_none());
+        is_cut_off || self.nodes.get(&node).is_none_or(|machine| machine.health == Health::Silent)
+    }
+
+    /// Whether every node is usable, and reaches every other.
+    pub fn is_sound(&self) -> bool {
+        let joins_all = |node: &NodeId| self.nodes.keys().all(|other| self.connects(*node, *other));
+        self.nodes.keys().all(joins_all)
+    }
+
+    fn link(&self, a: NodeId, b: NodeId) -> Option<&Link> {
+        self.links.get(&(a.min(b), a.max(b)))
+    }
+
+    /// Whether both nodes are usable, and one can get the other's vote before it gives up.
+    fn connects(&self, a: NodeId, b: NodeId) -> bool {
+        let timeout = self.timers.shortest_timeout;
+        let is_usable = |link: &Link| {
+            let vote = link.round_trip + self.nodes[&a].fsync + self.nodes[&b].fsync;
+            let is_wide = link.bytes_per_second >= 100_000;
+            link.loss <= MILD_LOSS && is_wide && vote <= timeout && 2 * link.round_trip <= timeout
+        };
+        self.is_usable(a) && self.is_usable(b) && (a == b || self.link(a, b).is_some_and(is_usable))
+    }
+
+    /// For each usable node, a largest set with it whose nodes all reach each other. A greedy choice is enough: a set
+    /// that it misses only costs a demand.
+    fn cliques(&self) -> impl Iterator<Item = BTreeSet<NodeId>> {
+        let usable = Vec::from_iter(self.nodes.keys().copied().filter(|node| self.is_usable(*node)));
+        (0..usable.len()).map(move |first| {
+            let mut clique = BTreeSet::new();
+            for node in usable[first..].iter().chain(&usable[..first]) {
+                if clique.iter().all(|other| self.connects(*node, *other)) {
+                    clique.insert(*node);
+                }
+            }
+            clique
+        })
+    }
+
+    /// The clique with a majority of meta that has a majority of the most regions.
+    fn core(&self) -> BTreeSet<NodeId> {
+        let has_meta = |clique: &_| self.regions.get(&RegionId::META).is_some_and(|meta| meta.has_majority_in(clique));
+        let served = |clique: &_| self.regions.values().filter(|group| group.has_majority_in(clique)).count();
+        self.cliques().filter(has_meta).max_by_key(|clique| (served(clique), clique.len())).unwrap_or_default()
+    }
+
+    /// The longest time of a commit between usable nodes, with its expected retransmissions.
+    fn commit_time(&self) -> Duration {
+        let usable = self.nodes.iter().filter(|(node, _)| self.is_usable(**node));
+        let fsync = usable.map(|(_, machine)| machine.fsync).max().unwrap_or_default();
+        let links = self.links.iter().filter(|((a, b), _)| self.connects(*a, *b));
+        let round_trip = links.map(|(_, link)| link.round_trip + RETRANSMISSION.mul_f64(2.0 * link.loss)).max();
+        round_trip.unwrap_or_default() + 2 * fsync
+    }
+
+    fn serves(&self, group: &Group) -> Result<(), Skip> {
+        if self.cliques().any(|clique| group.has_majority_in(&clique)) {
+            return Ok(());
+        }
+        let undamaged = group.replicas.values().filter(|one| matches!(one, Replica::Intact | Replica::Closed)).count();
+        Err(if 2 * undamaged > group.replicas.len() { Skip::ReliesOnSickNode } else { Skip::BeyondRepair })
+    }
+
+    /// `core` is an error if the region has no majority there.
+    fn heals(&self, group: &Group, core: Result<&BTreeSet<NodeId>, Skip>, bound: Duration) -> Result<Heals, Skip> {
+        let is_sound = |(node, replica): &(&NodeId, &Replica)| {
+            **replica == Replica::Intact
+                && self.is_usable(**node)
+                && !core.is_ok_and(|core| self.is_silent(**node, core))
+        };
+        let has = group.replicas.iter().filter(is_sound).count();
+        if has >= group.wanted {
+            return Ok(Heals { has, goal: group.wanted, within: bound });
+        }
+        let core = core?;
+
+        // A replica that may still work need not be replaced.
+        let (mut kept, mut is_dead) = (Vec::new(), false);
+        for (node, replica) in group.replicas.iter().filter(|one| !is_sound(one)) {
+            match replica {
+                _ if self.is_silent(*node, core) => is_dead = true,
+                _ if !core.contains(node) => kept.push(Skip::StillResponds),
+                Replica::Closed => kept.push(Skip::StillResponds),
+                Replica::Latent => kept.push(Skip::LatentDamage),
+                Replica::Broken | Replica::Intact => {}
+            }
+        }
+        let missing = group.wanted.saturating_sub(has + kept.len());
+        if missing == 0 {
+            return Err(kept[0]);
+        }
+
+        // All regions may want the same node, and a copy has its log and its files at once.
+        let all_bytes: u64 = self.regions.values().map(|group| group.bytes).sum();
+        let is_free = |node: &&NodeId| group.replicas.get(*node).is_none_or(|replica| *replica == Replica::Broken);
+        let free = Vec::from_iter(core.iter().filter(is_free).filter(|node| !self.nodes[*node].is_leaving));
+        let roomy = free.iter().filter(|node| self.nodes[**node].room > 2 * all_bytes).count();
+        if roomy == 0 {
+            return Err(if free.is_empty() { Skip::NoFreeNode } else { Skip::NoRoom });
+        }
+
+        let detection = match self.timers.dead_after {
+            _ if !is_dead => Duration::ZERO,
+            Some(after) if after <= DEAD_AFTER_MAX => after + after / 4,
+            _ => return Err(Skip::RepairIsLate),
+        };
+        let chunks = u32::try_from(all_bytes / self.timers.snapshot_chunk_bytes.min(100_000)).unwrap_or(u32::MAX);
+        let copy = self.commit_time().saturating_mul(chunks) + Duration::from_secs(all_bytes / 100_000);
+        Ok(Heals { has, goal: has + missing.min(roomy), within: detection + 2 * bound + copy })
+    }
+
+    fn rests(&self, group: &Group) -> Rests {
+        let Timers { heartbeat, election_min, election_max, .. } = self.timers;
+        // Only unevenness gives a leader a reason to move, and it may take several election timeouts to act on it.
+        let is_even = self.is_sound() && 10 * self.commit_time() < self.timers.shortest_timeout;
+        let window = election_max * if is_even { 3 } else { 15 };
+
+        // A follower starts an election if a retransmission delays a heartbeat beyond its timeout.
+        let is_own = |(a, b): &(NodeId, NodeId)| group.replicas.contains_key(a) && group.replicas.contains_key(b);
+        let loss: f64 = self.links.iter().filter(|(ends, _)| is_own(ends)).map(|(_, link)| link.loss).sum();
+        let excess = (RETRANSMISSION + heartbeat + self.commit_time()).saturating_sub(election_min);
+        let is_late = excess.div_duration_f64(election_max).min(1.0).powi(2);
+        let expected = loss * is_late * window.div_duration_f64(heartbeat);
+        Rests { window, allowed: expected.ceil() as usize }
+    }
+}
+
+impl Group {
+    /// Whether `nodes` have an intact majority of each set of voters.
+    pub fn has_majority_in(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let votes = |node: &&NodeId| {
+            nodes.contains(*node) && self.replicas.get(*node).is_none_or(|replica| *replica == Replica::Intact)
+        };
+        2 * self.replicas.keys().filter(votes).count() > self.replicas.len()
+            && self.other_voters.iter().all(|voters| 2 * voters.iter().filter(votes).count() > voters.len())
+    }
+}

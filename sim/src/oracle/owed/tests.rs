@@ -1,0 +1,145 @@
+use engine::types::TableId;
+
+use super::*;
+
+fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+fn table(number: u32) -> RegionId {
+    RegionId::new(TableId(number), 0)
+}
+
+/// A sound cluster with the server's timers. Meta is on all nodes, and table N on the nodes of `tables[N - 1]`.
+fn world(nodes: u64, tables: &[&[u64]]) -> World {
+    let all = Vec::from_iter(1..=nodes);
+    let group = |nodes: &[u64]| Group {
+        replicas: nodes.iter().map(|node| (NodeId(*node), Replica::Intact)).collect(),
+        other_voters: Vec::new(),
+        wanted: nodes.len(),
+        bytes: 1_000,
+    };
+    let machine = Machine { health: Health::Works, fsync: ms(3), room: 1 << 30, is_leaving: false };
+    let link = Link { round_trip: ms(10), loss: 0.0, bytes_per_second: 1 << 30 };
+    let ends = all.iter().flat_map(|a| (a + 1..=nodes).map(|b| (NodeId(*a), NodeId(b))));
+    let of_tables = (1..).zip(tables).map(|(number, nodes)| (table(number), group(nodes)));
+    World {
+        nodes: all.iter().map(|node| (NodeId(*node), machine)).collect(),
+        links: ends.map(|ends| (ends, link)).collect(),
+        regions: of_tables.chain([(RegionId::META, group(&all))]).collect(),
+        timers: Timers {
+            heartbeat: ms(200),
+            election_min: ms(1_000),
+            election_max: ms(2_000),
+            shortest_timeout: ms(1_000),
+            attempt: ms(5_000),
+            dead_after: Some(ms(60_000)),
+            snapshot_chunk_bytes: 1 << 20,
+        },
+    }
+}
+
+impl World {
+    fn node(&mut self, node: u64) -> &mut Machine {
+        self.nodes.get_mut(&NodeId(node)).unwrap()
+    }
+
+    fn set(&mut self, node: u64, replica: Replica) {
+        self.regions.get_mut(&table(1)).unwrap().replicas.insert(NodeId(node), replica);
+    }
+
+    fn of(&self, number: u32) -> Demands {
+        owed(self).regions[&table(number)]
+    }
+
+    fn goal(&self) -> Result<(usize, usize), Skip> {
+        self.of(1).heals.map(|heals| (heals.has, heals.goal))
+    }
+}
+
+#[test]
+fn an_excuse_covers_only_its_region() {
+    let mut world = world(3, &[&[1, 2, 3], &[3], &[1]]);
+    world.node(3).health = Health::Silent;
+    assert_eq!([1, 2, 3].map(|table| world.of(table).serves), [Ok(()), Err(Skip::ReliesOnSickNode), Ok(())]);
+
+    // Without meta, a region still serves and rests.
+    world.node(2).health = Health::Impaired;
+    let Demands { serves, works, heals, rests } = world.of(3);
+    assert_eq!((serves, works, heals.is_ok(), rests.is_ok()), (Ok(()), Err(Skip::NoMeta), true, true));
+}
+
+#[test]
+fn a_cut_link_excuses_only_the_work_across_it() {
+    let mut world = world(3, &[&[1], &[2], &[2], &[1, 2], &[1, 2, 3]]);
+    world.links.remove(&(NodeId(1), NodeId(2)));
+    let demands = [1, 2, 4, 5].map(|table| (world.of(table).serves.is_ok(), world.of(table).works));
+    let apart =
+        [(true, Err(Skip::ApartFromMeta)), (true, Ok(())), (false, Err(Skip::ReliesOnSickNode)), (true, Ok(()))];
+    assert_eq!(demands, apart);
+}
+
+#[test]
+fn a_silent_node_is_replaced_where_there_is_room() {
+    let mut world = world(4, &[&[1, 2, 3]]);
+    world.node(3).health = Health::Impaired;
+    assert_eq!(world.goal(), Err(Skip::StillResponds));
+    world.links.retain(|(a, b), _| ![a, b].contains(&&NodeId(3)));
+    assert_eq!(world.goal(), Ok((2, 3)));
+    assert!(world.of(1).heals.unwrap().within > ms(60_000));
+
+    world.timers.dead_after = None;
+    assert_eq!(world.goal(), Err(Skip::RepairIsLate));
+    world.node(4).room = 1_000;
+    assert_eq!(world.goal(), Err(Skip::NoRoom));
+    world.node(4).is_leaving = true;
+    assert_eq!(world.goal(), Err(Skip::NoFreeNode));
+}
+
+#[test]
+fn damage_must_be_repaired_once_a_read_has_met_it() {
+    let mut world = world(3, &[&[1, 2, 3]]);
+    world.set(1, Replica::Latent);
+    assert_eq!(world.goal(), Err(Skip::LatentDamage));
+    world.set(1, Replica::Broken);
+    assert_eq!(world.goal(), Ok((2, 3)));
+    world.set(2, Replica::Latent);
+    assert_eq!(world.of(1).serves, Err(Skip::BeyondRepair));
+}
+
+#[test]
+fn a_change_of_members_needs_both_majorities() {
+    let mut world = world(3, &[&[1]]);
+    world.node(2).health = Health::Silent;
+    world.regions.get_mut(&table(1)).unwrap().other_voters.push([NodeId(2)].into());
+    assert_eq!(world.of(1).serves, Err(Skip::ReliesOnSickNode));
+}
+
+#[test]
+fn full_disks_excuse_writes_and_no_read() {
+    let mut world = world(3, &[&[1, 2, 3]]);
+    world.node(1).room = 0;
+    assert_eq!(world.of(1).works, Ok(()));
+    world.node(2).room = 0;
+    assert_eq!((world.of(1).serves, world.of(1).works), (Ok(()), Err(Skip::NoRoom)));
+}
+
+#[test]
+fn bounds_grow_with_the_environment_until_it_outlasts_the_timeouts() {
+    let mut world = world(3, &[&[1, 2, 3]]);
+    let near = owed(&world).bound;
+    world.links.values_mut().for_each(|link| link.round_trip = ms(300));
+    world.nodes.values_mut().for_each(|machine| machine.fsync = ms(303));
+    assert_eq!(owed(&world).bound - near, 100 * ms(290 + 600));
+    assert_eq!(world.of(1).rests, Ok(Rests { window: ms(30_000), allowed: 0 }));
+
+    world.links.values_mut().for_each(|link| link.round_trip = ms(600));
+    assert_eq!(world.of(1).serves, Err(Skip::ReliesOnSickNode));
+}
+
+#[test]
+fn only_a_lossy_link_of_its_own_gives_a_region_a_rate() {
+    let mut world = world(4, &[&[1, 2, 3], &[2, 3, 4]]);
+    world.links.iter_mut().filter(|((_, b), _)| *b == NodeId(4)).for_each(|(_, link)| link.loss = 0.1);
+    assert_eq!([1, 2].map(|table| world.of(table).rests.unwrap().allowed), [0, 1]);
+}

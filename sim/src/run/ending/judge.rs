@@ -1,0 +1,289 @@
+//! Checks that each region gets what it is [owed](crate::oracle::owed). This is a part of the oracle `availability`.
+//!
+//! Each wait surveys the cluster again and again, so a fault that ends by itself meanwhile restarts its timeout.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::protocol::Request;
+use engine::protocol::meta::MetaRequest;
+use engine::types::{NodeId, RegionId};
+use futures::future::join_all;
+
+use super::{ASK, Finale, late};
+use crate::oracle::copies::Unrest;
+use crate::oracle::owed::{Health, Machine, Owed, World, owed};
+use crate::oracle::{HEALS, REGIONS, REGIONS_BESIDE_FAULTS, RESTS, SERVES, availability};
+use crate::outcome::account::{Demand, Entry, Skip};
+use crate::outcome::cause::Cause;
+use crate::run::hub::now;
+use crate::run::steps::Failed;
+
+/// A disk that keeps running full and recovering must not restart a timeout for ever.
+const RESTARTS_MAX: u32 = 16;
+
+/// For each region: its demand was met, or its excuse.
+pub(super) type Verdicts = BTreeMap<RegionId, Result<(), Skip>>;
+
+/// The last survey, and the time since which its nodes and links have not changed.
+pub(super) struct Watch {
+    pub world: World,
+    pub owed: Owed,
+    pub since: Duration,
+    restarts: u32,
+    pause: Duration,
+}
+
+impl Watch {
+    pub fn new(finale: &Finale) -> Watch {
+        let world = finale.survey();
+        Watch { owed: owed(&world), world, since: now(), restarts: 0, pause: Duration::from_millis(50) }
+    }
+
+    /// Waits a little, and surveys again.
+    pub async fn next(&mut self, finale: &Finale) {
+        madsim::time::sleep(self.pause).await;
+        self.pause = (self.pause * 2).min(Duration::from_secs(1));
+        finale.injector.restart_stopped();
+        self.refresh(finale);
+    }
+
+    pub fn refresh(&mut self, finale: &Finale) {
+        let world = finale.survey();
+        if !have_same_conditions(&world, &self.world) && self.restarts < RESTARTS_MAX {
+            self.since = now();
+            self.restarts += 1;
+        }
+        self.owed = owed(&world);
+        self.world = world;
+    }
+
+    pub fn has_waited(&self, time: Duration) -> bool {
+        now() > self.since + time
+    }
+
+    /// The regions that have no verdict yet.
+    fn open(&self, verdicts: &Verdicts) -> Vec<RegionId> {
+        self.owed.regions.keys().copied().filter(|region| !verdicts.contains_key(region)).collect()
+    }
+}
+
+/// An excuse, if every region has one.
+pub(super) fn any_owed(verdicts: &Verdicts) -> Result<(), Skip> {
+    verdicts.values().copied().reduce(Result::or).unwrap_or(Err(Skip::NoTable))
+}
+
+fn have_same_conditions(a: &World, b: &World) -> bool {
+    let state = |machine: &Machine| (machine.health, machine.fsync);
+    a.links == b.links && a.nodes.values().map(state).eq(b.nodes.values().map(state))
+}
+
+impl Finale {
+    /// Checks all three demands. `work` runs once the regions serve. The error says why no region was owed anything.
+    pub(super) async fn judge(
+        &self,
+        work: impl Future<Output = Result<(), Failed>>,
+    ) -> Result<Result<(), Skip>, Failed> {
+        let is_beside_faults = !self.survey().is_sound();
+        let serves = self.serve(work).await?;
+        let heals = self.until_healed().await?;
+        self.report(HEALS, &heals);
+        let rests = self.until_at_rest().await?;
+        self.report(RESTS, &rests);
+        // The repairs must have left each node able to work.
+        self.until_served().await?;
+
+        let of_all = |(region, served): (&RegionId, &Result<(), Skip>)| {
+            Some((*region, served.and(*heals.get(region)?).and(*rests.get(region)?)))
+        };
+        let all: Verdicts = serves.iter().filter_map(of_all).collect();
+        self.count_regions(REGIONS, &all);
+        if is_beside_faults {
+            self.count_regions(REGIONS_BESIDE_FAULTS, &all);
+        }
+        Ok(any_owed(&serves))
+    }
+
+    /// Checks the first demand alone.
+    pub(super) async fn serve(&self, work: impl Future<Output = Result<(), Failed>>) -> Result<Verdicts, Failed> {
+        let serves = self.until_served().await?;
+        self.account(any_owed(&serves));
+        let worked = work.await;
+        self.excused.take();
+        self.bound.set(None);
+        worked?;
+        self.report(SERVES, &serves);
+        Ok(serves)
+    }
+
+    fn report(&self, part: &str, verdicts: &Verdicts) {
+        verdicts.values().for_each(|verdict| self.hub.account(&Demand::oracle(part), *verdict));
+        self.hub.state().availability().evaluations += verdicts.values().flatten().count() as u64;
+    }
+
+    /// A region counts once in a run.
+    fn count_regions(&self, part: &'static str, verdicts: &Verdicts) {
+        let mut judged = self.judged.borrow_mut();
+        let judged = judged.entry(part).or_default();
+        for (region, verdict) in verdicts {
+            judged.entry(*region).and_modify(|best| *best = best.or(*verdict)).or_insert(*verdict);
+        }
+        let mut entry = Entry { checked: judged.values().flatten().count() as u64, ..Entry::default() };
+        judged.values().filter_map(|verdict| verdict.err()).for_each(|skip| entry.skip(skip, 1));
+        *self.hub.state().account.entry(&Demand::oracle(part)) = entry;
+    }
+
+    /// Waits until each usable node has opened its store, and a leader of each region has confirmed its majority.
+    async fn until_served(&self) -> Result<Verdicts, Failed> {
+        let (mut watch, mut verdicts) = (Watch::new(self), Verdicts::new());
+        loop {
+            let open = watch.open(&verdicts);
+            let probe = async |region: RegionId| match watch.owed.regions[&region].serves {
+                Ok(()) => self.is_served(region).await.then_some((region, Ok(()))),
+                Err(skip) => Some((region, Err(skip))),
+            };
+            verdicts.extend(join_all(open.into_iter().map(probe)).await.into_iter().flatten());
+
+            let stuck = watch.open(&verdicts).first().copied();
+            let closed = self.closed_store(&watch).await;
+            match (closed, stuck) {
+                (None, None) => return Ok(verdicts),
+                _ if !watch.has_waited(watch.owed.bound) => watch.next(self).await,
+                (Some(node), _) => return Err(self.unopened(node, &watch).await),
+                (_, Some(region)) => {
+                    let what = format!("the majority of {region} has no leader");
+                    return Err(self.broken("a read does not advance", &watch, watch.owed.bound, late(what)).await);
+                }
+            }
+        }
+    }
+
+    async fn is_served(&self, region: RegionId) -> bool {
+        let Some(leader) = self.hub.state().leader(region) else { return false };
+        let request =
+            if region == RegionId::META { Request::Meta(MetaRequest::Cluster) } else { Request::ReadIndex { region } };
+        self.cluster.call(leader, request, ASK).await.is_ok()
+    }
+
+    /// A node of the core that cannot say which replicas it has, although its files are intact.
+    async fn closed_store(&self, watch: &Watch) -> Option<NodeId> {
+        for node in watch.owed.core.iter().copied().filter(|node| self.cluster.disk(*node).rotten().is_empty()) {
+            let is_rebuilt = self.replicas_on(node).iter().any(|(.., replica)| self.injector.is_erased(node, *replica));
+            if !is_rebuilt && self.cluster.ask(node, Request::Status { region: None }, ASK).await.is_err() {
+                return Some(node);
+            }
+        }
+        None
+    }
+
+    async fn unopened(&self, node: NodeId, watch: &Watch) -> Failed {
+        let what = format!("{node} has no fault, and {} free bytes", self.cluster.disk(node).free_bytes());
+        self.broken("a node cannot open its store", watch, watch.owed.bound, late(what)).await
+    }
+
+    async fn until_healed(&self) -> Result<Verdicts, Failed> {
+        let (mut watch, mut verdicts) = (Watch::new(self), Verdicts::new());
+        loop {
+            for region in watch.open(&verdicts) {
+                match watch.owed.regions[&region].heals {
+                    Err(skip) => _ = verdicts.insert(region, Err(skip)),
+                    Ok(heals) if heals.has >= heals.goal => _ = verdicts.insert(region, Ok(())),
+                    Ok(heals) if watch.has_waited(heals.within) => {
+                        let (has, goal) = (heals.has, heals.goal);
+                        let what = format!("{region} has {has} intact replicas on usable nodes, and can have {goal}");
+                        let claim = "a region does not regain its replicas";
+                        return Err(self.broken(claim, &watch, heals.within, late(what)).await);
+                    }
+                    Ok(_) => {}
+                }
+            }
+            if watch.open(&verdicts).is_empty() {
+                return Ok(verdicts);
+            }
+            watch.next(self).await;
+        }
+    }
+
+    async fn until_at_rest(&self) -> Result<Verdicts, Failed> {
+        let (mut watch, mut verdicts) = (Watch::new(self), Verdicts::new());
+        while !watch.open(&verdicts).is_empty() {
+            watch.next(self).await;
+            for region in watch.open(&verdicts) {
+                let rests = match watch.owed.regions[&region].rests {
+                    Ok(rests) if watch.has_waited(rests.window) => rests,
+                    Ok(_) => continue,
+                    Err(skip) => {
+                        verdicts.insert(region, Err(skip));
+                        continue;
+                    }
+                };
+                let unrest = self.unrest(region, &watch, rests.window);
+                let within = 2 * watch.owed.bound + 2 * rests.window;
+                if unrest.values().all(|count| *count <= rests.allowed) {
+                    verdicts.insert(region, Ok(()));
+                } else if watch.has_waited(within) {
+                    let (window, allowed) = (rests.window, rests.allowed);
+                    let what = format!("{region} in the last {window:?}: {unrest:?}; {allowed} of each are allowed");
+                    return Err(self.broken("a region does not come to rest", &watch, within, late(what)).await);
+                }
+            }
+        }
+        Ok(verdicts)
+    }
+
+    /// What the region has done in the last `window`. Copies count only between open replicas in the core, because
+    /// a leader may keep trying to reach the others.
+    fn unrest(&self, region: RegionId, watch: &Watch, window: Duration) -> BTreeMap<Unrest, usize> {
+        let state = self.hub.state();
+        let all = state.copies().unrest.get(&region).into_iter().flatten().rev();
+        let mut counts = BTreeMap::new();
+        let is_in_core = |node: NodeId| watch.owed.core.contains(&node);
+        for one in all.take_while(|one| one.at + window > now()) {
+            let is_open =
+                state.node_of(one.replica).is_some_and(is_in_core) && !state.copies().closed.contains(&one.replica);
+            if is_open && is_in_core(one.node) || matches!(one.kind, Unrest::Election | Unrest::Transfer) {
+                *counts.entry(one.kind).or_default() += 1;
+            }
+        }
+        counts
+    }
+
+    /// The finding that `claim` names, with the state of the nodes and of the stuck regions.
+    pub(super) async fn broken(&self, claim: &str, watch: &Watch, bound: Duration, failed: Failed) -> Failed {
+        let core = Vec::from_iter(watch.owed.core.iter().map(ToString::to_string)).join(", ");
+        let mut lines = vec![format!("{claim} while {core} are well")];
+        for (node, machine) in watch.world.nodes.iter().filter(|(node, _)| !watch.owed.core.contains(*node)) {
+            let state = if watch.world.is_silent(*node, &watch.owed.core) { Health::Silent } else { machine.health };
+            lines.push(match state {
+                Health::Silent => format!("sick: {node} is silent"),
+                Health::Impaired => format!("sick: the disk of {node} fails, hangs or is full"),
+                Health::Works => format!("sick: {node} has a poor link or a slow disk"),
+            });
+        }
+        lines.extend([format!("bound: {bound:?}"), failed.what]);
+        lines.extend(self.stuck_regions().await);
+        let cause = Cause::Oracle(availability::NAME.into(), claim.into());
+        Failed { outcome: failed.outcome, cause, what: lines.join("\n") }
+    }
+
+    /// A line for each region whose leader cannot confirm its majority, and for the regions of the fill that is behind.
+    async fn stuck_regions(&self) -> Vec<String> {
+        let mut waiting = BTreeSet::from_iter(self.open_fill().map(|(tables, _)| tables).unwrap_or_default());
+        let views = self.hub.state().views();
+        for (table, _) in views {
+            if waiting.contains(&table.id) {
+                waiting.extend(table.view.iter().flat_map(|def| &def.legs).map(|leg| leg.feeder));
+            }
+        }
+        let line = async |region: RegionId| {
+            let is_served = self.is_served(region).await;
+            let line = self.hub.state().availability().describe(region);
+            match is_served {
+                true => (region == RegionId::META || waiting.contains(&region.table())).then_some(line),
+                false => Some(format!("{line}; it confirms no read")),
+            }
+        };
+        let regions = self.hub.state().standing();
+        join_all(regions.into_iter().map(line)).await.into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,184 @@
+//! The endings that keep faults: `outlast`, `faults_stay` and `lose_minority`. Also the steps that such a fault blocks.
+
+use std::time::Duration;
+
+use engine::types::NodeId;
+
+use super::judge::{Watch, any_owed};
+use super::work::Work;
+use super::{Finale, Ran, late};
+use crate::outcome::Outcome;
+use crate::outcome::account::Skip;
+use crate::outcome::cause::Cause;
+use crate::outcome::report::SeedReport;
+use crate::plan::FullPlan;
+use crate::run::hub::now;
+use crate::run::inject::Outage;
+use crate::run::steps::Failed;
+use crate::scenario::clients::STEPS;
+use crate::scenario::{FullAction, FullStep, Until};
+use crate::statement::{Kind, facts};
+
+impl Finale {
+    /// Judges the cluster with its faults as they are. Without `writes`, it changes no row.
+    pub(super) async fn outlast(&self, writes: bool) -> Ran {
+        self.injector.freeze();
+        let ran = self.judge(self.write_and_fill(writes)).await;
+        self.make_room();
+        ran
+    }
+
+    /// Demands no repair and no rest. The time for those would show in the scenario's snapshots.
+    pub(super) async fn faults_stay(&self, writes: bool) -> Ran {
+        if !self.break_a_minority().await {
+            return Ok(Err(Skip::NoSpareNode));
+        }
+        self.serve(self.write_and_fill(writes)).await.map(|verdicts| any_owed(&verdicts))
+    }
+
+    pub(super) async fn lose_minority(&self) -> Ran {
+        if self.nodes().len() < 3 {
+            return Ok(Err(Skip::NoSpareNode));
+        }
+        self.start_fills("").await?;
+        self.break_a_minority().await;
+        let ran = self.outlast(true).await?;
+        self.injector.calm();
+        Ok(ran)
+    }
+
+    async fn write_and_fill(&self, writes: bool) -> Result<(), Failed> {
+        if writes {
+            self.demand(Work::Write).await?;
+        }
+        self.demand(Work::Fill).await
+    }
+
+    /// Heals all nodes but a minority, and breaks that. False: the cluster has no minority.
+    async fn break_a_minority(&self) -> bool {
+        let minority = self.minority();
+        if !minority.is_empty() {
+            self.injector.keep_broken(&minority, Outage::ALL[self.draw(Outage::ALL.len())]).await;
+        }
+        !minority.is_empty()
+    }
+
+    /// As many nodes as every region can do without, or else one. Those that are down or paused come first.
+    fn minority(&self) -> Vec<NodeId> {
+        let mut nodes = self.nodes();
+        let first = self.draw(nodes.len());
+        nodes.rotate_left(first);
+        nodes.sort_by_key(|node| !self.injector.is_stopped(*node));
+
+        let regions = self.survey().regions;
+        let mut minority = Vec::new();
+        for node in &nodes {
+            minority.push(*node);
+            let others = nodes.iter().copied().filter(|node| !minority.contains(node)).collect();
+            if !regions.values().all(|group| group.has_majority_in(&others)) {
+                minority.pop();
+            }
+        }
+        if minority.is_empty() && nodes.len() >= 3 { vec![nodes[0]] } else { minority }
+    }
+
+    /// Whether a node or a link is not usable now.
+    pub(in crate::run) fn has_outage(&self) -> bool {
+        !self.survey().is_sound()
+    }
+
+    /// Ready when the steps have stood still beside an outage. No fault is injected after that.
+    ///
+    /// Returns whether the running step has outlasted its bound.
+    pub(in crate::run) async fn until_blocked(&self) -> bool {
+        let mut watch = Watch::new(self);
+        let mut seen = self.position();
+        while watch.world.is_sound() || !watch.has_waited(watch.owed.bound / 2) {
+            self.watch_steps(&mut watch, &mut seen).await;
+        }
+        self.injector.freeze();
+
+        // The faults that end by themselves may have been the cause.
+        let step = self.hub.state().step.clone();
+        let mut watch = Watch::new(self);
+        while self.hub.state().step == step && self.is_all_owed(&watch) {
+            if watch.has_waited(watch.owed.bound) {
+                return true;
+            }
+            self.watch_steps(&mut watch, &mut seen).await;
+        }
+        false
+    }
+
+    async fn watch_steps(&self, watch: &mut Watch, seen: &mut (Option<u32>, u64)) {
+        // The caller is polled at each event, and madsim keeps a timer for each poll of a `Sleep`.
+        drop(madsim::task::spawn(madsim::time::sleep(Duration::from_secs(2))).await);
+        watch.refresh(self);
+        let is_asleep = self.hub.state().step.as_ref().is_some_and(|step| matches!(step.action, FullAction::Sleep(_)));
+        if std::mem::replace(seen, self.position()) != *seen || is_asleep {
+            watch.since = now();
+        }
+    }
+
+    /// The running step, and a count that grows while fills or workloads advance.
+    fn position(&self) -> (Option<u32>, u64) {
+        let step = self.hub.state().step.as_ref().map(FullStep::id);
+        let advances: u64 = self.hub.state().availability().advances.values().sum();
+        (step, advances + if step.is_none() { self.hub.answers() } else { 0 })
+    }
+
+    fn is_all_owed(&self, watch: &Watch) -> bool {
+        watch.owed.regions.values().all(|demands| demands.works.is_ok()) && !self.creates_beyond_core(watch)
+    }
+
+    /// Fails if the running step, which has timed out, needs only majorities, and each region has one.
+    pub(in crate::run) async fn check_late_step(&self, plan: &FullPlan) -> Result<(), Failed> {
+        let watch = Watch::new(self);
+        let step = self.hub.state().step.clone();
+        let Some(step) = step.filter(|step| self.is_all_owed(&watch) && self.needs_only_majorities(plan, step)) else {
+            self.account(Err(Skip::ReliesOnSickNode));
+            return Ok(());
+        };
+        let stuck = late(format!("the step of {} does not end", step.line));
+        Err(self.broken("a step does not advance", &watch, watch.owed.bound, stuck).await)
+    }
+
+    fn needs_only_majorities(&self, plan: &FullPlan, step: &FullStep) -> bool {
+        // A written step may rely on the timing that its author planned.
+        let signature = Cause::Step(step.id()).signature(Outcome::Liveness, &plan.scenario);
+        let report = SeedReport::failed(Outcome::Liveness, signature, "");
+        if self.clients.written_scenario().is_some() && plan.is_inconclusive(&report) {
+            return false;
+        }
+        let is_free = |client: &Option<String>| {
+            let settings = plan.cluster.clients.get(client.as_deref().unwrap_or(STEPS));
+            settings.is_none_or(|client| client.beside.is_none() && client.protocol.is_none())
+        };
+        match &step.action {
+            FullAction::Sql(one) => {
+                let has_pause = self.hub.state().views().iter().any(|(_, view)| view.is_paused);
+                let needs_no_node = facts(&one.sql).is_some_and(|facts| match facts.kind {
+                    Kind::WaitForFill | Kind::Flush => !has_pause,
+                    Kind::WaitForCluster | Kind::WaitForSource => false,
+                    kind => !kind.is_admin() && !facts.reads_cluster(),
+                });
+                needs_no_node && one.node.is_none() && is_free(&one.client)
+            }
+            FullAction::Load(load) => is_free(&load.client),
+            FullAction::Wait(wait) => matches!(wait.until, Until::Ready(_) | Until::Leader(_)),
+            _ => false,
+        }
+    }
+
+    /// Demands reads and fills beside a branch's fault that has no end. `sim explore` adds such faults. It changes no row.
+    pub(in crate::run) async fn beside_added_fault(&self) -> Result<(), Failed> {
+        match self.why_nothing_is_owed() {
+            Some(skip) => self.account(Err(skip)),
+            None => {
+                self.injector.freeze();
+                self.serve(self.write_and_fill(false)).await?;
+            }
+        }
+        Ok(())
+    }
+}

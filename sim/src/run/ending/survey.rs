@@ -1,0 +1,141 @@
+//! Collects what the simulator knows of nodes, links, disks and replicas, for [`owed`](crate::oracle::owed).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::catalog::RegionDef;
+use engine::options::FullOptions;
+use engine::protocol::cluster::NodeState;
+use engine::types::{NodeId, ReplicaId};
+
+use super::Finale;
+use crate::disk::{Effect, FileInfo, Op, Rule};
+use crate::oracle::owed::{Group, Health, Link, Machine, Replica, Timers, World, reserve_of};
+
+/// A rule that may hit more operations than this does not end by itself.
+const FEW_OPERATIONS: u64 = 1_000;
+
+/// A node has room only with this many bytes beyond its reserve. They are for the log and for a flush.
+const MARGIN_BYTES: u64 = 32 << 10;
+
+impl Finale {
+    pub(super) fn survey(&self) -> World {
+        let members = self.cluster.members();
+        let files = BTreeMap::from_iter(members.iter().map(|node| (*node, self.cluster.disk(*node).files())));
+        let pairs = members.iter().flat_map(|a| members.iter().filter(move |b| a < *b).map(move |b| (*a, *b)));
+        let defs = Vec::from_iter(self.hub.state().catalog().regions().cloned());
+        World {
+            nodes: members.iter().map(|node| (*node, self.machine(*node, &files[node]))).collect(),
+            links: pairs.filter_map(|(a, b)| Some(((a, b), self.link(a, b)?))).collect(),
+            regions: defs.iter().map(|def| (def.id, self.group(def, &files))).collect(),
+            timers: self.timers(&members),
+        }
+    }
+
+    fn machine(&self, node: NodeId, files: &[FileInfo]) -> Machine {
+        let disk = self.cluster.disk(node);
+        let (mut health, mut fsync) = (Health::Works, disk.options().sync_max);
+        for rule in disk.armed() {
+            match rule.effect {
+                Effect::Stall(None) if hits_everything(&rule) => health = Health::Silent,
+                _ if health == Health::Silent => {}
+                Effect::Stall(None) => health = Health::Impaired,
+                _ if rule.times <= FEW_OPERATIONS => {}
+                Effect::Stall(Some(delay)) if rule.ops == [Op::Sync, Op::SyncDir] => fsync += delay,
+                _ => health = Health::Impaired,
+            }
+        }
+
+        // A follower may use up its reserve for the writes of clients, and for nothing else.
+        let (free, reserve) = (disk.free_bytes(), reserve_of(disk.total_bytes()));
+        let is_exhausted = free < reserve / 2 && !self.hub.state().copies().is_filled_by_copies(node, reserve);
+        if is_exhausted && health == Health::Works {
+            health = Health::Impaired;
+        }
+
+        // A process that stops by itself is started again. Only damage excuses it.
+        let stop = self.cluster.stopped().into_iter().find(|(stopped, _)| *stopped == node);
+        let may_start = stop.is_some_and(|(_, stop)| !matches!(stop.0, engine::Error::Damaged { .. }));
+        if self.cluster.is_paused(node) || !self.cluster.is_up(node) && !may_start {
+            health = Health::Silent;
+        } else if self.cluster.is_joining(node) && health == Health::Works {
+            health = Health::Impaired;
+        }
+
+        // A pin adds twice the largest file to the reserve.
+        let largest = files.iter().filter(|file| file.path.starts_with("replicas/")).map(|file| file.len).max();
+        let room = free.saturating_sub(reserve + MARGIN_BYTES + 2 * largest.unwrap_or(0));
+        let is_leaving = self.hub.state().catalog().node_state(node) != Some(NodeState::Active);
+        Machine { health, fsync, room, is_leaving }
+    }
+
+    fn link(&self, a: NodeId, b: NodeId) -> Option<Link> {
+        let (there, back) = (self.cluster.net().effective_link(a, b)?, self.cluster.net().effective_link(b, a)?);
+        Some(Link {
+            round_trip: there.latency_max + back.latency_max,
+            loss: there.loss.max(back.loss),
+            bytes_per_second: there.bytes_per_second.min(back.bytes_per_second),
+        })
+    }
+
+    fn group(&self, def: &RegionDef, files: &BTreeMap<NodeId, Vec<FileInfo>>) -> Group {
+        let size = |(replica, node): (&ReplicaId, &NodeId)| {
+            let folder = format!("replicas/{}/", replica.0);
+            files
+                .get(node)
+                .into_iter()
+                .flatten()
+                .filter(|file| file.path.starts_with(&folder))
+                .map(|file| file.len)
+                .sum()
+        };
+        let replicas = def.replicas.iter().map(|(replica, node)| (*node, self.replica(*node, *replica))).collect();
+
+        let state = self.hub.state();
+        let newest = def.replicas.keys().filter_map(|replica| state.copies().voters.get(replica)).max();
+        let nodes_of = |voters: &Vec<ReplicaId>| BTreeSet::from_iter(voters.iter().filter_map(|id| state.node_of(*id)));
+        Group {
+            replicas,
+            other_voters: newest.into_iter().flat_map(|(_, sets)| sets).map(nodes_of).collect(),
+            wanted: state.catalog().wanted_replicas(def),
+            bytes: def.replicas.iter().map(size).max().unwrap_or(0),
+        }
+    }
+
+    fn replica(&self, node: NodeId, replica: ReplicaId) -> Replica {
+        let disk = self.cluster.disk(node);
+        let is_gone = self.injector.is_erased(node, replica);
+        let folder = format!("replicas/{}", replica.0);
+        // A replica that was created without this node has no folder yet.
+        let has_damage = !disk.is_sound(&folder) && !disk.durable_list(&folder).is_empty();
+        let has_damaged_log = disk.rotten().iter().any(|path| path.starts_with("log/"));
+
+        let state = self.hub.state();
+        match () {
+            () if is_gone || has_damage && state.copies().broken.contains(&replica) => Replica::Broken,
+            () if state.copies().closed.contains(&replica) => Replica::Closed,
+            () if has_damage || has_damaged_log => Replica::Latent,
+            () => Replica::Intact,
+        }
+    }
+
+    fn timers(&self, members: &[NodeId]) -> Timers {
+        let mut all = Vec::from_iter(members.iter().map(|node| self.cluster.options_of(*node)));
+        all.push(self.cluster.full_options());
+        let least = |of: fn(&FullOptions) -> u64| all.iter().map(of).min().unwrap_or(0);
+        let most = |of: fn(&FullOptions) -> u64| Duration::from_millis(all.iter().map(of).max().unwrap_or(0));
+        Timers {
+            heartbeat: most(|it| it.heartbeat_ms),
+            election_min: Duration::from_millis(least(|it| it.election_min_ms)),
+            election_max: most(|it| it.election_max_ms),
+            shortest_timeout: Duration::from_millis(least(|it| it.election_min_ms.min(it.rpc_timeout_ms))),
+            attempt: most(|it| it.election_max_ms + it.rpc_timeout_ms + it.retry_max_ms),
+            dead_after: (least(|it| it.node_dead_ms) > 0).then(|| most(|it| it.node_dead_ms)),
+            snapshot_chunk_bytes: least(|it| it.snapshot_chunk_bytes).max(1),
+        }
+    }
+}
+
+fn hits_everything(rule: &Rule) -> bool {
+    rule.class.is_none() && rule.ops.len() == Op::ALL.len() && rule.nth == 1 && rule.times > FEW_OPERATIONS
+}

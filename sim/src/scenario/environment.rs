@@ -1,0 +1,100 @@
+//! The conditions that hold from a run's first step to its last: sites, loss and the speed of disks. The calm keeps them.
+
+use std::time::Duration;
+
+use engine::types::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::keys::*;
+use super::period::Period;
+use super::position::Source;
+use super::raw::{Key, Node};
+use crate::net::Profile;
+
+/// With more loss, a link is a fault.
+const LOSS_PERCENT_MAX: u64 = 20;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Environment {
+    /// The nodes are dealt to this many sites in turn. None: each node is at its own site.
+    pub sites: Option<u64>,
+    /// The extra round trip between two sites.
+    pub round_trip: Option<Period>,
+    /// The share of packets between two sites that are lost and retransmitted.
+    pub loss_percent: Option<u64>,
+    /// The extra time of every fsync.
+    pub fsync: Option<Period>,
+}
+
+impl Environment {
+    pub fn is_usual(&self) -> bool {
+        *self == Environment::default()
+    }
+
+    /// The link between two nodes. None: it is the usual one.
+    pub fn link(&self, from: NodeId, to: NodeId) -> Option<Profile> {
+        let site = |node: NodeId| self.sites.map_or(node.0, |sites| node.0 % sites);
+        if site(from) == site(to) || self.round_trip.is_none() && self.loss_percent.is_none() {
+            return None;
+        }
+        let usual = Profile::default();
+        let latency = self.round_trip_time() / 2;
+        Some(Profile {
+            latency_min: usual.latency_min + latency,
+            latency_max: usual.latency_max + latency,
+            loss: self.loss_percent.unwrap_or(0) as f64 / 100.0,
+            ..usual
+        })
+    }
+
+    pub fn round_trip_time(&self) -> Duration {
+        self.round_trip.unwrap_or_default().duration()
+    }
+
+    pub fn fsync_time(&self) -> Duration {
+        self.fsync.unwrap_or_default().duration()
+    }
+
+    /// Checks an environment that a plan has.
+    pub fn check(&self) -> Result<(), String> {
+        if self.sites.is_some_and(|sites| sites < 2) {
+            return Err("environment: expected at least 2 `sites`".to_string());
+        }
+        if self.loss_percent > Some(LOSS_PERCENT_MAX) {
+            return Err(format!("environment: expected a `loss_percent` up to {LOSS_PERCENT_MAX}"));
+        }
+        Ok(())
+    }
+}
+
+#[rustfmt::skip]
+pub(super) fn key() -> Key {
+    table("environment", "Conditions that hold for the whole run. The calm does not lift them.", vec![
+        count("sites", 2, 99, "The number of sites. The nodes are dealt to them in turn, so with two sites n1 and n3 \
+            share one. Default: each node has its own. Clients are close to every node."),
+        time("round_trip", "The extra round trip between two sites."),
+        percent("loss_percent", LOSS_PERCENT_MAX as i64, "The share of packets between two sites that are lost and \
+            retransmitted, at most 20."),
+        time("fsync", "The extra time of every fsync, on every node."),
+    ]).checked(check)
+}
+
+fn check(keys: &Node, source: &mut Source) {
+    if keys.has("sites") && !keys.has("round_trip") && !keys.has("loss_percent") {
+        source.wrong(keys.at("sites"), "expected `round_trip` or `loss_percent`: what separates the sites");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_links_between_sites_are_long() {
+        let two = Environment { sites: Some(2), round_trip: Some(Period::ms(300)), ..Environment::default() };
+        let latency = |of: Environment, to| of.link(NodeId(1), NodeId(to)).map(|link| link.latency_min.as_millis());
+        assert_eq!([2, 3, 4].map(|to| latency(two, to)), [Some(151), None, Some(151)]);
+        assert_eq!(latency(Environment { sites: None, ..two }, 3), Some(151));
+    }
+}
