@@ -77,7 +77,7 @@
 //! # A replica move
 //!
 //! `ADMIN MOVE REPLICA OF TABLE flights REGION 0 FROM NODE 2 TO NODE 4`. The replicas of a dead node move in the same way, without
-//! a statement (`meta::detector`).
+//! a statement (`meta::planner`).
 //!
 //! 18. [`meta::MetaState`] allocates a new replica id and starts a [`meta::Procedure`] of kind `move_replica`. Each step is a
 //!     state in meta's log, and [`meta::Runner`] sends its requests to the nodes.

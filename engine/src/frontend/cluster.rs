@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{BooleanArray, RecordBatch, UInt64Array};
+use arrow::array::{BooleanArray, RecordBatch, TimestampMillisecondArray, UInt64Array};
 use arrow::datatypes::SchemaRef;
 
 use super::deadline::Deadline;
@@ -10,7 +10,9 @@ use super::route::mismatch;
 use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
 use crate::error::{Error, Result};
-use crate::protocol::cluster::{ClusterChange, ClusterStatus};
+use crate::protocol::Request;
+use crate::protocol::cluster::{ClusterChange, ClusterStatus, FillWait};
+use crate::protocol::full::FullRequest;
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 
 impl Session {
@@ -26,7 +28,9 @@ impl Session {
 impl Frontend {
     pub(super) async fn wait_for_cluster(&self, deadline: Deadline) -> Result<Output> {
         let mut backoff = self.options().pauses();
-        while let Some(waiting_for) = self.cluster(deadline).await?.waits_for {
+        while let Some(waiting_for) =
+            self.cluster(Request::Meta(MetaRequest::Cluster).into(), deadline).await?.waits_for
+        {
             if !deadline.pause(&mut backoff).await {
                 return Err(Error::Deadline { waiting_for });
             }
@@ -35,18 +39,39 @@ impl Frontend {
     }
 
     pub(super) async fn nodes(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
-        let nodes = self.cluster(deadline).await?.nodes;
+        let ClusterStatus { nodes, health, .. } = self.cluster(FullRequest::ClusterHealth, deadline).await?;
+        let health = health.unwrap_or_default().nodes;
+        // A removed node has none.
+        let conditions = || nodes.iter().map(|one| health.iter().find(|condition| condition.node == one.node));
         batch(vec![
             ("node", false, Arc::new(UInt64Array::from_iter_values(nodes.iter().map(|one| one.node.0)))),
             ("state", false, texts(nodes.iter().map(|one| Some(one.state.name().to_string())))),
             ("replicas", false, Arc::new(UInt64Array::from_iter_values(nodes.iter().map(|one| one.replicas)))),
             ("has_meta", false, Arc::new(BooleanArray::from_iter(nodes.iter().map(|one| Some(one.has_meta))))),
             ("waits_for", true, texts(nodes.iter().map(|one| one.waits_for.clone()))),
+            (
+                "is_usable",
+                true,
+                Arc::new(BooleanArray::from_iter(conditions().map(|one| Some(one?.trouble.is_none())))),
+            ),
+            ("trouble", true, texts(conditions().map(|one| Some(one?.trouble?.name().to_string())))),
+            (
+                "since",
+                true,
+                Arc::new(TimestampMillisecondArray::from_iter(conditions().map(|one| Some(one?.since?.0)))),
+            ),
+            ("free_bytes", true, Arc::new(UInt64Array::from_iter(conditions().map(|one| one?.free_bytes)))),
         ])
     }
 
-    async fn cluster(&self, deadline: Deadline) -> Result<ClusterStatus> {
-        match self.routes().meta(MetaRequest::Cluster, deadline).await.result? {
+    /// What the fills wait for. It only adds to an answer, so it is empty if meta does not say it soon.
+    pub(super) async fn fill_waits(&self, deadline: Deadline) -> Vec<FillWait> {
+        let status = self.cluster(FullRequest::ClusterHealth, self.soon(deadline)).await;
+        status.ok().and_then(|status| status.health).unwrap_or_default().fills
+    }
+
+    async fn cluster(&self, request: FullRequest, deadline: Deadline) -> Result<ClusterStatus> {
+        match self.routes().leader_of_meta(request, deadline).await.result? {
             MetaAnswer::Cluster(status) => Ok(status),
             other => Err(mismatch(&other)),
         }

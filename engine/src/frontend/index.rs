@@ -205,6 +205,7 @@ fn job(table: &TableDef, index: &IndexDef, state: IndexState, status: &[&IndexSt
         id: state.job,
         kind: "index",
         object: format!("{} on {}", index.name, table.name),
+        tables: vec![table.id],
         state: is_of.to_string(),
         phase: (!state.is_ready).then(|| "indexing".to_string()),
         // An index fill has one round, because concurrent writes update the index themselves.

@@ -1,6 +1,7 @@
 //! `WAIT FOR`; `SHOW JOBS`, and `sys.fills` with the same rows: what goes on behind a CREATE that was answered already.
 //!
-//! What a row says comes from logs, of meta and of the regions, never from what a node remembers: it is the same whoever leads.
+//! What a row says comes from logs, of meta and of the regions, so it is the same whoever leads. Only what a job waits
+//! for comes from meta's view of health.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use super::system::{batch, texts};
 use super::{Frontend, Output, Session};
 use crate::error::{Error, Result};
 use crate::sql::WaitFor;
-use crate::types::{ProcedureId, Timestamp};
+use crate::types::{ProcedureId, TableId, Timestamp};
 
 /// A row of `SHOW JOBS`. None: not known.
 #[derive(Clone, Debug)]
@@ -24,6 +25,8 @@ pub(super) struct Job {
     pub kind: &'static str,
     /// The name of that.
     pub object: String,
+    /// The tables whose regions it writes.
+    pub tables: Vec<TableId>,
     /// How far it is, and whether it is paused.
     pub state: String,
     /// The step that meta is at, if something is being done; or that it is paused, whether it is ready or not.
@@ -64,25 +67,38 @@ impl Session {
     ) -> Result<Output> {
         let deadline = timeout.map_or(deadline, |timeout| Deadline::after(timeout.min(deadline.left())));
         let mut pauses = self.frontend().options().pauses();
+        // The reason is fetched while there is still time for that.
+        let last_stretch = Duration::from_millis(self.frontend().options().rpc_timeout_ms.saturating_mul(3));
+        let mut reason: Option<String> = None;
         loop {
-            let is_ready = match what {
+            let (is_ready, name) = match what {
                 WaitFor::Cluster => return self.frontend().wait_for_cluster(deadline).await,
                 WaitFor::Source(name) => return self.frontend().wait_for_source(name, deadline).await,
-                WaitFor::View(name) => self.frontend().is_view_readable(name, deadline).await?,
-                WaitFor::Index { name, table } => self.frontend().is_index_ready(name, table, deadline).await?,
+                WaitFor::View(name) => (self.frontend().is_view_readable(name, deadline).await, name),
+                WaitFor::Index { name, table } => (self.frontend().is_index_ready(name, table, deadline).await, table),
             };
-            if is_ready {
-                return Ok(Output::Done);
+            match is_ready {
+                Ok(true) => return Ok(Output::Done),
+                Ok(false) => {}
+                Err(Error::Deadline { .. }) if reason.is_some() => break,
+                Err(err) => return Err(err),
+            }
+            if deadline.left() < last_stretch {
+                let waits = self.frontend().fill_waits(deadline).await;
+                reason = waits.into_iter().find(|wait| wait.name == *name).map(|wait| wait.what).or(reason);
             }
             if !deadline.pause(&mut pauses).await {
-                let waiting_for = match what {
-                    WaitFor::Source(_) | WaitFor::Cluster => unreachable!("these have their own loops"),
-                    WaitFor::View(name) => format!("materialized view {name} to be filled"),
-                    WaitFor::Index { name, table } => format!("index {name} of {table} to be backfilled"),
-                };
-                return Err(Error::Deadline { waiting_for });
+                break;
             }
         }
+
+        let goal = match what {
+            WaitFor::Source(_) | WaitFor::Cluster => unreachable!("these have their own loops"),
+            WaitFor::View(name) => format!("materialized view {name} to be filled"),
+            WaitFor::Index { name, table } => format!("index {name} of {table} to be backfilled"),
+        };
+        let reason = reason.map(|reason| format!(", which waits for {reason}")).unwrap_or_default();
+        Err(Error::Deadline { waiting_for: goal + &reason })
     }
 }
 
@@ -104,6 +120,17 @@ impl Frontend {
         let mut jobs = self.fill_jobs(deadline).await?;
         jobs.extend(self.index_jobs(deadline).await?);
         jobs.sort_by_key(|job| job.id);
+
+        let may_wait = |job: &Job| {
+            job.last_error.is_none() && (job.state == "filling" || job.state == "ready" && job.lag > Some(0))
+        };
+        if jobs.iter().any(may_wait) {
+            let waits = self.fill_waits(deadline).await;
+            for job in jobs.iter_mut().filter(|job| may_wait(job)) {
+                let wait = waits.iter().find(|wait| job.tables.contains(&wait.table));
+                job.last_error = wait.map(|wait| format!("it waits for {}", wait.what));
+            }
+        }
         show(&jobs)
     }
 }

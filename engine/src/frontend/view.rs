@@ -89,6 +89,8 @@ impl Session {
 /// How far a view is, as its feeders' regions and its own say; those of them that answered.
 struct Fill {
     status: ViewStatus,
+    /// The view and its stages.
+    tables: Vec<TableId>,
     legs: Vec<LegStatus>,
     /// How many there are.
     total: usize,
@@ -130,6 +132,7 @@ impl Fill {
             id: self.status.job,
             kind: "materialized view",
             object: self.status.view.name.clone(),
+            tables: self.tables.clone(),
             state: state.to_string(),
             phase: self.status.step.clone().or_else(|| self.status.is_paused.then(|| "paused".to_string())),
             round: self.of_all(|legs| legs.iter().map(|leg| leg.round).max().unwrap_or_default()),
@@ -276,7 +279,7 @@ impl Frontend {
         if error.is_none() && (status.failed.is_none() || status.state == "ready") {
             error = self.check_health(&status.view, deadline).await.err().map(|err| err.to_string());
         }
-        Fill { status, legs, total, positions, error }
+        Fill { tables: vec![status.view.id], status, legs, total, positions, error }
     }
 
     /// What `SHOW JOBS` says of the fills.
@@ -286,6 +289,7 @@ impl Frontend {
             fills.into_iter().partition(|fill| fill.status.view.is_hidden());
         for stage in stages {
             if let Some(fill) = fills.iter_mut().find(|fill| stage.status.view.is_stage_of(&fill.status.view)) {
+                fill.tables.extend(stage.tables);
                 fill.legs.extend(stage.legs);
                 fill.positions.extend(stage.positions);
                 fill.total += stage.total;

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::health::ClusterHealth;
 use crate::protocol::region::ReplicaStatus;
 use crate::types::{NodeId, RegionId, ReplicaId};
 
@@ -22,7 +23,13 @@ pub struct HandOver {
 
 /// Transfers that even out the leaders of `regions`, at most one for each region. `said` is the status of all reachable
 /// replicas. A replica that lags by over `behind` entries is not chosen: the region would be leaderless meanwhile.
-pub fn hand_overs(regions: &BTreeSet<RegionId>, said: &[ReplicaStatus], behind: u64) -> Vec<HandOver> {
+/// Nor is one that would hand over again.
+pub(super) fn hand_overs(
+    regions: &BTreeSet<RegionId>,
+    said: &[ReplicaStatus],
+    health: &ClusterHealth,
+    behind: u64,
+) -> Vec<HandOver> {
     let mut leads: BTreeMap<NodeId, u64> = said.iter().map(|replica| (replica.node, 0)).collect();
     let mut leaders: BTreeMap<RegionId, &ReplicaStatus> = BTreeMap::new();
     for leader in said.iter().filter(|replica| replica.is_leader && regions.contains(&replica.region)) {
@@ -40,13 +47,18 @@ pub fn hand_overs(regions: &BTreeSet<RegionId>, said: &[ReplicaStatus], behind: 
             && heir.damaged.is_none()
             && leader.voters.iter().all(|set| set.contains(&heir.replica))
             && applied(heir).saturating_add(behind) >= applied(leader)
+            && health.can_lead(heir.node, &leader.members.values().copied().collect())
     };
+
+    for (region, heirs) in &mut replicas {
+        heirs.retain(|heir| leaders.get(region).is_some_and(|leader| can_lead(leader, heir)));
+    }
 
     // Greedily take the transfer across the largest difference.
     let mut found = Vec::new();
     loop {
         let pairs = leaders.values().flat_map(|leader| {
-            let heirs = replicas[&leader.region].iter().filter(|heir| can_lead(leader, heir));
+            let heirs = replicas[&leader.region].iter();
             heirs.map(|heir| (leads[&leader.node].saturating_sub(leads[&heir.node]), *leader, *heir))
         });
         let most = pairs.min_by_key(|(more, leader, heir)| (Reverse(*more), leader.region, heir.node));
@@ -92,7 +104,7 @@ mod tests {
         said.iter_mut().for_each(change);
         let mut leads = [0; 3];
         led_by.iter().for_each(|node| leads[*node as usize - 1] += 1);
-        for HandOver { from, to, .. } in hand_overs(&regions, &said, 5) {
+        for HandOver { from, to, .. } in hand_overs(&regions, &said, &ClusterHealth::default(), 5) {
             leads[from.0 as usize - 1] -= 1;
             leads[to.0 as usize % 10 - 1] += 1;
         }
@@ -123,7 +135,11 @@ mod tests {
         let has_no_vote = after(all_of_one, |replica| replica.voters[0].retain(|id| id.0 % 10 != 3));
         assert_eq!(has_no_vote, [3, 3, 0]);
         let (_, said) = cluster(all_of_one);
-        assert_eq!(hand_overs(&BTreeSet::new(), &said, 5), [], "their members are being changed");
+        assert_eq!(
+            hand_overs(&BTreeSet::new(), &said, &ClusterHealth::default(), 5),
+            [],
+            "their members are being changed"
+        );
     }
 
     #[test]
@@ -132,6 +148,6 @@ mod tests {
         // Node 1 was deposed in the first region and has not heard of it.
         (said[1].is_leader, said[1].term) = (true, 2);
         let hands_over = HandOver { region: said[6].region, from: NodeId(2), to: ReplicaId(23) };
-        assert_eq!(hand_overs(&regions, &said, 5), [hands_over]);
+        assert_eq!(hand_overs(&regions, &said, &ClusterHealth::default(), 5), [hands_over]);
     }
 }

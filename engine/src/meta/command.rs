@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::health::NodeRecord;
 use crate::access::UserChange;
 use crate::catalog::CreateTable;
 use crate::error::{Error, Result};
@@ -24,7 +25,7 @@ pub type StatementId = (SessionId, u64);
 pub struct Entry {
     /// The proposing leader's clock. It is only displayed, and decides nothing.
     pub at: Timestamp,
-    /// Nodes that the leader could not reach lately. New tables avoid them if possible.
+    /// Nodes that are not usable or have a full disk. New tables avoid them if possible.
     pub away: BTreeSet<NodeId>,
     /// What it does.
     pub command: Command,
@@ -188,7 +189,7 @@ pub enum Command {
     },
 }
 
-/// A step of a [`ClusterChange`].
+/// A step that the runner takes by itself, mostly for a [`ClusterChange`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Reshape {
@@ -214,6 +215,14 @@ pub enum Reshape {
         step: ProcedureId,
         /// False: the attempt is aborted.
         is_complete: bool,
+    },
+    /// Record a change of a node's health.
+    #[non_exhaustive]
+    Health {
+        /// The node.
+        node: NodeId,
+        /// Its new state.
+        record: NodeRecord,
     },
 }
 

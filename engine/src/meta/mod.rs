@@ -8,8 +8,8 @@
 //!    [`Command::Advance`], and repeats until the procedure ends.
 //! 4. The entry that publishes the table *decides* the statement, and [`Service`] replies.
 //!
-//! The runner also replaces the replicas of dead nodes (`detector`) and spreads the leaders (`balance`). It
-//! changes replica counts, drains nodes and rebalances replicas at an operator's request (`reshape`).
+//! The runner also keeps one view of the nodes' `health`. From it, the `planner` replaces the replicas of dead nodes,
+//! changes replica counts, drains nodes and rebalances replicas, and `balance` spreads the leaders.
 //!
 //! # Invariants
 //!
@@ -22,17 +22,18 @@
 
 mod balance;
 mod command;
-mod detector;
+mod health;
 mod machine;
 mod place;
+mod planner;
 mod procedure;
-mod reshape;
 mod runner;
 mod service;
 mod state;
 #[cfg(test)]
 mod tests;
 pub mod view;
+mod watch;
 
 use std::time::Duration;
 
@@ -40,13 +41,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 pub use command::{Command, Decision, Entry, Limits, Outcome, Progress, Reached, Reshape, StatementId, Step};
+pub use health::NodeRecord;
 pub use machine::Machine;
 pub use place::{Load, emptiest, place};
 pub use procedure::{Action, Move, Next, Procedure, ProcedureState, Subject, Target};
-pub use runner::{Obstacles, Runner};
+pub use runner::Runner;
 pub use service::Service;
 pub use state::{Answer, MetaState};
 pub(crate) use state::{Phase, SwitchStep};
+pub use watch::Obstacles;
 
 use crate::error::Result;
 use crate::protocol::{Request, Response};
@@ -76,7 +79,7 @@ pub trait Nodes: Send + Sync + 'static {
     /// Sends `request` to `to`, with the timeout `within`.
     async fn call(&self, to: NodeId, request: Request, within: Duration) -> Result<Response>;
 
-    /// The nodes that work should not rely on. By default none is known.
+    /// What this node's beats have found of all nodes. By default nothing is known.
     fn sickness(&self) -> crate::rpc::Sickness {
         crate::rpc::Sickness::default()
     }

@@ -18,6 +18,7 @@ pub struct FullOptions {
     #[serde(flatten)]
     pub base: Options,
     /// Reads of a view wait this long for the switch to its successor. Meta then reopens the view, and tries again later.
+    /// If three rehearsals in a row need most of this time, the switch gets twice the time of the fastest.
     #[serde(default = "view_switch_ms")]
     pub view_switch_ms: u64,
 }

@@ -1,9 +1,9 @@
 //! An operator's changes to the cluster, and their status.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 pub use crate::catalog::ClusterChange;
-use crate::types::NodeId;
+use crate::types::{NodeId, TableId, Timestamp};
 
 /// A node's place in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +34,61 @@ pub struct ClusterStatus {
     pub(crate) nodes: Vec<NodeStatus>,
     /// What the changes wait for. None: all are complete.
     pub(crate) waits_for: Option<String>,
+    /// Only in the answer to `FullRequest::ClusterHealth`. It ends its message, so the others keep their bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "if_present")]
+    pub(crate) health: Option<HealthStatus>,
+}
+
+fn if_present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<HealthStatus>, D::Error> {
+    Ok(Option::deserialize(deserializer).unwrap_or(None))
+}
+
+/// Meta's view of health.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HealthStatus {
+    pub nodes: Vec<NodeCondition>,
+    pub fills: Vec<FillWait>,
+}
+
+/// The health of a node that has not been removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeCondition {
+    pub node: NodeId,
+    /// None: it is usable.
+    pub trouble: Option<Trouble>,
+    /// When it became usable or unusable. None: no change is known.
+    pub since: Option<Timestamp>,
+    pub free_bytes: Option<u64>,
+}
+
+/// Why a node is not usable. It is stored in meta's log, so append only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Trouble {
+    /// It does not answer.
+    Silent,
+    /// Its disk hangs or fails.
+    SickDisk,
+    /// Half of its disk's reserve is used up.
+    FullDisk,
+}
+
+impl Trouble {
+    pub fn name(self) -> &'static str {
+        match self {
+            Trouble::Silent => "silent",
+            Trouble::SickDisk => "sick_disk",
+            Trouble::FullDisk => "full_disk",
+        }
+    }
+}
+
+/// What a view, one of its stages, or the indexes of a table wait for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FillWait {
+    pub table: TableId,
+    /// The name that users know.
+    pub name: String,
+    pub what: String,
 }
 
 impl ClusterStatus {
@@ -51,6 +106,6 @@ pub(crate) struct NodeStatus {
     /// Its replicas of tables and views.
     pub replicas: u64,
     pub has_meta: bool,
-    /// What its removal waits for.
+    /// What its removal, or the repair of its replicas, waits for.
     pub waits_for: Option<String>,
 }

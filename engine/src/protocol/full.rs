@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::region::Absorb;
 use super::{Kind, Request};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId};
@@ -10,7 +11,6 @@ use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the variants describe their fields")]
-#[expect(clippy::large_enum_variant, reason = "nearly every request is a `Base`")]
 pub enum FullRequest {
     /// A request that released clients know. It keeps its encoding.
     #[non_exhaustive]
@@ -32,6 +32,11 @@ pub enum FullRequest {
     /// Asks another node for its replicas. The answer is `Status`, and is empty if that node is silent.
     #[non_exhaustive]
     StatusOf(NodeId),
+    /// As [`Request::Absorb`], for a batch that frees space. It may use a part of the disk's reserve.
+    #[non_exhaustive]
+    Retract { region: RegionId, batch: Absorb },
+    /// As `MetaRequest::Cluster`, with the health of the nodes and what the jobs wait for.
+    ClusterHealth,
 }
 
 /// Whether a region of a view refuses new reads.
@@ -52,6 +57,8 @@ impl FullRequest {
             FullRequest::LastEntry(_) | FullRequest::LocalTables | FullRequest::StatusOf(_) => Kind::Status,
             FullRequest::Recover(_) => Kind::ChangeMembers,
             FullRequest::Gate { .. } => Kind::View,
+            FullRequest::Retract { .. } => Kind::Absorb,
+            FullRequest::ClusterHealth => Kind::Meta,
         }
     }
 
@@ -66,6 +73,8 @@ impl FullRequest {
             FullRequest::Gate { .. } => "gate",
             FullRequest::LocalTables => "local_tables",
             FullRequest::StatusOf(_) => "status_of",
+            FullRequest::Retract { .. } => "retract",
+            FullRequest::ClusterHealth => "cluster_health",
         }
     }
 

@@ -219,7 +219,6 @@ pub struct ProcedureStatus {
 }
 
 /// The answer of meta.
-#[expect(clippy::large_enum_variant, reason = "there is one a statement")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaAnswer {
     /// To `DropTable`: whether there was such a table.

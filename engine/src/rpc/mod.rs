@@ -19,6 +19,7 @@
 //! an hour of silence.
 
 mod admit;
+pub(crate) mod advantage;
 mod client;
 mod departure;
 mod dial;

@@ -10,6 +10,7 @@
 //! * After a failed write to the log, the whole store is reopened (`node`).
 //! * With a damaged log, the node joins its cluster again under new replica ids (`rejoin`).
 
+mod ballast;
 mod disk_watch;
 mod expiry;
 mod fills;

@@ -7,17 +7,18 @@
 //! The versions behind a pin are freed only by a compaction, which writes before it deletes. So the reserve grows while
 //! there is a pin.
 //!
-//! Followers refuse such requests too, which tells a frontend whether another leader would help. Raft's own messages
-//! are never refused.
+//! Followers refuse such requests too, which tells a frontend whether another leader would help. Raft admits its own
+//! messages (`raft::room`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::disk::{Disk, reserve_of};
+use crate::disk::{Disk, reserve_of, room_of};
 use crate::error::{Error, IoKind, Result};
 use crate::frontend::added_bytes;
 use crate::protocol::Request;
+use crate::protocol::full::FullRequest;
 use crate::protocol::meta::MetaRequest;
-use crate::types::NodeId;
+use crate::types::{NodeId, Purpose};
 
 /// A new session needs only this much room, because DROP TABLE needs a session.
 const SESSION_BYTES: u64 = 8 << 10;
@@ -42,7 +43,7 @@ impl DiskAdmission {
     /// `largest_pinned` gives the size of the largest file of a pinned region.
     pub fn admit(
         &self,
-        request: &Request,
+        request: &FullRequest,
         disk: &dyn Disk,
         node: NodeId,
         largest_pinned: impl FnOnce() -> u64,
@@ -51,7 +52,8 @@ impl DiskAdmission {
         let Some(space) = disk.space() else { return Ok(None) };
         let for_compaction = (space.total_bytes / 4).min(COMPACTION_BYTES_MAX);
         let reserve = match request {
-            Request::Meta(MetaRequest::OpenSession) => SESSION_BYTES,
+            FullRequest::Base(Request::Meta(MetaRequest::OpenSession)) => SESSION_BYTES,
+            FullRequest::Retract { .. } => room_of(disk).map_or(0, |room| room.needed(0, Purpose::Retraction)),
             _ if space.free_bytes < 2 * for_compaction + bytes as u64 => {
                 reserve_of(space.total_bytes) + (2 * largest_pinned()).min(for_compaction)
             }

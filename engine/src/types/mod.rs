@@ -11,6 +11,7 @@ mod id;
 mod key;
 mod options;
 mod predicate;
+mod room;
 mod source;
 mod value;
 
@@ -30,5 +31,6 @@ pub(crate) use key::{FlatKeys, decode_columns};
 pub use key::{Key, KeyError, Position, ReadOrder, decode_key, encode_key, encode_keys};
 pub use options::{MergeMode, OptionError, TableOptions};
 pub use predicate::{Condition, Predicate};
+pub(crate) use room::{Purpose, Room};
 pub use source::{Decimals, Format, JsonPath, OnError, PathStep, Reading, Selector, SourceControl, SourceDef, StartAt};
 pub use value::Value;

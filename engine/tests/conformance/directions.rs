@@ -33,7 +33,7 @@ const UNITS: &[Unit] = &[
     unit("task", &[]),
     // The seams.
     unit("clock", &[]),
-    unit("disk", &[]),
+    unit("disk", &["types"]),
     unit("net", &[]),
     // Encrypts streams in the real server.
     unit("tls", &["error", "net"]),

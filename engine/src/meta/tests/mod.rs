@@ -1,6 +1,7 @@
 //! Tests of the whole: golden scripts and random entries for the pure core, a cluster of fakes for what is async.
 
 mod cluster;
+mod healing;
 mod property;
 mod reshape;
 mod script;

@@ -6,8 +6,7 @@ use proptest::prelude::*;
 
 use super::property::answer;
 use super::{bootstrap, create};
-use crate::meta::detector::InVain;
-use crate::meta::reshape::Planner;
+use crate::meta::planner::Planner;
 use crate::meta::{Command, MetaState, Outcome, Reshape};
 use crate::protocol::cluster::{ClusterChange, NodeState};
 use crate::types::{NodeId, SessionId};
@@ -46,7 +45,10 @@ impl Meta {
     }
 
     fn plan(&self) -> Option<Reshape> {
-        Planner::new(&self.state, &Default::default(), &InVain::new()).next(3)
+        match Planner::new(&self.state, &Default::default(), &Default::default()).next(4)? {
+            Command::Reshape(step) => Some(step),
+            other => panic!("nothing is to be repaired: {other:?}"),
+        }
     }
 
     /// Takes one step of each procedure.

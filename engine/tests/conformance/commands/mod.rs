@@ -7,6 +7,8 @@
 
 mod access;
 mod backup;
+#[cfg(target_os = "linux")]
+mod full_disks;
 mod http;
 mod limits;
 mod postgres;

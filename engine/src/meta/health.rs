@@ -1,0 +1,304 @@
+//! Meta's one view of health: for each node, whether it is usable, since when, and its free space. This is pure.
+//!
+//! The view outlasts meta's leader in two ways. Every node gets the others' reports from its own beats, so a new leader
+//! has them at once. And trouble that lasts is logged as a [`NodeRecord`], so a new leader goes on counting.
+//!
+//! # Invariants
+//!
+//! * A healthy cluster logs nothing. An outage logs its start, its end, and each tenth of `node_dead_ms`.
+//! * The leader counts time only while a majority answers it, because otherwise it may be cut off itself. Silent nodes
+//!   without replicas are left out of that majority, since they may be gone for good.
+//! * No wall clock decides anything.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::state::MetaState;
+use crate::options::Options;
+use crate::protocol::cluster::{NodeCondition, Trouble};
+use crate::protocol::region::ReplicaStatus;
+use crate::rpc::Sickness;
+use crate::rpc::vitals::{DiskState, Pulse, Report};
+use crate::types::{NodeId, Purpose, RegionId, ReplicaId, Room, Timestamp};
+
+/// The last logged change of a node's health.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeRecord {
+    /// None: it is usable again.
+    pub(crate) trouble: Option<Trouble>,
+    /// When that began, by the clock of meta's leader. It is only displayed.
+    pub(crate) since: Timestamp,
+    /// For how long the trouble had lasted when this was logged.
+    pub(crate) lasted_ms: u64,
+    /// The last free space that it had reported by then.
+    pub(crate) free_bytes: Option<u64>,
+}
+
+/// The durations of trouble at which meta's decisions change.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Timeouts {
+    /// New tables avoid the node. One lost beat does not decide that.
+    pub avoid: Duration,
+    /// The trouble is logged, and jobs stop waiting for the node.
+    pub overdue: Duration,
+    /// Its replicas are rebuilt. None: never.
+    pub dead: Option<Duration>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ClusterHealth {
+    pub timeouts: Timeouts,
+    nodes: BTreeMap<NodeId, NodeHealth>,
+    has_majority: bool,
+    survey: Arc<Survey>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct NodeHealth {
+    trouble: Option<Trouble>,
+    lasted: Duration,
+    /// It has not answered the leader's last request.
+    has_missed: bool,
+    /// Its beats show that it would not answer one.
+    is_stuck: bool,
+    report: Report,
+}
+
+/// What the nodes have said of their replicas.
+#[derive(Debug, Default)]
+struct Survey {
+    /// The replicas that are closed or damaged, or whose node did not answer.
+    unfit: BTreeSet<ReplicaId>,
+    /// The size of each region's largest replica.
+    bytes: BTreeMap<RegionId, u64>,
+}
+
+impl Timeouts {
+    pub fn of(options: &Options) -> Timeouts {
+        let dead = (options.node_dead_ms > 0).then(|| Duration::from_millis(options.node_dead_ms));
+        let grace = Duration::from_millis(options.election_max_ms + options.rpc_timeout_ms) * 3;
+        let overdue = dead.map_or(grace, |dead| grace.min(dead / 2));
+        Timeouts { avoid: Duration::from_millis(options.election_min_ms).min(overdue), overdue, dead }
+    }
+}
+
+impl ClusterHealth {
+    /// The view of a leader that has observed nothing yet.
+    pub fn new(timeouts: Timeouts) -> ClusterHealth {
+        ClusterHealth { timeouts, ..ClusterHealth::default() }
+    }
+
+    /// Takes in the `beats`, `elapsed` after the last time. `age` gives the time since a node's record was logged.
+    pub fn observe(
+        &mut self,
+        state: &MetaState,
+        beats: &Sickness,
+        age: impl Fn(NodeId) -> Duration,
+        elapsed: Duration,
+    ) {
+        let members = state.nodes().cloned().unwrap_or_default();
+        self.nodes.retain(|node, _| members.contains(node));
+        let unknown = Pulse::default();
+        for node in members {
+            let pulse = beats.pulses.get(&node).unwrap_or(&unknown);
+            let logged = state.node_record(node).filter(|record| record.trouble.is_some());
+            // A logged trouble goes on until the node has answered this leader.
+            let new = || NodeHealth { has_missed: logged.is_some(), ..NodeHealth::default() };
+            let health = self.nodes.entry(node).or_insert_with(new);
+
+            let counted = match health.trouble {
+                Some(_) if self.has_majority => health.lasted + elapsed,
+                _ => health.lasted,
+            };
+            let by_beats = pulse.sick_for.min(self.timeouts.overdue);
+            let by_log = logged.map_or(Duration::ZERO, |record| Duration::from_millis(record.lasted_ms) + age(node));
+            health.trouble = trouble(pulse, health.has_missed);
+            health.lasted = health.trouble.map_or(Duration::ZERO, |_| counted.max(by_beats).max(by_log));
+            health.is_stuck = pulse.is_silent || pulse.report.disk.state.is_stuck();
+            health.report = pulse.report.clone();
+        }
+        self.has_majority = self.is_majority(state, |health| health.trouble != Some(Trouble::Silent));
+    }
+
+    /// Records which of the nodes have answered a request. It counts from the next [`ClusterHealth::observe`].
+    pub fn record_answers(&mut self, asked: &BTreeSet<NodeId>, answered: impl Fn(NodeId) -> bool) {
+        for (node, health) in self.nodes.iter_mut().filter(|(node, _)| asked.contains(node)) {
+            health.has_missed = !answered(*node);
+        }
+    }
+
+    /// Records the `statuses` that the nodes have given, when asked for the replicas `expected`.
+    pub fn record_survey<'a>(
+        &mut self,
+        expected: BTreeSet<ReplicaId>,
+        statuses: impl IntoIterator<Item = &'a ReplicaStatus>,
+    ) {
+        let mut survey = Survey { unfit: expected, bytes: BTreeMap::new() };
+        for status in statuses {
+            if status.damaged.is_none() {
+                survey.unfit.remove(&status.replica);
+            }
+            let bytes = survey.bytes.entry(status.region).or_default();
+            *bytes = (status.sst_bytes + status.memtable_bytes).max(*bytes);
+        }
+        self.survey = Arc::new(survey);
+    }
+
+    /// A change that the log lacks. `now` is the leader's wall clock.
+    pub fn unlogged(&self, state: &MetaState, now: Timestamp) -> Option<(NodeId, NodeRecord)> {
+        // If most disks are full, an entry would take the room that the reads need.
+        if !self.is_majority(state, |health| health.trouble.is_none()) {
+            return None;
+        }
+        self.nodes.iter().find_map(|(node, health)| {
+            let logged = state.node_record(*node).filter(|record| record.trouble.is_some());
+            let is_due = match (health.trouble, logged.map(|record| Duration::from_millis(record.lasted_ms))) {
+                (None, logged) => logged.is_some(),
+                (Some(_), None) => self.is_overdue(*node),
+                // A replica that restarts knows only the logged duration.
+                (Some(_), Some(logged)) => {
+                    self.timeouts.dead.is_some_and(|dead| logged < dead && health.lasted >= logged + dead / 10)
+                }
+            };
+            let NodeCondition { trouble, since, free_bytes, .. } = self.condition(state, *node, now);
+            let since = if trouble.is_some() { since? } else { now };
+            is_due.then_some((*node, NodeRecord { trouble, since, lasted_ms: millis(health.lasted), free_bytes }))
+        })
+    }
+
+    /// What `sys.nodes` shows of a node.
+    pub fn condition(&self, state: &MetaState, node: NodeId, now: Timestamp) -> NodeCondition {
+        let (trouble, record) = (self.trouble(node), state.node_record(node));
+        let since = match record {
+            Some(record) if record.trouble.is_some() == trouble.is_some() => Some(record.since),
+            _ => trouble.map(|_| Timestamp(now.0.saturating_sub_unsigned(millis(self.lasted(node))))),
+        };
+        let free_bytes = self.room(node).map(|room| room.free_bytes).or(record.and_then(|record| record.free_bytes));
+        NodeCondition { node, trouble, since, free_bytes }
+    }
+
+    /// Whether all nodes are usable, and the log says so.
+    pub fn is_calm(&self, state: &MetaState) -> bool {
+        self.nodes.values().all(|health| health.trouble.is_none())
+            && state.node_records().all(|(_, record)| record.trouble.is_none())
+    }
+
+    /// Whether a majority answers the leader.
+    pub fn has_majority(&self) -> bool {
+        self.has_majority
+    }
+
+    pub fn trouble(&self, node: NodeId) -> Option<Trouble> {
+        self.nodes.get(&node)?.trouble
+    }
+
+    /// For how long the node has not been usable.
+    pub fn lasted(&self, node: NodeId) -> Duration {
+        self.nodes.get(&node).map_or(Duration::ZERO, |health| health.lasted)
+    }
+
+    /// Whether the node can take replicas and leaders.
+    pub fn is_usable(&self, node: NodeId) -> bool {
+        self.trouble(node).is_none()
+    }
+
+    /// Whether its replicas count for a majority. Those on a full disk still store the entries that free space.
+    pub fn responds(&self, node: NodeId) -> bool {
+        matches!(self.trouble(node), None | Some(Trouble::FullDisk))
+    }
+
+    pub fn is_overdue(&self, node: NodeId) -> bool {
+        !self.is_usable(node) && self.lasted(node) >= self.timeouts.overdue
+    }
+
+    pub fn is_dead(&self, node: NodeId) -> bool {
+        self.has_majority && !self.is_usable(node) && self.timeouts.dead.is_some_and(|dead| self.lasted(node) >= dead)
+    }
+
+    /// The nodes that get a replica of a new table only if there are too few others.
+    pub fn avoided(&self) -> BTreeSet<NodeId> {
+        let is_avoided = |(node, health): &(&NodeId, &NodeHealth)| match health.trouble {
+            Some(Trouble::Silent) => health.has_missed || health.lasted >= self.timeouts.avoid,
+            Some(_) => true,
+            None => !self.has_room(**node, 0),
+        };
+        self.nodes.iter().filter(is_avoided).map(|(node, _)| *node).collect()
+    }
+
+    /// The nodes to send a request to: `all` that may answer, or those whose only trouble is a missed request.
+    pub fn to_ask(&self, all: bool) -> BTreeSet<NodeId> {
+        let asked = self.nodes.iter().filter(|(_, health)| !health.is_stuck && (all || health.has_missed));
+        asked.map(|(node, _)| *node).collect()
+    }
+
+    /// Whether the node can store `bytes` more, and keep its reserve.
+    pub fn has_room(&self, node: NodeId, bytes: u64) -> bool {
+        self.room(node).is_none_or(|room| room.fits(bytes, Purpose::Growth))
+    }
+
+    pub fn room(&self, node: NodeId) -> Option<Room> {
+        self.report(node)?.disk.room
+    }
+
+    /// Whether the node has no room for the writes that it gets.
+    pub fn is_refusing(&self, node: NodeId) -> bool {
+        !self.has_room(node, 0) || self.report(node).is_some_and(|report| report.is_refusing)
+    }
+
+    /// Whether the node is usable but a poor choice among `peers`: its disk was slow lately, or it is remote.
+    pub fn is_slow(&self, node: NodeId, peers: &BTreeSet<NodeId>) -> bool {
+        self.report(node).is_some_and(|own| {
+            let mut others = peers.iter().filter(|peer| self.is_usable(**peer)).filter_map(|peer| self.report(*peer));
+            own.disk.state != DiskState::Well || others.any(|other| own.is_remote(other, peers))
+        })
+    }
+
+    /// Whether `node` would keep the leadership of a group with these `voters`.
+    pub fn can_lead(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+        let is_cut_off = self.report(node).is_some_and(|own| {
+            own.links.iter().any(|(peer, link)| link.is_silent && self.trouble(*peer) != Some(Trouble::Silent))
+        });
+        self.is_usable(node) && !self.is_refusing(node) && !self.is_slow(node, voters) && !is_cut_off
+    }
+
+    /// Whether the last survey has found the replica open and undamaged.
+    pub fn is_fit(&self, replica: ReplicaId) -> bool {
+        !self.survey.unfit.contains(&replica)
+    }
+
+    /// The size of one replica of the region, by the last survey.
+    pub fn bytes(&self, region: RegionId) -> u64 {
+        self.survey.bytes.get(&region).copied().unwrap_or(0)
+    }
+
+    fn report(&self, node: NodeId) -> Option<&Report> {
+        self.nodes.get(&node).map(|health| &health.report)
+    }
+
+    fn is_majority(&self, state: &MetaState, counts: impl Fn(&NodeHealth) -> bool) -> bool {
+        let (counted, others): (Vec<_>, Vec<_>) = self.nodes.iter().partition(|(_, health)| counts(health));
+        let has_replicas = |node: NodeId| state.regions().any(|def| def.replica_on(node).is_some());
+        counted.len() > others.iter().filter(|(node, _)| has_replicas(**node)).count()
+    }
+}
+
+fn trouble(pulse: &Pulse, has_missed: bool) -> Option<Trouble> {
+    let disk = pulse.report.disk;
+    if pulse.is_silent {
+        Some(Trouble::Silent)
+    } else if disk.state.is_stuck() {
+        Some(Trouble::SickDisk)
+    } else if has_missed {
+        Some(Trouble::Silent)
+    } else {
+        disk.room.is_some_and(Room::is_exhausted).then_some(Trouble::FullDisk)
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
