@@ -201,3 +201,14 @@ fn a_fork_checks_a_lasting_fault_as_a_fresh_process_does() {
         demands(&forked, "oracle").any(|demand| demand["name"] == "availability/progress" && demand["checked"] == 2)
     );
 }
+
+#[test]
+fn a_step_that_a_lasting_fault_blocks_excuses_only_its_region() {
+    let lonely = "CREATE TABLE u (k INT PRIMARY KEY) WITH (replicas = 1)";
+    let steps = r#"step = [{ power_loss = "leader of u/0" }, { sql = "SELECT * FROM u" }, { ending = "outlast" }]"#;
+    let (_, summary) =
+        project(&[TABLE, lonely], &[steps, r#"expect.happened = ["Applied"]"#]).json("run x --seeds 1..1", 0);
+    let serves = demands(&summary, "oracle").find(|demand| demand["name"] == "availability/serves").unwrap();
+    // Meta and t beside the fault, and all three regions after the calm.
+    assert_eq!((&serves["checked"], &serves["skipped"]["relies_on_sick_node"]), (&Value::from(5), &Value::from(1)));
+}
