@@ -181,9 +181,11 @@ impl ClusterHealth {
         NodeCondition { node, trouble, since, free_bytes }
     }
 
-    /// Whether all nodes are usable, and the log says so.
-    pub fn is_calm(&self, state: &MetaState) -> bool {
-        self.nodes.values().all(|health| health.trouble.is_none())
+    /// Whether all nodes are usable: in this view, in the log, and in the latest `beats`.
+    pub fn is_calm(&self, state: &MetaState, beats: &Sickness) -> bool {
+        let is_member = |node: &NodeId| state.nodes().is_some_and(|nodes| nodes.contains(node));
+        beats.pulses.iter().all(|(node, pulse)| trouble(pulse, false).is_none() || !is_member(node))
+            && self.nodes.values().all(|health| health.trouble.is_none() && !health.has_missed)
             && state.node_records().all(|(_, record)| record.trouble.is_none())
     }
 
@@ -259,9 +261,10 @@ impl ClusterHealth {
 
     /// Whether `node` would keep the leadership of a group with these `voters`.
     pub fn can_lead(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
-        let is_cut_off = self.report(node).is_some_and(|own| {
-            own.links.iter().any(|(peer, link)| link.is_silent && self.trouble(*peer) != Some(Trouble::Silent))
-        });
+        // A node also beats the addresses of nodes that have left, or have not joined yet.
+        let answers = |peer: &NodeId| self.nodes.get(peer).is_some_and(|peer| peer.trouble != Some(Trouble::Silent));
+        let mut links = self.report(node).into_iter().flat_map(|own| &own.links);
+        let is_cut_off = links.any(|(peer, link)| link.is_silent && answers(peer));
         self.is_usable(node) && !self.is_refusing(node) && !self.is_slow(node, voters) && !is_cut_off
     }
 

@@ -13,7 +13,7 @@ use crate::meta::{Action, Command, MetaState, NodeRecord, Outcome, Procedure, Pr
 use crate::protocol::cluster::ClusterChange;
 use crate::protocol::region::ReplicaStatus;
 use crate::rpc::Sickness;
-use crate::rpc::vitals::{DiskReport, DiskState, Pulse, Report};
+use crate::rpc::vitals::{DiskReport, DiskState, Link, Pulse, Report};
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, Room, SessionId, Timestamp};
 
 const TICK: Duration = Duration::from_secs(10);
@@ -344,6 +344,17 @@ fn trouble_counts_only_while_a_majority_answers() {
     world.faults.remove(&NodeId(2));
     world.tick();
     assert_eq!(world.health.lasted(NodeId(3)), Duration::ZERO);
+}
+
+#[test]
+fn a_cut_link_keeps_leaders_from_a_node_unless_it_leads_out_of_the_cluster() {
+    for (peer, can_lead) in [(2, false), (9, true)] {
+        let mut world = World::new(3, 0);
+        let links = [(NodeId(peer), Link { is_silent: true, ..Link::default() })].into();
+        let pulse = Pulse { report: Report { links, ..Report::default() }, ..Pulse::default() };
+        world.health.observe(&world.state, &Sickness { pulses: [(NodeId(1), pulse)].into() }, |_| TICK, TICK);
+        assert_eq!(world.health.can_lead(NodeId(1), world.state.nodes().unwrap()), can_lead);
+    }
 }
 
 #[test]
