@@ -3,6 +3,7 @@
 //! Not here: the state machine that keeps the catalog ([`meta`](crate::meta)).
 
 mod change;
+mod findings;
 mod stack;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::change::{ClusterChange, WrittenView};
+pub use self::findings::Findings;
+pub(crate) use self::findings::{Fate, FoundRegion, Traces};
 pub use self::stack::successors;
 pub(crate) use self::stack::{Stack, Stage, stage_name};
 use crate::error::{Error, Invalid, Result};
@@ -83,6 +86,11 @@ impl TableDef {
         let Some(source) = self.schema.source() else { return Ok(()) };
         let message = format!("{} is a source: produce to topic {:?} to change its rows", self.name, source.topic);
         Err(Error::invalid(Invalid::Unsupported, message))
+    }
+
+    /// Why this view fails, or those that read this table, after one of its regions was recovered.
+    pub(crate) fn why_recovery_fails_views(&self) -> String {
+        format!("a region of {} was recovered and may have lost rows, so the view needs a REFILL", self.public_name())
     }
 
     /// Whether this is a view that reads `table` directly.

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
 use crate::event::Events;
-use crate::event::{Event, Listen};
+use crate::event::{Event, LaterEvent, Listen};
 use crate::types::{NodeId, RegionId};
 
 /// Upper bounds of the buckets of a histogram, in seconds.
@@ -73,6 +73,12 @@ struct Histogram {
 }
 
 impl Listen for Metrics {
+    fn on_later_event(&self, _: NodeId, event: &LaterEvent) {
+        if let LaterEvent::FileRewritten { .. } = event {
+            *self.inner().counters.entry((None, "seedbed_damaged_files_total")).or_default() += 1;
+        }
+    }
+
     fn on_event(&self, _: NodeId, event: &Event) {
         let region = event.region();
         let add = |counts: &[(&'static str, u64)]| {

@@ -103,6 +103,9 @@ pub trait File: fmt::Debug + Send + Sync + 'static {
         self.write_at(offset, bytes).await?;
         self.sync().await
     }
+
+    /// Asks the operating system to drop the file's clean pages from its cache, so that the next read reaches the device.
+    async fn evict(&self) {}
 }
 
 /// Writes a whole file so that a crash leaves all of it or none of it: syncs a temporary file, renames it and syncs the folder.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::CreateTable;
+use super::{CreateTable, Findings};
 use crate::types::{NodeId, RegionId, ReplicaId, TableId};
 
 /// A new goal for the cluster. Meta logs it, and then works toward it in the background.
@@ -34,7 +34,7 @@ pub enum ClusterChange {
         /// False: the statement only reports.
         accepts_loss: bool,
     },
-    /// One result of `ADMIN RECOVER`.
+    /// One result of `ADMIN RECOVER`, in the logs of formats 7 to 9.
     #[non_exhaustive]
     Recovered {
         /// The region.
@@ -65,6 +65,20 @@ pub enum ClusterChange {
         of: Option<TableId>,
         /// The new view.
         table: Box<CreateTable>,
+    },
+    /// As `Recover`, with the clause `WITH EMPTY REGIONS`.
+    #[non_exhaustive]
+    RecoverWithEmptyRegions {
+        /// The nodes whose replicas are lost.
+        without: BTreeSet<NodeId>,
+        /// False: the statement only reports.
+        accepts_loss: bool,
+    },
+    /// Makes the catalog agree with the regions, for `ADMIN RECOVER`.
+    #[non_exhaustive]
+    Reconcile {
+        /// What the regions have reported.
+        findings: Box<Findings>,
     },
 }
 

@@ -72,6 +72,13 @@ impl Events {
         }
     }
 
+    /// Reports and counts a damaged file that the node replaces from its memory.
+    pub(crate) fn file_rewritten(&self, file: &str) {
+        let event = LaterEvent::FileRewritten { file: file.to_string() };
+        self.counter.iter().for_each(|counter| counter.on_later_event(self.node, &event));
+        self.emit_later(event);
+    }
+
     /// Shows a proposed command to the listener. It is too large for the log.
     pub(crate) fn show_proposal(&self, region: RegionId, command: &[u8]) {
         if let Some(listener) = &self.listener {

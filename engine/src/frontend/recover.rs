@@ -1,133 +1,106 @@
 //! `ADMIN RECOVER`: gives each region that has lost its majority to its best surviving replica.
 //!
-//! The plan comes from the nodes' own reports, because meta may be one of those regions. Meta is recovered first. For
-//! each other region, meta fails the views before the survivor serves, so no view is read that has lost rows.
+//! 1. Each node reports its replicas ([`survey`]), because meta may be one of those regions.
+//! 2. Meta logs the findings, and makes the catalog agree with them (`meta::state::reconcile`).
+//! 3. Each survivor becomes its region's only voter. With that entry it detaches its views, or fails as a view.
+//! 4. The statement returns when no view can be read that may have lost rows.
+//!
 //! The statement can be repeated after any failure.
 
+mod preview;
+mod survey;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use arrow::array::UInt64Array;
-
+use self::survey::Survey;
 use super::deadline::Deadline;
 use super::route::{Routes, mismatch};
-use super::system::{batch, texts};
 use super::{Output, Session};
-use crate::catalog::{ClusterChange, RegionDef, TableDef};
+use crate::catalog::{ClusterChange, Fate, Findings, TableDef};
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::full::FullRequest;
+use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::meta::MetaAnswer;
-use crate::protocol::region::ReplicaStatus;
-use crate::protocol::{Request, Response};
+use crate::protocol::region::{ReplicaStatus, ViewChange};
+use crate::protocol::{ProcedureRef, Request, Response};
 use crate::task::join_all;
-use crate::types::{LogId, NodeId, RegionId};
+use crate::types::{NodeId, ProcedureId, RegionId};
 
-/// The intact voter of a region that has the newest log.
-struct Survivor {
-    status: ReplicaStatus,
-    last: LogId,
-    /// Whether its voters still have a majority.
-    has_majority: bool,
-    /// The nodes that run a replica of the region.
-    open_on: BTreeSet<NodeId>,
+/// The clauses of the statement.
+pub(super) struct Recovery<'a> {
+    pub without: &'a BTreeSet<NodeId>,
+    pub accepts_loss: bool,
+    pub starts_empty: bool,
 }
 
 impl Session {
-    pub(super) async fn recover(
-        &self,
-        without: &BTreeSet<NodeId>,
-        accepts_loss: bool,
-        deadline: Deadline,
-    ) -> Result<Output> {
+    pub(super) async fn recover(&self, recovery: Recovery<'_>, deadline: Deadline) -> Result<Output> {
+        let Recovery { without, accepts_loss, starts_empty } = recovery;
         let routes = self.frontend().routes();
-        let mut survivors = survivors(routes, without, deadline).await?;
-        let Some(meta) = survivors.get(&RegionId::META) else {
+        let nodes = living_nodes(routes, without, deadline).await?;
+        let mut survey = take_survey(routes, &nodes, without, deadline).await?;
+        let Some(meta) = survey.best(RegionId::META).map(|best| best.status.clone()) else {
             return Err(Error::invalid(Invalid::OutOfRange, "no replica of meta survives: restore a backup"));
         };
+
+        // A table in the catalog must be older than the survey, or its regions would seem lost.
+        let tables = match survey.has_majority(RegionId::META) {
+            true => routes.tables(deadline).await?,
+            false => local_tables(routes, &meta, deadline).await?,
+        };
+        survey = take_survey(routes, &nodes, without, deadline).await?;
         if !accepts_loss {
-            let tables =
-                if meta.has_majority { routes.tables(deadline).await? } else { meta.tables(routes, deadline).await? };
-            return report(&survivors, &tables);
+            return preview::rows(&survey, &survey.findings(&tables, starts_empty), &tables);
+        }
+        if open_closed(routes, &survey, &tables, deadline).await? {
+            survey = take_survey(routes, &nodes, without, deadline).await?;
         }
 
-        if !meta.has_majority {
-            meta.take_over(routes, deadline).await?;
-        }
-        // An earlier attempt may have ended between these two steps.
-        if !meta.has_majority || meta.status.members.len() == 1 {
-            self.change_cluster(&meta.record(), deadline).await?;
-        }
-        let tables = routes.tables(deadline).await?;
-        let regions = Vec::from_iter(tables.iter().flat_map(|table| &table.regions));
-        if open_closed(routes, &regions, &survivors, without, deadline).await? {
-            survivors = self::survivors(routes, without, deadline).await?;
-        }
-
-        // One region's failure stops no other.
-        let mut failure = None;
-        for survivor in regions.iter().filter_map(|def| survivors.get(&def.id)).filter(|one| !one.has_majority) {
-            let recovered = match self.change_cluster(&survivor.record(), deadline).await {
-                Ok(_) => survivor.take_over(routes, deadline).await,
-                Err(err) => Err(err),
-            };
-            failure = failure.or(recovered.err());
-        }
+        let findings = survey.findings(&tables, starts_empty);
+        let recovered = self.carry_out(&survey, findings, &tables, deadline).await;
         routes.forget_tables();
-        failure.map_or(Ok(Output::Done), Err)
+        recovered.map(|()| Output::Done).map_err(|err| Error::Unknown {
+            message: format!("some regions may be recovered, so repeat the statement: {err}"),
+        })
+    }
+
+    async fn carry_out(
+        &self,
+        survey: &Survey,
+        findings: Findings,
+        tables: &[TableDef],
+        deadline: Deadline,
+    ) -> Result<()> {
+        let routes = self.frontend().routes();
+        if findings.is_of_meta() {
+            recover_meta(routes, survey, &findings, tables, deadline).await?;
+        } else if !findings.regions.is_empty() {
+            self.change_cluster(&ClusterChange::Reconcile { findings: Box::new(findings.clone()) }, deadline).await?;
+        }
+        let recovered = recover_regions(routes, survey, &findings, deadline).await;
+        recovered.and(fail_views(routes, deadline).await)
     }
 }
 
-impl Survivor {
-    fn record(&self) -> ClusterChange {
-        let ReplicaStatus { region, replica: survivor, schema_version, .. } = self.status;
-        ClusterChange::Recovered { region, survivor, schema_version }
+/// The nodes that answer. All others must be in `without`, and no other node may reach them.
+async fn living_nodes(routes: &Routes, without: &BTreeSet<NodeId>, deadline: Deadline) -> Result<Vec<NodeId>> {
+    let nodes = routes.meta_nodes();
+    if let Some(unknown) = without.iter().find(|node| !nodes.contains(node)) {
+        return Err(Error::invalid(Invalid::OutOfRange, format!("{unknown} is not a node of the cluster")));
     }
-
-    /// The catalog as this replica of meta has applied it.
-    async fn tables(&self, routes: &Routes, deadline: Deadline) -> Result<Vec<TableDef>> {
-        match routes.node("meta".to_string(), self.status.node, FullRequest::LocalTables, deadline).await? {
-            Response::Meta(MetaAnswer::Tables(tables)) => Ok(tables),
-            other => Err(mismatch(&other)),
-        }
-    }
-
-    async fn take_over(&self, routes: &Routes, deadline: Deadline) -> Result<()> {
-        let ReplicaStatus { region, replica, node, .. } = self.status;
-        routes.replica(region, node, FullRequest::Recover(replica), deadline).await
-    }
-}
-
-/// Opens the closed replicas of the regions that have lost their majority, because one may have the newest rows.
-/// Returns whether it has opened any.
-async fn open_closed(
-    routes: &Routes,
-    regions: &[&RegionDef],
-    survivors: &BTreeMap<RegionId, Survivor>,
-    without: &BTreeSet<NodeId>,
-    deadline: Deadline,
-) -> Result<bool> {
-    let mut has_opened = false;
-    for def in regions {
-        let mut nodes = Vec::from_iter(def.replicas.values().filter(|node| !without.contains(node)));
-        if 2 * nodes.len() > def.replicas.len() {
-            continue;
-        }
-        nodes.retain(|node| survivors.get(&def.id).is_none_or(|one| !one.has_majority && !one.open_on.contains(node)));
-        for node in nodes {
-            // The answer has an error for a replica that is damaged, or was never created.
-            let open = Request::Open { regions: [def.id].into() };
-            match routes.node(format!("region {} on {node}", def.id), *node, open, deadline).await? {
-                Response::Opened(regions) => has_opened |= regions.values().any(Result::is_ok),
-                other => return Err(mismatch(&other)),
+    let (mut living, mut silent) = (Vec::new(), Vec::new());
+    for (node, answer) in nodes.iter().zip(join_all(nodes.iter().map(|node| routes.status(*node, deadline))).await) {
+        match answer {
+            Ok(_) => living.push(*node),
+            Err(_) if without.contains(node) => silent.push(*node),
+            Err(err) => {
+                let what = format!("{node} does not answer. Start it, or name it as lost: {err}");
+                return Err(Error::Busy { what });
             }
         }
     }
-    Ok(has_opened)
-}
 
-/// Refuses if one of the `silent` nodes runs replicas, and only this frontend cannot reach it.
-async fn refuse_if_reachable(routes: &Routes, silent: &[NodeId], others: &[NodeId], deadline: Deadline) -> Result<()> {
-    let pairs = Vec::from_iter(others.iter().flat_map(|asker| silent.iter().map(move |lost| (*asker, *lost))));
+    let askers = living.iter().filter(|node| !without.contains(node));
+    let pairs = Vec::from_iter(askers.flat_map(|asker| silent.iter().map(move |lost| (*asker, *lost))));
     let mut asked = Vec::new();
     for (asker, lost) in &pairs {
         asked.push(routes.node(format!("node {lost}"), *asker, FullRequest::StatusOf(*lost), deadline));
@@ -139,84 +112,107 @@ async fn refuse_if_reachable(routes: &Routes, silent: &[NodeId], others: &[NodeI
             return Err(Error::invalid(Invalid::OutOfRange, message));
         }
     }
-    Ok(())
+    Ok(living)
 }
 
-/// A replica counts as lost only if its node is in `without`, and does not report it. All other nodes must answer.
-async fn survivors(
+async fn take_survey(
     routes: &Routes,
+    nodes: &[NodeId],
     without: &BTreeSet<NodeId>,
     deadline: Deadline,
-) -> Result<BTreeMap<RegionId, Survivor>> {
-    let nodes = routes.meta_nodes();
-    if let Some(unknown) = without.iter().find(|node| !nodes.contains(node)) {
-        return Err(Error::invalid(Invalid::OutOfRange, format!("{unknown} is not a node of the cluster")));
+) -> Result<Survey> {
+    let mut asked = Vec::new();
+    for node in nodes {
+        asked.push(routes.ask_node(format!("node {node}"), *node, FullRequest::Inventory, deadline));
     }
-    let mut regions: BTreeMap<RegionId, Vec<ReplicaStatus>> = BTreeMap::new();
-    let mut silent = Vec::new();
-    for (node, answer) in nodes.iter().zip(join_all(nodes.iter().map(|node| routes.status(*node, deadline))).await) {
-        match answer {
-            Ok(replicas) => replicas.into_iter().for_each(|one| regions.entry(one.region).or_default().push(one)),
-            Err(_) if without.contains(node) => silent.push(*node),
-            Err(err) => {
-                return Err(Error::Busy {
-                    what: format!("{node} does not answer. Start it, or name it as lost: {err}"),
-                });
-            }
-        }
+    let mut inventories = BTreeMap::new();
+    for (node, answer) in nodes.iter().zip(join_all(asked).await) {
+        match answer? {
+            FullResponse::Inventory(inventory) => inventories.insert(*node, *inventory),
+            other => return Err(mismatch(&other)),
+        };
     }
-
-    let others = Vec::from_iter(nodes.iter().copied().filter(|node| !without.contains(node)));
-    refuse_if_reachable(routes, &silent, &others, deadline).await?;
-
-    let mut survivors = BTreeMap::new();
-    for (region, replicas) in regions {
-        let mut candidates = Vec::new();
-        for status in replicas.iter().filter(|one| one.voters.iter().any(|set| set.contains(&one.replica))) {
-            let is_lost = |id: &&_| {
-                status.members.get(id).is_some_and(|node| without.contains(node))
-                    && replicas.iter().all(|one| one.replica != **id)
-            };
-            let has_majority = status.voters.iter().all(|set| 2 * set.iter().filter(is_lost).count() < set.len());
-            let request = FullRequest::LastEntry(status.replica);
-            match routes.node(format!("region {region}"), status.node, request, deadline).await? {
-                Response::ReadIndex(last) => candidates.push(Survivor {
-                    status: status.clone(),
-                    last,
-                    has_majority,
-                    open_on: replicas.iter().map(|one| one.node).collect(),
-                }),
-                other => return Err(mismatch(&other)),
-            }
-        }
-        let best = candidates.into_iter().max_by_key(|one| (one.status.damaged.is_none(), one.last));
-        survivors.extend(best.map(|best| (region, best)));
-    }
-    Ok(survivors)
+    Ok(Survey::new(inventories, without))
 }
 
-/// A row for each region without a majority.
-fn report(survivors: &BTreeMap<RegionId, Survivor>, tables: &[TableDef]) -> Result<Output> {
-    let mut rows: BTreeMap<RegionId, Option<&Survivor>> =
-        tables.iter().flat_map(|table| &table.regions).map(|def| (def.id, None)).collect();
-    rows.extend(survivors.iter().map(|(region, survivor)| (*region, Some(survivor))));
-    rows.retain(|_, survivor| survivor.is_none_or(|one| !one.has_majority));
+/// The catalog as one replica of meta has applied it.
+async fn local_tables(routes: &Routes, meta: &ReplicaStatus, deadline: Deadline) -> Result<Vec<TableDef>> {
+    match routes.node("meta".to_string(), meta.node, FullRequest::LocalTables, deadline).await? {
+        Response::Meta(MetaAnswer::Tables(tables)) => Ok(tables),
+        other => Err(mismatch(&other)),
+    }
+}
 
-    let name = |region: &RegionId| match tables.iter().find(|table| table.id == region.table()) {
-        Some(table) => Some(table.name.clone()),
-        None => (*region == RegionId::META).then(|| "meta".to_string()),
-    };
-    let loss = |(region, survivor): (&RegionId, &Option<&Survivor>)| match survivor {
-        None => "all rows: no open replica survives, and the region stays unavailable".to_string(),
-        Some(one) if *region == RegionId::META => format!("changes of the catalog after entry {}", one.last),
-        Some(one) => format!("writes after entry {}; its views need a REFILL", one.last),
-    };
-    let nodes = UInt64Array::from_iter(rows.values().map(|survivor| survivor.map(|one| one.status.node.0)));
-    let (schema, rows) = batch(vec![
-        ("region", false, texts(rows.keys().map(|region| Some(region.to_string())))),
-        ("table_name", true, texts(rows.keys().map(name))),
-        ("survivor_node", true, Arc::new(nodes)),
-        ("may_lose", false, texts(rows.iter().map(loss).map(Some))),
-    ])?;
-    Ok(Output::Rows { schema, batches: vec![rows] })
+/// Opens the closed replicas that may have the newest rows. Returns whether it has opened any.
+async fn open_closed(routes: &Routes, survey: &Survey, tables: &[TableDef], deadline: Deadline) -> Result<bool> {
+    let mut has_opened = false;
+    for (node, region) in survey.worth_opening(tables) {
+        // The answer has an error for a replica that is damaged.
+        let open = Request::Open { regions: [region].into() };
+        match routes.node(format!("region {region} on {node}"), node, open, deadline).await? {
+            Response::Opened(regions) => has_opened |= regions.values().any(Result::is_ok),
+            other => return Err(mismatch(&other)),
+        }
+    }
+    Ok(has_opened)
+}
+
+async fn recover_meta(
+    routes: &Routes,
+    survey: &Survey,
+    findings: &Findings,
+    tables: &[TableDef],
+    deadline: Deadline,
+) -> Result<()> {
+    // A new replica can replay a log only from the table's first schema, which may be lost with the catalog's entry.
+    for table in findings.traces.tables.values().filter(|table| findings.can_adopt(table)) {
+        if !findings.traces.origins.contains_key(&table.id) && tables.iter().all(|known| known.id != table.id) {
+            for ReplicaStatus { region, replica, node, .. } in survey.replicas_of(table.id) {
+                routes.replica(*region, *node, FullRequest::PurgeFirstEntry(*replica), deadline).await?;
+            }
+        }
+    }
+
+    let meta = &survey.best(RegionId::META).expect("the findings have its survivor").status;
+    let request = FullRequest::RecoverMeta { replica: meta.replica, findings: Box::new(findings.clone()) };
+    routes.replica(RegionId::META, meta.node, request, deadline).await
+}
+
+/// Gives each region to its survivor, or to the empty replica that meta has placed. One region's failure stops no other.
+async fn recover_regions(routes: &Routes, survey: &Survey, findings: &Findings, deadline: Deadline) -> Result<()> {
+    let mut asked = Vec::new();
+    for table in routes.tables(deadline).await? {
+        let may_be_empty = findings.starts_empty || table.view.is_some();
+        for def in table.regions {
+            let unlisted = if findings.is_of_meta() { Fate::Lost } else { Fate::Intact };
+            let voter = match findings.regions.get(&def.id).map_or(unlisted, |found| found.fate) {
+                Fate::Survivor(replica) => def.replicas.get_key_value(&replica),
+                Fate::Lost if may_be_empty && def.replicas.len() == 1 => {
+                    def.replicas.iter().find(|(replica, node)| survey.is_new(**replica, **node))
+                }
+                Fate::Lost | Fate::Intact => None,
+            };
+            if let Some((replica, node)) = voter {
+                asked.push(routes.replica(def.id, *node, FullRequest::Recover(*replica), deadline));
+            }
+        }
+    }
+    join_all(asked).await.into_iter().collect()
+}
+
+/// Makes all regions of the failed views refuse reads. Meta does that too, but in the background.
+async fn fail_views(routes: &Routes, deadline: Deadline) -> Result<()> {
+    let by = ProcedureRef { procedure: ProcedureId::default(), step: 0, term: 0 };
+    for status in routes.views(deadline).await? {
+        let Some(reason) = &status.failed else { continue };
+        for def in &status.view.regions {
+            let fail = Request::View { region: def.id, change: ViewChange::Fail { reason: reason.clone() }, by };
+            match routes.region(def, &fail, deadline).await.result {
+                // The view was dropped meanwhile.
+                Ok(_) | Err(Error::RegionNotFound { .. }) => {}
+                Err(err) => return Err(err),
+            }
+        }
+    }
+    Ok(())
 }

@@ -21,6 +21,7 @@
 mod index;
 mod record;
 mod replay;
+mod scrub;
 mod segment;
 #[cfg(test)]
 mod tests;
@@ -152,7 +153,8 @@ impl Log {
     /// The replicas with entries before the newest `most` segments, each with the index of its last such entry.
     pub fn holders(&self, most: u64) -> Vec<(ReplicaId, u64)> {
         let newest = *self.shared.newest.borrow();
-        self.shared.core().index.holders(newest.saturating_sub(most))
+        let core = self.shared.core();
+        core.index.holders(newest.saturating_sub(most).max(core.condemned))
     }
 
     /// Changes when there is a new segment.

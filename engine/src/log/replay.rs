@@ -42,14 +42,14 @@ pub(super) struct Recovered {
 const PAGE: usize = 4096;
 
 /// Pages that a disk could not read.
-struct Unread {
+pub(super) struct Unread {
     /// Where the last of them ends.
     end: u64,
     err: io::Error,
 }
 
 /// The first `len` bytes of a file; pages that the disk cannot read are zeros.
-async fn read_pages(file: &dyn File, len: usize) -> io::Result<(Bytes, Option<Unread>)> {
+pub(super) async fn read_pages(file: &dyn File, len: usize) -> io::Result<(Bytes, Option<Unread>)> {
     let mut unread = None;
     let mut bytes = BytesMut::new();
     let mut pieces = vec![(0, len)];
@@ -184,23 +184,24 @@ fn refuse_other_format(path: &str, segment: u64, bytes: &[u8]) -> Result<()> {
 
 /// Durable data that is missing or changed.
 #[derive(Debug, PartialEq, Eq)]
-struct Damage {
+pub(super) struct Damage {
     place: Place,
     what: String,
 }
 
 impl Damage {
     fn error(self, dir: &str) -> Error {
-        Error::Damaged {
-            file: path(dir, self.place.segment),
-            message: format!("offset {}: {}", self.place.offset, self.what),
-        }
+        Error::Damaged { file: path(dir, self.place.segment), message: self.describe() }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        format!("offset {}: {}", self.place.offset, self.what)
     }
 }
 
 /// Reads segments, oldest first.
 #[derive(Debug)]
-struct Replay {
+pub(super) struct Replay {
     index: Index,
     cursor: Cursor,
     /// The oldest segment found.
@@ -214,7 +215,7 @@ struct Replay {
     /// Where the last batch that has records in the current segment begins.
     last_batch: u64,
     /// Entries whose payload is damaged.
-    rotten: u64,
+    pub(super) rotten: u64,
 }
 
 /// Where a log ends.
@@ -245,7 +246,7 @@ impl Default for Replay {
 
 impl Replay {
     /// Replays the next segment.
-    fn segment(&mut self, number: u64, bytes: &[u8], is_last: bool) -> Result<(), Damage> {
+    pub(super) fn segment(&mut self, number: u64, bytes: &[u8], is_last: bool) -> Result<(), Damage> {
         if self.first.is_some() && number != self.current + 1 {
             let place = Place { segment: self.current + 1, offset: 0 };
             return Err(Damage { place, what: format!("the file is missing, but segment {number} exists") });

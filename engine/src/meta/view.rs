@@ -145,7 +145,11 @@ impl ViewWork {
         let own = view.regions.iter().map(|region| (region, None));
         let feeders = self.feeders.iter().map(|feeder| (&feeder.region, Some(feeder)));
         let mut actions = Vec::new();
-        for (region, feeder) in own.chain(feeders).filter(|(region, _)| self.open.contains(&region.id)) {
+        let is_failing = matches!(self.doing, Doing::Detaching(Then::Fail(_)));
+        for (region, feeder) in own.chain(feeders) {
+            if !(self.open.contains(&region.id) || is_failing && feeder.is_none()) {
+                continue;
+            }
             let Some(request) = self.request(view, region.id, feeder, by) else { continue };
             let nodes: Vec<NodeId> = region.replicas.values().copied().collect();
             let asked = match self.doing {
@@ -163,7 +167,10 @@ impl ViewWork {
         let change = match (&self.doing, feeder) {
             (Doing::Beginning, None) => ViewChange::Begin,
             (Doing::Readying, None) => ViewChange::Ready,
-            (Doing::Failing(reason), None) => ViewChange::Fail { reason: reason.clone() },
+            // A feeder may never answer, and the view must not be read meanwhile.
+            (Doing::Detaching(Then::Fail(reason)) | Doing::Failing(reason), None) => {
+                ViewChange::Fail { reason: reason.clone() }
+            }
             (Doing::Attaching, Some(feeder)) => {
                 ViewChange::Attach { legs: feeder.legs.clone(), view: Box::new(view.clone()) }
             }
@@ -200,7 +207,7 @@ impl ViewWork {
                 (Doing::Filling, _) => false,
                 (_, answer) => matches!(answer, Ok(Response::Done)),
             };
-            if is_done {
+            if is_done && self.open.contains(&region) {
                 done.insert(region);
             }
         }

@@ -10,6 +10,9 @@ use serde_json::{Map, Value};
 use super::Options;
 use crate::error::{Error, Invalid};
 
+/// A year.
+const SCRUB_PERIOD_MS_MAX: u64 = 365 * 24 * 3_600_000;
+
 /// All options of a node. A new option is a field here. In a file, its key stands among those of `base`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -21,6 +24,20 @@ pub struct FullOptions {
     /// If three rehearsals in a row need most of this time, the switch gets twice the time of the fastest.
     #[serde(default = "view_switch_ms")]
     pub view_switch_ms: u64,
+    /// The scrub reads all files of the node twice in this time, and repairs damage. 0 turns it off.
+    #[serde(default = "scrub_period_ms")]
+    pub scrub_period_ms: u64,
+    /// The rate at which the scrub reads. 0: no limit.
+    #[serde(default = "scrub_bytes_per_s")]
+    pub scrub_bytes_per_s: u64,
+}
+
+fn scrub_period_ms() -> u64 {
+    14 * 24 * 3_600_000
+}
+
+fn scrub_bytes_per_s() -> u64 {
+    16 << 20
 }
 
 fn view_switch_ms() -> u64 {
@@ -35,7 +52,12 @@ impl Default for FullOptions {
 
 impl From<Options> for FullOptions {
     fn from(base: Options) -> FullOptions {
-        FullOptions { base, view_switch_ms: view_switch_ms() }
+        FullOptions {
+            base,
+            view_switch_ms: view_switch_ms(),
+            scrub_period_ms: scrub_period_ms(),
+            scrub_bytes_per_s: scrub_bytes_per_s(),
+        }
     }
 }
 
@@ -58,6 +80,11 @@ impl FullOptions {
     pub fn validate(&self) -> Result<(), Error> {
         if self.view_switch_ms == 0 {
             return Err(Error::invalid(Invalid::Option, "view_switch_ms = 0: must be at least 1"));
+        }
+        if !matches!(self.scrub_period_ms, 0 | 100..=SCRUB_PERIOD_MS_MAX) {
+            let message =
+                format!("scrub_period_ms = {}: must be 0, or 100 to {SCRUB_PERIOD_MS_MAX}", self.scrub_period_ms);
+            return Err(Error::invalid(Invalid::Option, message));
         }
         self.base.validate()
     }

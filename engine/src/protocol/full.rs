@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::inventory::Inventory;
 use super::region::Absorb;
-use super::{Kind, Request};
+use super::{Kind, Request, Response};
+use crate::catalog::Findings;
 use crate::error::{Error, Invalid, Result};
 use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId};
 
@@ -37,6 +39,37 @@ pub enum FullRequest {
     Retract { region: RegionId, batch: Absorb },
     /// As `MetaRequest::Cluster`, with the health of the nodes and what the jobs wait for.
     ClusterHealth,
+    /// The answer is [`FullResponse::Inventory`].
+    Inventory,
+    /// As `Recover`, for a replica of meta. It logs the findings first.
+    #[non_exhaustive]
+    RecoverMeta { replica: ReplicaId, findings: Box<Findings> },
+    /// Makes the replica send snapshots to new peers, if it has flushed. The answer is `Done`.
+    #[non_exhaustive]
+    PurgeFirstEntry(ReplicaId),
+}
+
+/// The successor of [`Response`], whose variants are frozen.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+#[expect(clippy::large_enum_variant, reason = "nearly every answer is a `Base`")]
+pub enum FullResponse {
+    /// An answer that released clients know. It keeps its encoding.
+    #[non_exhaustive]
+    Base(Response),
+    /// The replicas of a node.
+    #[non_exhaustive]
+    Inventory(Box<Inventory>),
+}
+
+impl FullResponse {
+    /// The answer for a caller that knows only the released ones.
+    pub(crate) fn into_base(self) -> Result<Response> {
+        match self {
+            FullResponse::Base(response) => Ok(response),
+            _ => Err(Error::invalid(Invalid::Request, "the answer is not supported here")),
+        }
+    }
 }
 
 /// Whether a region of a view refuses new reads.
@@ -54,8 +87,12 @@ impl FullRequest {
         match self {
             FullRequest::Base(request) => request.kind(),
             FullRequest::Verify { .. } => Kind::Checksum,
-            FullRequest::LastEntry(_) | FullRequest::LocalTables | FullRequest::StatusOf(_) => Kind::Status,
-            FullRequest::Recover(_) => Kind::ChangeMembers,
+            FullRequest::LastEntry(_)
+            | FullRequest::LocalTables
+            | FullRequest::StatusOf(_)
+            | FullRequest::Inventory => Kind::Status,
+            FullRequest::PurgeFirstEntry(_) => Kind::Flush,
+            FullRequest::Recover(_) | FullRequest::RecoverMeta { .. } => Kind::InitGroup,
             FullRequest::Gate { .. } => Kind::View,
             FullRequest::Retract { .. } => Kind::Absorb,
             FullRequest::ClusterHealth => Kind::Meta,
@@ -69,7 +106,9 @@ impl FullRequest {
             FullRequest::Base(request) => request.kind().name(),
             FullRequest::Verify { .. } => "verify",
             FullRequest::LastEntry(_) => "last_entry",
-            FullRequest::Recover(_) => "recover",
+            FullRequest::Recover(_) | FullRequest::RecoverMeta { .. } => "recover",
+            FullRequest::Inventory => "inventory",
+            FullRequest::PurgeFirstEntry(_) => "purge_first_entry",
             FullRequest::Gate { .. } => "gate",
             FullRequest::LocalTables => "local_tables",
             FullRequest::StatusOf(_) => "status_of",

@@ -7,6 +7,7 @@
 
 pub mod cluster;
 pub mod full;
+pub mod inventory;
 pub mod load;
 pub mod meta;
 pub mod region;

@@ -10,7 +10,7 @@
 //! 16  len       u32   of the body
 //! 20  crc       u32   of the body
 //! 24  crc       u32   of the 24 bytes before
-//! 28  body            postcard of `Request`, of 0x7f and `FullRequest`, or of `Result<Response, Error>`; in a hello of the
+//! 28  body            postcard of `Request` or `Result<Response, Error>`, or 0x7f and that of their successor; in a hello of the
 //!                     cluster's name, the intended node and, from a node, its store format and the version of its raft messages
 //! ```
 //!
@@ -32,7 +32,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::Lane;
 use crate::error::{Error, Invalid, Result};
 use crate::format::STORE_FORMAT;
-use crate::protocol::full::FullRequest;
+use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
@@ -105,6 +105,22 @@ pub(super) fn decode_request(body: &[u8]) -> Result<FullRequest, Malformed> {
     match body {
         [LATER_REQUEST, rest @ ..] => decode(rest),
         _ => decode(body).map(FullRequest::Base),
+    }
+}
+
+/// A later answer has the same first byte as a later request. A `Result` begins with 0 or 1.
+pub(super) fn encode_answer(answer: Result<FullResponse>, limit: u64) -> Result<Bytes> {
+    match answer {
+        Ok(FullResponse::Base(response)) => encode(&Ok::<_, Error>(response), limit),
+        Ok(later) => encode(&(LATER_REQUEST, later), limit),
+        Err(err) => encode(&Err::<Response, _>(err), limit),
+    }
+}
+
+pub(super) fn decode_answer(body: &[u8]) -> Result<Result<FullResponse>, Malformed> {
+    match body {
+        [LATER_REQUEST, rest @ ..] => decode(rest).map(Ok),
+        _ => decode(body).map(|answer: Result<Response>| answer.map(FullResponse::Base)),
     }
 }
 

@@ -35,7 +35,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Invalid, Result};
-use crate::protocol::full::FullRequest;
+use crate::protocol::full::{FullRequest, FullResponse};
 use crate::protocol::{Kind, Request, Response};
 use crate::types::NodeId;
 
@@ -59,7 +59,7 @@ pub trait Handler: Send + Sync + 'static {
         Err(Error::invalid(Invalid::PermissionDenied, message))
     }
 
-    /// Handles any request. Connections call this; by default it passes the released requests to the other two methods.
+    /// Handles any request that has a released answer. By default it passes the released requests to the other two methods.
     async fn handle_full(
         &self,
         from: NodeId,
@@ -71,6 +71,17 @@ pub trait Handler: Send + Sync + 'static {
             Some(user) => self.handle_as(user, request.into_base()?, within).await,
             None => self.handle(from, request.into_base()?, within).await,
         }
+    }
+
+    /// Handles any request. Connections call this; by default it calls [`Handler::handle_full`].
+    async fn respond(
+        &self,
+        from: NodeId,
+        user: Option<&str>,
+        request: FullRequest,
+        within: Duration,
+    ) -> Result<FullResponse> {
+        self.handle_full(from, user, request, within).await.map(FullResponse::Base)
     }
 }
 

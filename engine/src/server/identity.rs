@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{Disk, parent, read_whole, write_atomically, write_temporary};
+use crate::disk::{Disk, parent, read_uncached, read_whole, write_atomically, write_temporary};
 use crate::error::{Error, Invalid, Result};
 use crate::format::{self, STORE_FORMAT};
 use crate::types::{Incarnation, NodeId, ReplicaId};
@@ -215,12 +215,58 @@ async fn load_content(disk: &dyn Disk, path: &str) -> Result<Option<Bytes>> {
         Err(err) => return Err(Error::io(&err, format!("read {path}"))),
     };
     disk.sync_dir(parent(path)).await.map_err(|err| Error::io(&err, format!("sync the folder of {path}")))?;
+    verified(&bytes, path).map(Some)
+}
+
+/// Decodes the bytes of a file that [`store`] wrote.
+pub(super) fn decode_stored<T: DeserializeOwned>(bytes: &Bytes, path: &str) -> Result<T> {
+    format::decode(&verified(bytes, path)?, path)
+}
+
+fn verified(bytes: &Bytes, path: &str) -> Result<Bytes> {
     let damaged = |message: &str| Error::Damaged { file: path.into(), message: message.into() };
     let (content, checksum) = bytes.split_last_chunk::<4>().ok_or_else(|| damaged("shorter than its checksum"))?;
     if crc32fast::hash(content) != u32::from_le_bytes(*checksum) {
         return Err(damaged("its checksum is wrong"));
     }
-    Ok(Some(bytes.slice_ref(content)))
+    Ok(bytes.slice_ref(content))
+}
+
+/// The files beside the log and the replicas, each with the bytes that it must have.
+pub(super) fn small_files(
+    identity: &Identity,
+    incarnation: Incarnation,
+    dropped: &BTreeSet<ReplicaId>,
+) -> Vec<(&'static str, Bytes)> {
+    let mut files = vec![
+        (FORMAT, format_text()),
+        (IDENTITY, with_checksum(&(AFTER_FORMAT_1, identity))),
+        (INCARNATION, with_checksum(&incarnation)),
+    ];
+    files.extend((!dropped.is_empty()).then(|| (DROPPED, with_checksum(dropped))));
+    files
+}
+
+/// Writes the file again unless the disk has this content. Returns whether it was damaged.
+pub(super) async fn restore(disk: &dyn Disk, path: &str, content: Bytes) -> Result<bool> {
+    let found = reread(disk, path).await?;
+    // A drop that failed after its rename leaves a list of replicas that is newer than the one in memory.
+    let is_intact = |found: &Bytes| *found == content || path == DROPPED && verified(found, path).is_ok();
+    if found.as_ref().is_some_and(is_intact) {
+        return Ok(false);
+    }
+    tracing::warn!(%path, "a file is damaged: it is written again");
+    write_atomically(disk, path, content).await.map_err(|err| Error::io(&err, format!("write {path}")))?;
+    Ok(true)
+}
+
+/// As [`read_uncached`]. None: the file is missing.
+pub(super) async fn reread(disk: &dyn Disk, path: &str) -> Result<Option<Bytes>> {
+    match read_uncached(disk, path).await {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(err) if err.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(err) => Err(Error::io(&err, format!("read {path}"))),
+    }
 }
 
 #[cfg(test)]

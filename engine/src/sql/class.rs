@@ -85,7 +85,10 @@ impl Statement {
             Statement::CheckView { .. }
             | Statement::CheckIndex { .. }
             | Statement::Checksum { .. }
-            | Statement::ChangeCluster(ClusterChange::Recover { accepts_loss: false, .. }) => ("ADMIN", Admin, Checks),
+            | Statement::ChangeCluster(
+                ClusterChange::Recover { accepts_loss: false, .. }
+                | ClusterChange::RecoverWithEmptyRegions { accepts_loss: false, .. },
+            ) => ("ADMIN", Admin, Checks),
             Statement::ChangeCluster(ClusterChange::SetReplicas { is_view, .. }) => {
                 (if *is_view { "ALTER MATERIALIZED VIEW" } else { "ALTER TABLE" }, ReadWrite, Defines)
             }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::sst::FileMeta;
 use super::{FileId, create_dir_durably, damaged, list_if_there, sst};
-use crate::disk::{Disk, read_whole, remove_if_there, write_atomically};
+use crate::disk::{Disk, read_uncached, read_whole, remove_if_there, write_atomically};
 use crate::error::{Error, Invalid, Result};
 use crate::event::{Event, Events};
 use crate::format;
@@ -181,7 +181,7 @@ impl Manifest {
         options: &Options,
         events: Events,
     ) -> Result<Manifest> {
-        if let Some(state) = read(&*disk, dir).await? {
+        if let Some(state) = read(&*disk, dir, Reading::Open).await? {
             let found = state.state.replica;
             return Err(Error::invalid(Invalid::Mismatch, format!("{dir} holds the manifest of replica {found}")));
         }
@@ -202,7 +202,7 @@ impl Manifest {
 
     /// Reads the manifest of the replica in `dir`. None: the replica was never completely created.
     pub async fn open(disk: Arc<dyn Disk>, dir: &str, options: &Options, events: Events) -> Result<Option<Manifest>> {
-        let Some(read) = read(&*disk, dir).await? else { return Ok(None) };
+        let Some(read) = read(&*disk, dir, Reading::Open).await? else { return Ok(None) };
         let manifest = Manifest {
             disk,
             events,
@@ -253,7 +253,7 @@ impl Manifest {
 
     /// Resolves an uncertain change by rereading the disk. Afterwards [`Manifest::state`] is durable.
     pub async fn settle(&mut self) -> Result<()> {
-        let Some(read) = read(&*self.disk, &self.dir).await? else {
+        let Some(read) = read(&*self.disk, &self.dir, Reading::Open).await? else {
             return Err(damaged(&current_path(&self.dir), "it is missing"));
         };
         self.state = read.state;
@@ -281,16 +281,18 @@ impl Manifest {
     pub(crate) async fn verify(&mut self) -> Result<()> {
         self.refuse_if_uncertain()?;
         let damage = match self.compare_with_disk().await {
-            Err(damage @ Error::Damaged { .. }) => damage,
+            // This process has read or written each file, so none is of a later release.
+            Err(damage @ (Error::Damaged { .. } | Error::Invalid { .. })) => damage,
             other => return other,
         };
         tracing::warn!(replica = %self.state.replica, %damage, "a manifest is damaged: it is written again");
+        self.events.file_rewritten(&folder(&self.dir));
         self.checkpoint().await?;
         self.compare_with_disk().await
     }
 
     async fn compare_with_disk(&self) -> Result<()> {
-        match read(&*self.disk, &self.dir).await? {
+        match read(&*self.disk, &self.dir, Reading::Check).await? {
             Some(stored) if stored.state.version == self.state.version => Ok(()),
             _ => Err(Error::Damaged {
                 file: folder(&self.dir),
@@ -344,7 +346,7 @@ struct Read {
     leftovers: Vec<String>,
 }
 
-async fn read(disk: &dyn Disk, dir: &str) -> Result<Option<Read>> {
+async fn read(disk: &dyn Disk, dir: &str, why: Reading) -> Result<Option<Read>> {
     let folder = folder(dir);
     match disk.sync_dir(&folder).await {
         Ok(()) => {}
@@ -362,9 +364,9 @@ async fn read(disk: &dyn Disk, dir: &str) -> Result<Option<Read>> {
         };
     }
 
-    let current: Current = decode(CURRENT, &current_path, &read_file(disk, &current_path).await?)?;
+    let current: Current = decode(CURRENT, &current_path, &read_file(disk, &current_path, why).await?)?;
     let path = checkpoint_path(dir, current.version);
-    let bytes = read_file(disk, &path).await?;
+    let bytes = read_file(disk, &path, why).await?;
     // This checksum covers the checkpoint's magic too.
     if crc32fast::hash(&bytes) != current.checksum {
         return Err(damaged(&path, "it is not the checkpoint that CURRENT names"));
@@ -383,7 +385,7 @@ async fn read(disk: &dyn Disk, dir: &str) -> Result<Option<Read>> {
             let missing = delta_path(dir, state.version + 1);
             return Err(damaged(&missing, format_args!("it is missing, but {path} exists")));
         }
-        let delta: Delta = decode(DELTA, &path, &read_file(disk, &path).await?)?;
+        let delta: Delta = decode(DELTA, &path, &read_file(disk, &path, why).await?)?;
         if delta.version != version {
             return Err(damaged(&path, format_args!("it is the change to version {}", delta.version)));
         }
@@ -476,8 +478,20 @@ fn decode<T: DeserializeOwned>(magic: Magic, path: &str, bytes: &Bytes) -> Resul
     format::decode(content, path)
 }
 
-async fn read_file(disk: &dyn Disk, path: &str) -> Result<Bytes> {
-    match read_whole(disk, path).await {
+#[derive(Clone, Copy)]
+enum Reading {
+    /// A read error is retried, because damage would cost the replica.
+    Open,
+    /// It reads past the page cache, and a bad sector is damage.
+    Check,
+}
+
+async fn read_file(disk: &dyn Disk, path: &str, why: Reading) -> Result<Bytes> {
+    let read = match why {
+        Reading::Open => read_whole(disk, path).await,
+        Reading::Check => read_uncached(disk, path).await,
+    };
+    match read {
         Ok(bytes) => Ok(bytes),
         Err(err) if err.kind() == std::io::ErrorKind::NotFound => Err(damaged(path, "it is missing")),
         Err(err) => Err(Error::io(&err, format_args!("read {path}"))),

@@ -13,7 +13,7 @@
 //!
 //! Does not check: the order between keys, or a write with an unknown outcome until a client reads it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::catalog::TableDef;
@@ -21,7 +21,7 @@ use engine::types::{Key, MergeMode, RegionId, Schema, Sequence, TableId};
 
 use super::evidence::{key_text, pairs, row_text, rows_diff, schema_of};
 use super::model::{Model, Row, agree};
-use super::{Violation, fail};
+use super::{Notice, Violation, fail};
 use crate::text::counted;
 
 pub(super) const NAME: &str = "clients";
@@ -34,6 +34,8 @@ const VERSIONS: usize = 4;
 pub struct ClientOracle {
     /// The versions of each key that a client has seen, and since when. The newest is last.
     floors: BTreeMap<(RegionId, Key), Vec<(Duration, Sequence)>>,
+    /// The regions that have lost entries.
+    rewound: BTreeSet<RegionId>,
     /// Rows whose write was refused.
     refused: Vec<(TableId, Key, Row)>,
     /// How often each row was sent.
@@ -44,6 +46,16 @@ pub struct ClientOracle {
 impl super::Oracle for ClientOracle {
     fn name(&self) -> &'static str {
         NAME
+    }
+
+    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::EntriesLost(rewind) = notice {
+            self.rewound.insert(rewind.region);
+            for (_, floors) in self.floors.iter_mut().filter(|((region, _), _)| *region == rewind.region) {
+                floors.retain(|(_, sequence)| *sequence <= rewind.sequence);
+            }
+        }
+        Ok(())
     }
 
     fn evaluations(&self) -> u64 {
@@ -147,6 +159,11 @@ impl ClientOracle {
             }
         };
 
+        // The read may have begun before a recovery lost the version of its floor.
+        let floor = match self.rewound.contains(&region) {
+            true => floor.min(self.floor(region, key, now)),
+            false => floor,
+        };
         let nothing = (floor == Sequence(0) && found.is_none()).then_some(Sequence(0));
         let states = model.region(region).into_iter().flat_map(|region| region.states(key));
         let seen = states.filter(|(sequence, row)| *sequence >= floor && same(row.as_ref(), found));

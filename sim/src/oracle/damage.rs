@@ -60,6 +60,14 @@ pub struct Damage {
 }
 
 impl Damage {
+    /// Checks a file that the node has replaced from its memory. A read error may have made it look damaged.
+    pub(crate) fn check_rewritten(&self, node: NodeId, file: &str) -> Result<(), Violation> {
+        let Some(disk) = self.disks.get(&node) else { return Ok(()) };
+        let (report, harms, effects) = (Report::Damaged(file), disk.harms(), disk.effects());
+        let explains = |(path, harm): &(String, Harm)| *harm != Harm::Failed && report.follows(path, Harm::Changed);
+        if effects.lies > 0 || harms.iter().any(explains) { Ok(()) } else { Err(report.unexplained(node, &harms)) }
+    }
+
     /// The copies that are still to be checked.
     pub(crate) fn take_suspects(&mut self) -> Vec<Suspect> {
         std::mem::take(&mut self.suspects).into_values().collect()

@@ -45,6 +45,8 @@ pub struct FillOracle {
     regions: BTreeMap<RegionId, Region>,
     /// The destination of each new leader's first batch, and whether the batch started at the stored position.
     resumed: Vec<(RegionId, bool)>,
+    /// The views whose regions or feeders have lost entries. Their positions mean nothing at the feeders any more.
+    doomed: BTreeSet<TableId>,
     /// The most batches that may be in flight to one region.
     window: u64,
     evaluations: u64,
@@ -188,6 +190,21 @@ impl FillOracle {
     /// The number of checks that it made.
     pub fn evaluations(&self) -> u64 {
         self.evaluations
+    }
+
+    /// Returns `region` to the state after the events `kept`, which were checked when they were new.
+    pub(crate) fn rewind<'a>(
+        &mut self,
+        model: &Model,
+        region: RegionId,
+        doomed: &[TableId],
+        kept: impl Iterator<Item = &'a Event>,
+    ) {
+        self.doomed.extend(doomed);
+        self.regions.remove(&region);
+        let (resumed, evaluations) = (self.take_resumed(), self.evaluations);
+        kept.for_each(|event| drop(self.on_event(model, event)));
+        (self.resumed, self.evaluations) = (resumed, evaluations);
     }
 
     /// The sequences at which a window of the region may end, from `since` on.
@@ -341,6 +358,9 @@ impl FillOracle {
             let mut of_name = model.tables().filter(|table| table.name == job.object && table.view.is_some());
             // A name that several views have had is ambiguous.
             let (Some(view), None) = (of_name.next(), of_name.next()) else { continue };
+            if self.doomed.contains(&view.id) {
+                continue;
+            }
             let is_ready = job.state == "ready";
             if is_ready != (job.percent == 100) || job.rows_done > job.rows {
                 let rule = "a fill is at 100 % exactly when it is ready, and has no more rows done than rows";
@@ -562,6 +582,9 @@ impl FillOracle {
         from.taken.insert((batch.from.clone(), batch.to.clone()));
         from.position = batch.to.clone();
         filled.writes = Some(index);
+        if self.doomed.contains(&id.table()) {
+            return Ok(());
+        }
         // The batch must belong to the current round, unless the leg is live or detached.
         let is_due = leg.as_ref().is_none_or(|leg| leg.is_live || leg.upto == Some(upto));
         if upto > given || !is_due {
@@ -589,7 +612,7 @@ impl FillOracle {
     }
 
     fn judge_ready(&self, model: &Model, id: RegionId) -> Result<(), Violation> {
-        let Some(view) = model.table(id.table()) else { return Ok(()) };
+        let Some(view) = model.table(id.table()).filter(|view| !self.doomed.contains(&view.id)) else { return Ok(()) };
         for (leg, feeder) in legs_of(model, view) {
             let Some(known) = self.regions.get(&feeder).filter(|known| !known.ended.contains(&view.id)) else {
                 continue;

@@ -89,6 +89,7 @@ impl super::Oracle for DiskImageOracle {
     fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
             Notice::DiskWiped(node) => self.on_wipe(node),
+            Notice::EntriesLost(rewind) => lock(&self.history).forget(rewind.region, rewind.first),
             Notice::ReplicaWiped(node, replica) => self.release(node, replica),
             Notice::LogEndLost(node, replica, last) => {
                 self.on_event(node, &Event::Truncated { replica, last: Some(last) })

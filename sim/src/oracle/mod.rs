@@ -42,10 +42,11 @@ use std::any::Any;
 use std::fmt::Display;
 use std::time::Duration;
 
+use engine::catalog::ClusterChange;
 use engine::event::Event;
 use engine::meta::{Command, MetaState, Outcome};
 use engine::protocol::region::WriteAnswer;
-use engine::types::{LogId, NodeId, RegionId, ReplicaId};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId, Sequence};
 
 use crate::disk::SimDisk;
 pub use clients::ClientOracle;
@@ -57,6 +58,7 @@ pub use liveness::LivenessOracle;
 pub use meaning::meaning;
 use model::Model;
 pub use promises::Promise;
+pub(crate) use raft::Loss;
 pub use raft::RaftOracle;
 pub use replicas::{ReplicaOracle, SILENT, judge_checksums};
 pub use scans::{ScanOracle, Scanned};
@@ -92,9 +94,11 @@ pub(crate) const RESTS: &str = "availability/rests";
 pub(crate) const REGIONS: &str = "availability/regions";
 /// The same, for the times at which a node or a link was not usable.
 pub(crate) const REGIONS_BESIDE_FAULTS: &str = "availability/regions_beside_faults";
+/// The demand that the scrub removes latent damage.
+pub(crate) const SCRUB: &str = "disk_images/scrub";
 
 /// The parts of oracles that have their own entry in the account of checks.
-pub(crate) const PARTS: &[&str] = &[RESULTS, PROGRESS, SERVES, HEALS, RESTS, REGIONS, REGIONS_BESIDE_FAULTS];
+pub(crate) const PARTS: &[&str] = &[RESULTS, PROGRESS, SERVES, HEALS, RESTS, REGIONS, REGIONS_BESIDE_FAULTS, SCRUB];
 
 /// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.
 pub const NEED_HISTORY: &[&str] =
@@ -121,6 +125,15 @@ fn violation(oracle: &'static str, signature: &str, evidence: impl Into<Vec<Stri
 /// The result of a check that has failed.
 fn fail(oracle: &'static str, signature: &str, evidence: impl Into<Vec<String>>) -> Result<(), Violation> {
     Err(violation(oracle, signature, evidence))
+}
+
+/// The regions that an entry of meta gives to a survivor.
+pub(crate) fn recovered_by(change: &ClusterChange) -> Vec<RegionId> {
+    match change {
+        ClusterChange::Recovered { region, .. } => vec![*region],
+        ClusterChange::Reconcile { findings, .. } => findings.without_majority().collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// The value as text, or `nothing`.
@@ -167,6 +180,20 @@ pub enum Notice<'a> {
     Acknowledged(NodeId, RegionId, WriteAnswer),
     /// An entry of meta was applied for the first time: its command, its outcome and the new catalog.
     MetaApplied(&'a Command, &'a Outcome, &'a MetaState),
+    /// A recovery has lost committed entries. The model has forgotten them.
+    EntriesLost(&'a Rewind<'a>),
+}
+
+/// Where a region goes on after a recovery.
+#[non_exhaustive]
+pub struct Rewind<'a> {
+    pub(crate) region: RegionId,
+    /// The index of the first lost entry.
+    pub(crate) first: u64,
+    /// The sequence of the last entry that is kept.
+    pub(crate) sequence: Sequence,
+    /// The events of the lost entries.
+    pub(crate) lost: &'a [Event],
 }
 
 /// What a run contained. It decides which oracles must have checked something.

@@ -247,6 +247,11 @@ impl Model {
         region.write(first, &rows, ops, Sequence(before));
     }
 
+    /// Forgets all entries of a region.
+    pub(crate) fn forget(&mut self, region: RegionId) {
+        self.regions.remove(&region);
+    }
+
     /// The content of a region; none if nothing was written to it.
     pub fn region(&self, id: RegionId) -> Option<&RegionModel> {
         self.regions.get(&id)

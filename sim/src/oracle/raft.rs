@@ -11,21 +11,24 @@
 //! * Entries are applied in order and without gaps, and purged <= flushed <= applied <= committed.
 //! * A replica is dropped only with its table, or after a committed membership change has removed its vote.
 //!
+//! After `ADMIN RECOVER`, only the entries in the survivor's log count as committed (`losses`).
+//!
 //! Does not check: progress (`liveness`), clients' reads (`clients`), or the effect of an entry (`replicas`). After a crash, an
 //! unsynced entry counts as uncertain until the next append.
 
 mod elections;
+mod losses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use engine::catalog::ClusterChange;
 use engine::event::Event;
 use engine::meta::Command;
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId, Vote};
 
+pub(crate) use self::losses::Loss;
 use super::evidence::{list, vote_text};
-use super::{Notice, Oracle, Violation, fail, or_nothing};
+use super::{Notice, Oracle, Violation, fail, or_nothing, recovered_by};
 
 pub(super) const NAME: &str = "raft";
 
@@ -59,6 +62,8 @@ struct Replica {
     flushed: Option<LogId>,
     /// A fault has taken its files or its log.
     is_lost: bool,
+    /// A recovery drops it, although it has a vote.
+    is_given_up: bool,
     /// A fault has cut entries up to this one off its log.
     cut_off: Option<LogId>,
     committed: Option<LogId>,
@@ -142,15 +147,15 @@ impl Oracle for RaftOracle {
             Notice::ReplicaWiped(node, replica) => self.release(node, replica),
             Notice::LogEndLost(node, replica, last) => self.log_end_lost(node, replica, last),
             // The operator has given up the other voters.
-            Notice::MetaApplied(
-                Command::ChangeCluster { change: ClusterChange::Recovered { region, .. }, .. },
-                _,
-                meta,
-            ) => {
-                let moves = meta.procedures().filter_map(|procedure| procedure.state.moves());
-                moves
-                    .filter(|of| of.region == *region)
-                    .for_each(|of| self.release(of.change.leaves.1, of.change.leaves.0));
+            Notice::MetaApplied(Command::ChangeCluster { change, .. }, _, meta) if !recovered_by(change).is_empty() => {
+                let moves = meta.procedures().filter(|procedure| procedure.state.is_decided());
+                let regions = recovered_by(change);
+                for of in
+                    moves.filter_map(|procedure| procedure.state.moves()).filter(|of| regions.contains(&of.region))
+                {
+                    self.replica(of.change.leaves.1, of.change.leaves.0).is_given_up = true;
+                }
+                self.stand(meta.tables().map(|table| table.id).collect());
             }
             Notice::MetaApplied(.., meta) => self.stand(meta.tables().map(|table| table.id).collect()),
             _ => {}
@@ -484,7 +489,7 @@ impl RaftOracle {
             // It is dropped with its table. Its durable entries still count, as their acknowledgement may be in flight.
             return Ok(());
         };
-        if self.replicas.get(&id).is_some_and(|replica| replica.is_lost) {
+        if self.replicas.get(&id).is_some_and(|replica| replica.is_lost || replica.is_given_up) {
             return Ok(());
         }
 

@@ -18,7 +18,7 @@ use engine::region::command::{Command, decode_outcome};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId, RequestId, Sequence};
 
 use super::evidence::list;
-use super::{Oracle, Violation, fail};
+use super::{Notice, Oracle, Violation, fail};
 use crate::text::counted;
 
 pub(super) const NAME: &str = "replicas";
@@ -133,6 +133,17 @@ impl Oracle for ReplicaOracle {
         }
         follows(*id, *log_id, before, *sequence, command, outcome)?;
         once(*id, region, *log_id, command, outcome, before < *sequence)
+    }
+
+    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::EntriesLost(rewind) = notice
+            && let Some(region) = self.regions.get_mut(&rewind.region)
+        {
+            region.applied.split_off(&rewind.first);
+            region.opened.split_off(&rewind.first);
+            region.requests.retain(|_, entry| entry.index < rewind.first);
+        }
+        Ok(())
     }
 
     fn evaluations(&self) -> u64 {

@@ -23,6 +23,7 @@ mod entry;
 mod topics;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::event::Event;
@@ -33,7 +34,7 @@ use engine::types::{RegionId, Sequence, TableId};
 
 use self::entry::Entry;
 use self::topics::Topic;
-use super::{Contents, Context, Oracle, Violation};
+use super::{Contents, Context, Notice, Oracle, Rewind, Violation};
 
 pub(super) const NAME: &str = "sources";
 
@@ -44,6 +45,8 @@ pub struct SourceOracle {
     sources: BTreeMap<TableId, Source>,
     /// The index of each region's last entry, and its sequence.
     applied: BTreeMap<RegionId, (u64, Sequence)>,
+    /// The positions of each region after each of its entries, for a recovery that loses the later ones.
+    earlier: BTreeMap<RegionId, BTreeMap<u64, Vec<(u32, Position)>>>,
     evaluations: u64,
 }
 
@@ -82,6 +85,7 @@ impl SourceOracle {
             topics: BTreeMap::new(),
             sources: BTreeMap::new(),
             applied: BTreeMap::new(),
+            earlier: BTreeMap::new(),
             evaluations: 0,
         }
     }
@@ -182,10 +186,25 @@ impl Oracle for SourceOracle {
             Feed::Read { delivery, epochs } => entry.deliver(&delivery.spans, &epochs),
             Feed::Stop(stopped) => entry.stop(&stopped),
         };
+        let own = source.positions.range((id.number(), 0)..=(id.number(), u32::MAX));
+        let own = own.map(|((_, partition), position)| (*partition, *position)).collect();
+        self.earlier.entry(*id).or_default().insert(log_id.index, own);
         checked.map_err(|mut violation| {
             violation.evidence.insert(0, format!("source {}, region {id}, entry {log_id}", table.name));
             violation
         })
+    }
+
+    fn on_notice(&mut self, _: Duration, notice: Notice<'_>) -> Result<(), Violation> {
+        let Notice::EntriesLost(&Rewind { region, first, sequence, .. }) = notice else { return Ok(()) };
+        let Some(source) = self.sources.get_mut(&region.table()) else { return Ok(()) };
+        let earlier = self.earlier.entry(region).or_default();
+        earlier.split_off(&first);
+        source.positions.retain(|(number, _), _| *number != region.number());
+        let kept = earlier.values().next_back().into_iter().flatten();
+        source.positions.extend(kept.map(|(partition, position)| ((region.number(), *partition), *position)));
+        self.applied.insert(region, (first.saturating_sub(1), sequence));
+        Ok(())
     }
 
     fn evaluations(&self) -> u64 {

@@ -38,7 +38,7 @@ use super::clients::NAME;
 use super::evidence::{key_text, schema_of};
 use super::model::Model;
 use super::reference::{Reference, Skip, Tally};
-use super::{Context, Notice, Oracle, Violation, fail, violation};
+use super::{Context, Notice, Oracle, Rewind, Violation, fail, violation};
 use crate::text::counted;
 
 /// The codes of errors after which a statement may have been applied, from `engine/docs/errors.md`.
@@ -121,8 +121,6 @@ struct Record {
     is_named: bool,
     /// Some of its effects may not have been recognized.
     is_blurred: bool,
-    /// `ADMIN RECOVER` sends meta one request for each region.
-    is_recovery: bool,
     told: Told,
     writes: Vec<Write>,
     /// The keys that it has changed on condition.
@@ -224,15 +222,11 @@ impl Oracle for Statements {
     }
 
     fn on_notice(&mut self, at: Duration, notice: Notice<'_>) -> Result<(), Violation> {
-        if let Notice::MetaApplied(
-            meta::Command::ChangeCluster { change: ClusterChange::Recovered { .. }, request },
-            ..,
-        ) = notice
-            && let Some(Some(ticket)) = self.owners.get(request).copied()
-        {
-            self.record(ticket).is_recovery = true;
-        }
         match notice {
+            Notice::EntriesLost(rewind) => {
+                self.rewind(at, rewind);
+                Ok(())
+            }
             Notice::Acknowledged(node, region, answer) => self.check_acknowledgement(node, region, answer),
             Notice::MetaApplied(command, outcome, meta) => self.on_meta(at, meta, Ddl::of(command), outcome),
             _ => Ok(()),
@@ -287,7 +281,6 @@ impl Statements {
             is_file: false,
             is_named: false,
             is_blurred: false,
-            is_recovery: false,
             told: Told::Nothing,
             writes: Vec::new(),
             changed: BTreeSet::new(),
@@ -331,6 +324,24 @@ impl Statements {
             self.records.insert(ticket, record);
         }
         checked
+    }
+
+    /// A statement without an answer may have lost effects, and may have them again.
+    fn rewind(&mut self, at: Duration, rewind: &Rewind<'_>) {
+        self.records
+            .values_mut()
+            .filter(|record| record.told == Told::Nothing)
+            .for_each(|record| record.is_blurred = true);
+        self.truncating.clear();
+        self.history.rewind(at, rewind.region, rewind.sequence);
+        self.files.truncated(rewind.region.table());
+        for event in rewind.lost.iter().filter(|_| rewind.region != RegionId::META) {
+            if let Event::Applied { command, .. } = event
+                && let Ok(Command::Truncate { by }) = Command::decode(command)
+            {
+                self.truncated.remove(&(rewind.region, by));
+            }
+        }
     }
 
     /// Meta has applied an entry, which asked for `ddl` and had this outcome.
@@ -497,9 +508,7 @@ impl Record {
                 ("an acknowledged DDL statement was not applied", "meta has not decided it".to_string())
             }
             _ if self.given.is_some_and(|given| rows > given) => ("a write was applied again", wrote()),
-            _ if applied > 1 && !self.is_recovery => {
-                ("a DDL statement was applied twice", format!("meta applied it {applied} times"))
-            }
+            _ if applied > 1 => ("a DDL statement was applied twice", format!("meta applied it {applied} times")),
             _ => return Ok(()),
         };
         Err(self.violation(signature, what))

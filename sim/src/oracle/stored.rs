@@ -78,6 +78,15 @@ impl History {
         entries.insert(log_id.index, next);
     }
 
+    /// Forgets the entries of a region from the index `first` on.
+    pub(super) fn forget(&mut self, region: RegionId, first: u64) {
+        if region == RegionId::META {
+            self.meta.split_off(&first);
+        }
+        self.regions.entry(region).or_default().split_off(&first);
+        self.metadata.retain(|(of, entry, _), _| *of != region || entry.index < first);
+    }
+
     /// Records the metadata after an entry, or compares it with the record. The error describes the difference.
     pub(super) fn check_replay(&mut self, metadata: &Metadata<'_>) -> Result<(), String> {
         let found = metadata.checksums();

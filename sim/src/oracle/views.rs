@@ -14,7 +14,8 @@
 //!   plan](super::reference).
 //! * No SELECT reads a view before one of its regions is READY. A successful FLUSH has waited for it ([`flush`]).
 //! * A successor has caught up when it replaces a view ([`switch`]).
-//! * A view fails only if the scenario claims so, and only for one of the [`CAUSES`]. A view that heals does not
+//! * A view fails if a recovery loses entries of its regions or of its feeders.
+//! * Otherwise it fails only if the scenario claims so, and only for one of the [`CAUSES`]. A view that heals does not
 //!   fail for an error of its own. Each view that fails needs its own cause in the model ([`causes`]).
 //!
 //! Does not check: the last digits of floats, or that replicas store the rows that they report (`replicas_scan`).
@@ -33,7 +34,7 @@ mod switch;
 mod tests;
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::cast;
@@ -41,10 +42,11 @@ use bytes::Bytes;
 use engine::catalog::{LegDef, TableDef, columns};
 use engine::event::Event;
 use engine::frontend::split;
+use engine::meta::MetaState;
 use engine::protocol::region::ViewChange;
 use engine::region::command::Command;
 use engine::sql::{Planner, Statement, parse};
-use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Sequence, Source, Value};
+use engine::types::{Column, ColumnType, FillPosition, RegionId, Schema, Sequence, Source, TableId, Value};
 
 use super::evidence::{Diff, Differing, position_text, schema_of, source_text, value_text};
 use super::fills::{FillOracle, legs_of};
@@ -88,6 +90,8 @@ pub struct ViewOracle {
     flushes: BTreeMap<super::statements::Ticket, flush::Flush>,
     switches: switch::Switches,
     causes: causes::Causes,
+    /// The views whose regions or feeders have lost entries. They must fail, and their rows are no longer compared.
+    doomed: BTreeSet<TableId>,
     /// The checks that were skipped, because the oracle's own query failed.
     pub(crate) uncomputable: u64,
     evaluations: u64,
@@ -119,7 +123,15 @@ impl super::Oracle for ViewOracle {
         let fills = context.earlier().expect("the oracle of fills is registered before that of views");
         self.flushes.values_mut().for_each(|flush| flush.follow(context.model, fills));
         self.switches.follow(context.model, fills);
+        if event.region().is_some_and(|region| self.is_doomed(region.table())) {
+            return Ok(());
+        }
         match event {
+            Event::LegFailed { view, .. }
+                if context.model.tables().any(|one| one.name == *view && self.is_doomed(one.id)) =>
+            {
+                return Ok(());
+            }
             Event::LegFailed { region, view, .. } => {
                 self.note_failed_leg(context.at, context.model, fills, *region, view)
             }
@@ -159,6 +171,22 @@ impl ViewOracle {
     /// From now on a view may fail for a valid reason.
     pub(crate) fn allow_failures(&mut self) {
         self.may_fail = true;
+    }
+
+    pub(crate) fn doom(&mut self, views: &[TableId]) {
+        self.doomed.extend(views);
+        self.owed.retain(|region, _| !views.contains(&region.table()));
+        self.switches.forget_gates(views);
+    }
+
+    pub(crate) fn is_doomed(&self, view: TableId) -> bool {
+        self.doomed.contains(&view)
+    }
+
+    /// Meta has lost entries, which may have stopped or replaced any view. `meta` is what is left.
+    pub(crate) fn rewind_catalog(&mut self, model: &Model, meta: &MetaState) {
+        model.tables().filter(|table| table.view.is_some()).for_each(|view| self.note_recovery(view.id));
+        self.switches.rewind(meta);
     }
 
     /// Whether all regions of the view have been READY.
@@ -288,6 +316,9 @@ impl ViewOracle {
 
     /// At calm: compares a view that has caught up with its query.
     pub fn judge_whole(&mut self, model: &Model, view: &TableDef) -> Result<(), Violation> {
+        if self.is_doomed(view.id) {
+            return fail(NAME, "a view is ready after a recovery has lost its rows", [format!("view {}", view.name)]);
+        }
         if view.is_hidden() || self.is_in_error(view) {
             return Ok(());
         }
@@ -316,7 +347,8 @@ impl ViewOracle {
     }
 
     fn may_fail_for(&self, reason: &str) -> bool {
-        self.may_fail && CAUSES.iter().any(|cause| reason.contains(cause))
+        self.causes.has_recovered() && reason.contains(CAUSES[0])
+            || self.may_fail && CAUSES.iter().any(|cause| reason.contains(cause))
     }
 
     fn plain_verdict(&self, model: &Model, view: &TableDef, tally: &mut Tally) -> Verdict {

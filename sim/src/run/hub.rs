@@ -9,6 +9,7 @@ mod endings;
 mod explain;
 mod history;
 mod jobs;
+mod losses;
 mod oracles;
 mod places;
 mod replies;
@@ -24,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use engine::catalog::{ClusterChange, TableDef};
+use engine::catalog::{RegionDef, TableDef};
 use engine::event::{AnyEvent, Event, LaterEvent, Listen, Metadata};
 use engine::meta::{Command, Entry, MetaState, Outcome, Step};
 use engine::types::{LogId, NodeId, RegionId, ReplicaId};
@@ -32,6 +33,7 @@ use tokio::sync::{mpsc, watch};
 
 pub(super) use self::endings::Ending;
 use self::history::History;
+use self::losses::Losses;
 use self::oracles::Checkers;
 use self::places::Places;
 use self::rules::Rules;
@@ -49,6 +51,7 @@ use crate::net::Frame;
 use crate::oracle::model::Model;
 use crate::oracle::{
     ClientOracle, DiskImageOracle, FillOracle, IndexOracle, Notice, ScanOracle, SourceOracle, ViewOracle, Violation,
+    recovered_by,
 };
 use crate::outcome::account::Account;
 use crate::outcome::full::FailedCheck;
@@ -118,6 +121,7 @@ pub struct State {
     /// that need it are left out.
     knows_history: bool,
     history: History,
+    losses: Losses,
     checkers: Checkers,
     places: Places,
     rules: Rules,
@@ -131,6 +135,8 @@ struct Progress {
     /// The last entry of each region that any replica has applied.
     applied: BTreeMap<RegionId, u64>,
     rows: u64,
+    /// When the last complete pass of each node's scrub began.
+    scrubs: BTreeMap<NodeId, Duration>,
     marks: Marks,
     states: States,
     /// The progress of fills. Only a recorded run follows it.
@@ -173,6 +179,7 @@ impl Hub {
             scenario: plan.scenario.clone(),
             meta: MetaState::new(),
             history: History::default(),
+            losses: Losses::default(),
             checkers: Checkers::new(plan),
             places: Places::new(plan),
             rules: Rules::new(plan),
@@ -391,6 +398,19 @@ impl Listen for Hub {
             self.check(|state| state.views.on_later_event(event, &state.meta, &state.model, &state.fills));
         }
 
+        match event {
+            LaterEvent::RegionRecovered { region, replica, .. } => {
+                self.state().accept_loss(now(), node, *region, *replica)
+            }
+            LaterEvent::FileRewritten { file, .. } => {
+                _ = self.check(|state| state.checkers.damage.check_rewritten(node, file))
+            }
+            LaterEvent::ScrubFinished { took_ms, .. } => {
+                self.state().progress.scrubs.insert(node, now().saturating_sub(Duration::from_millis(*took_ms)));
+            }
+            _ => {}
+        }
+
         let (strikes, is_awaited) = self.state().hear_later(node, event);
         if is_awaited || !strikes.is_empty() {
             self.inject(strikes);
@@ -448,6 +468,7 @@ impl State {
         }
         if self.knows_history {
             self.model.on_event(event);
+            self.losses.record(at, event);
         }
         self.progress.states.on_event(node, event, &self.model, &self.meta);
         self.keep(at, node, event);
@@ -507,21 +528,32 @@ impl State {
         let Ok(entry) = Entry::decode(entry) else { return };
         let command = entry.command.clone();
         let outcome = self.meta.apply_entry(entry);
+        let recovered =
+            if let Command::ChangeCluster { change, .. } = &command { recovered_by(change) } else { Vec::new() };
         // The oracles are fields too, so the catalog leaves the state while they read it.
         let meta = std::mem::take(&mut self.meta);
         let mut violations = self.check_notice(at, Notice::MetaApplied(&command, &outcome, &meta));
-        if let Command::ChangeCluster { change: ClusterChange::Recovered { region, .. }, .. } = &command {
-            self.views.note_recovery(region.table());
+        recovered.iter().for_each(|region| self.views.note_recovery(region.table()));
+        // A region without any surviving replica has reported nothing, and gets a new one.
+        let is_new = |def: &&RegionDef| def.replicas.keys().all(|replica| self.node_of(*replica).is_none());
+        for def in Vec::from_iter(meta.regions().filter(|def| !recovered.is_empty() && is_new(def))) {
+            self.views.note_recovery(def.id.table());
+        }
+        if recovered.contains(&RegionId::META) {
+            self.losses.is_reconciling = false;
         }
         if self.knows_history {
             violations.extend(self.views.check_causes(&meta).err());
         }
         self.meta = meta;
-        violations.into_iter().for_each(|violation| self.fail(at, violation));
+        // The survivor's last entries were written for regions that have gone on since.
+        if !self.losses.is_reconciling {
+            violations.into_iter().for_each(|violation| self.fail(at, violation));
+        }
 
-        if let Outcome::Advanced { reached } = outcome
-            && reached.iter().any(|reached| reached.step == Step::Leaving)
-        {
+        let has_moved =
+            matches!(&outcome, Outcome::Advanced { reached } if reached.iter().any(|one| one.step == Step::Leaving));
+        if has_moved || !recovered.is_empty() {
             self.moved();
         }
         // Forget the replicas of a dropped or aborted table once its procedure has ended.
@@ -556,6 +588,10 @@ impl State {
     /// Whether the run began with empty disks, so that the model has every row.
     pub fn knows_history(&self) -> bool {
         self.knows_history
+    }
+
+    pub(in crate::run) fn last_scrub(&self, node: NodeId) -> Option<Duration> {
+        self.progress.scrubs.get(&node).copied()
     }
 
     /// Rows committed.

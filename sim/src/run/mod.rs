@@ -45,6 +45,7 @@ pub(crate) mod real;
 mod refusal;
 mod scans;
 pub mod script;
+mod scrub;
 mod self_test;
 mod simulate;
 mod states;

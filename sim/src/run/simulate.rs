@@ -448,6 +448,8 @@ impl Run {
         let judged = self.hub.state().images.judge_given_up(|node| injector.has_damaged(node));
         clients.fail_on(judged);
 
+        super::scrub::check(cluster, &self.hub, injector).await;
+
         // Compare every replica and table with the model.
         self.hub.state().tally.set_probing(true);
         calm::check_replicas(cluster, &self.hub, probes::Versions::within(plan.expect.scan_percent)).await;

@@ -37,7 +37,7 @@ words! {
         Drop = "drop",
         /// A minority gets any fault that can last. The others must read, write, fill, and change tables and the cluster.
         SickMinority = "sick_minority",
-        /// All nodes but one lose their disks. `ADMIN RECOVER` must bring back every row.
+        /// Nodes lose their disks amid other work, while a survivor lags. `ADMIN RECOVER` may lose only what its preview says.
         LoseMajority = "lose_majority",
         /// The faults without an end stay before the calm, until each region has got what it is owed. A step that they
         /// block ends the steps.
@@ -55,7 +55,7 @@ const DRAWN: &[(Ending, f64)] = &[
     (Ending::Rebuild, 0.1),
     (Ending::Lead, 0.3),
     (Ending::SickMinority, 0.3),
-    (Ending::LoseMajority, 0.06),
+    (Ending::LoseMajority, 0.2),
     (Ending::Retract, 0.3),
     (Ending::Compact, 0.1),
     (Ending::Drop, 0.25),

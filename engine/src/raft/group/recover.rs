@@ -2,22 +2,30 @@
 
 use std::collections::BTreeMap;
 
-use openraft::EntryPayload;
+use bytes::Bytes;
 use openraft::entry::RaftEntry as _;
 use openraft::raft::AppendEntriesRequest;
 
 use super::{FIRST_ENTRY, Group, raft_error};
 use crate::error::{Error, Result};
-use crate::raft::types::{Membership, RaftEntry, raft_log_id, raft_membership, raft_vote};
+use crate::event::LaterEvent;
+use crate::raft::types::{
+    Membership, Payload, Proposal, RaftEntry, decode_payload, raft_log_id, raft_membership, raft_vote,
+};
 use crate::types::{LogId, NodeId, ReplicaId, Vote};
 
 /// The lost replicas may know later terms. The survivor skips this many, so that it refuses them if they return.
 const SKIPPED_TERMS: u64 = 1_000;
 
+/// The size of one read of the log.
+const READ_BYTES: u64 = 4 << 20;
+
 impl Group {
     /// Appends a membership of this replica alone. The replica then elects itself, and commits its whole log. It is
     /// idempotent. This breaks raft's guarantees, so only an operator asks for it.
-    pub(crate) async fn become_sole_voter(&self, node: NodeId) -> Result<()> {
+    ///
+    /// The commands `first` are applied before any new proposal. They precede the membership, because a crash may keep a prefix.
+    pub(crate) async fn become_sole_voter(&self, node: NodeId, first: Vec<Bytes>) -> Result<()> {
         let (raft, last) = (self.standing(), self.last_entry());
         let alone =
             Membership { log_id: None, voters: vec![[self.replica].into()], replicas: [(self.replica, node)].into() };
@@ -26,8 +34,29 @@ impl Group {
         }
         tracing::warn!(region = %self.region, replica = %self.replica, "an operator recovers the region from this replica");
 
+        self.events.emit_later(LaterEvent::RegionRecovered { region: self.region, replica: self.replica });
+
+        let mut payloads = Vec::from_iter(first.into_iter().map(|command| Payload::Normal(Proposal(command))));
+        // Every log begins with a membership.
+        payloads.insert(if last.is_some() { payloads.len() } else { 0 }, payload_of(&alone));
         let id = LogId { term: raft.term + SKIPPED_TERMS, index: last.map_or(0, |last| last.index + 1) };
-        self.append_without_leader(id.term, last, id, &alone).await
+        self.append_without_leader(id.term, last, id, payloads).await
+    }
+
+    /// Visits the commands in the log after `applied`, committed or not.
+    pub(crate) async fn commands_after(&self, applied: Option<LogId>, mut visit: impl FnMut(&Bytes)) -> Result<()> {
+        let mut next = applied.map_or(0, |applied| applied.index + 1);
+        let end = self.last_entry().map_or(0, |last| last.index + 1);
+        loop {
+            let entries = self.log.read(next..end, READ_BYTES).await?;
+            let Some(last) = entries.last() else { return Ok(()) };
+            next = last.id.index + 1;
+            for entry in &entries {
+                if let Payload::Normal(Proposal(command)) = decode_payload(&entry.payload)? {
+                    visit(&command);
+                }
+            }
+        }
     }
 
     /// Gives the first entry to a replica that has voted, which openraft then refuses to initialize. Without it the replica
@@ -37,22 +66,22 @@ impl Group {
         let term = (self.standing().term + SKIPPED_TERMS).next_multiple_of(SKIPPED_TERMS);
         let first =
             Membership { log_id: None, voters: vec![members.keys().copied().collect()], replicas: members.clone() };
-        self.append_without_leader(term, None, FIRST_ENTRY, &first).await
+        self.append_without_leader(term, None, FIRST_ENTRY, vec![payload_of(&first)]).await
     }
 
-    /// Appends a membership, as if a leader of `term` with the unused id 0 had sent it.
+    /// Appends entries from `id` on, as if a leader of `term` with the unused id 0 had sent them.
     async fn append_without_leader(
         &self,
         term: u64,
         after: Option<LogId>,
         id: LogId,
-        membership: &Membership,
+        payloads: Vec<Payload>,
     ) -> Result<()> {
-        let payload = EntryPayload::Membership(raft_membership(membership).membership().clone());
+        let entry = |(index, payload)| RaftEntry::new(raft_log_id(LogId { index, ..id }), payload);
         let request = AppendEntriesRequest {
             vote: raft_vote(Vote { term, voted_for: ReplicaId(0), committed: true }),
             prev_log_id: after.map(raft_log_id),
-            entries: vec![RaftEntry::new(raft_log_id(id), payload)],
+            entries: (id.index..).zip(payloads).map(entry).collect(),
             leader_commit: None,
         };
         let appended = self.raft.append_entries(request).await.map_err(|err| raft_error(&err))?;
@@ -60,4 +89,8 @@ impl Group {
             .map(drop)
             .map_err(|err| Error::Busy { what: format!("replica {} has changed meanwhile: {err}", self.replica) })
     }
+}
+
+fn payload_of(membership: &Membership) -> Payload {
+    Payload::Membership(raft_membership(membership).membership().clone())
 }

@@ -70,7 +70,7 @@ impl Region {
 }
 
 impl State {
-    pub(super) fn failure(&self) -> Option<&String> {
+    pub(in crate::region) fn failure(&self) -> Option<&String> {
         match &self.side.filled.as_ref()?.state {
             FillState::Failed(reason) => Some(reason),
             FillState::Filling | FillState::Ready(_) => None,

@@ -114,6 +114,14 @@ impl Replicas {
         self.states.iter().filter_map(|(id, state)| Some((*id, state.closed()?))).collect()
     }
 
+    pub fn recovering(&self) -> BTreeSet<ReplicaId> {
+        self.states
+            .iter()
+            .filter(|(_, state)| matches!(state, Lifecycle::Recovering { .. }))
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
     pub fn dropped(&self) -> BTreeSet<ReplicaId> {
         self.states.iter().filter(|(_, state)| matches!(state, Lifecycle::Dropped)).map(|(id, _)| *id).collect()
     }

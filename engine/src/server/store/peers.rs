@@ -1,20 +1,19 @@
 //! Handles beats, and the requests that take voters from a group.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _, Shared};
 use futures::stream::{FuturesUnordered, StreamExt};
 
-use super::{Replica, State, Store, to_its_end};
+use super::{Store, to_its_end};
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::Replacement;
 use crate::protocol::full::{FullRequest, Gate};
-use crate::protocol::meta::{MetaAnswer, MetaRequest};
-use crate::protocol::{Replacement, Request, Response};
 use crate::raft::answer_beat;
 use crate::region::command::{LaterCommand, decode_outcome};
-use crate::types::{LogId, NodeId, ProcedureId, RegionId, ReplicaId};
+use crate::types::{ProcedureId, RegionId, ReplicaId};
 
 type Verdict = Shared<BoxFuture<'static, Result<()>>>;
 
@@ -26,30 +25,16 @@ impl Store {
         answer_beat(claims, |id| Some(self.replica(id).ok()?.group.clone()), &self.context)
     }
 
-    pub(in crate::server) async fn verify(&self, replica: ReplicaId, by: ProcedureId) -> Result<()> {
-        self.replica(replica)?.verify(by).await
-    }
-
-    pub(in crate::server) fn last_entry(&self, replica: ReplicaId) -> Result<LogId> {
-        Ok(self.replica(replica)?.group.last_entry().unwrap_or_default())
-    }
-
-    pub(in crate::server) async fn recover(&self, replica: ReplicaId) -> Result<()> {
-        self.replica(replica)?.group.become_sole_voter(self.identity.node).await
-    }
-
-    /// The tables that this node's replica of meta has applied. It needs no majority.
-    pub(in crate::server) fn local_tables(&self) -> Result<MetaAnswer> {
-        let tables = match &self.of_region(RegionId::META)?.state {
-            State::Meta(meta) => meta.inspect(&MetaRequest::Tables),
-            State::Region(_) => None,
+    /// Checks the replica's files, once for each procedure.
+    pub(in crate::server) async fn verify(self: &Arc<Self>, id: ReplicaId, by: ProcedureId) -> Result<()> {
+        let replica = self.replica(id)?;
+        let verdict = {
+            let mut last = replica.verification.lock().unwrap_or_else(PoisonError::into_inner);
+            last.take_if(|(of, _)| *of != by);
+            let start = || to_its_end(self.clone().check_replica(replica.clone())).boxed().shared();
+            last.get_or_insert_with(|| (by, start())).1.clone()
         };
-        tables.ok_or(Error::RegionNotFound { region: RegionId::META })
-    }
-
-    pub(in crate::server) async fn relay_status(&self, node: NodeId, within: Duration) -> Result<Response> {
-        let answer = self.context.router.call(node, Request::Status { region: None }, within / 2).await;
-        Ok(answer.unwrap_or(Response::Status(Vec::new())))
+        verdict.await
     }
 
     pub(in crate::server) async fn gate(&self, region: RegionId, gate: Gate) -> Result<()> {
@@ -92,18 +77,5 @@ impl Store {
             refusal.map_or(Ok(()), Err)
         };
         group.remove_voter_if(change, by, is_intact.boxed(), is_current).await
-    }
-}
-
-impl Replica {
-    fn verify(&self, by: ProcedureId) -> Verdict {
-        let mut last = self.verification.lock().unwrap_or_else(PoisonError::into_inner);
-        let start = || match &self.state {
-            State::Region(region) => to_its_end(region.clone().verify_files()).boxed(),
-            // Meta's state is in memory.
-            State::Meta(_) => std::future::ready(Ok(())).boxed(),
-        };
-        last.take_if(|(of, _)| *of != by);
-        last.get_or_insert_with(|| (by, start().shared())).1.clone()
     }
 }

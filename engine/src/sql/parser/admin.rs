@@ -102,18 +102,23 @@ fn node(parser: &mut Parser, preposition: &str) -> Result<NodeId> {
     parser.parse_literal_uint().map(NodeId).map_err(syntax)
 }
 
-/// After RECOVER: `WITHOUT NODES n, .. [ACCEPT DATA LOSS]`.
+/// After RECOVER: `WITHOUT NODES n, .. [WITH EMPTY REGIONS] [ACCEPT DATA LOSS]`.
 fn recover(parser: &mut Parser) -> Result<Statement> {
     let is_next = |parser: &Parser, word: &str| parser.peek_token().token.to_string().eq_ignore_ascii_case(word);
     word(parser, "WITHOUT")?;
     word(parser, if is_next(parser, "NODE") { "NODE" } else { "NODES" })?;
     let nodes = parser.parse_comma_separated(Parser::parse_literal_uint).map_err(syntax)?;
+    let starts_empty = is_next(parser, "WITH");
+    if starts_empty {
+        words(parser, &["WITH", "EMPTY", "REGIONS"])?;
+    }
     let accepts_loss = is_next(parser, "ACCEPT");
     if accepts_loss {
         words(parser, &["ACCEPT", "DATA", "LOSS"])?;
     }
-    Ok(Statement::ChangeCluster(ClusterChange::Recover {
-        without: nodes.into_iter().map(NodeId).collect(),
-        accepts_loss,
+    let without = nodes.into_iter().map(NodeId).collect();
+    Ok(Statement::ChangeCluster(match starts_empty {
+        true => ClusterChange::RecoverWithEmptyRegions { without, accepts_loss },
+        false => ClusterChange::Recover { without, accepts_loss },
     }))
 }

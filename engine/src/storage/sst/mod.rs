@@ -19,6 +19,7 @@ mod writer;
 pub use cache::BlockCache;
 pub(crate) use overlap::replay;
 pub(crate) use reader::SstScan;
+pub(crate) use reader::verify_at;
 pub use reader::{Sst, verify};
 pub(crate) use stretch::{Block, Stretch};
 pub use writer::write;

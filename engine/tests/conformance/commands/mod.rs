@@ -7,6 +7,7 @@
 
 mod access;
 mod backup;
+mod damage;
 #[cfg(target_os = "linux")]
 mod full_disks;
 mod http;

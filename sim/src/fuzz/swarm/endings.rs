@@ -24,10 +24,10 @@ impl Walk {
 
     pub(super) fn add_ending(&mut self) {
         let mut parts = ending::draw(self.dice.range(0, u64::from(u32::MAX)));
-        // A minority needs three nodes, and a rebuild two.
+        // A minority needs three nodes. A rebuild and a recovery need two.
         parts.retain(|part| match part {
             Ending::SickMinority | Ending::LoseMinority => self.scenario.cluster.nodes >= 3,
-            Ending::Rebuild => self.nodes >= 2,
+            Ending::Rebuild | Ending::LoseMajority => self.nodes >= 2,
             _ => true,
         });
         // With many rows or replicas, each step can cost as much as the rest of the run.

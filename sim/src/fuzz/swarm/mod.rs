@@ -70,7 +70,7 @@ use super::Generator;
 use crate::scenario::Scenario;
 use crate::scenario::build::{self, millis, named};
 use crate::scenario::fault::Activity;
-use crate::scenario::{FullScenario, overlap};
+use crate::scenario::{FullAction, FullScenario, overlap};
 use walk::Walk;
 
 /// The name of every short scenario, as reports and `sim replay` use it.
@@ -104,6 +104,7 @@ pub(super) fn draw(seed: u64) -> FullScenario {
 fn finish(walk: Walk) -> FullScenario {
     let is_large = walk.is_large();
     let Walk { mut scenario, steps, dice, focus, settings, features, .. } = walk;
+    let has_latent_damage = steps.iter().any(|step| matches!(step, FullAction::Wear(wear) if wear.is_damage()));
     scenario.steps = build::steps(steps);
     scenario.cluster.options = settings.first.clone().try_into().expect("each range fits the type of its option");
 
@@ -130,6 +131,10 @@ fn finish(walk: Walk) -> FullScenario {
     // A claim about failed views tells the `views` oracle that they may fail.
     if settings.fail_views() || features.contains("view:may fail") {
         scenario.expect.happened.push(named("ViewFailed at most 10000 times"));
+    }
+    if !is_large && !settings.are_server_defaults && dice.percent(if has_latent_damage { 50 } else { 8 }) {
+        scenario.cluster.options.scrub_period_ms = dice.pick(&[4_000, 20_000, 60_000]);
+        scenario.cluster.options.scrub_bytes_per_s = dice.pick(&[0, 50_000, 1 << 24]);
     }
     scenario
 }

@@ -35,6 +35,13 @@ impl History {
         })
     }
 
+    /// The region has lost the states after `sequence`.
+    pub(super) fn rewind(&mut self, at: Duration, region: RegionId, sequence: Sequence) {
+        let states = self.states.entry(region).or_default();
+        states.retain(|(_, state)| *state <= sequence);
+        states.push((at, sequence));
+    }
+
     pub(super) fn newest(&self, region: RegionId) -> Sequence {
         self.states.get(&region).and_then(|states| states.last()).map_or(Sequence(0), |(_, sequence)| *sequence)
     }

@@ -32,6 +32,12 @@ pub(super) struct Causes {
     options: Vec<Options>,
 }
 
+impl Causes {
+    pub fn has_recovered(&self) -> bool {
+        !self.recovered.is_empty()
+    }
+}
+
 impl ViewOracle {
     /// A node starts with these options.
     pub(crate) fn allow_options(&mut self, options: &Options) {

@@ -52,7 +52,7 @@ impl ViewOracle {
 
     /// A read of `region` has succeeded at this sequence.
     pub(crate) fn check_readable(&self, region: RegionId, at: Sequence) -> Result<(), Violation> {
-        if self.was_in_error(region, at) {
+        if self.was_in_error(region, at) && !self.is_doomed(region.table()) {
             return fail(
                 NAME,
                 "a view was read while it lacked rows",

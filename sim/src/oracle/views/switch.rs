@@ -6,7 +6,7 @@
 //!
 //! Does not check: that a closed region refuses reads. The comparison of results shows that (`statements`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use engine::catalog::TableDef;
 use engine::event::LaterEvent;
@@ -28,6 +28,8 @@ pub(super) struct Switches {
     /// The successor of each replaced view.
     replaced: BTreeMap<TableId, TableId>,
     debts: Vec<Debt>,
+    /// These views fail, so their gates do not matter.
+    doomed: BTreeSet<TableId>,
 }
 
 /// Writes that a successor lacks, and must have at its switch.
@@ -47,6 +49,9 @@ impl ViewOracle {
         fills: &FillOracle,
     ) -> Result<(), Violation> {
         let LaterEvent::ViewGated { region, log_id, is_closed, .. } = *event else { return Ok(()) };
+        if self.is_doomed(region.table()) {
+            return Ok(());
+        }
         let gate = self.switches.gates.entry(region).or_default();
         if log_id.index <= gate.0 {
             return Ok(());
@@ -74,6 +79,18 @@ impl Switches {
         }
     }
 
+    /// Forgets the switches in the entries that meta has lost.
+    pub(super) fn rewind(&mut self, meta: &MetaState) {
+        self.replaced.retain(|old, _| meta.table_by_id(*old).is_none());
+        self.pending.clear();
+        self.debts.retain(|debt| meta.is_successor(debt.successor));
+    }
+
+    pub(super) fn forget_gates(&mut self, views: &[TableId]) {
+        self.gates.retain(|region, _| !views.contains(&region.table()));
+        self.doomed.extend(views);
+    }
+
     /// Forgets the debts that are paid.
     pub(super) fn follow(&mut self, model: &Model, fills: &FillOracle) {
         self.debts.retain_mut(|debt| {
@@ -93,7 +110,7 @@ impl Switches {
         }
         self.pending.extend(meta.views().filter_map(|(view, _)| Some((meta.successor(view.id)?.id, view.clone()))));
 
-        for (region, (_, is_closed)) in &self.gates {
+        for (region, (_, is_closed)) in self.gates.iter().filter(|(region, _)| !self.doomed.contains(&region.table())) {
             let view = region.table();
             if !is_closed && self.replaced.contains_key(&view) {
                 return fail(NAME, "a replaced view can still be read", [format!("region {region} is open")]);

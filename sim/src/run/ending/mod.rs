@@ -7,6 +7,7 @@
 mod judge;
 mod lasting;
 mod leftovers;
+mod majority;
 mod sick;
 mod statements;
 mod survey;
@@ -179,26 +180,6 @@ impl Finale {
             Ending::Drop => self.drop_all().await.map(Ok)?,
         };
         self.converge().await.map(|()| ran)
-    }
-
-    /// The replicas have converged, so the survivor has every entry, and all oracles still apply.
-    async fn lose_majority(&self) -> Ran {
-        let Some(survivor) = self.injector.spare_one(self.draw(self.nodes().len())).await else {
-            return Ok(Err(Skip::NoWholeNode));
-        };
-        let lost: Vec<NodeId> = self.cluster.ids().into_iter().filter(|node| *node != survivor).collect();
-        let numbers: Vec<String> = lost.iter().map(|node| node.0.to_string()).collect();
-        for consent in ["", " ACCEPT DATA LOSS"] {
-            self.execute(&format!("ADMIN RECOVER WITHOUT NODES {}{consent}", numbers.join(", "))).await?;
-        }
-        self.injector.calm();
-        self.converge().await?;
-        for view in
-            self.relations().iter().filter(|one| one.view.as_ref().is_some_and(|view| view.rate_limit.is_none()))
-        {
-            self.execute(&format!("REFILL MATERIALIZED VIEW {}", quoted(&view.name))).await?;
-        }
-        self.write().await.map(Ok)
     }
 
     /// A source, view or index that has not caught up, with the tables whose progress it needs.

@@ -256,6 +256,24 @@ impl Journal {
         }
     }
 
+    /// A recovery has lost the entries of `region` from the index `first` on, which were applied `since` then. An index
+    /// goes back with its region. A view fails.
+    pub fn rewind(&mut self, region: RegionId, first: u64, since: Duration) {
+        self.applied.insert(region, first.saturating_sub(1));
+        self.elected.remove(&region);
+        let indexes =
+            self.fills.iter_mut().filter(|(id, _)| id.source == region && matches!(id.subject, Subject::Index(_)));
+        for (_, Fill { course, interruptions, takeovers, .. }) in indexes {
+            let kept = course.batches.partition_point(|batch| batch.time < since);
+            if kept < course.batches.len() {
+                course.batches.truncate(kept);
+                (course.is_live, course.ended) = (false, 0);
+                interruptions.iter_mut().for_each(|one| one.batches = one.batches.min(kept));
+                takeovers.retain(|(batch, _)| *batch < kept);
+            }
+        }
+    }
+
     /// The injection of the rule's fault has ended, with any result.
     pub fn injected(&mut self, rule: &str) {
         self.fills.values_mut().for_each(|fill| _ = fill.transferring.take_if(|name| name == rule));

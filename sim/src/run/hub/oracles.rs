@@ -36,7 +36,7 @@ pub(super) struct Checkers {
     pub(super) raft: RaftOracle,
     pub(super) statements: Statements,
     replicas: ReplicaOracle,
-    placement: Placement,
+    pub(super) placement: Placement,
     pub(super) damage: Damage,
     promises: Promises,
     liveness: LivenessOracle,

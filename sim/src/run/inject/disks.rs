@@ -151,7 +151,7 @@ impl Injector {
     }
 
     /// Whether the replica is intact on its node's disk. A replaced disk has none of the old replicas.
-    pub(super) fn is_whole(&self, (node, replica): &(NodeId, ReplicaId)) -> bool {
+    pub(in crate::run) fn is_whole(&self, (node, replica): &(NodeId, ReplicaId)) -> bool {
         !self.is_erased(*node, *replica) && self.cluster.disk(*node).is_sound(&format!("replicas/{}", replica.0))
     }
 
@@ -175,6 +175,6 @@ impl Injector {
 }
 
 /// The replica in whose folder the path lies.
-pub(super) fn replica_of(path: &str) -> Option<ReplicaId> {
+pub(in crate::run) fn replica_of(path: &str) -> Option<ReplicaId> {
     path.strip_prefix("replicas/")?.split('/').next()?.parse().ok().map(ReplicaId)
 }

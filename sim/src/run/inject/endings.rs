@@ -1,6 +1,6 @@
 //! The faults of an ending, and the conditions under which a correct engine survives them.
 
-use engine::types::{NodeId, RegionId};
+use engine::types::NodeId;
 
 use super::{Injection, Injector, It, Reach, Source};
 use crate::oracle::LIVENESS;
@@ -101,44 +101,6 @@ impl Injector {
         madsim::time::sleep(std::time::Duration::from_millis(1)).await;
         nodes.iter().for_each(|node| _ = self.cluster.boot(*node));
         true
-    }
-
-    /// Erases the disks of all nodes but one that has a whole replica of each group, and returns that one.
-    pub(in crate::run) async fn spare_one(&self, first: usize) -> Option<NodeId> {
-        let mut nodes = self.cluster.members();
-        nodes.rotate_left(first);
-        let regions: Vec<RegionId> = self.hub.state().standing();
-        let has_all = |node: &NodeId| {
-            regions.iter().all(|region| {
-                let replicas = self.hub.state().replicas_of(*region);
-                replicas.iter().any(|replica| replica.0 == *node && self.is_whole(replica))
-            })
-        };
-        let is_intact = self.damaged_nodes().is_empty() && !nodes.iter().any(|node| self.cluster.is_wiped(*node));
-        let survivor = nodes.iter().copied().find(has_all).filter(|_| nodes.len() > 1 && is_intact)?;
-        self.hub.note("fault", &format!("fault ending: every node but {survivor} loses its disk"));
-        // A background entry may be in flight. It is either lost before its commit, or the survivor gets it.
-        nodes.retain(|node| *node != survivor);
-        self.keep(
-            "the ending",
-            nodes
-                .iter()
-                .map(|node| {
-                    self.obstruct(
-                        &[*node],
-                        &Vec::from_iter(nodes.iter().copied().filter(|other| other != node)),
-                        Direction::Both,
-                    )
-                })
-                .collect(),
-        );
-        madsim::time::sleep(std::time::Duration::from_millis(500)).await;
-        for node in nodes {
-            self.keep_down(node, true);
-            self.kill(node, true).await;
-            self.cluster.wipe(node, true);
-        }
-        Some(survivor)
     }
 
     /// Gives the node an empty disk, with which it joins again. False: the cluster cannot do without it.

@@ -20,6 +20,7 @@ mod hooks;
 mod images;
 mod links;
 mod log_end;
+mod majority;
 mod members;
 mod messages;
 mod processes;
@@ -48,11 +49,13 @@ use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::{End, Role};
 use accounts::Account;
 use disks::Reach;
+pub(super) use disks::replica_of;
 pub(super) use endings::Outage;
 pub use history::History;
 pub use hooks::Listener;
 use hooks::{Aim, Deferred};
 use links::{Cut, Placed};
+pub(super) use majority::Lag;
 
 /// The fault injector of one run. Clones share the faults that are in effect.
 #[derive(Clone)]

@@ -1,0 +1,69 @@
+//! The rows of `ADMIN RECOVER` without `ACCEPT DATA LOSS`: one for each region that may lose something.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, UInt64Array};
+
+use super::survey::Survey;
+use crate::catalog::{Fate, Findings, TableDef};
+use crate::error::Result;
+use crate::frontend::Output;
+use crate::frontend::system::{batch, texts};
+use crate::protocol::inventory::OpenReplica;
+use crate::types::RegionId;
+
+struct Row<'a> {
+    table: &'a str,
+    survivor: Option<&'a OpenReplica>,
+    may_lose: String,
+}
+
+pub(super) fn rows(survey: &Survey, findings: &Findings, tables: &[TableDef]) -> Result<Output> {
+    let mut rows = BTreeMap::new();
+    if let Some((meta, last)) = survey.best(RegionId::META).and_then(|meta| Some((meta, meta.last?)))
+        && findings.is_of_meta()
+    {
+        let may_lose = format!("changes of the catalog after entry {last}");
+        rows.insert(RegionId::META, Row { table: "meta", survivor: Some(meta), may_lose });
+    }
+
+    // The tables of the catalog, and those that only the regions know.
+    let unknown = findings.traces.tables.values().filter(|found| tables.iter().all(|known| known.id != found.id));
+    for table in tables.iter().chain(unknown) {
+        let is_dropped = table.regions.is_empty() && !findings.can_adopt(table);
+        for number in 0..table.partition.regions() {
+            let region = RegionId::new(table.id, number as u32);
+            let survivor = survey.best(region);
+            let may_lose = match (survey.fate(region, table.regions.get(number as usize)), survivor) {
+                _ if is_dropped => "all rows: meta may have lost the statement that created it".to_string(),
+                (Fate::Intact, _) => continue,
+                (_, Some(OpenReplica { last: Some(last), .. })) => {
+                    format!("writes after entry {last}; its views need a REFILL")
+                }
+                _ if table.view.is_some() => {
+                    "all rows: no open replica survives, and the view needs a REFILL".to_string()
+                }
+                _ if findings.starts_empty => {
+                    "all rows: no open replica survives, and the region starts empty".to_string()
+                }
+                _ => "all rows: no open replica survives, and the region stays unavailable".to_string(),
+            };
+            let survivor = if is_dropped { None } else { survivor };
+            rows.insert(region, Row { table: &table.name, survivor, may_lose });
+        }
+    }
+
+    let numbers = |of: fn(&OpenReplica) -> Option<u64>| -> ArrayRef {
+        Arc::new(UInt64Array::from_iter(rows.values().map(|row| row.survivor.and_then(of))))
+    };
+    let (schema, rows) = batch(vec![
+        ("region", false, texts(rows.keys().map(|region| Some(region.to_string())))),
+        ("table_name", true, texts(rows.values().map(|row| Some(row.table.to_string())))),
+        ("survivor_node", true, numbers(|one| Some(one.status.node.0))),
+        ("may_lose", false, texts(rows.values().map(|row| Some(row.may_lose.clone())))),
+        ("last_term", true, numbers(|one| Some(one.last?.term))),
+        ("last_index", true, numbers(|one| Some(one.last?.index))),
+    ])?;
+    Ok(Output::Rows { schema, batches: vec![rows] })
+}

@@ -1,0 +1,194 @@
+//! Decides from the nodes' inventories which regions have lost their majority, and which replica of each survives. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::catalog::{Fate, Findings, FoundRegion, RegionDef, TableDef, Traces};
+use crate::protocol::inventory::{Inventory, OpenReplica};
+use crate::protocol::region::ReplicaStatus;
+use crate::types::{NodeId, RegionId, ReplicaId, Sequence, TableId};
+
+pub(super) struct Survey {
+    stores: BTreeMap<NodeId, ReplicaId>,
+    open: BTreeMap<RegionId, Vec<OpenReplica>>,
+    closed: BTreeSet<(NodeId, RegionId)>,
+    /// The replicas that can vote again, although they are not open.
+    idle: BTreeSet<ReplicaId>,
+    traces: Traces,
+}
+
+impl Survey {
+    /// Of a node in `without`, only the open replicas count.
+    pub fn new(inventories: BTreeMap<NodeId, Inventory>, without: &BTreeSet<NodeId>) -> Survey {
+        let mut survey = Survey {
+            stores: BTreeMap::new(),
+            open: BTreeMap::new(),
+            closed: BTreeSet::new(),
+            idle: BTreeSet::new(),
+            traces: Traces::default(),
+        };
+        for (node, inventory) in inventories {
+            survey.stores.insert(node, inventory.first);
+            survey.traces.merge(&inventory.traces);
+            for replica in inventory.open {
+                survey.open.entry(replica.status.region).or_default().push(replica);
+            }
+            if !without.contains(&node) {
+                survey.closed.extend(inventory.closed.values().map(|region| (node, *region)));
+                survey.idle.extend(inventory.closed.into_keys().chain(inventory.recovering));
+            }
+        }
+        survey
+    }
+
+    /// The intact replica with the newest log. If all are damaged, the newest of those.
+    pub fn best(&self, region: RegionId) -> Option<&OpenReplica> {
+        self.with_entries(region).max_by_key(|one| (one.status.damaged.is_none(), one.last))
+    }
+
+    /// Whether the voters in the newest log can still elect a leader.
+    pub fn has_majority(&self, region: RegionId) -> bool {
+        let is_majority = |voters: &BTreeSet<ReplicaId>| self.is_majority(region, voters.iter());
+        self.newest(region).is_some_and(|newest| newest.status.voters.iter().all(is_majority))
+    }
+
+    pub fn replicas_of(&self, table: TableId) -> impl Iterator<Item = &ReplicaStatus> {
+        self.open.values().flatten().map(|one| &one.status).filter(move |status| status.region.table() == table)
+    }
+
+    /// Whether the replica was placed after the survey, on a node that has answered.
+    pub fn is_new(&self, replica: ReplicaId, node: NodeId) -> bool {
+        let is_known = self.idle.contains(&replica) || self.traces.lost.contains(&replica);
+        self.stores.get(&node).is_some_and(|first| *first <= replica) && !is_known
+    }
+
+    /// The closed replicas of the regions that may have lost their majority.
+    pub fn worth_opening(&self, tables: &[TableDef]) -> Vec<(NodeId, RegionId)> {
+        let is_meta_intact = self.has_majority(RegionId::META);
+        let defs = regions_of(tables);
+        let is_in_doubt = |region: &RegionId| match defs.get(region) {
+            Some(def) if is_meta_intact => self.fate(*region, Some(def)) != Fate::Intact,
+            _ => !is_meta_intact && !self.has_majority(*region),
+        };
+        self.closed.iter().copied().filter(|(_, region)| is_in_doubt(region)).collect()
+    }
+
+    /// `tables` is the catalog. If meta has lost its majority, it may lack the newest changes.
+    pub fn findings(&self, tables: &[TableDef], starts_empty: bool) -> Findings {
+        let defs = regions_of(tables);
+        let mut findings =
+            Findings { stores: self.stores.clone(), idle: self.idle.clone(), starts_empty, ..Findings::default() };
+        if self.has_majority(RegionId::META) {
+            let all = defs.iter().map(|(id, def)| (*id, self.found(*id, Some(def))));
+            findings.regions = all.filter(|(_, found)| found.fate != Fate::Intact).collect();
+            return findings;
+        }
+
+        findings.regions = self.open.keys().map(|id| (*id, self.found(*id, None))).collect();
+        findings.traces = self.traces.clone();
+        let is_news = |found: &TableDef| {
+            tables.iter().all(|known| known.id != found.id || known.schema.version < found.schema.version)
+        };
+        findings.traces.tables.retain(|_, found| is_news(found));
+        findings.traces.origins.retain(|id, _| tables.iter().all(|known| known.id != *id));
+        findings
+    }
+
+    /// `def` is the region in a catalog that has lost nothing.
+    pub fn fate(&self, region: RegionId, def: Option<&RegionDef>) -> Fate {
+        // A replica that has left its group may still be open, while all members are closed.
+        let is_idle = |def: &RegionDef| {
+            self.with_entries(region).all(|one| !def.replicas.contains_key(&one.status.replica))
+                && 2 * def.replicas.keys().filter(|id| self.idle.contains(id)).count() > def.replicas.len()
+        };
+        match self.best(region) {
+            _ if self.has_majority(region) || def.is_some_and(is_idle) => Fate::Intact,
+            Some(best) => Fate::Survivor(best.status.replica),
+            None => Fate::Lost,
+        }
+    }
+
+    fn found(&self, region: RegionId, def: Option<&RegionDef>) -> FoundRegion {
+        let open = self.open.get(&region).into_iter().flatten();
+        let mut found = FoundRegion {
+            fate: self.fate(region, def),
+            replicas: open.clone().map(|one| (one.status.replica, one.status.node)).collect(),
+            schema_version: self.best(region).map_or(0, |best| best.status.schema_version),
+            may_have_rows: open.clone().any(|one| one.status.sequence > Sequence(0) || one.last > one.status.applied),
+            voters: Vec::new(),
+        };
+        if let Some(newest) = self.newest(region) {
+            found.voters.clone_from(&newest.status.voters);
+            found.replicas.extend(&newest.status.members);
+        }
+        found
+    }
+
+    fn newest(&self, region: RegionId) -> Option<&OpenReplica> {
+        self.with_entries(region).max_by_key(|one| one.last)
+    }
+
+    fn with_entries(&self, region: RegionId) -> impl Iterator<Item = &OpenReplica> {
+        self.open.get(&region).into_iter().flatten().filter(|one| one.last.is_some() && !one.status.voters.is_empty())
+    }
+
+    fn is_majority<'a>(&self, region: RegionId, voters: impl ExactSizeIterator<Item = &'a ReplicaId>) -> bool {
+        let open = self.open.get(&region).map_or(&[][..], Vec::as_slice);
+        let count = voters.len();
+        2 * voters.filter(|id| self.idle.contains(id) || open.iter().any(|one| one.status.replica == **id)).count()
+            > count
+    }
+}
+
+fn regions_of(tables: &[TableDef]) -> BTreeMap<RegionId, &RegionDef> {
+    tables.iter().flat_map(|table| &table.regions).map(|def| (def.id, def)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::LogId;
+
+    const REGION: RegionId = RegionId::META;
+
+    /// Replica n is on node n.
+    fn open(id: u64, voters: &[&[u64]], last: u64) -> (NodeId, Inventory) {
+        let status = ReplicaStatus {
+            region: REGION,
+            replica: ReplicaId(id),
+            node: NodeId(id),
+            voters: voters.iter().map(|set| set.iter().copied().map(ReplicaId).collect()).collect(),
+            ..ReplicaStatus::default()
+        };
+        let open = vec![OpenReplica { status, last: Some(LogId { term: 1, index: last }) }];
+        (NodeId(id), Inventory { open, ..Inventory::default() })
+    }
+
+    fn fate<const N: usize>(inventories: [(NodeId, Inventory); N]) -> Fate {
+        Survey::new(inventories.into(), &BTreeSet::new()).fate(REGION, None)
+    }
+
+    #[test]
+    fn the_newest_membership_decides_whether_a_majority_is_left() {
+        let (old, new): (&[u64], &[u64]) = (&[1, 3, 4], &[1, 2, 4]);
+        assert_eq!(fate([open(3, &[old], 5), open(4, &[old], 6)]), Fate::Intact);
+        assert_eq!(fate([open(3, &[old], 5), open(4, &[old, new], 6)]), Fate::Survivor(ReplicaId(4)));
+        assert_eq!(fate([(NodeId(3), Inventory::default())]), Fate::Lost);
+    }
+
+    #[test]
+    fn a_learner_can_survive_and_an_intact_replica_beats_a_newer_one() {
+        let voters: &[u64] = &[1, 2, 3];
+        assert_eq!(fate([open(3, &[voters], 5), open(4, &[voters], 9)]), Fate::Survivor(ReplicaId(4)));
+        let mut damaged = open(4, &[voters], 9);
+        damaged.1.open[0].status.damaged = Some("file".into());
+        assert_eq!(fate([open(3, &[voters], 5), damaged]), Fate::Survivor(ReplicaId(3)));
+    }
+
+    #[test]
+    fn a_closed_replica_counts_unless_its_node_is_named() {
+        let closed = (NodeId(2), Inventory { closed: [(ReplicaId(2), REGION)].into(), ..Inventory::default() });
+        let inventories = BTreeMap::from([closed, open(3, &[&[1, 2, 3]], 5)]);
+        assert!(Survey::new(inventories.clone(), &[NodeId(1)].into()).has_majority(REGION));
+        assert!(!Survey::new(inventories, &[NodeId(1), NodeId(2)].into()).has_majority(REGION));
+    }
+}

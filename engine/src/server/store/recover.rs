@@ -1,0 +1,88 @@
+//! Handles the requests of `ADMIN RECOVER`. None of them needs a leader.
+
+use std::time::Duration;
+
+use super::{Replica, State, Store};
+use crate::catalog::{ClusterChange, Findings, Traces};
+use crate::error::{Error, Result};
+use crate::meta::Command;
+use crate::protocol::inventory::{Inventory, OpenReplica};
+use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::protocol::{Request, Response};
+use crate::types::{LogId, NodeId, RegionId, ReplicaId, SessionId};
+
+impl Store {
+    pub(in crate::server) async fn inventory(&self) -> Result<Inventory> {
+        // In one step, so that a replica that is being reopened is on one of the lists.
+        let (open, mut inventory) = {
+            let replicas = self.replicas();
+            let lost = replicas.watch_lost().borrow().clone();
+            let mut closed = replicas.closed();
+            closed.retain(|replica, _| !lost.contains(replica));
+            let (first, recovering) = (self.identity.first, replicas.recovering());
+            let traces = Traces { lost, ..Traces::default() };
+            (replicas.open(), Inventory { first, open: Vec::new(), closed, recovering, traces })
+        };
+        for replica in open {
+            let mut status = self.status_of(&replica);
+            match replica.add_traces(&mut inventory.traces).await {
+                Err(Error::Damaged { file, .. }) => status.damaged = Some(file),
+                other => other?,
+            }
+            inventory.open.push(OpenReplica { status, last: replica.group.last_entry() });
+        }
+        Ok(inventory)
+    }
+
+    pub(in crate::server) fn last_entry(&self, replica: ReplicaId) -> Result<LogId> {
+        Ok(self.replica(replica)?.group.last_entry().unwrap_or_default())
+    }
+
+    /// Makes a replica of a table or view the only voter of its region.
+    pub(in crate::server) async fn recover(&self, id: ReplicaId) -> Result<()> {
+        let replica = self.replica(id)?;
+        let mut traces = Traces::default();
+        replica.add_traces(&mut traces).await?;
+        let first = match &replica.state {
+            State::Region(region) => region.first_entries(&traces.feeders.into_keys().collect()),
+            State::Meta(_) => Vec::new(),
+        };
+        replica.group.become_sole_voter(self.identity.node, first).await
+    }
+
+    /// Makes a replica of meta the only voter. It applies the findings before any statement, which could reuse a lost id.
+    pub(in crate::server) async fn recover_meta(&self, id: ReplicaId, findings: Box<Findings>) -> Result<()> {
+        let command =
+            Command::ChangeCluster { change: ClusterChange::Reconcile { findings }, request: (SessionId(0), 0) };
+        let first = vec![command.at(self.clock.now()).encode()];
+        self.replica(id)?.group.become_sole_voter(self.identity.node, first).await
+    }
+
+    /// Purges the first entry of a replica that has flushed it. A new peer then gets a snapshot, and replays nothing.
+    pub(in crate::server) async fn purge_first_entry(&self, id: ReplicaId) -> Result<()> {
+        self.replica(id)?.group.purge(0).await.map(drop)
+    }
+
+    /// The tables that this node's replica of meta has applied.
+    pub(in crate::server) fn local_tables(&self) -> Result<MetaAnswer> {
+        let tables = match &self.of_region(RegionId::META)?.state {
+            State::Meta(meta) => meta.inspect(&MetaRequest::Tables),
+            State::Region(_) => None,
+        };
+        tables.ok_or(Error::RegionNotFound { region: RegionId::META })
+    }
+
+    pub(in crate::server) async fn relay_status(&self, node: NodeId, within: Duration) -> Result<Response> {
+        let answer = self.context.router.call(node, Request::Status { region: None }, within / 2).await;
+        Ok(answer.unwrap_or(Response::Status(Vec::new())))
+    }
+}
+
+impl Replica {
+    async fn add_traces(&self, traces: &mut Traces) -> Result<()> {
+        let State::Region(region) = &self.state else { return Ok(()) };
+        let applied = region.status().applied;
+        region.add_traces(traces);
+        self.group.commands_after(applied, |entry| region.add_traces_of(entry, traces)).await
+    }
+}

@@ -1,0 +1,62 @@
+//! Finds the committed entries that a recovery loses, and releases the group from them.
+
+use engine::types::{LogId, NodeId, RegionId, ReplicaId};
+
+use super::{RaftOracle, Replica};
+
+/// The committed entries that the survivor of a region lacks.
+#[derive(Clone, Debug)]
+pub(crate) struct Loss {
+    pub region: RegionId,
+    /// The first of them.
+    pub first: LogId,
+    /// The replicas that had stored it. Their disks may be gone.
+    pub holders: Vec<(NodeId, ReplicaId)>,
+}
+
+impl RaftOracle {
+    /// An operator gives up all replicas of the region but `survivor`. None: it has every committed entry.
+    pub(crate) fn accept_loss(&mut self, node: NodeId, region: RegionId, survivor: ReplicaId) -> Option<Loss> {
+        let key = *self.group_of.get(&survivor)?;
+        let is_empty = self.replica(node, survivor).log.is_empty() && self.replicas[&survivor].flushed.is_none();
+        let group = self.groups.entry(key).or_default();
+        let mut committed = group.committed.iter().map(|(index, term)| LogId { term: *term, index: *index });
+        let first = committed.find(|entry| !self.replicas[&survivor].has_stored(*entry));
+        if is_empty {
+            // The group begins again, at any term.
+            *group = Default::default();
+        }
+
+        // A crash may undo this recovery before its term is durable. The next one then uses the same term.
+        let after = group.committed.keys().next_back().map_or(0, |index| index + 1);
+        group.entries.split_off(&(first.map_or(after, |first| first.index), 0));
+
+        let mut holders = Vec::new();
+        for (id, replica) in &mut self.replicas {
+            if *id != survivor && self.group_of.get(id) == Some(&key) {
+                if !replica.is_lost && first.is_some_and(|first| replica.has_stored(first)) {
+                    holders.push((replica.node, *id));
+                }
+                replica.is_given_up = true;
+            }
+        }
+        let first = first?;
+        group.committed.split_off(&first.index);
+        Some(Loss { region, first, holders })
+    }
+
+    /// Whether the replica has stored the last entry that its group has committed.
+    pub(crate) fn has_all_committed(&self, id: ReplicaId) -> bool {
+        let last = self.group_of.get(&id).and_then(|key| self.groups.get(key)?.committed.last_key_value());
+        let last = last.map(|(index, term)| LogId { term: *term, index: *index });
+        self.replicas.get(&id).zip(last).is_some_and(|(replica, last)| replica.has_stored(last))
+    }
+}
+
+impl Replica {
+    fn has_stored(&self, entry: LogId) -> bool {
+        let is_in_log = self.log.get(&entry.index).is_some_and(|stored| stored.term == entry.term);
+        let has_survived = !self.unsure || self.durable.is_some_and(|durable| durable.index >= entry.index);
+        is_in_log && has_survived || self.flushed.max(self.purged).is_some_and(|upto| upto.index >= entry.index)
+    }
+}

@@ -1,0 +1,120 @@
+//! Follows a loss that an operator has accepted. The model and the oracles return to the last entry that the survivor has.
+//!
+//! The raft oracle knows that entry from the survivor's own log. The engine only says which replica takes over.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use engine::event::Event;
+use engine::meta::{Entry, MetaState};
+use engine::types::{NodeId, RegionId, ReplicaId, Sequence};
+
+use super::State;
+use crate::oracle::placement::Placement;
+use crate::oracle::{Loss, Notice, Oracle};
+
+#[derive(Default)]
+pub(super) struct Losses {
+    /// For each region, the events that have built its model, each with the index of its entry.
+    logs: BTreeMap<RegionId, Vec<(u64, Event)>>,
+    /// When each of those entries was applied.
+    times: BTreeMap<(RegionId, u64), Duration>,
+    accepted: Vec<Loss>,
+    /// Meta has lost entries, and has not yet applied the one that makes it agree with the regions.
+    pub is_reconciling: bool,
+}
+
+impl Losses {
+    /// Keeps the events of the first replica that applies an entry.
+    pub(super) fn record(&mut self, at: Duration, event: &Event) {
+        let (Event::Applied { region, .. } | Event::ViewWritten { region, .. } | Event::ViewFailed { region, .. }) =
+            event
+        else {
+            return;
+        };
+        let log = self.logs.entry(*region).or_default();
+        let last = log.last().map(|(index, _)| *index);
+        let index = match event {
+            Event::Applied { log_id, .. } | Event::ViewWritten { log_id, .. } => log_id.index,
+            _ => last.unwrap_or_default(),
+        };
+        let mut same_entry = log.iter().rev().take_while(|(of, _)| *of == index);
+        if last <= Some(index) && !same_entry.any(|(_, known)| known.name() == event.name()) {
+            log.push((index, event.clone()));
+            self.times.insert((*region, index), at);
+        }
+    }
+}
+
+impl State {
+    /// The recoveries that have lost committed entries since the last call.
+    pub(in crate::run) fn take_losses(&mut self) -> Vec<Loss> {
+        std::mem::take(&mut self.losses.accepted)
+    }
+
+    /// `survivor` is about to become the only voter of `region`.
+    pub(super) fn accept_loss(&mut self, at: Duration, node: NodeId, region: RegionId, survivor: ReplicaId) {
+        self.places.leaders.remove(&region);
+        if !self.knows_history {
+            return;
+        }
+        self.views.note_recovery(region.table());
+        let Some(loss) = self.checkers.raft.accept_loss(node, region, survivor) else { return };
+        let first = loss.first.index;
+        self.logbook.note(at, node.0, "fault", &format!("region {region} loses its entries from {} on", loss.first));
+        self.losses.accepted.push(loss);
+
+        let mut log = self.losses.logs.remove(&region).unwrap_or_default();
+        let lost = log.split_off(log.partition_point(|(index, _)| *index < first));
+        match log.last() {
+            Some((index, _)) => self.progress.applied.insert(region, *index),
+            None => self.progress.applied.remove(&region),
+        };
+        if region == RegionId::META {
+            self.rewind_catalog(at, &log);
+        } else {
+            self.rewind_rows(region, &log);
+        }
+
+        if let (Some(journal), Some((index, _))) = (&mut self.journal, lost.first()) {
+            journal.rewind(region, first, self.losses.times[&(region, *index)]);
+        }
+
+        // Each oracle forgets the rest itself.
+        let sequence = self.model.region(region).map_or(Sequence(0), |model| model.sequence());
+        let lost = Vec::from_iter(lost.into_iter().map(|(_, event)| event));
+        let rewind = crate::oracle::Rewind { region, first, sequence, lost: &lost };
+        let violations = self.check_notice(at, Notice::EntriesLost(&rewind));
+        violations.into_iter().for_each(|violation| self.fail(at, violation));
+        self.losses.logs.insert(region, log);
+        self.forget_goals();
+    }
+
+    fn rewind_catalog(&mut self, at: Duration, log: &[(u64, Event)]) {
+        let (mut meta, mut placement) = (MetaState::new(), Placement::default());
+        for (_, event) in log {
+            let Event::Applied { command, .. } = event else { continue };
+            let Ok(entry) = Entry::decode(command) else { continue };
+            let command = entry.command.clone();
+            let outcome = meta.apply_entry(entry);
+            // Each of these entries was checked when it was new.
+            let _ = placement.on_notice(at, Notice::MetaApplied(&command, &outcome, &meta));
+        }
+        self.views.rewind_catalog(&self.model, &meta);
+        self.checkers.placement = placement;
+        self.meta = meta;
+        self.losses.is_reconciling = true;
+        self.moved();
+    }
+
+    fn rewind_rows(&mut self, region: RegionId, log: &[(u64, Event)]) {
+        self.model.forget(region);
+        log.iter().for_each(|(_, event)| self.model.on_event(event));
+
+        let table = region.table();
+        let views = self.model.tables().filter(|view| view.view.is_some() && (view.id == table || view.reads(table)));
+        let doomed = Vec::from_iter(views.map(|view| view.id));
+        self.views.doom(&doomed);
+        self.fills.rewind(&self.model, region, &doomed, log.iter().map(|(_, event)| event));
+    }
+}

@@ -1,0 +1,87 @@
+//! Demands that the engine's scrub removes latent damage. It runs at the calm, before any probe reads the files.
+//!
+//! * Within `scrub_period_ms` and the time to read its files, each damaged node completes a pass.
+//! * After the time for a repair, its disk passes the check of `disk_images` with no file excused.
+//!
+//! Does not check: a period above [`PERIOD_MAX`], or an SST of which no peer has an intact copy.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use engine::types::NodeId;
+
+use super::calm::recovery_time;
+use super::cluster::Cluster;
+use super::hub::{Hub, now};
+use super::inject::{Injector, replica_of};
+use crate::disk::Class;
+use crate::oracle::{SCRUB, Violation, images};
+use crate::outcome::account::{Demand, Skip};
+
+/// A run does not wait for a longer period.
+const PERIOD_MAX: Duration = Duration::from_secs(600);
+
+const POLL: Duration = Duration::from_millis(500);
+
+pub(super) async fn check(cluster: &Cluster, hub: &Hub, injector: &Injector) {
+    let options = cluster.full_options();
+    let period = Duration::from_millis(options.scrub_period_ms);
+    let mut nodes = cluster.members();
+    nodes.retain(|node| cluster.is_up(*node) && !cluster.disk(*node).rotten().is_empty());
+    if period.is_zero() || period > PERIOD_MAX || nodes.is_empty() || cluster.real().is_some() {
+        return;
+    }
+    if cluster.ids().into_iter().any(|node| cluster.disk(node).effects().lies > 0) {
+        return hub.account(&Demand::oracle(SCRUB), Err(Skip::BeyondRepair));
+    }
+
+    let since = now();
+    for node in nodes {
+        let disk = cluster.disk(node);
+        let reading = Duration::from_millis((1_000 * disk.used()).checked_div(options.scrub_bytes_per_s).unwrap_or(0));
+        // The pass in flight ends first. A pass also waits for the repair of the log, and for its disk.
+        let bound = period + 2 * (reading + Duration::from_millis(options.rpc_timeout_ms)) + slow_reads(cluster, node);
+        while hub.state().last_scrub(node) < Some(since) {
+            if now() > since + bound {
+                let late = format!("{node} has completed no pass within {bound:?}, and its period is {period:?}");
+                return hub.fail(violation(vec![late]));
+            }
+            madsim::time::sleep(POLL).await;
+        }
+
+        let deadline = now() + recovery_time(cluster);
+        loop {
+            let image = disk.power_failure_image();
+            let promises = hub.state().images.promises(node);
+            let excused = without_a_copy(cluster, hub, injector, node);
+            match images::check(node, image.mount(), &excused, &options, &promises).await {
+                Ok(()) => break hub.account(&Demand::oracle(SCRUB), Ok(())),
+                Err(found) if now() > deadline => {
+                    return hub.fail(violation([vec![found.signature], found.evidence].concat()));
+                }
+                Err(_) => madsim::time::sleep(4 * POLL).await,
+            }
+        }
+    }
+}
+
+/// The time that the node's disk may take to open and read each file, in two passes.
+fn slow_reads(cluster: &Cluster, node: NodeId) -> Duration {
+    let calls = 2 * 4 * cluster.disk(node).files().len() as u32;
+    calls * cluster.disk(node).options().sync_max
+}
+
+/// The node's damaged SSTs whose region has no other intact replica.
+fn without_a_copy(cluster: &Cluster, hub: &Hub, injector: &Injector, node: NodeId) -> BTreeSet<String> {
+    let mut files = cluster.disk(node).rotten();
+    files.retain(|path| {
+        let region = replica_of(path).and_then(|replica| hub.state().region_of(replica));
+        let replicas = region.map(|region| hub.state().replicas_of(region)).unwrap_or_default();
+        Class::of(path) == Class::Sst && !replicas.iter().any(|other| other.0 != node && injector.is_whole(other))
+    });
+    files
+}
+
+fn violation(evidence: Vec<String>) -> Violation {
+    Violation { oracle: images::NAME, signature: "latent damage outlasts a period of the scrub".to_string(), evidence }
+}
