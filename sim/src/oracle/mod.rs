@@ -181,6 +181,7 @@ pub enum Notice<'a> {
     /// An entry of meta was applied for the first time: its command, its outcome and the new catalog.
     MetaApplied(&'a Command, &'a Outcome, &'a MetaState),
     /// A recovery has lost committed entries. The model has forgotten them.
+    #[non_exhaustive]
     EntriesLost(&'a Rewind<'a>),
 }
 
