@@ -104,7 +104,11 @@ impl Finale {
 
     fn replica(&self, node: NodeId, replica: ReplicaId) -> Replica {
         let disk = self.cluster.disk(node);
-        let is_gone = self.injector.is_erased(node, replica);
+        let has_reopened = {
+            let state = self.hub.state();
+            state.copies().catalogs.contains(&(node, replica)) && !state.is_lost(node, replica)
+        };
+        let is_gone = self.injector.is_erased(node, replica) && !has_reopened;
         let folder = format!("replicas/{}", replica.0);
         // A replica that was created without this node has no folder yet.
         let has_damage = !disk.is_sound(&folder) && !disk.durable_list(&folder).is_empty();
