@@ -1,6 +1,6 @@
 //! `WAIT FOR`; `SHOW JOBS`, and `sys.fills` with the same rows: what goes on behind a CREATE that was answered already.
 //!
-//! What a row says comes from logs, of meta and of the regions, so it is the same whoever leads. Only what a job waits
+//! The rows come from the logs of meta and of the regions, so they are the same under any leader. Only what a job waits
 //! for comes from meta's view of health.
 
 use std::sync::Arc;
