@@ -15,6 +15,8 @@ impl Store {
     pub(in crate::server) async fn inventory(&self) -> Result<Inventory> {
         // In one step, so that a replica that is being reopened is on one of the lists.
         let (open, mut inventory) = {
+            // A lost leader of meta may have asked for replicas that are still being created or dropped.
+            let _changing = self.changing.lock().await;
             let replicas = self.replicas();
             let lost = replicas.watch_lost().borrow().clone();
             let mut closed = replicas.closed();
