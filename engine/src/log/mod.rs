@@ -21,6 +21,7 @@
 mod index;
 mod record;
 mod replay;
+mod restore;
 mod scrub;
 mod segment;
 #[cfg(test)]
@@ -341,13 +342,15 @@ impl ReplicaLog {
     /// Copies the replica's entries to the end of the log, if they total at most `max_bytes`. This frees the old
     /// segments of a replica that can neither apply nor purge them.
     pub async fn write_again(&self, max_bytes: u64) -> Result<()> {
-        let busy = || Error::Busy {
-            what: format!("the log of replica {} has changed, or is too long to rewrite", self.replica),
-        };
         if self.log.shared.core().index.bytes(self.replica) > max_bytes {
-            return Err(busy());
+            return Err(Error::Busy { what: format!("the log of replica {} is too long to rewrite", self.replica) });
         }
-        let entries = self.read(0..u64::MAX, max_bytes).await?;
+        self.rewrite(self.read(0..u64::MAX, max_bytes).await?).await
+    }
+
+    /// Appends copies of `entries`, which must be all entries of the replica.
+    async fn rewrite(&self, entries: Vec<Entry>) -> Result<()> {
+        let busy = || Error::Busy { what: format!("the log of replica {} has changed", self.replica) };
         let checked: Vec<(Entry, u32)> =
             entries.into_iter().map(|entry| (entry.clone(), crc32fast::hash(&entry.payload))).collect();
         let mut is_done = true;

@@ -1,5 +1,6 @@
 //! All requests between nodes. Routes, connections and handlers carry a [`FullRequest`], so a new request is a variant here.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::inventory::Inventory;
@@ -7,7 +8,7 @@ use super::region::Absorb;
 use super::{Kind, Request, Response};
 use crate::catalog::Findings;
 use crate::error::{Error, Invalid, Result};
-use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId};
+use crate::types::{LogId, NodeId, ProcedureId, RegionId, ReplicaId};
 
 /// The successor of [`Request`], whose variants are frozen.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -47,6 +48,9 @@ pub enum FullRequest {
     /// Makes the replica send snapshots to new peers, if it has flushed. The answer is `Done`.
     #[non_exhaustive]
     PurgeFirstEntry(ReplicaId),
+    /// Reads one entry of the node's log, for a peer whose copy is damaged. The answer is [`FullResponse::LogEntry`].
+    #[non_exhaustive]
+    LogEntry { region: RegionId, entry: LogId },
 }
 
 /// The successor of [`Response`], whose variants are frozen.
@@ -60,6 +64,9 @@ pub enum FullResponse {
     /// The replicas of a node.
     #[non_exhaustive]
     Inventory(Box<Inventory>),
+    /// The payload of a log entry.
+    #[non_exhaustive]
+    LogEntry(Bytes),
 }
 
 impl FullResponse {
@@ -96,6 +103,7 @@ impl FullRequest {
             FullRequest::Gate { .. } => Kind::View,
             FullRequest::Retract { .. } => Kind::Absorb,
             FullRequest::ClusterHealth => Kind::Meta,
+            FullRequest::LogEntry { .. } => Kind::LentPiece,
         }
     }
 
@@ -114,6 +122,7 @@ impl FullRequest {
             FullRequest::StatusOf(_) => "status_of",
             FullRequest::Retract { .. } => "retract",
             FullRequest::ClusterHealth => "cluster_health",
+            FullRequest::LogEntry { .. } => "log_entry",
         }
     }
 

@@ -103,6 +103,11 @@ impl Replicas {
         self.serving.range((region, ReplicaId(0))..=(region, ReplicaId(u64::MAX))).map(|(_, id)| &self.states[id])
     }
 
+    /// The ids of [`Replicas::of_region`].
+    pub fn ids_of_region(&self, region: RegionId) -> Vec<ReplicaId> {
+        self.serving.range((region, ReplicaId(0))..=(region, ReplicaId(u64::MAX))).map(|(_, id)| *id).collect()
+    }
+
     /// The open replicas, in the order of their ids.
     pub fn open(&self) -> Vec<Arc<Replica>> {
         let ids: BTreeSet<&ReplicaId> = self.serving.iter().map(|(_, id)| id).collect();
