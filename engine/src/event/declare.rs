@@ -1,6 +1,6 @@
 //! The macro that turns the one list of events into their types and their schema.
 
-use crate::types::{LogId, RegionId, ReplicaId};
+use crate::types::{LogId, RegionId, ReplicaId, Sequence};
 
 /// An [`Event`](super::Event) or a [`LaterEvent`](super::LaterEvent), for code that treats all events alike.
 pub trait AnyEvent {
@@ -104,6 +104,9 @@ pub(super) fn shown(debug: &str, field: &dyn std::any::Any) -> String {
     }
     if let Some(text) = field.downcast_ref::<String>() {
         return text.clone();
+    }
+    if let Some(sequences) = field.downcast_ref::<Vec<(RegionId, Sequence)>>() {
+        return Vec::from_iter(sequences.iter().map(|(region, sequence)| format!("{region}@{sequence}"))).join(",");
     }
     debug.to_string()
 }

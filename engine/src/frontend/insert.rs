@@ -20,7 +20,7 @@ use crate::access::Role;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::{Evaluator, Insert, Source, invalid, suggest, to_column};
-use crate::types::{Column, Op, ROW_ID};
+use crate::types::{Column, Op, ROW_ID, ViewReads};
 
 impl Session {
     /// Inserts or replaces the rows of `batch`, with the default timeout. Returns their number.
@@ -115,13 +115,16 @@ impl Session {
         self.put(&table, rows, file, deadline).await
     }
 
-    pub(super) async fn insert_statement(&self, insert: &Insert, deadline: Deadline) -> Result<u64> {
+    pub(super) async fn insert_statement(&self, insert: &Insert, reads: ViewReads, deadline: Deadline) -> Result<u64> {
         let table = self.frontend().routes().table(&insert.table, deadline).await?;
         refuse_view(&table, "INSERT INTO")?;
         let all = || table.schema.visible_columns().map(|column| column.name.clone()).collect();
         let positions = positions(&insert.columns.clone().unwrap_or_else(all), &table)?;
         let columns = table.schema.columns();
-        let snapshot = self.frontend().snapshot();
+        let snapshot = match &insert.source {
+            Source::Values(_) => self.frontend().snapshot(),
+            Source::Query(query) => self.snapshot_for(query, None, reads, Duration::ZERO, deadline).await?,
+        };
         let mut given: Vec<Option<ArrayRef>> = vec![None; columns.len()];
         let rows = match &insert.source {
             Source::Values(values) => {

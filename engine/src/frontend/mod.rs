@@ -6,6 +6,7 @@
 //! 2. [`Routes::table`](route::Routes::table) finds its tables, in the cache or at meta.
 //! 3. DataFusion plans a query over [`RegionTable`](scan::RegionTable)s, and runs it on its own thread ([`running`]).
 //!    A scan skips the regions that cannot match, pushes columns and filters down, and reads each region at one sequence.
+//!    A consistent read gets those sequences first ([`cut`]).
 //! 4. A write casts its rows, adds defaults, and [splits](partition::split) them by region. The parts are sent
 //!    concurrently. Each has an id, so a resent part is applied once ([`OpenStatement`](session::OpenStatement)).
 //! 5. UPDATE and DELETE write a row only if it is unchanged since they read it. Otherwise they read it again ([`change`]).
@@ -24,6 +25,7 @@ mod check;
 mod checkpoint;
 mod checksum;
 mod cluster;
+mod cut;
 mod deadline;
 mod describe;
 mod file_checksum;
@@ -65,7 +67,9 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryPool};
 use seedbed_io::compute::Threads;
+use tokio::sync::Semaphore;
 
+pub(crate) use self::cut::Cutter;
 use self::deadline::Deadline;
 pub(crate) use self::full_disks::added_bytes;
 pub use self::parquet_file::parquet_reader;
@@ -84,7 +88,7 @@ use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::protocol::{Request, Response};
 use crate::rpc::router::Router;
 use crate::sql::Planner;
-use crate::types::NodeId;
+use crate::types::{NodeId, ViewReads};
 
 /// The result of a statement.
 #[derive(Clone, Debug, PartialEq)]
@@ -119,6 +123,10 @@ struct Shared {
     brokers: Option<Vec<String>>,
     users: UserCache,
     threads: Threads,
+    /// How a session reads views until it sets `view_reads`.
+    view_reads: ViewReads,
+    /// Limits the requests that wait for a cut. Each occupies a slot of its connection, which writes need too.
+    cut_slots: Semaphore,
 }
 
 impl Frontend {
@@ -136,7 +144,20 @@ impl Frontend {
         let users = UserCache::default();
         let planner = Planner::with_memory(usize::try_from(options.query_memory_bytes).unwrap_or(usize::MAX));
         let threads = running::threads();
-        Frontend { shared: Arc::new(Shared { routes, planner, clock, options, memory, brokers: None, users, threads }) }
+        let cut_slots = Semaphore::new((options.rpc_window / 4).clamp(1, u16::MAX.into()) as usize);
+        let view_reads = ViewReads::default();
+        let shared =
+            Shared { routes, planner, clock, options, memory, brokers: None, users, threads, view_reads, cut_slots };
+        Frontend { shared: Arc::new(shared) }
+    }
+
+    /// Sets how sessions read views until they set `view_reads`.
+    ///
+    /// # Panics
+    /// If the frontend has a clone or a session.
+    pub fn with_view_reads(mut self, view_reads: ViewReads) -> Frontend {
+        Arc::get_mut(&mut self.shared).expect("the frontend is new").view_reads = view_reads;
+        self
     }
 
     /// The bytes that running queries have reserved.

@@ -7,7 +7,6 @@ use super::route::mismatch;
 use super::{Frontend, Output, Session};
 use crate::catalog::{ClusterChange, CreateTable, TableDef, WrittenView};
 use crate::error::{Error, Result};
-use crate::protocol::Request;
 use crate::protocol::full::FullRequest;
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
 use crate::sql::redefine_view;
@@ -49,7 +48,7 @@ impl Frontend {
     pub(crate) async fn until_current(&self, view: &TableDef, within: Duration) -> Result<()> {
         let deadline = Deadline::after(within);
         self.flush_view(view.id, within).await?;
-        self.ask_regions(view, &|region| Request::Health { region }.into(), deadline.left()).await
+        self.require_rows(view, deadline).await
     }
 
     /// Sends a request to the leader of each region of `table`.

@@ -383,11 +383,25 @@ impl RegionScan {
     }
 
     async fn first_page(&self, region: &RegionDef) -> Result<ScanAnswer> {
+        let RegionTable { frontend, table, snapshot, deadline, .. } = &self.source;
+        if let Some(cut) = snapshot.cut() {
+            cut.check(region.id)?;
+        }
+
+        // Most errors of a view that heals pass with the next batch. After the grace, the statement starts again at a cut.
+        let options = frontend.options();
+        let heals = table.view.as_ref().is_some_and(|view| view.heals());
+        let grace =
+            if snapshot.can_restart() { Duration::from_millis(options.heartbeat_ms) } else { options.error_grace() };
+        let grace = Deadline::after(grace.min(deadline.renewed().left() / 2));
+        let mut backoff = options.pauses();
         loop {
-            let was_fixed = self.source.snapshot.upto(region.id).is_some();
+            let was_fixed = snapshot.upto(region.id).is_some();
             match self.page(region, None).await {
                 // The regions of a replaced view still serve the sequences that they have named.
-                Err(Error::RegionNotFound { .. }) if !was_fixed && self.source.snapshot.use_reserved(region.id) => {}
+                Err(Error::RegionNotFound { .. }) if !was_fixed && snapshot.use_reserved(region.id) => {}
+                Err(Error::Invalid { code: Invalid::ViewFailed, .. })
+                    if heals && !was_fixed && grace.pause(&mut backoff).await => {}
                 page => return page,
             }
         }

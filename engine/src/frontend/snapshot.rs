@@ -10,14 +10,18 @@
 //! [reserves](Snapshot::reserve_views) a sequence in each region of a view that it has not read yet.
 //!
 //! Different regions are read at different moments. A [stale read](super::scan) has its own moment for each scan.
+//! A consistent read has all its sequences from a [cut](super::cut).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use super::deadline::Deadline;
 use super::route::Routes;
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::Result;
+use crate::protocol::cut::Cut;
 use crate::task::try_join_all;
 use crate::types::{RegionId, Sequence, TableId, Timestamp};
 
@@ -26,6 +30,9 @@ use crate::types::{RegionId, Sequence, TableId, Timestamp};
 pub(super) struct Snapshot {
     now: Timestamp,
     is_kept: bool,
+    cut: Option<Arc<Cut>>,
+    /// Rows have reached the client.
+    is_streaming: AtomicBool,
     regions: Mutex<BTreeMap<RegionId, Reading>>,
     /// The table that each name in its queries refers to.
     tables: Mutex<BTreeMap<String, TableId>>,
@@ -49,21 +56,34 @@ struct Reading {
 impl Snapshot {
     /// The snapshot of a statement that begins now.
     pub fn new(now: Timestamp) -> Snapshot {
-        Snapshot { now, is_kept: false, regions: Mutex::default(), tables: Mutex::default() }
+        Snapshot {
+            now,
+            is_kept: false,
+            cut: None,
+            is_streaming: AtomicBool::new(false),
+            regions: Mutex::default(),
+            tables: Mutex::default(),
+        }
+    }
+
+    /// The snapshot of a statement that reads at `cut`.
+    pub fn at(now: Timestamp, cut: Arc<Cut>) -> Snapshot {
+        let fixed = Snapshot::as_of(now, cut.sequences.clone());
+        Snapshot { is_kept: false, cut: Some(cut), ..fixed }
     }
 
     /// A snapshot that is fixed at these sequences.
     pub fn as_of(now: Timestamp, upto: BTreeMap<RegionId, Sequence>) -> Snapshot {
         let reading = |(region, upto)| (region, Reading { upto: Some(upto), ..Reading::default() });
         let regions = Mutex::new(upto.into_iter().map(reading).collect());
-        Snapshot { now, is_kept: true, regions, tables: Mutex::default() }
+        Snapshot { is_kept: true, regions, ..Snapshot::new(now) }
     }
 
     /// A copy that cannot restart. Reading it fails if its versions were dropped.
     pub fn kept(&self) -> Snapshot {
         let known = self.regions().iter().filter_map(|(region, reading)| Some((*region, reading.upto?))).collect();
         let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Snapshot { tables: Mutex::new(tables), ..Snapshot::as_of(self.now, known) }
+        Snapshot { tables: Mutex::new(tables), cut: self.cut.clone(), ..Snapshot::as_of(self.now, known) }
     }
 
     /// Binds `name` to `table`. Returns false if a kept snapshot has bound it to another table.
@@ -81,6 +101,26 @@ impl Snapshot {
     /// Whether the snapshot is fixed, and cannot restart.
     pub fn is_kept(&self) -> bool {
         self.is_kept
+    }
+
+    /// The cut at which it reads, if any.
+    pub fn cut(&self) -> Option<&Cut> {
+        self.cut.as_deref()
+    }
+
+    /// The staleness of its scans, in a session that allows `staleness`. A cut has used that up.
+    pub fn staleness(&self, staleness: Duration) -> Duration {
+        if self.cut.is_some() { Duration::ZERO } else { staleness }
+    }
+
+    /// Notes that rows go to the client, so that the statement can no longer start again.
+    pub fn start_streaming(&self) {
+        self.is_streaming.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the statement can start again without its client noticing.
+    pub fn can_restart(&self) -> bool {
+        !self.is_kept && !self.is_streaming.load(Ordering::Relaxed)
     }
 
     /// A scan of a `region` of `table` was planned.
@@ -146,12 +186,13 @@ impl Snapshot {
         self.regions().get(&region).is_some_and(|reading| reading.scans > 0 && reading.upto < Some(oldest))
     }
 
-    /// Forgets the sequences, so that the statement can restart. Returns false if the snapshot is kept.
+    /// Forgets the sequences, so that the statement can restart. Returns false if the snapshot is kept or has a cut.
     pub fn try_begin_anew(&self) -> bool {
-        if !self.is_kept {
+        let is_free = !self.is_kept && self.cut.is_none();
+        if is_free {
             self.regions().clear();
         }
-        !self.is_kept
+        is_free
     }
 
     fn regions(&self) -> MutexGuard<'_, BTreeMap<RegionId, Reading>> {

@@ -206,14 +206,10 @@ impl Frontend {
 
     /// Fails if a successor cannot take over until its data is corrected.
     async fn check_successor(&self, successor: &ViewStatus, deadline: Deadline) -> Result<()> {
-        if successor.state != "ready"
-            || successor.is_paused
-            || self.check_health(&successor.view, deadline).await.is_ok()
-        {
+        if successor.state != "ready" || successor.is_paused {
             return Ok(());
         }
-        // The error may pass with the next batch.
-        match self.until_current(&successor.view, deadline.left()).await {
+        match self.check_health(&successor.view, deadline).await {
             Err(Error::Invalid { code: code @ Invalid::ViewFailed, message }) => {
                 Err(Error::invalid(code, format!("the successor of {message}")))
             }
@@ -221,13 +217,29 @@ impl Frontend {
         }
     }
 
-    /// Returns the error of the first region that has one. Only a view that heals has errors for long.
+    /// Fails if a view that heals lacks rows. Only such a view has errors for long.
     async fn check_health(&self, view: &TableDef, deadline: Deadline) -> Result<()> {
-        let regions = view.regions.iter().filter(|_| view.view.as_ref().is_some_and(|view| view.heals()));
-        let asked = regions.map(|region| async move {
+        match view.view.as_ref().is_some_and(|view| view.heals()) {
+            true => Box::pin(self.require_rows(view, deadline)).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if the view lacks rows, both now and at a cut. An error may come from a state that its tables never had.
+    pub(super) async fn require_rows(&self, view: &TableDef, deadline: Deadline) -> Result<()> {
+        let asked = view.regions.iter().map(|region| async move {
             self.routes().region(region, &Request::Health { region: region.id }, deadline).await.result.map(drop)
         });
-        join_all(asked).await.into_iter().collect()
+        let err = match join_all(asked).await.into_iter().collect() {
+            Err(err @ Error::Invalid { code: Invalid::ViewFailed, .. }) => err,
+            other => return other,
+        };
+        match self.take_cut([view.id].into(), &view.name, deadline).await {
+            Ok(cut) => view.regions.iter().try_for_each(|region| cut.check(region.id)),
+            // A paused view keeps its error.
+            Err(Error::Invalid { code: Invalid::ViewNotReady, .. }) => Err(err),
+            Err(other) => Err(other),
+        }
     }
 
     /// What meta would be asked to create.
@@ -397,11 +409,24 @@ impl Frontend {
 fn ready_view<'a>(views: &'a [ViewStatus], name: &str) -> Result<Option<&'a ViewStatus>> {
     let unknown = || Error::invalid(Invalid::UnknownTable, format!("there is no materialized view {name:?}"));
     let view = views.iter().find(|status| status.view.name == name).ok_or_else(unknown)?;
-    if let Some(reason) = view.failed.as_ref().filter(|_| view.state != "ready") {
-        let message = format!("materialized view {name} has failed: {reason}; REFILL or DROP it");
-        return Err(Error::invalid(Invalid::ViewFailed, message));
+    match require_ready(view) {
+        Err(Error::Invalid { code: Invalid::ViewNotReady, .. }) => Ok(None),
+        ready => ready.map(|()| Some(view)),
     }
-    Ok((view.state == "ready").then_some(view))
+}
+
+/// Fails if the view is being filled, or has failed.
+pub(super) fn require_ready(status: &ViewStatus) -> Result<()> {
+    let name = &status.view.name;
+    let (code, what) = match &status.failed {
+        _ if status.state == "ready" => return Ok(()),
+        Some(reason) => (Invalid::ViewFailed, format!("has failed: {reason}; REFILL or DROP it")),
+        None => (
+            Invalid::ViewNotReady,
+            format!("is still being filled; WAIT FOR MATERIALIZED VIEW {name}, or see SHOW JOBS"),
+        ),
+    };
+    Err(Error::invalid(code, format!("materialized view {name} {what}")))
 }
 
 /// A view has only the rows that its query gives, and a source only those of its topic.

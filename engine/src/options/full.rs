@@ -1,14 +1,15 @@
 //! The successor of [`Options`], whose fields are frozen.
 
-use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::{Deref, DerefMut};
 
-use serde::de::{Deserializer, Error as _};
+use serde::de::{Deserializer, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::Options;
 use crate::error::{Error, Invalid};
+use crate::types::ViewReads;
 
 /// A year.
 const SCRUB_PERIOD_MS_MAX: u64 = 365 * 24 * 3_600_000;
@@ -30,6 +31,9 @@ pub struct FullOptions {
     /// The rate at which the scrub reads. 0: no limit.
     #[serde(default = "scrub_bytes_per_s")]
     pub scrub_bytes_per_s: u64,
+    /// How a session reads views until it sets `view_reads`: `"latest"` or `"consistent"`.
+    #[serde(default)]
+    pub view_reads: ViewReads,
 }
 
 fn scrub_period_ms() -> u64 {
@@ -57,6 +61,7 @@ impl From<Options> for FullOptions {
             view_switch_ms: view_switch_ms(),
             scrub_period_ms: scrub_period_ms(),
             scrub_bytes_per_s: scrub_bytes_per_s(),
+            view_reads: ViewReads::default(),
         }
     }
 }
@@ -92,16 +97,35 @@ impl FullOptions {
     /// Reads the options of a file, for `#[serde(deserialize_with)]`. It refuses unknown keys, and an error has its
     /// position in the file. `flatten` alone does neither.
     pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<FullOptions, D::Error> {
+        deserializer.deserialize_map(Keys)
+    }
+}
+
+/// Reads each key of a file, with the type of its option.
+struct Keys;
+
+impl<'de> Visitor<'de> for Keys {
+    type Value = FullOptions;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<FullOptions, A::Error> {
         let mut all = defaults();
-        for (Name(name), value) in BTreeMap::<Name, u64>::deserialize(deserializer)? {
-            all.insert(name, value.into());
+        while let Some(Name(name)) = map.next_key()? {
+            let value = match name.as_str() {
+                "view_reads" => map.next_value::<ViewReads>()?.to_string().into(),
+                _ => map.next_value::<u64>()?.into(),
+            };
+            all.insert(name, value);
         }
-        FullOptions::deserialize(Value::Object(all)).map_err(D::Error::custom)
+        FullOptions::deserialize(Value::Object(all)).map_err(A::Error::custom)
     }
 }
 
 /// The name of an option that exists.
-#[derive(PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Deserialize)]
 #[serde(try_from = "String")]
 struct Name(String);
 
@@ -121,7 +145,7 @@ impl TryFrom<String> for Name {
 fn defaults() -> Map<String, Value> {
     match serde_json::to_value(FullOptions::default()) {
         Ok(Value::Object(defaults)) => defaults,
-        _ => unreachable!("a struct of numbers is a JSON object"),
+        _ => unreachable!("a struct is a JSON object"),
     }
 }
 
@@ -133,7 +157,12 @@ mod tests {
     fn keys_are_flat_and_a_mistake_has_its_position() {
         let read = |text| FullOptions::read(toml::Deserializer::parse(text).unwrap());
         assert_eq!(read("fill_window = 9"), Ok(Options { fill_window: 9, ..Options::default() }.into()));
-        for (text, wrong) in [("fill_window = 9\nwindow = 1", "window"), ("rpc_window = 9\nfill_window = -1", "-1")] {
+        assert_eq!(read("view_reads = 'consistent'").unwrap().view_reads, ViewReads::Consistent);
+        for (text, wrong) in [
+            ("view_reads = 'fresh'", "'fresh'"),
+            ("fill_window = 9\nwindow = 1", "window"),
+            ("rpc_window = 9\nfill_window = -1", "-1"),
+        ] {
             assert_eq!(&text[read(text).unwrap_err().span().unwrap()], wrong);
         }
     }

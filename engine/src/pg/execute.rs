@@ -125,6 +125,7 @@ impl Connection<'_> {
     }
 
     async fn run_statement(&mut self, statement: &Statement) -> Outcome<Streamed> {
+        self.session.set_view_reads(Some(self.settings.view_reads()));
         let before = self.session.last_statement();
         let running = self.session.stream(statement, statement.patience(self.settings.timeout()));
         // Meta would go on with the procedure, and a check must resume the view that it has paused.

@@ -42,7 +42,8 @@ pub(super) async fn log_in(shared: &Shared, wire: &mut Wire, within: Duration) -
         (shared.frontend.session_of(user), user.role)
     };
     let timeout = Duration::from_millis(shared.frontend.options().statement_timeout_ms);
-    Ok(Some((session, Settings::at_startup(&parameters, role == Role::Admin, timeout)?)))
+    let settings = Settings::at_startup(&parameters, role == Role::Admin, timeout, session.view_reads())?;
+    Ok(Some((session, settings)))
 }
 
 /// Answers the requests for encryption that precede the startup message.

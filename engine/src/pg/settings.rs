@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::failure::{Failure, Outcome};
 use crate::error::Invalid;
-use crate::types::parse_duration_ms;
+use crate::types::{ViewReads, parse_duration_ms};
 
 /// Clients choose their catalog queries and features by it.
 pub(super) const SERVER_VERSION: &str = "14.0";
@@ -23,6 +23,7 @@ enum Rule {
     Only(&'static [&'static str]),
     Boolean,
     Time,
+    ViewReads,
 }
 
 /// The name, the default, the rule, and whether a change is reported to the client.
@@ -51,6 +52,7 @@ const KNOWN: &[(&str, &str, Rule, bool)] = &[
     ("statement_timeout", "0", Rule::Time, false),
     // PostgreSQL has no such setting. Some drivers fail on a timestamp with more than six decimals.
     ("nanoseconds", "off", Rule::Boolean, false),
+    ("view_reads", "latest", Rule::ViewReads, false),
     // These have no effect.
     ("extra_float_digits", "1", Rule::Any, false),
     ("search_path", "public", Rule::Any, false),
@@ -75,14 +77,20 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// The settings that a startup message asks for. `timeout` is the default of `statement_timeout`.
-    pub fn at_startup(parameters: &BTreeMap<String, String>, is_admin: bool, timeout: Duration) -> Outcome<Settings> {
+    /// The settings that a startup message asks for. `timeout` and `view_reads` are the node's defaults.
+    pub fn at_startup(
+        parameters: &BTreeMap<String, String>,
+        is_admin: bool,
+        timeout: Duration,
+        view_reads: ViewReads,
+    ) -> Outcome<Settings> {
         let user = parameters.get("user").cloned().unwrap_or_default();
         let database = parameters.get("database").filter(|name| !name.is_empty()).unwrap_or(&user).clone();
         let mut values: Vec<String> = KNOWN.iter().map(|(_, default, ..)| default.to_string()).collect();
         values[position("session_authorization")?] = user.clone();
         values[position("is_superuser")?] = if is_admin { "on" } else { "off" }.to_string();
         values[position("statement_timeout")?] = format!("{}ms", timeout.as_millis());
+        values[position("view_reads")?] = view_reads.to_string();
         // psql only prints the text.
         if parameters.get("application_name").is_some_and(|name| name == "psql") {
             values[position("nanoseconds")?] = "on".to_string();
@@ -132,6 +140,7 @@ impl Settings {
             }
             Rule::Only(_) => return Err(wrong(&format!("{default}; {value:?} is not supported"))),
             Rule::Boolean => if boolean(&lower).ok_or_else(|| wrong("on or off"))? { "on" } else { "off" }.to_string(),
+            Rule::ViewReads => ViewReads::named(&lower).ok_or_else(|| wrong(ViewReads::LEGAL))?.to_string(),
             Rule::Time => match milliseconds(&lower).ok_or_else(|| wrong("a time like '30s', or milliseconds"))? {
                 0 => "0".to_string(),
                 ms => format!("{ms}ms"),
@@ -170,6 +179,10 @@ impl Settings {
         const YEAR_MS: u64 = 365 * 86_400_000;
         let ms = milliseconds(self.value("statement_timeout")).filter(|ms| *ms > 0);
         Duration::from_millis(ms.unwrap_or(YEAR_MS).min(YEAR_MS))
+    }
+
+    pub fn view_reads(&self) -> ViewReads {
+        ViewReads::named(self.value("view_reads")).expect("`set` has checked the value")
     }
 
     pub fn is_read_only(&self) -> bool {

@@ -1,14 +1,17 @@
 //! All requests between nodes. Routes, connections and handlers carry a [`FullRequest`], so a new request is a variant here.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::cut::{CutAnswer, CutId, Goal, Probe, Probed};
 use super::inventory::Inventory;
 use super::region::Absorb;
 use super::{Kind, Request, Response};
 use crate::catalog::Findings;
 use crate::error::{Error, Invalid, Result};
-use crate::types::{LogId, NodeId, ProcedureId, RegionId, ReplicaId};
+use crate::types::{LogId, NodeId, ProcedureId, RegionId, ReplicaId, TableId};
 
 /// The successor of [`Request`], whose variants are frozen.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -51,12 +54,20 @@ pub enum FullRequest {
     /// Reads one entry of the node's log, for a peer whose copy is damaged. The answer is [`FullResponse::LogEntry`].
     #[non_exhaustive]
     LogEntry { region: RegionId, entry: LogId },
+    /// Asks meta's leader for a cut of these tables and views. `since` is from an earlier [`CutAnswer::Pending`].
+    #[non_exhaustive]
+    Cut { relations: BTreeSet<TableId>, since: Option<CutId> },
+    /// One region's part of a cut. The answer is [`FullResponse::Probed`].
+    #[non_exhaustive]
+    Probe(Probe),
+    /// Ends the holds of a cut. The answer is `Done`.
+    #[non_exhaustive]
+    Release { region: RegionId, cut: CutId },
 }
 
 /// The successor of [`Response`], whose variants are frozen.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
-#[expect(clippy::large_enum_variant, reason = "nearly every answer is a `Base`")]
 pub enum FullResponse {
     /// An answer that released clients know. It keeps its encoding.
     #[non_exhaustive]
@@ -67,6 +78,12 @@ pub enum FullResponse {
     /// The payload of a log entry.
     #[non_exhaustive]
     LogEntry(Bytes),
+    /// The state of a cut.
+    #[non_exhaustive]
+    Cut(CutAnswer),
+    /// One region's part of a cut.
+    #[non_exhaustive]
+    Probed(Probed),
 }
 
 impl FullResponse {
@@ -102,7 +119,9 @@ impl FullRequest {
             FullRequest::Recover(_) | FullRequest::RecoverMeta { .. } => Kind::InitGroup,
             FullRequest::Gate { .. } => Kind::View,
             FullRequest::Retract { .. } => Kind::Absorb,
-            FullRequest::ClusterHealth => Kind::Meta,
+            FullRequest::ClusterHealth | FullRequest::Cut { .. } => Kind::Meta,
+            FullRequest::Probe(Probe { goal: Goal::Newest, .. }) => Kind::Positions,
+            FullRequest::Probe(_) | FullRequest::Release { .. } => Kind::Legs,
             FullRequest::LogEntry { .. } => Kind::LentPiece,
         }
     }
@@ -123,6 +142,9 @@ impl FullRequest {
             FullRequest::Retract { .. } => "retract",
             FullRequest::ClusterHealth => "cluster_health",
             FullRequest::LogEntry { .. } => "log_entry",
+            FullRequest::Cut { .. } => "cut",
+            FullRequest::Probe(_) => "probe",
+            FullRequest::Release { .. } => "release",
         }
     }
 

@@ -6,6 +6,7 @@
 //! Not here: framing and connections ([`rpc`](crate::rpc)), and the handlers ([`server`](crate::server)).
 
 pub mod cluster;
+pub mod cut;
 pub mod full;
 pub mod inventory;
 pub mod load;

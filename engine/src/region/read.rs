@@ -33,7 +33,10 @@ impl Region {
         if request.upto.is_none() {
             self.check_open()?;
         }
-        self.check_health(request.upto.unwrap_or(visible).min(visible))?;
+        // A later page has the sequence of the first. By now that may lie in merged spans of errors.
+        if request.after.is_none() || request.upto.is_none() {
+            self.check_health(request.upto.unwrap_or(visible).min(visible))?;
+        }
         self.page_of(self.version(), visible, request).await
     }
 

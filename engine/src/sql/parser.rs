@@ -27,7 +27,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use super::compat::refused::{self, refuse};
 use super::names::{nearest, suggest};
-use super::{Change, Insert, JobVerb, Setting, Source, Statement, Values};
+use super::{Change, FullStatement, Insert, JobVerb, Source, Statement, Values, setting};
 use crate::catalog::ClusterChange;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::visit::visit;
@@ -39,9 +39,14 @@ pub use user::redact;
 /// How long a statement may be. What it is parsed to takes a hundred times the memory.
 const TEXT_BYTES: usize = 4 << 20;
 
-/// The one statement in `sql`.
+/// The one statement in `sql`, which must be one of the released kinds.
 pub fn parse(sql: &str) -> Result<Statement> {
-    parse_tokens(tokenize(sql)?)
+    parse_full(sql)?.into_base()
+}
+
+/// The one statement in `sql`.
+pub fn parse_full(sql: &str) -> Result<FullStatement> {
+    without_parameters(tokenize(sql)?)
 }
 
 /// The tokens of `sql`, including whitespace.
@@ -60,26 +65,37 @@ pub(crate) fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>> {
 
 /// The one statement in `tokens`.
 pub(crate) fn parse_tokens(tokens: Vec<TokenWithSpan>) -> Result<Statement> {
+    without_parameters(tokens)?.into_base()
+}
+
+fn without_parameters(tokens: Vec<TokenWithSpan>) -> Result<FullStatement> {
     let parameter = tokens.iter().find(|token| matches!(token.token, Token::Placeholder(_))).map(ToString::to_string);
     match parameter {
         Some(name) if user::statement(&tokens).is_none() => {
             Err(unsupported(format!("the parameter {name}"), "write the value"))
         }
-        _ => parse_prepared(tokens),
+        _ => whole_statement(tokens),
     }
 }
 
 /// As [`parse_tokens`], for a statement that may have parameters. Such a statement can be described, but not run.
 pub(crate) fn parse_prepared(tokens: Vec<TokenWithSpan>) -> Result<Statement> {
+    whole_statement(tokens)?.into_base()
+}
+
+fn whole_statement(tokens: Vec<TokenWithSpan>) -> Result<FullStatement> {
     // First, because the other checks quote the tokens that they refuse.
     if let Some(statement) = user::statement(&tokens) {
-        return statement;
+        return statement.map(FullStatement::Base);
     }
     refuse_torn(&tokens)?;
     depth::limit(&tokens)?;
     let dialect = GenericDialect {};
     let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING).with_tokens_with_locations(tokens);
-    let statement = statement(&mut parser)?;
+    let statement = match parser.parse_keyword(Keyword::SET) {
+        true => set(&mut parser)?,
+        false => FullStatement::Base(statement(&mut parser)?),
+    };
     let _ = parser.consume_token(&Token::SemiColon);
     match parser.peek_token() {
         TokenWithSpan { token: Token::EOF, .. } => Ok(statement),
@@ -238,7 +254,7 @@ fn statement(parser: &mut Parser) -> Result<Statement> {
         }
         Keyword::SET => {
             parser.next_token();
-            set(parser)
+            set(parser)?.into_base()
         }
         Keyword::SELECT | Keyword::WITH | Keyword::VALUES | Keyword::FROM => query(parser),
         Keyword::INSERT => match parser.parse_statement().map_err(syntax)? {
@@ -604,17 +620,18 @@ fn has_window(expr: &ast::Expr) -> bool {
 }
 
 /// `SET name {= | TO} {'text' | number | DEFAULT}`
-fn set(parser: &mut Parser) -> Result<Statement> {
+fn set(parser: &mut Parser) -> Result<FullStatement> {
     let name = fold(&parser.parse_identifier().map_err(syntax)?);
     if !parser.consume_token(&Token::Eq) && !parser.parse_keyword(Keyword::TO) {
         return Err(expected("= and a value", &parser.peek_token()));
     }
     if parser.parse_keyword(Keyword::DEFAULT) {
-        return Setting::new(&name, None).map(Statement::Set);
+        return setting::statement(&name, None);
     }
     let value = parser.next_token();
     match &value.token {
-        Token::SingleQuotedString(text) | Token::Number(text, _) => Setting::new(&name, Some(text)).map(Statement::Set),
+        Token::SingleQuotedString(text) | Token::Number(text, _) => setting::statement(&name, Some(text)),
+        Token::Word(word) if name == setting::VIEW_READS => setting::statement(&name, Some(&word.value)),
         _ => Err(expected("a string, a number or DEFAULT", &value)),
     }
 }

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::names::suggest;
+use super::{FullStatement, Statement};
 use crate::error::{Error, Invalid, Result};
-use crate::types::parse_duration_ms;
+use crate::types::{ViewReads, parse_duration_ms};
 
 /// A setting of a session with its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,19 +15,28 @@ pub enum Setting {
     ReadStaleness(Duration),
 }
 
-const NAMES: [&str; 1] = ["read_staleness"];
+pub(super) const VIEW_READS: &str = "view_reads";
 
-impl Setting {
-    /// The setting called `name` with the value that is written as `value`; none: DEFAULT.
-    pub(super) fn new(name: &str, value: Option<&str>) -> Result<Setting> {
-        match name {
-            "read_staleness" => value.map_or(Ok(Duration::ZERO), duration).map(Setting::ReadStaleness),
-            other => {
-                let known = suggest(other, NAMES);
-                Err(Error::invalid(Invalid::UnknownOption, format!("a session has no setting {other:?}{known}")))
-            }
+const NAMES: [&str; 2] = ["read_staleness", VIEW_READS];
+
+/// The statement that sets `name` to `value`. None stands for DEFAULT.
+pub(super) fn statement(name: &str, value: Option<&str>) -> Result<FullStatement> {
+    match name {
+        "read_staleness" => {
+            let staleness = value.map_or(Ok(Duration::ZERO), duration)?;
+            Ok(FullStatement::Base(Statement::Set(Setting::ReadStaleness(staleness))))
+        }
+        VIEW_READS => Ok(FullStatement::SetViewReads { mode: value.map(view_reads).transpose()? }),
+        other => {
+            let known = suggest(other, NAMES);
+            Err(Error::invalid(Invalid::UnknownOption, format!("a session has no setting {other:?}{known}")))
         }
     }
+}
+
+fn view_reads(text: &str) -> Result<ViewReads> {
+    let wrong = || Error::invalid(Invalid::Option, format!("view_reads must be {}, not {text:?}", ViewReads::LEGAL));
+    ViewReads::named(text).ok_or_else(wrong)
 }
 
 /// The longest time that makes sense: what is older than that is not what anybody means by a bound.

@@ -14,6 +14,7 @@ mod predicate;
 mod room;
 mod source;
 mod value;
+mod view_reads;
 
 pub use alter::{AlterError, Alteration, Place, widens};
 pub use batch::{ColumnarError, ROW_BYTES, decode_batch, encode_batch, row_bytes, try_encode_batch, with_one_nan};
@@ -34,3 +35,4 @@ pub use predicate::{Condition, Predicate};
 pub(crate) use room::{Purpose, Room};
 pub use source::{Decimals, Format, JsonPath, OnError, PathStep, Reading, Selector, SourceControl, SourceDef, StartAt};
 pub use value::Value;
+pub use view_reads::ViewReads;

@@ -25,7 +25,7 @@ const UNITS: &[Unit] = &[
     unit("types", &[]),
     unit("error", &["types"]),
     unit("event", &["types"]),
-    unit("options", &["error"]),
+    unit("options", &["types", "error"]),
     unit("format", &["error"]),
     unit("metrics", &["types", "event"]),
     unit("log_filter", &[]),

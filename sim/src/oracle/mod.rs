@@ -64,7 +64,7 @@ pub use replicas::{ReplicaOracle, SILENT, judge_checksums};
 pub use scans::{ScanOracle, Scanned};
 pub use sources::SourceOracle;
 pub use views::ViewOracle;
-pub(crate) use views::{is_shown, rows_routed_to};
+pub(crate) use views::{Cut, is_shown, rows_routed_to};
 
 /// The names of all oracles in reports, exemptions and planted bugs.
 pub const NAMES: &[&str] = &[
@@ -84,6 +84,8 @@ pub const NAMES: &[&str] = &[
 
 /// The comparison of statements and small views with the reference.
 pub(crate) const RESULTS: &str = "clients/results";
+/// The comparison of each view of a cut with its query.
+pub(crate) const CUTS: &str = "views/cuts";
 /// The statements of endings, and the work that they demand beside a sick node.
 pub(crate) const PROGRESS: &str = "availability/progress";
 /// The [demands](owed) on a region. Each counts once for each region and each time that the cluster is judged.
@@ -98,7 +100,8 @@ pub(crate) const REGIONS_BESIDE_FAULTS: &str = "availability/regions_beside_faul
 pub(crate) const SCRUB: &str = "disk_images/scrub";
 
 /// The parts of oracles that have their own entry in the account of checks.
-pub(crate) const PARTS: &[&str] = &[RESULTS, PROGRESS, SERVES, HEALS, RESTS, REGIONS, REGIONS_BESIDE_FAULTS, SCRUB];
+pub(crate) const PARTS: &[&str] =
+    &[RESULTS, CUTS, PROGRESS, SERVES, HEALS, RESTS, REGIONS, REGIONS_BESIDE_FAULTS, SCRUB];
 
 /// The oracles that need every entry since the cluster was created. A run from stored data lacks the early ones.
 pub const NEED_HISTORY: &[&str] =

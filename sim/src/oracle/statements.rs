@@ -15,6 +15,7 @@
 //! Does not check: statements in nodes' sessions, while several on one table may still take effect. The harness cannot
 //! see their names, and recognizes their entries only by the table.
 
+mod consistency;
 mod files;
 mod history;
 mod results;
@@ -29,9 +30,11 @@ use engine::meta::{self, Answer, MetaState, Outcome, StatementId};
 use engine::protocol::cluster::ClusterChange;
 use engine::protocol::region::WriteAnswer;
 use engine::region::command::Command;
-use engine::sql::{Setting, Statement, parse};
-use engine::types::{Key, NodeId, ProcedureId, RegionId, Sequence};
+use engine::sql::{FullStatement, Setting, Statement, parse, parse_full};
+use engine::types::{Key, NodeId, ProcedureId, RegionId, Sequence, ViewReads};
 
+use self::consistency::Consistency;
+pub(crate) use self::consistency::LATEST_READERS;
 use self::history::History;
 use self::results::{Comparison, Write};
 use super::clients::NAME;
@@ -39,6 +42,7 @@ use super::evidence::{key_text, schema_of};
 use super::model::Model;
 use super::reference::{Reference, Skip, Tally};
 use super::{Context, Notice, Oracle, Rewind, Violation, fail, violation};
+use crate::statement::facts;
 use crate::text::counted;
 
 /// The codes of errors after which a statement may have been applied, from `engine/docs/errors.md`.
@@ -86,6 +90,7 @@ pub struct Statements {
     staleness: BTreeMap<Reader, Duration>,
     /// The files that came in pieces.
     pub files: files::Files,
+    pub consistency: Consistency,
     history: History,
     tally: Tally,
 }
@@ -112,6 +117,8 @@ struct Record {
     began: Duration,
     /// The reader's staleness when the statement began.
     staleness: Duration,
+    /// If it reads a view, it must read at a cut.
+    is_consistent: bool,
     /// Its rows are compared with its SQL.
     is_compared: bool,
     /// The rows that it was given, if they are known.
@@ -235,9 +242,9 @@ impl Oracle for Statements {
 }
 
 impl Statements {
-    /// For a run with workloads of these names.
-    pub fn new(workloads: Vec<String>) -> Statements {
-        Statements { workloads, ..Statements::default() }
+    /// For a run with workloads of these names, and this option.
+    pub fn new(workloads: Vec<String>, view_reads: ViewReads) -> Statements {
+        Statements { workloads, consistency: Consistency::new(view_reads), ..Statements::default() }
     }
 
     /// How many results were compared, and why others were not.
@@ -256,16 +263,17 @@ impl Statements {
         let ticket = Ticket(self.begun);
         let reader = node.map_or_else(|| Reader::Client(client.to_string()), Reader::Node);
         if node.is_some() {
-            match parse(sql) {
-                // It may take effect without an answer.
-                Ok(Statement::Set(Setting::ReadStaleness(staleness))) => {
+            match parse_full(sql) {
+                // A SET may take effect without an answer.
+                Ok(FullStatement::SetViewReads { mode, .. }) => self.consistency.record_set(&reader, mode),
+                Ok(FullStatement::Base(Statement::Set(Setting::ReadStaleness(staleness)))) => {
                     let longest = self.staleness.entry(reader.clone()).or_default();
                     *longest = staleness.max(*longest);
                 }
-                Ok(statement) => subject(statement).into_iter().for_each(|subject| {
+                Ok(FullStatement::Base(statement)) => subject(statement).into_iter().for_each(|subject| {
                     self.at_nodes.entry(subject).or_default().push(ticket);
                 }),
-                Err(_) => {}
+                _ => {}
             }
         }
 
@@ -275,6 +283,7 @@ impl Statements {
             text: sql.to_string(),
             began: at,
             staleness: self.staleness.get(&reader).copied().unwrap_or_default(),
+            is_consistent: self.consistency.is_owed_to(&reader),
             reader,
             is_compared: client != FINAL_READER && self.workloads.iter().all(|name| name != workload),
             given: None,
@@ -314,10 +323,14 @@ impl Statements {
             Err(err) if UNCERTAIN.contains(&err.code()) => Told::Nothing,
             Err(err) => Told::NotApplied(err.to_string()),
         };
-        if let (Told::Done, false, Reader::Client(_)) = (&record.told, record.is_named, &record.reader)
-            && let Ok(Statement::Set(Setting::ReadStaleness(staleness))) = parse(&record.text)
-        {
-            self.staleness.insert(record.reader.clone(), staleness);
+        if let (Told::Done, false, Reader::Client(_)) = (&record.told, record.is_named, &record.reader) {
+            match parse_full(&record.text) {
+                Ok(FullStatement::SetViewReads { mode, .. }) => self.consistency.record_set(&record.reader, mode),
+                Ok(FullStatement::Base(Statement::Set(Setting::ReadStaleness(staleness)))) => {
+                    self.staleness.insert(record.reader.clone(), staleness);
+                }
+                _ => {}
+            }
         }
         let checked = record.check().and_then(|()| self.compare(&mut record, answer, scene));
         if record.is_named || matches!(record.reader, Reader::Node(_)) {
@@ -441,7 +454,10 @@ impl Statements {
         scene: &Scene,
     ) -> Result<(), Violation> {
         let has_rows = matches!(answer, Ok(Output::Rows { .. } | Output::Affected(_))) || !record.writes.is_empty();
-        if !record.is_compared || !has_rows {
+        let is_consistent = record.is_consistent && self.consistency.is_owed_to(&record.reader);
+        let is_view = |name: &String| scene.meta.table(name).is_some_and(|table| table.view.is_some());
+        let reads_at_cut = || is_consistent && facts(&record.text).is_some_and(|facts| facts.reads.iter().any(is_view));
+        if !has_rows || !(record.is_compared || reads_at_cut()) {
             return Ok(());
         }
         let Ok(statement @ (Statement::Query(_) | Statement::Insert(_) | Statement::Change(_))) = parse(&record.text)
@@ -464,6 +480,7 @@ impl Statements {
             writes: &record.writes,
             is_complete: answer.is_ok(),
             version: None,
+            consistency: is_consistent.then_some(&self.consistency),
         };
         let verdict = match record.is_blurred {
             true => Err(Skip::Unattributed),

@@ -13,6 +13,7 @@
 //! * At calm, a view equals its query and what SELECT returns. A small view also equals the [plain
 //!   plan](super::reference).
 //! * No SELECT reads a view before one of its regions is READY. A successful FLUSH has waited for it ([`flush`]).
+//! * At the cut of a consistent read, a view equals its query ([`cuts`]).
 //! * A successor has caught up when it replaces a view ([`switch`]).
 //! * A view fails if a recovery loses entries of its regions or of its feeders.
 //! * Otherwise it fails only if the scenario claims so, and only for one of the [`CAUSES`]. A view that heals does not
@@ -23,6 +24,7 @@
 mod absorbed;
 mod causes;
 mod compute;
+mod cuts;
 mod float_sum;
 mod flush;
 mod health;
@@ -56,6 +58,7 @@ use super::reference::{Reference, Skip, Sums, Tally, Verdict};
 use super::{Violation, fail, violation};
 use absorbed::Absorbed;
 pub(crate) use absorbed::rows_routed_to;
+pub(crate) use cuts::Cut;
 use datafusion::common::utils::normalize_float_zero;
 pub(super) use float_sum::with_exact_sums;
 use query::Queries;
@@ -90,6 +93,7 @@ pub struct ViewOracle {
     flushes: BTreeMap<super::statements::Ticket, flush::Flush>,
     switches: switch::Switches,
     causes: causes::Causes,
+    cuts: cuts::Cuts,
     /// The views whose regions or feeders have lost entries. They must fail, and their rows are no longer compared.
     doomed: BTreeSet<TableId>,
     /// The checks that were skipped, because the oracle's own query failed.

@@ -93,7 +93,7 @@ struct Shared {
     environment: Environment,
     /// The network of each host of clients, without the tap.
     client_nets: BTreeMap<NodeId, Arc<dyn Net>>,
-    client_options: Arc<Options>,
+    client_options: FullOptions,
     /// Some client uses the PostgreSQL protocol, so the nodes open that port.
     has_postgres: bool,
     /// The processes of a run on real servers, and direct connections to them.
@@ -206,11 +206,11 @@ impl Cluster {
         let client_net = tap.on(client_nets[&CLIENTS].clone());
         let shared_options = Arc::new(options.base.clone());
         let events = Events::heard_by(CLIENTS, listener.clone());
-        let (client_options, client_addresses) = (shared_options.clone(), addresses.clone());
+        let (client_options, client_addresses) = (options.clone(), addresses.clone());
         let client_name = name.clone();
         let made = host.spawn(async move {
             // Connect on the clients' machine, so that the connections' tasks run there.
-            connect(&client_name, client_net, &client_addresses, client_options, events)
+            connect(&client_name, client_net, &client_addresses, &client_options, events)
         });
         let (peers, clients) = made.await.map_err(|_| Error::Stopped)?;
         let kafka = kafka.as_ref().map(|wanted| Kafka::start(wanted, net.clone(), hub.clone(), draws.clone()));
@@ -232,7 +232,7 @@ impl Cluster {
             kafka,
             environment: *environment,
             client_nets,
-            client_options: shared_options,
+            client_options: options.clone(),
             has_postgres: own.values().any(|client| client.protocol.is_some()),
             real,
             _client_host: host,
@@ -309,7 +309,7 @@ impl Cluster {
     pub fn new_frontend(&self, node: Option<NodeId>) -> Frontend {
         let Shared { name, tap, client_nets, addresses, client_options, listener, .. } = &*self.0;
         let net = tap.on(client_nets[&node.map_or(CLIENTS, beside)].clone());
-        connect(name, net, addresses, client_options.clone(), Events::heard_by(CLIENTS, listener.clone())).1
+        connect(name, net, addresses, client_options, Events::heard_by(CLIENTS, listener.clone())).1
     }
 
     /// The network of a client on the side of the node `side`, and the address of the PostgreSQL port of `node`.
@@ -564,6 +564,7 @@ impl Cluster {
     }
 
     pub(crate) fn set_options(&self, options: FullOptions) {
+        self.0.hub.note_view_reads(options.view_reads);
         *self.options() = options.base.clone();
         *self.0.later_options.lock().unwrap_or_else(PoisonError::into_inner) = options;
     }
@@ -604,13 +605,14 @@ fn connect(
     cluster: &str,
     net: Arc<dyn Net>,
     nodes: &BTreeMap<NodeId, String>,
-    options: Arc<Options>,
+    options: &FullOptions,
     events: Events,
 ) -> (Arc<Peers>, Frontend) {
+    let (view_reads, options) = (options.view_reads, Arc::new(options.base.clone()));
     let peers = Peers::new(cluster, CLIENTS, net, nodes.clone(), options.clone(), events.clone());
     let router = Arc::new(Router::of_client(peers.clone()));
     let clock: Arc<dyn Clock> = Arc::new(SimClock::new());
-    (peers, Frontend::new(router, nodes.keys().copied().collect(), clock, options, events))
+    (peers, Frontend::new(router, nodes.keys().copied().collect(), clock, options, events).with_view_reads(view_reads))
 }
 
 /// Serves the PostgreSQL port of `node`, once the node is `running`.

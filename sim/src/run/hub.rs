@@ -405,6 +405,8 @@ impl Listen for Hub {
             LaterEvent::FileRewritten { file, .. } => {
                 _ = self.check(|state| state.checkers.damage.check_rewritten(node, file))
             }
+            LaterEvent::CutTaken { sequences, .. } => self.check_cut(sequences.iter().copied().collect()),
+            LaterEvent::LogRestored { replica, .. } => _ = self.state().checkers.copies.broken.remove(replica),
             LaterEvent::ScrubFinished { took_ms, .. } => {
                 self.state().progress.scrubs.insert(node, now().saturating_sub(Duration::from_millis(*took_ms)));
             }

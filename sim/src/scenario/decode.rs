@@ -251,12 +251,13 @@ impl Decoder<'_> {
             self.speaks_of_fill(sql.span(), name);
             1
         });
-        let err = match engine::sql::parse(&numbered) {
+        let err = match engine::sql::parse_full(&numbered) {
             Ok(statement) => {
+                let Some(statement) = statement.base() else { return };
                 if accepted.is_empty() {
-                    self.check_source(sql.span(), &statement);
+                    self.check_source(sql.span(), statement);
                 }
-                return self.makes(&statement);
+                return self.makes(statement);
             }
             Err(err) => err,
         };

@@ -24,9 +24,12 @@ pub fn schema() -> Value {
 
     // The engine declares its options and the fields of its events.
     let options = &mut schema["properties"]["cluster"]["properties"]["options"]["properties"];
-    for (name, default) in json!(super::default_options()).as_object().into_iter().flatten() {
+    for (name, default) in
+        json!(engine::options::FullOptions::from(super::default_options())).as_object().into_iter().flatten()
+    {
         options[name] = json!({ "type": "integer", "minimum": 0, "default": default });
     }
+    options["view_reads"] = json!({ "enum": ["latest", "consistent"], "default": "latest" });
     let rule = &mut schema["properties"]["on"]["items"]["properties"];
     for (field, _) in engine::event::SCHEMA.iter().flat_map(|(_, fields)| fields.iter()) {
         if rule.get(field).is_none() {

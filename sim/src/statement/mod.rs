@@ -18,7 +18,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
-use engine::sql::{AdminVerb, Statement, Written};
+use engine::sql::{AdminVerb, FullStatement, Statement, Written};
 
 pub(crate) use self::kind::Kind;
 
@@ -60,14 +60,17 @@ pub(crate) struct Clauses {
     relates_rows: bool,
 }
 
-/// None: the engine refuses the text.
+/// None: the engine refuses the text, or it is `SET view_reads`.
 pub(crate) fn parse(sql: &str) -> Option<Statement> {
     engine::sql::parse(&job::with_id(sql, |_| 1)).ok()
 }
 
 /// None: the engine refuses the text.
 pub(crate) fn facts(sql: &str) -> Option<Facts> {
-    parse(sql).as_ref().map(Facts::of)
+    match engine::sql::parse_full(&job::with_id(sql, |_| 1)).ok()? {
+        FullStatement::Base(statement) => Some(Facts::of(&statement)),
+        other => other.is_setting().then(|| Facts::of_kind(Kind::Setting)),
+    }
 }
 
 /// The kind alone. An INSERT or a SELECT may be long, and is known by its first word.
@@ -75,7 +78,7 @@ pub(crate) fn kind(sql: &str) -> Option<Kind> {
     match without_comment(sql).split_whitespace().next()? {
         verb if verb.eq_ignore_ascii_case("insert") => Some(Kind::Insert),
         verb if verb.eq_ignore_ascii_case("select") => Some(Kind::Query),
-        _ => parse(sql).as_ref().map(Kind::of),
+        _ => facts(sql).map(|facts| facts.kind),
     }
 }
 
@@ -106,11 +109,8 @@ fn offsets(sql: &str, is_wanted: fn(&Token) -> bool) -> impl Iterator<Item = usi
 
 impl Facts {
     pub fn of(statement: &Statement) -> Facts {
-        let mut clauses = Clauses::default();
-        let _ = statement.visit(&mut clauses);
-        let reads = statement.relations();
-        let mut facts =
-            Facts { kind: Kind::of(statement), reads, writes: None, creates: None, sets_ttl: false, clauses };
+        let mut facts = Facts { reads: statement.relations(), ..Facts::of_kind(Kind::of(statement)) };
+        let _ = statement.visit(&mut facts.clauses);
 
         match statement {
             Statement::Insert(insert) => facts.writes = Some(insert.table.clone()),
@@ -137,6 +137,10 @@ impl Facts {
             _ => {}
         }
         facts
+    }
+
+    fn of_kind(kind: Kind) -> Facts {
+        Facts { kind, reads: Vec::new(), writes: None, creates: None, sets_ttl: false, clauses: Clauses::default() }
     }
 
     /// Whether it calls a function of time or chance.

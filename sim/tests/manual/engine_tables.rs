@@ -35,7 +35,8 @@ fn without_links(text: &str) -> String {
 }
 
 /// An option's value in the largest unit that divides it.
-fn with_unit(name: &str, value: u64) -> String {
+fn with_unit(name: &str, value: &serde_json::Value) -> String {
+    let Some(value) = value.as_u64() else { return format!("`{value}`") };
     let units: &[(u64, &str)] = match name.rsplit('_').next() {
         Some("ms") => &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s"), (1, "ms")],
         Some("bytes") => &[(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")],
@@ -47,7 +48,7 @@ fn with_unit(name: &str, value: u64) -> String {
 
 #[test]
 fn the_options_page_is_current() {
-    let values = |options: Options| -> BTreeMap<String, u64> {
+    let values = |options: Options| -> BTreeMap<String, serde_json::Value> {
         serde_json::from_value(serde_json::to_value(FullOptions::from(options)).unwrap()).unwrap()
     };
     let (server, simulator) = (values(Options::default()), values(sim::scenario::default_options()));
@@ -56,7 +57,7 @@ fn the_options_page_is_current() {
     options.extend(later.into_iter().filter(|(name, _)| name != "base"));
     assert_eq!(BTreeSet::from_iter(options.iter().map(|(name, _)| name)), server.keys().collect());
     let rows = options.into_iter().map(|(name, meaning)| {
-        let (default, simulated) = (server[&name], simulator[&name]);
+        let (default, simulated) = (&server[&name], &simulator[&name]);
         let simulated = if simulated == default { String::new() } else { with_unit(&name, simulated) };
         [format!("`{name}`"), with_unit(&name, default), simulated, meaning]
     });

@@ -13,6 +13,7 @@
 //! | `overlaps`, `activities` | holds an activity open while actions and faults meet it |
 //! | `quorums` | changes the majority of a raft group, round after round |
 //! | `environment`, `outages` | sites, slow and crowded disks, faults without an end, and latent damage |
+//! | `cuts` | adds consistent reads to a finished walk |
 //! | `novelties` | uses at once what an action has made |
 //! | `sizes`, `cost` | the few runs with a large table, and the bounds of all others |
 //! | `vary` | changes a stored scenario |
@@ -29,6 +30,7 @@ mod catalog;
 mod clients;
 mod cluster;
 mod cost;
+mod cuts;
 mod dice;
 mod drills;
 mod endings;
@@ -106,7 +108,7 @@ fn finish(walk: Walk) -> FullScenario {
     let Walk { mut scenario, steps, dice, focus, settings, features, .. } = walk;
     let has_latent_damage = steps.iter().any(|step| matches!(step, FullAction::Wear(wear) if wear.is_damage()));
     scenario.steps = build::steps(steps);
-    scenario.cluster.options = settings.first.clone().try_into().expect("each range fits the type of its option");
+    scenario.cluster.options.base = settings.first.clone().try_into().expect("each range fits the type of its option");
 
     if !scenario.cluster.environment.is_usual() {
         scenario.budget.ms *= 3;

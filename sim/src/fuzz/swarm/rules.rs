@@ -94,7 +94,7 @@ impl Walk {
     }
 
     /// A fault for a rule. Damage is left to steps and storms, because a rule may fire more than once.
-    fn rule_fault(&mut self, topic: &'static topics::Topic, place: Place) -> Drawn {
+    pub(super) fn rule_fault(&mut self, topic: &'static topics::Topic, place: Place) -> Drawn {
         let class = match self.dice.pick(&self.faults.classes) {
             Class::Damage | Class::Clock => Class::Death,
             _ if self.dice.percent(25) => Class::Death,

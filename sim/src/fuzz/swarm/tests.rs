@@ -91,6 +91,8 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(["definition", "replica", "partition"].map(|novelty| format!("used at once:{novelty}")));
     wanted.extend(["sites", "loss", "slow disks", "crowded disks"].map(|part| format!("environment:{part}")));
     wanted.extend(crate::scenario::wear::StoredFile::WORDS.iter().map(|file| format!("corrupted:{file}")));
+    wanted.extend(["option", "SET"].map(|how| format!("view_reads:{how}")));
+    wanted.extend(["hold", "drain", "verify", "release"].map(|step| format!("trigger:cut {step}")));
     wanted.retain(|feature| !found.contains(feature));
     let kinds = Kind::ALL.iter().map(|(_, kind)| format!("message:{kind} "));
     wanted.extend(kinds.filter(|kind| !found.iter().any(|feature| feature.starts_with(kind))));
@@ -221,8 +223,10 @@ fn every_kind_of_statement_is_generated() {
     let mut steps = (0..MANY).flat_map(|seed| Walk::of(seed).steps);
     while let Some(step) = steps.next().filter(|_| !missing.is_empty()) {
         if let FullAction::Sql(step) = step {
-            let parsed = engine::sql::parse(&job::with_id(&step.sql, |_| 1));
-            missing.remove(kind_of(&parsed.unwrap_or_else(|err| panic!("{}: {err}", step.sql))));
+            let parsed = engine::sql::parse_full(&job::with_id(&step.sql, |_| 1));
+            if let Some(statement) = parsed.unwrap_or_else(|err| panic!("{}: {err}", step.sql)).base() {
+                missing.remove(kind_of(statement));
+            }
         }
     }
     assert!(missing.is_empty(), "never generated: {missing:?}");

@@ -134,6 +134,7 @@ impl Walk {
             }
             walk.end();
             walk.bound_pieces();
+            walk.add_consistent_reads(seed);
             return Some(walk);
         }
         None

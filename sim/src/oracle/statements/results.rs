@@ -3,6 +3,7 @@
 //! - A query reads each region in one state that the region had between the start of the statement and its answer. With
 //!   `read_staleness` the window starts earlier, and each scan may read another state. The result must be that of one
 //!   such choice.
+//! - A consistent statement that names a view reads all regions at one cut. That cut has every earlier write.
 //! - A query that overlaps a switch reads either the view or its successor. A later one reads the successor.
 //! - An INSERT writes the rows of its VALUES or of its query, and the defaults of the other columns. Of two VALUES with
 //!   one key, the later one is written later.
@@ -25,6 +26,7 @@ use engine::sql::{self, Change, Insert, Source, Statement, TARGET, Values};
 use engine::types::{Column, ColumnDefault, Key, RegionId, Schema, Sequence, Value};
 
 use super::Scene;
+use super::consistency::Consistency;
 use super::history::{History, have_same_rows};
 use crate::oracle::evidence::row_text;
 use crate::oracle::model::{RegionModel, Row};
@@ -60,6 +62,8 @@ pub(super) struct Comparison<'a> {
     pub(super) is_complete: bool,
     /// Of a view and its successor: the one that is taken to have been read.
     pub(super) version: Option<&'a TableDef>,
+    /// The cuts, if it must read consistently.
+    pub(super) consistency: Option<&'a Consistency>,
 }
 
 /// A row that the statement wrote.
@@ -254,10 +258,16 @@ impl<'a> Comparison<'a> {
                 Some((table, _)) if name == TARGET => table,
                 _ => self.table(&name)?,
             };
-            if self.keys(table) > KEYS {
-                return Err(Skip::TooLarge);
-            }
             tables.insert(name, table);
+        }
+        let read = Vec::from_iter(tables.values().copied());
+        let consistency = self.consistency.filter(|_| read.iter().any(|table| table.view.is_some()));
+        let cuts = consistency.map(|known| known.recent(&read, self.since, self.history, self.scene.model));
+        if cuts.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(Some(Difference::of("it must read consistently, and no cut has all earlier writes")));
+        }
+        if read.iter().any(|table| self.keys(table) > KEYS) {
+            return Err(Skip::TooLarge);
         }
         let schemas: BTreeMap<_, _> = tables.iter().map(|(name, table)| (name.clone(), &table.schema)).collect();
         let prepared = self.scene.reference.prepare(query, &schemas, Sums::Rounded, tally)?;
@@ -273,9 +283,13 @@ impl<'a> Comparison<'a> {
             }
         }
 
-        let total = choices.iter().fold(1_usize, |total, choice| total.saturating_mul(choice.states.len()));
+        let combinations = choices.iter().fold(1_usize, |total, choice| total.saturating_mul(choice.states.len()));
+        let total = cuts.as_ref().map_or(combinations, Vec::len);
         let inputs = |attempt: usize| -> Vec<Vec<Row>> {
-            let chosen = choose(&choices, attempt);
+            let chosen = match &cuts {
+                Some(cuts) => choices.iter().map(|one| ((one.scan, one.region), cuts[attempt][&one.region])).collect(),
+                None => choose(&choices, attempt),
+            };
             let rows_of = |(scan, name): (usize, &String)| match target {
                 Some((_, rows)) if name == TARGET => rows.to_vec(),
                 _ => {

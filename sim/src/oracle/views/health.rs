@@ -46,7 +46,7 @@ impl ViewOracle {
         view.regions.iter().any(|region| self.was_in_error(region.id, Sequence(u64::MAX)))
     }
 
-    fn was_in_error(&self, region: RegionId, at: Sequence) -> bool {
+    pub(super) fn was_in_error(&self, region: RegionId, at: Sequence) -> bool {
         self.regions.get(&region).is_some_and(|judged| judged.reported.is_in_error(at))
     }
 

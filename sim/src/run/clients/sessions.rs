@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::frontend::{Frontend, Session};
-use engine::types::NodeId;
+use engine::types::{NodeId, ViewReads};
 use futures::FutureExt;
 
+use crate::oracle::statements::LATEST_READERS;
 use crate::run::cluster::Cluster;
 use crate::scenario::clients::{Client, Clients, settings};
 
@@ -22,8 +23,8 @@ struct Open {
     session: Session,
     /// The statements that the session may still take. `None` is no limit.
     left: Option<u64>,
-    /// The client's last `SET`. A new session starts with it, as in a connection pool.
-    set: Option<String>,
+    /// The client's `SET` statements. A new session starts with them, as in a connection pool.
+    set: Vec<String>,
 }
 
 impl Sessions {
@@ -45,7 +46,7 @@ impl Sessions {
         let open = self.of(cluster, client);
         if open.left == Some(0) {
             (open.session, open.left) = (open.frontend.session(), None);
-            if let Some(set) = &open.set {
+            for set in &open.set {
                 let done = open.session.execute(set).now_or_never();
                 assert!(matches!(done, Some(Ok(_))), "a SET that succeeded before succeeds again, and does not wait");
             }
@@ -56,9 +57,9 @@ impl Sessions {
     /// Notes a statement of `client` that succeeded without rows.
     pub(super) fn done(&mut self, client: &str, sql: &str) {
         if let Some(open) = self.open.get_mut(client).filter(|open| open.left.is_some())
-            && let Ok(engine::sql::Statement::Set(_)) = engine::sql::parse(sql)
+            && engine::sql::parse_full(sql).is_ok_and(|statement| statement.is_setting())
         {
-            open.set = Some(sql.to_string());
+            open.set.push(sql.to_string());
         }
     }
 
@@ -80,7 +81,9 @@ impl Sessions {
                 }
                 None => cluster.clients().clone(),
             };
-            Open { session: frontend.session(), frontend, left: None, set: None }
+            let session = frontend.session();
+            session.set_view_reads(LATEST_READERS.contains(&client).then_some(ViewReads::Latest));
+            Open { session, frontend, left: None, set: Vec::new() }
         })
     }
 }

@@ -56,6 +56,7 @@ impl Finale {
             }
             self.demand_of(Work::Change, self.change_cluster(table, &minority, is_changing)).await?;
             self.demand(Work::Write).await?;
+            self.demand(Work::ConsistentRead).await?;
             self.demand(Work::Read).await
         };
         let ran = self.judge(work).await?;

@@ -22,6 +22,7 @@ pub(super) enum Work {
     Write,
     Fill,
     Flush,
+    ConsistentRead,
     Ddl,
     Change,
 }
@@ -35,6 +36,7 @@ impl Finale {
                 Work::Write => self.write().await,
                 Work::Fill => self.finish_fills().await,
                 Work::Flush => self.flush_views().await,
+                Work::ConsistentRead => self.read_consistently().await,
                 Work::Ddl => self.define().await,
                 Work::Change => unreachable!("a change of the cluster needs its goal"),
             }
@@ -71,6 +73,7 @@ impl Finale {
             Work::Write => "a write does not advance",
             Work::Fill => "a fill does not advance",
             Work::Flush => "FLUSH does not advance",
+            Work::ConsistentRead => "a consistent read does not advance",
             Work::Ddl => "DDL does not advance",
             Work::Change => "a change of the cluster does not advance",
         };
@@ -127,6 +130,20 @@ impl Finale {
             self.execute(&format!("SELECT count(*) FROM {}", quoted(&table.name))).await?;
         }
         Ok(())
+    }
+
+    async fn read_consistently(&self) -> Result<(), Failed> {
+        let ready = self.hub.state().ready_views();
+        let views = Vec::from_iter(self.relations().into_iter().filter(|view| ready.contains(&view.name)));
+        self.execute("SET view_reads = 'consistent'").await?;
+        let read = async {
+            for view in &views {
+                self.execute(&format!("SELECT count(*) FROM {}", quoted(&view.name))).await?;
+            }
+            Ok(())
+        };
+        let read = read.await;
+        self.execute("SET view_reads = 'latest'").await.and(read)
     }
 
     async fn finish_fills(&self) -> Result<(), Failed> {

@@ -1,7 +1,7 @@
 //! Reports to the run's [account](crate::outcome::account).
 
 use super::{Hub, State};
-use crate::oracle::{RESULTS, ViewOracle};
+use crate::oracle::{CUTS, RESULTS, ViewOracle};
 use crate::outcome::account::{Account, Demand, Need, Skip};
 use crate::outcome::cause::Failed;
 use crate::outcome::full::FailedCheck;
@@ -31,6 +31,7 @@ impl State {
     pub(in crate::run) fn account_with_oracles(&mut self, idle: &[String]) -> Account {
         let mut account = self.account.clone();
         *account.entry(&Demand::oracle(RESULTS)) = self.checkers.statements.tally().entry();
+        *account.entry(&Demand::oracle(CUTS)) = self.views.checked_cuts();
         account.entry(&Demand::oracle(ViewOracle::NAME)).skip(Skip::Uncomputable, self.views.uncomputable);
 
         for (name, checks) in self.evaluations() {

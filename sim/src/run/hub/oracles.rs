@@ -43,7 +43,7 @@ pub(super) struct Checkers {
     leaks: Leaks,
     order: Order,
     availability: Availability,
-    copies: Copies,
+    pub(super) copies: Copies,
     /// What the ending did and skipped.
     ending_features: BTreeSet<String>,
     /// The time of the first check that views are up to date, and the sequences that their feeders had then.
@@ -55,7 +55,7 @@ impl Checkers {
         // A built-in workload checks its own results. The reference checks those of a script.
         let built_in = plan.workloads.iter().filter(|workload| workload.kind.script().is_none());
         let workloads = built_in.map(|workload| workload.name.clone()).collect();
-        Checkers { statements: Statements::new(workloads), ..Checkers::default() }
+        Checkers { statements: Statements::new(workloads, plan.cluster.options.view_reads), ..Checkers::default() }
     }
 }
 

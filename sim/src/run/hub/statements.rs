@@ -5,9 +5,10 @@ use std::pin::pin;
 
 use engine::Error;
 use engine::frontend::{Output, Session};
-use engine::types::{NodeId, TableId};
+use engine::types::{NodeId, TableId, ViewReads};
 
 use super::{Hub, now};
+use crate::oracle::Cut;
 use crate::oracle::statements::{Scene, Ticket};
 
 /// A statement that a client has begun. Without an answer its outcome is unknown.
@@ -34,6 +35,19 @@ impl Hub {
         let ticket =
             state.knows_history.then(|| state.checkers.statements.begin_load(now(), client, table, rows, is_file));
         Followed { hub: self.clone(), ticket }
+    }
+
+    /// Checks a cut that meta's leader has taken, and keeps it for the statements that read at it.
+    pub(super) fn check_cut(&self, cut: Cut) {
+        if self.state().knows_history {
+            self.check(|state| state.views.check_cut(&state.model, &cut));
+            self.state().checkers.statements.consistency.record_cut(now(), cut);
+        }
+    }
+
+    /// The nodes get this `view_reads` at their next start.
+    pub(in crate::run) fn note_view_reads(&self, mode: ViewReads) {
+        self.state().checkers.statements.consistency.record_option(mode);
     }
 
     /// A client was told that `table` has all `rows` rows of the file `name`, which came in pieces.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::error::Result;
 use engine::protocol::{Request, Response, SqlAnswer};
-use engine::sql::Statement;
+use engine::sql::{FullStatement, Statement};
 use engine::types::NodeId;
 
 use super::progress;
@@ -28,14 +28,15 @@ impl<'a> Session<'a> {
     /// Runs one statement. If its node dies before it answers, only a statement that changes nothing is sent again.
     pub async fn execute(&mut self, sql: &str) -> Result<SqlAnswer> {
         // The node reports a statement that does not parse.
-        let statement = engine::sql::parse(sql).ok();
-        let within = statement.as_ref().map_or(self.timeout, |statement| statement.patience(self.timeout));
-        let is_repeatable = statement.as_ref().is_none_or(|statement| !statement.class().changes_data());
+        let parsed = engine::sql::parse_full(sql).ok();
+        let statement = parsed.as_ref().and_then(FullStatement::base);
+        let within = statement.map_or(self.timeout, |statement| statement.patience(self.timeout));
+        let is_repeatable = statement.is_none_or(|statement| !statement.class().changes_data());
         let client = self.client;
         let mut failover = client.failover(is_repeatable);
         let answer = loop {
             let node = failover.node().await?;
-            let attempt = match &statement {
+            let attempt = match statement {
                 Some(Statement::WaitFor { what, .. }) if std::io::stderr().is_terminal() => tokio::select! {
                     biased;
                     answer = self.execute_on(node, sql, within) => answer,
@@ -48,7 +49,7 @@ impl<'a> Session<'a> {
                 Err(err) => failover.recover(node, err).await?,
             }
         };
-        if let Some(Statement::Set(_)) = statement {
+        if parsed.is_some_and(|parsed| parsed.is_setting()) {
             self.settings.push(sql.to_owned());
         }
         Ok(answer)
@@ -56,7 +57,13 @@ impl<'a> Session<'a> {
 
     async fn execute_on(&mut self, node: NodeId, sql: &str, within: Duration) -> Result<SqlAnswer> {
         let mut number = self.home.filter(|(home, _)| *home == node).map_or(0, |(_, number)| number);
-        if number == 0 {
+        // A node that has restarted, or has forgotten the session, opens a new one. The last SET finds that out.
+        let mut has_settings = number != 0;
+        if has_settings && let Some(last) = self.settings.last() {
+            let current = send(self.client, node, number, last, self.timeout).await?.session;
+            has_settings = std::mem::replace(&mut number, current) == current;
+        }
+        if !has_settings {
             for setting in &self.settings {
                 number = send(self.client, node, number, setting, self.timeout).await?.session;
             }

@@ -1,6 +1,6 @@
 //! Passes over the cluster and the definitions: nodes, regions, options, columns and the rows of an INSERT.
 
-use engine::options::Options;
+use engine::options::FullOptions;
 use toml::Table;
 
 use super::steps::{change_step, is_table};
@@ -54,7 +54,7 @@ fn with_nodes(scenario: &mut FullScenario, nodes: u32) {
 
 /// Sets options back to their defaults.
 pub(super) fn remove_options(best: &Found, goal: &Goal, round: usize) -> Vec<Edit> {
-    let (own, usual) = (table(&best.scenario.cluster.options), table(&default_options()));
+    let (own, usual) = (table(&best.scenario.cluster.options), table(&default_options().into()));
     let changed = own.iter().filter(|(name, value)| usual.get(*name) != Some(*value));
     let mut settings: Vec<Setting> = changed.map(|(name, _)| (None, name.clone())).collect();
     for (step, sql) in statements(&best.scenario) {
@@ -64,6 +64,7 @@ pub(super) fn remove_options(best: &Found, goal: &Goal, round: usize) -> Vec<Edi
         super::without_faults(&best.scenario) != best.scenario || !best.scenario.cluster.environment.is_usual();
     settings.retain(|(_, name)| match name.as_str() {
         "regions" => false,
+        "view_reads" => !goal.is_expectation(),
         "replicas" => Goal::may_thin(&best.scenario),
         // With a longer timer a correct engine may be late too.
         timer if timer.ends_with("_ms") => goal.outcome != Outcome::Liveness || !has_faults,
@@ -75,7 +76,7 @@ pub(super) fn remove_options(best: &Found, goal: &Goal, round: usize) -> Vec<Edi
         edits.push(edit(|scenario, _| scenario.cluster.environment.fsync = None));
     }
     edits.extend(in_chunks(&settings, round, |scenario, gone| {
-        let (mut own, usual) = (table(&scenario.cluster.options), table(&default_options()));
+        let (mut own, usual) = (table(&scenario.cluster.options), table(&default_options().into()));
         for (line, name) in gone {
             match line {
                 Some(line) => edit_sql(scenario, *line, |sql| sql.remove_options(std::slice::from_ref(name))),
@@ -135,7 +136,7 @@ fn drop_columns(scenario: &mut FullScenario, line: u32, mut gone: Vec<String>) {
     }
 }
 
-fn table(options: &Options) -> Table {
+fn table(options: &FullOptions) -> Table {
     Table::try_from(options).unwrap_or_default()
 }
 
