@@ -204,8 +204,14 @@ impl PlanVersion {
     /// - USING compares a DATE with a TIMESTAMP as ON does.
     /// - A LEFT JOIN whose padded rows all fail WHERE is an inner join.
     pub(crate) const SIXTH: PlanVersion = PlanVersion(6);
-    /// New views get this one. It has subqueries, and its joins take keys and filters out of an OR.
-    pub const CURRENT: PlanVersion = PlanVersion(7);
+    /// Version 7 has subqueries, and its joins take keys and filters out of an OR.
+    pub(crate) const SEVENTH: PlanVersion = PlanVersion(7);
+    /// New views get this one. It differs from version 7 in three things:
+    ///
+    /// - A column of a UNION or CASE has the common type of its branches everywhere, also inside a subquery.
+    /// - A scalar subquery without a row is NULL, also below a UNION.
+    /// - A quotient of DECIMALs fails only if the result does not fit.
+    pub const CURRENT: PlanVersion = PlanVersion(8);
 
     /// The [`ViewDef::query`] of a view of `sql` that has this version.
     pub fn mark(self, sql: &str) -> String {

@@ -45,11 +45,13 @@ use super::compat::chain::{ChainUnions, OnePartition};
 use super::compat::checked::{CheckedArithmetic, OpaqueFilters};
 use super::compat::exact::{exact, folded};
 use super::compat::literals::with_all_digits;
+use super::compat::namesakes::told_apart;
 use super::compat::sealed::seal_operators;
 use super::compat::{conversions, optimizer, using};
 use super::error::invalid;
 use super::meter::{Meter, metered, metered_if_costly};
 use super::parser::expression;
+use super::view::with_joins;
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::visit::visit_expressions;
@@ -186,20 +188,24 @@ impl Planner {
         budget: &Budget,
     ) -> Result<LogicalPlan> {
         budget.check_query(query).map_err(invalid)?;
-        let names = Names { state, tables };
-        let options = ParserOptions::from(&state.config_options().sql_parser);
-        let planner = SqlToRel::new_with_options(&names, options);
-        let planned = |query: ast::Query| {
-            let statement = ast::Statement::Query(Box::new(with_all_digits(query, self.version)));
-            self.folding(budget, || planner.sql_statement_to_plan(statement)).map_err(invalid)
+        let plan_with = |query: ast::Query, extra: Option<Arc<ScalarUDF>>| {
+            let names = Names { state, tables, extra };
+            let planner = SqlToRel::new_with_options(&names, ParserOptions::from(&state.config_options().sql_parser));
+            let statement = ast::Statement::Query(Box::new(query));
+            let plan = self.folding(budget, || planner.sql_statement_to_plan(statement)).map_err(invalid)?;
+            budget.check_plan(&plan).map_err(invalid)?;
+            Ok(plan)
         };
-        let plan = match planned(query.clone()) {
+        let planned = |query: &ast::Query| {
+            let query = || with_all_digits(query.clone(), self.version);
+            if self.version > PlanVersion::SEVENTH { told_apart(&query, &plan_with) } else { plan_with(query(), None) }
+        };
+        let plan = match planned(query) {
             Err(err @ Error::Invalid { code: Invalid::UnknownColumn, .. }) => {
-                planned(using::qualified(query, tables).ok_or(err)?)?
+                planned(&using::qualified(query, tables).ok_or(err)?)?
             }
             plan => plan?,
         };
-        budget.check_plan(&plan).map_err(invalid)?;
         SQLOptions::new()
             .with_allow_ddl(false)
             .with_allow_dml(false)
@@ -209,9 +215,12 @@ impl Planner {
         Ok(plan)
     }
 
-    /// How `plan` is run: optimised, in one partition.
+    /// How `plan` is run: optimised, in one partition. Only DataFusion rewrites its subqueries, so the result can check a view.
     pub async fn physical(&self, state: &SessionState, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
-        self.optimized_within(state, plan, &Budget::default()).await.map(|(_, physical)| physical)
+        let budget = Budget::default();
+        let optimized = self.folding(&budget, || optimizer::optimize(state, plan, &budget));
+        let optimized = optimized.and_then(seal_operators).map_err(invalid)?;
+        physical_within(state, &optimized, &budget).await
     }
 
     /// `plan` optimised, and how that is run; within `budget`.
@@ -221,7 +230,7 @@ impl Planner {
         plan: &LogicalPlan,
         budget: &Budget,
     ) -> Result<(LogicalPlan, Arc<dyn ExecutionPlan>)> {
-        let optimized = self.folding(budget, || optimizer::optimize(state, plan, budget));
+        let optimized = self.folding(budget, || optimize(state, plan, budget));
         let optimized = optimized.and_then(seal_operators).map_err(invalid)?;
         let physical = physical_within(state, &optimized, budget).await?;
         Ok((optimized, physical))
@@ -234,7 +243,7 @@ impl Planner {
         plan: &LogicalPlan,
         budget: &Budget,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let optimized = self.folding(budget, || optimizer::optimize(state, plan, budget));
+        let optimized = self.folding(budget, || optimize(state, plan, budget));
         // Sealing hides the parts of an expression, so it comes last.
         let optimized = optimized.and_then(metered).and_then(seal_operators).map_err(invalid)?;
         physical_within(state, &optimized, budget).await
@@ -279,6 +288,18 @@ impl std::fmt::Debug for Planner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Planner").finish_non_exhaustive()
     }
+}
+
+/// Optimizes `plan`. If DataFusion cannot turn its subqueries into joins, they are rewritten as those of a view are.
+fn optimize(state: &SessionState, plan: &LogicalPlan, budget: &Budget) -> Result<LogicalPlan, DataFusionError> {
+    let optimized = optimizer::optimize(state, plan, budget);
+    if !optimizer::has_stuck_subquery(optimized.as_ref().unwrap_or(plan)) {
+        return optimized;
+    }
+    budget.check_time()?;
+    let Ok(joined) = with_joins(plan.clone(), state) else { return optimized };
+    budget.check_plan(&joined)?;
+    optimizer::optimize(state, &joined, budget)
 }
 
 async fn physical_within(state: &SessionState, plan: &LogicalPlan, budget: &Budget) -> Result<Arc<dyn ExecutionPlan>> {
@@ -407,7 +428,7 @@ impl Evaluator<'_> {
             return Err(Error::invalid(Invalid::Unsupported, message));
         }
         let tables = Tables::new();
-        let names = Names { state: self.base, tables: &tables };
+        let names = Names { state: self.base, tables: &tables, extra: None };
         let options = ParserOptions::from(&self.base.config_options().sql_parser);
         let schema = DFSchema::empty();
         let expr = SqlToRel::new_with_options(&names, options)
@@ -435,6 +456,8 @@ impl Evaluator<'_> {
 struct Names<'a> {
     state: &'a SessionState,
     tables: &'a Tables,
+    /// A function besides those of `state`.
+    extra: Option<Arc<ScalarUDF>>,
 }
 
 impl ContextProvider for Names<'_> {
@@ -472,7 +495,7 @@ impl ContextProvider for Names<'_> {
     }
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
-        self.state.scalar_functions().get(name).cloned()
+        self.state.scalar_functions().get(name).or(self.extra.as_ref().filter(|extra| extra.name() == name)).cloned()
     }
 
     fn get_higher_order_meta(&self, name: &str) -> Option<Arc<HigherOrderUDF>> {

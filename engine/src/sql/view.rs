@@ -16,6 +16,7 @@ mod stages;
 #[cfg(test)]
 mod tests;
 mod top;
+mod unused;
 mod version;
 
 use std::sync::Arc;
@@ -31,6 +32,7 @@ pub(crate) use plan::as_staged;
 pub use plan::plan;
 pub use resolve::{CreateView, redefine};
 pub use restate::restated;
+pub(super) use rewrite::with_joins;
 pub use top::break_ties;
 pub use version::{StoredPlan, stage_plan, stored_plan};
 

@@ -35,6 +35,8 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::scalar::ScalarValue;
 
 use super::exact::refused;
+use super::quotient::DIVIDE;
+use super::scalar::OR_NULL;
 use crate::error::Invalid;
 use crate::types::with_one_nan;
 
@@ -315,7 +317,11 @@ fn risk(expr: &Arc<dyn PhysicalExpr>, input: &ArrowSchema) -> Result<Risk> {
                 _ => Risk::None,
             }
         } else if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
-            if TOTAL.contains(&call.name()) { Risk::None } else { Risk::Some }
+            match (call.name(), call.args()) {
+                (DIVIDE, [_, divisor]) if !is_divisor(divisor) => Risk::High,
+                (name, _) if name == OR_NULL || TOTAL.contains(&name) => Risk::None,
+                _ => Risk::Some,
+            }
         } else {
             Risk::None
         };

@@ -20,6 +20,7 @@ use datafusion::optimizer::{Analyzer, AnalyzerRule};
 use datafusion::scalar::ScalarValue;
 
 use super::parts::{has_part, rewrite_parts};
+use super::quotient::{is_division, widened};
 use crate::catalog::PlanVersion;
 use crate::sql::text::{castable, castable_type, parse_bytea};
 
@@ -29,15 +30,19 @@ const CASTABLE: &str = "castable";
 pub(in crate::sql) fn analyzer_rules(version: PlanVersion) -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
     let mut rules = Analyzer::new().rules;
     if version > PlanVersion::THIRD {
-        rules.push(Arc::new(ConvertText));
+        let is_wanted = |part: &Expr| matches!(part, Expr::Cast(_) | Expr::TryCast(_));
+        rules.push(Arc::new(AfterCoercion { name: "convert_text", is_wanted, rewrite: coerced }));
+    }
+    if version > PlanVersion::SEVENTH {
+        rules.push(Arc::new(AfterCoercion { name: "widen_quotients", is_wanted: is_division, rewrite: widened }));
     }
     rules
 }
 
-/// Rewrites the casts that type coercion has added to the constant `expr`.
+/// Does to the constant `expr` what [`analyzer_rules`] do after type coercion.
 pub(in crate::sql) fn in_constant(expr: Expr) -> Result<Expr> {
     let schema = DFSchema::empty();
-    expr.transform_up(|part| Ok(coerced(part, &schema))).data()
+    expr.transform_up(|part| coerced(part, &schema).transform_data(|part| Ok(widened(part, &schema)))).data()
 }
 
 /// Makes the operand of a cast [`castable`]. Any other expression is unchanged.
@@ -76,21 +81,26 @@ fn coerced(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     }
 }
 
+/// Rewrites the expressions of each node that has a wanted part.
 #[derive(Debug)]
-struct ConvertText;
+struct AfterCoercion {
+    name: &'static str,
+    is_wanted: fn(&Expr) -> bool,
+    rewrite: fn(Expr, &DFSchema) -> Transformed<Expr>,
+}
 
-impl AnalyzerRule for ConvertText {
+impl AnalyzerRule for AfterCoercion {
     fn name(&self) -> &str {
-        "convert_text"
+        self.name
     }
 
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
         plan.transform_up_with_subqueries(|node| {
-            if !has_part(&node, &|part| matches!(part, Expr::Cast(_) | Expr::TryCast(_)))? {
+            if !has_part(&node, &self.is_wanted)? {
                 return Ok(Transformed::no(node));
             }
             let schema = merge_schema(&node.inputs());
-            rewrite_parts(node, &|part| Ok(coerced(part, &schema)))
+            rewrite_parts(node, &|part| Ok((self.rewrite)(part, &schema)))
         })
         .data()
     }

@@ -12,6 +12,7 @@
 mod casts;
 mod functions;
 mod keys;
+mod scopes;
 mod times;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use datafusion::logical_expr::expr::{Between, Case, Cast, InList, Sort, TryCast}
 use datafusion::logical_expr::expr_rewriter::{NamePreserver, coerce_plan_expr_for_schema};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::type_coercion::binary::BinaryTypeCoercer;
+use datafusion::logical_expr::type_coercion::other::get_coerce_type_for_case_expression;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     BinaryExpr, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator, Subquery, Union, WindowFrame,
@@ -33,12 +35,13 @@ use datafusion::optimizer::analyzer::type_coercion::coerce_union_schema;
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
 
-pub(super) use self::casts::NARROW_CAST;
+pub(in crate::sql) use self::casts::NARROW_CAST;
 use self::casts::{narrowed, unseen};
 use self::functions::pattern;
 pub(super) use self::times::unit;
 use self::times::{Time, compared, finer, in_unit, is_span, parsed, span_beside};
 use super::conversions::converted;
+use super::scalar::with_nullable_subqueries;
 use super::subquery::{refuse_condition, refuse_correlated, refuse_lateral, renamed, with_unknown_in};
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
@@ -57,8 +60,13 @@ pub(in crate::sql) fn exact(
     let simplifier = ExprSimplifier::new(context);
     // Whether the types of columns may have changed so far.
     let mut is_other = false;
-    plan.transform_up_with_subqueries(|plan| {
+    let mut rewrite = |mut plan: LogicalPlan| {
         budget.check_time()?;
+        if version > PlanVersion::SEVENTH {
+            let nullable = with_nullable_subqueries(plan)?;
+            is_other |= nullable.transformed;
+            plan = nullable.data;
+        }
         let plan = match plan {
             LogicalPlan::Union(union) => {
                 is_other = true;
@@ -96,9 +104,14 @@ pub(in crate::sql) fn exact(
         if version > PlanVersion::FIFTH {
             written = written.transform_data(|node| keys::with_exact_keys(node, &schema))?;
         }
+        is_other |= written.transformed && version > PlanVersion::SEVENTH;
         if written.transformed { written.map_data(LogicalPlan::recompute_schema) } else { Ok(written) }
-    })
-    .data()
+    };
+    if version > PlanVersion::SEVENTH {
+        scopes::transform_in_scope(plan, &mut Vec::new(), &mut rewrite).data()
+    } else {
+        plan.transform_up_with_subqueries(rewrite).data()
+    }
 }
 
 /// Whether an input has a unique key, for example from GROUP BY. DataFusion wrongly treats that as a key of the output
@@ -545,8 +558,13 @@ impl Sides<'_> {
 
     /// Treats `CASE a WHEN b` as the comparison `a = b`, and gives the branches one type.
     fn case(&self, Case { expr, mut when_then_expr, mut else_expr }: Case) -> Result<Transformed<Expr>> {
+        let has_else = else_expr.is_some();
         let values = when_then_expr.iter_mut().map(|(_, then)| then.as_mut()).chain(else_expr.as_deref_mut());
-        let is_other = self.make_alike(values.collect())?;
+        let mut values: Vec<&mut Expr> = values.collect();
+        let mut is_other = self.make_alike(values.iter_mut().map(|value| &mut **value).collect())?;
+        if self.version > PlanVersion::SEVENTH {
+            is_other |= self.coerce_branches(values, has_else)?;
+        }
         let is_compared = |of: &Expr| {
             let is_odd =
                 |of: DataType| unit(&of).is_some() || of.is_floating() || matches!(of, DataType::Decimal128(..));
@@ -560,6 +578,21 @@ impl Sides<'_> {
             **when = self.binary(BinaryExpr { left, op: Operator::Eq, right })?.data;
         }
         Ok(Transformed::yes(Expr::Case(Case { expr: None, when_then_expr, else_expr })))
+    }
+
+    /// Adds the casts that type coercion would. Until then, DataFusion gives a CASE the type of its first branch.
+    fn coerce_branches(&self, branches: Vec<&mut Expr>, has_else: bool) -> Result<bool> {
+        let types = branches.iter().map(|branch| branch.get_type(self.schema)).collect::<Result<Vec<_>>>()?;
+        let (thens, otherwise) = types.split_at(types.len() - usize::from(has_else));
+        let Some(common) = get_coerce_type_for_case_expression(thens, otherwise.first()) else { return Ok(false) };
+        let mut is_other = false;
+        for (branch, of) in branches.into_iter().zip(types) {
+            if of != common && of != DataType::Null {
+                *branch = Expr::Cast(Cast::new(Box::new(std::mem::take(branch)), common.clone()));
+                is_other = true;
+            }
+        }
+        Ok(is_other)
     }
 
     /// None: DataFusion's type coercion may still change the type.

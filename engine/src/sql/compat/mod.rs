@@ -8,10 +8,13 @@
 //! | `refused` | syntax that the parser accepts and the planner silently ignores |
 //! | `exact` | type coercion that changes the meaning of a comparison or a constant |
 //! | `subquery` | subqueries that give wrong rows once they are rewritten to joins |
+//! | `scalar` | scalar subqueries that count as never NULL |
+//! | `namesakes` | different expressions that get the same name |
 //! | `optimizer` | logical optimizer rules that change results |
 //! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit or that make a sort seem needless |
 //! | `sealed` | the same in sorts, joins, windows and folded constants |
 //! | `sums` | sums that wrap |
+//! | `quotient` | divisions of DECIMALs that overflow although the result fits |
 //! | `literals` | numbers that lose digits when they are read |
 //! | `conversions` | casts that convert text differently from an INSERT |
 //! | `aggregates` | aggregates that lose precision or mishandle NaN |
@@ -26,9 +29,12 @@ pub(super) mod checked;
 pub(super) mod conversions;
 pub(super) mod exact;
 pub(super) mod literals;
+pub(super) mod namesakes;
 pub(super) mod optimizer;
 mod parts;
+mod quotient;
 pub(super) mod refused;
+pub(super) mod scalar;
 pub(super) mod sealed;
 mod subquery;
 mod sums;

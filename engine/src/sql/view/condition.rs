@@ -68,6 +68,6 @@ fn is_safe(expr: &Expr, side: &DFSchema) -> bool {
     }
 }
 
-fn always_fits(from: &DataType, to: &DataType) -> bool {
+pub(super) fn always_fits(from: &DataType, to: &DataType) -> bool {
     ColumnType::from_arrow(from).zip(ColumnType::from_arrow(to)).is_some_and(|(from, to)| widens(from, to))
 }

@@ -21,6 +21,8 @@ pub(super) struct Join {
     left_legs: usize,
     left_columns: usize,
     keeps_left: bool,
+    /// One side has at most one row, so the join needs no equality.
+    has_single_side: bool,
     /// Over the columns of both sides.
     on: Vec<Expr>,
 }
@@ -58,12 +60,13 @@ impl Walk<'_> {
                 right,
             )?));
         }
-        let work = Work::Join(Join { left_legs, left_columns, keeps_left, on });
+        let has_single_side = self.keys.is_single(&join.right) || self.keys.is_single(&join.left);
+        let work = Work::Join(Join { left_legs, left_columns, keeps_left, has_single_side, on });
         Ok(Relation::Stage(Stage { legs, work, select }))
     }
 
     pub(super) fn finish_join(&mut self, join: Join, legs: &mut [Leg], mut select: Select) -> Result<KeyedPlan> {
-        let Join { left_legs, left_columns, keeps_left, on } = join;
+        let Join { left_legs, left_columns, keeps_left, has_single_side, on } = join;
         let (left, right) = select.input.fields().split_at(left_columns);
         let sides = [unqualified(left.into())?, unqualified(right.into())?];
 
@@ -93,6 +96,9 @@ impl Walk<'_> {
             }
         }
 
+        if keys[0].is_empty() && has_single_side {
+            keys = [vec![lit(true)], vec![lit(true)]];
+        }
         let Some(first) = keys[0].first_mut() else {
             let instead = "equalities must link all tables, as in ON a.k = b.k";
             return Err(unsupported("a JOIN without an equality, or a CROSS JOIN,", instead));

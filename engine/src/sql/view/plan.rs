@@ -23,7 +23,7 @@ use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::sql::sqlparser::ast;
 
 use super::refuse::{allowed, named_twice, refuse_by_name, refused, unsupported};
-use super::rewrite::{rewritten, without_idle_sorts};
+use super::rewrite::{Keys, analyzed, rewritten, without_idle_sorts};
 use super::stages::{Feeder, Leg, Relation, Select, Stage, Stages, Work};
 use super::top::{break_ties, shared_ties, tops, with_order};
 use super::version::stored_plan;
@@ -96,11 +96,13 @@ pub(super) fn take_apart(
     let state = planner.timeless();
     let plan = planner.plan_within(&state, query, &tables, budget).map_err(|err| named_twice(err, has_join))?;
     let config = state.config_options();
-    let written = analyzed(with_order(without_idle_sorts(plan).map_err(invalid)?, Vec::new())?, &state)?;
-    let rewrite = |plan| if version > PlanVersion::SIXTH { rewritten(plan, &state).map_err(invalid) } else { Ok(plan) };
+    let written =
+        analyzed(with_order(without_idle_sorts(plan).map_err(invalid)?, Vec::new())?, &state).map_err(invalid)?;
+    let keys = &Keys::of(schemas);
+    let rewrite = |plan| rewritten(plan, &state, keys, version).map_err(invalid);
     let plan = rewrite(written.clone())?;
     let walk = |shared| {
-        let mut walk = Walk { config, version, budget, nodes: 0, shared, stages: Stages::default() };
+        let mut walk = Walk { config, version, keys, budget, nodes: 0, shared, stages: Stages::default() };
         let relation = walk.relation(&plan)?;
         walk.finish(&plan, relation)
     };
@@ -125,13 +127,11 @@ pub(crate) fn as_staged(view: &ViewDef, plan: LogicalPlan, state: &SessionState)
     if view.plan_version() <= PlanVersion::SIXTH {
         return Ok(plan);
     }
-    let analyzed = analyzed(plan.clone(), state)?;
-    let staged = rewritten(analyzed.clone(), state).map_err(invalid)?;
+    let scans = view.scans();
+    let keys = Keys::of(&scans.iter().map(|leg| (leg.name.as_str(), &leg.schema)).collect());
+    let analyzed = analyzed(plan.clone(), state).map_err(invalid)?;
+    let staged = rewritten(analyzed.clone(), state, &keys, view.plan_version()).map_err(invalid)?;
     Ok(if staged == analyzed { plan } else { staged })
-}
-
-fn analyzed(plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
-    state.analyzer().execute_and_check(plan, state.config_options(), |_, _| {}).map_err(invalid)
 }
 
 /// What SELECT shows of a feeder.
@@ -144,6 +144,7 @@ fn visible(schema: &Schema) -> ArrowSchema {
 pub(super) struct Walk<'a> {
     config: &'a Arc<ConfigOptions>,
     pub version: PlanVersion,
+    pub keys: &'a Keys,
     budget: &'a Budget,
     /// How large all that was written out is.
     nodes: usize,

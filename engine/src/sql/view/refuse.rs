@@ -81,16 +81,11 @@ impl ByName {
     }
 
     fn query(query: &ast::Query) -> Result<()> {
-        let has_limit = match &query.limit_clause {
-            None => false,
-            Some(LimitClause::LimitOffset { limit, offset: None, .. }) => limit.is_some(),
-            Some(_) => return Err(unsupported("OFFSET", LATER)),
-        };
+        if !matches!(query.limit_clause, None | Some(LimitClause::LimitOffset { offset: None, .. })) {
+            return Err(unsupported("OFFSET", LATER));
+        }
         if query.fetch.is_some() {
             return Err(unsupported("FETCH", "write ORDER BY with LIMIT"));
-        }
-        if has_limit && query.order_by.is_none() {
-            return Err(limit_without_order());
         }
         if !query.pipe_operators.is_empty() {
             return Err(unsupported("|>", "write a subquery in FROM"));

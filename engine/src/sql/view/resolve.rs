@@ -9,7 +9,9 @@ use datafusion::sql::sqlparser::ast;
 
 use super::plan::{read, stages_as, take_apart};
 use super::refuse::{refuse_by_name, unsupported};
+use super::rewrite::row_key;
 use super::stages::{Feeder, Stages};
+use super::unused::remove_unused;
 use super::{LegPlan, StagePlan, ViewPlan};
 use crate::catalog::{
     self, LegDef, PartitionExpr, PartitionRule, PlanVersion, Stack, Stage, TableDef, ViewDef, columns, stage_name,
@@ -21,7 +23,7 @@ use crate::sql::names::suggest;
 use crate::sql::parser::text_of_query;
 use crate::sql::partition;
 use crate::sql::planner::{Evaluator, Planner};
-use crate::types::{Column, ColumnId, ColumnType, MergeMode, Schema, TableId, TableOptions};
+use crate::types::{Column, ColumnId, ColumnType, Schema, TableId, TableOptions};
 
 /// A `CREATE MATERIALIZED VIEW` as written.
 #[derive(Clone, Debug)]
@@ -88,10 +90,20 @@ impl CreateView {
         check_name("view", view, evaluator)?;
         let Given { regions, replicas, chunk_rows, rate_limit, heals } = self.options()?;
         // The text is what is kept, so the text is what counts.
-        let text = text_of_query(&self.query)?;
-        let query = read(&text)?;
-        let schemas = feeders.iter().map(|(name, feeder)| (name.as_str(), &feeder.schema)).collect();
-        let stages = take_apart(&query, &schemas, PlanVersion::CURRENT, evaluator.budget())?;
+        let mut text = text_of_query(&self.query)?;
+        let mut query = read(&text)?;
+        let mut schemas: BTreeMap<_, _> =
+            feeders.iter().map(|(name, feeder)| (name.as_str(), &feeder.schema)).collect();
+        let mut stages = take_apart(&query, &schemas, PlanVersion::CURRENT, evaluator.budget())?;
+
+        // Later plans know only the scanned tables.
+        schemas.retain(|name, _| stages.scans.iter().any(|scan| scan == name));
+        if Planner::tables(&query)?.iter().any(|name| !schemas.contains_key(name.as_str())) {
+            remove_unused(&mut query);
+            text = text_of_query(&query)?;
+            stages = take_apart(&query, &schemas, PlanVersion::CURRENT, evaluator.budget())?;
+        }
+
         let scanned: Vec<&TableDef> = stages.scans.iter().map(|name| &*feeders[name]).collect();
         if let Some(hidden) = scanned.iter().find(|feeder| feeder.is_hidden()) {
             return Err(unsupported(
@@ -380,16 +392,8 @@ fn layout(stage: &StagePlan, legs: &[LegDef]) -> Layout {
 /// all columns of the key are selected by themselves.
 fn feeder_key(plan: &ViewPlan, legs: &[LegDef]) -> Option<Vec<String>> {
     let ([leg], [def]) = (plan.legs.as_slice(), legs) else { return None };
-    if def.schema.options().merge_mode == MergeMode::Append {
-        return None;
-    }
-    let within_group = [columns::PART, columns::VALUE];
-    let key: Vec<String> = def
-        .schema
-        .key()
-        .into_iter()
-        .map(|at| def.schema.columns()[at].name.as_str())
-        .filter(|name| !within_group.contains(name))
+    let key: Vec<String> = row_key(&def.schema)?
+        .iter()
         .map(|name| {
             let at = leg.outputs.iter().position(|output| is_column(output, name))?;
             Some(plan.columns[at].0.clone())

@@ -4,10 +4,13 @@
 //! and a stored view must get the same stages at each open. Any change here needs a new plan version.
 //!
 //! The rewrite of a top-N depends only on the plan below it. So the copies of a WITH query stay equal.
+//!
+//! A query uses the rewrite of subqueries too, where DataFusion has none.
 
 mod correlation;
 mod order;
 mod subquery;
+mod unique;
 
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{Column, DFSchema, NullEquality};
@@ -16,11 +19,42 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{Expr, Filter, Join, JoinConstraint, JoinType, LogicalPlan, Projection};
 
+pub(super) use self::unique::{Keys, row_key};
 use super::refuse::unsupported;
+use crate::catalog::PlanVersion;
+
+/// What the rewrite of subqueries depends on.
+#[derive(Clone, Copy)]
+struct Rewrite<'a> {
+    state: &'a SessionState,
+    keys: &'a Keys,
+    /// A view must prove that a scalar subquery has at most one row. A query checks that when it runs.
+    is_view: bool,
+}
 
 /// `plan` without subqueries and right joins, and with its tables in an order that can be joined. It must be analyzed.
-pub(super) fn rewritten(plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
-    subquery::as_joins(plan, state)?.data.transform_down(order::joinable).data()
+pub(super) fn rewritten(
+    plan: LogicalPlan,
+    state: &SessionState,
+    keys: &Keys,
+    version: PlanVersion,
+) -> Result<LogicalPlan> {
+    if version <= PlanVersion::SIXTH {
+        return Ok(plan);
+    }
+    let is_single = |plan: &LogicalPlan| version > PlanVersion::SEVENTH && keys.is_single(plan);
+    let joined = subquery::as_joins(plan, Rewrite { state, keys, is_view: true })?.data;
+    joined.transform_down(|node| order::joinable(node, &is_single)).data()
+}
+
+/// The query `plan` with joins in place of its subqueries. Scalar ones without outer columns stay.
+pub(in crate::sql) fn with_joins(plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
+    subquery::as_joins(analyzed(plan, state)?, Rewrite { state, keys: &Keys::default(), is_view: false }).data()
+}
+
+/// Coerces the types of `plan`. It omits the analyzer's check, which refuses the subqueries that DataFusion cannot rewrite.
+pub(super) fn analyzed(plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
+    state.analyzer().rules.iter().try_fold(plan, |plan, rule| rule.analyze(plan, state.config_options()))
 }
 
 /// Removes each ORDER BY that has no LIMIT.

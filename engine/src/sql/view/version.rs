@@ -10,7 +10,7 @@
 //! - Otherwise the view is *outdated*. Its regions keep the old plan, because they replay their logs with it. They refuse reads,
 //!   and the leaders of its feeders fail the view before they send it a row. REFILL then creates it with the current version.
 //!
-//! A fix that only turns an error into a result needs no new version: no stored row came from that error.
+//! A fix that turns an error into a result needs a new version too: a view counts its failed rows, and retracts them as such.
 
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::DFSchema;
