@@ -23,7 +23,7 @@ impl Walk {
         };
         let form = self.dice.pick(&["exists", "in", "in", "quantified", "compared", "selected", "lookup", "total"]);
         if form == "lookup"
-            && let Some(lookup) = self.lookup(terms, table, &others)
+            && let Some(lookup) = self.keyed_subquery(terms, table, &others)
         {
             let mut items = self.projection(terms);
             items.push(lookup);
@@ -75,7 +75,7 @@ impl Walk {
     }
 
     /// A subquery that equates the whole key of `table` with `terms`, and selects one of `others`.
-    fn lookup(&self, terms: &[Term], table: &Relation, others: &[Term]) -> Option<Term> {
+    fn keyed_subquery(&self, terms: &[Term], table: &Relation, others: &[Term]) -> Option<Term> {
         if table.is_view() || table.is_keyless || table.merge == Merge::Append {
             return None;
         }
