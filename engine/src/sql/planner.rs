@@ -47,6 +47,7 @@ use super::compat::exact::{exact, folded};
 use super::compat::literals::with_all_digits;
 use super::compat::namesakes::told_apart;
 use super::compat::sealed::seal_operators;
+use super::compat::subquery::is_misjoined;
 use super::compat::{conversions, optimizer, using};
 use super::error::invalid;
 use super::meter::{Meter, metered, metered_if_costly};
@@ -293,7 +294,7 @@ impl std::fmt::Debug for Planner {
 /// Optimizes `plan`. If DataFusion cannot turn its subqueries into joins, they are rewritten as those of a view are.
 fn optimize(state: &SessionState, plan: &LogicalPlan, budget: &Budget) -> Result<LogicalPlan, DataFusionError> {
     let optimized = optimizer::optimize(state, plan, budget);
-    if !optimizer::has_stuck_subquery(optimized.as_ref().unwrap_or(plan)) {
+    if !is_misjoined(plan, optimized.as_ref().unwrap_or(plan))? {
         return optimized;
     }
     budget.check_time()?;

@@ -36,6 +36,6 @@ mod quotient;
 pub(super) mod refused;
 pub(super) mod scalar;
 pub(super) mod sealed;
-mod subquery;
+pub(super) mod subquery;
 mod sums;
 pub(super) mod using;

@@ -4,12 +4,12 @@
 //! casts, parentheses and the text of subqueries. A query with such namesakes is planned again, with a *mark* around each
 //! of those parts: a function that spells it out. The marks are then removed from the plan, and the names stay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::error::Result;
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{
@@ -18,7 +18,7 @@ use datafusion::logical_expr::{
 };
 use datafusion::sql::sqlparser::ast;
 
-use super::parts::rewrite_parts;
+use super::parts::{has_node, rewrite_parts};
 use crate::error::{self, Error, Invalid};
 use crate::sql::error::invalid;
 use crate::sql::visit::visit_expressions_mut;
@@ -54,13 +54,12 @@ pub(in crate::sql) fn told_apart(query: &dyn Fn() -> ast::Query, plan: Plan) -> 
 
 /// DataFusion accepts a column and its CAST as two group keys, and confuses them later.
 fn has_namesake_keys(plan: &LogicalPlan) -> Result<bool> {
-    let search = plan.apply_with_subqueries(|node| {
-        let LogicalPlan::Aggregate(aggregate) = node else { return Ok(TreeNodeRecursion::Continue) };
+    has_node(plan, &|node| {
+        let LogicalPlan::Aggregate(aggregate) = node else { return Ok(false) };
         let keys = grouping_set_to_exprlist(&aggregate.group_expr)?;
-        let by_name: BTreeMap<_, _> = keys.iter().map(|key| (key.schema_name().to_string(), key)).collect();
-        Ok(if by_name.len() < keys.len() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
-    });
-    Ok(search? == TreeNodeRecursion::Stop)
+        let names: BTreeSet<String> = keys.iter().map(|key| key.schema_name().to_string()).collect();
+        Ok(names.len() < keys.len())
+    })
 }
 
 /// Equal parts get equal marks, so the select list still matches GROUP BY.

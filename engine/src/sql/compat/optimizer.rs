@@ -9,14 +9,13 @@ mod projections;
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
+use datafusion::common::tree_node::Transformed;
 use datafusion::error::Result;
 use datafusion::execution::SessionState;
-use datafusion::logical_expr::{Expr, LogicalPlan};
+use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 
 pub(in crate::sql) use self::case::keeping_case;
-use super::parts::has_part;
 use crate::sql::budget::Budget;
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -42,18 +41,6 @@ pub(in crate::sql) fn optimize(state: &SessionState, plan: &LogicalPlan, budget:
     let timed = |rule: &Rule| Arc::new(Timed { rule: rule.clone(), budget: budget.clone() }) as Rule;
     let optimizer = Optimizer::with_rules(state.optimizers().iter().map(timed).collect());
     optimizer.optimize(plan, state, |_, _| {})
-}
-
-/// Whether the optimized `plan` still has a subquery that DataFusion cannot run.
-pub(in crate::sql) fn has_stuck_subquery(plan: &LogicalPlan) -> bool {
-    let is_stuck = |part: &Expr| match part {
-        Expr::ScalarSubquery(subquery) => !subquery.outer_ref_columns.is_empty(),
-        _ => matches!(part, Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_)),
-    };
-    let search = plan.apply_with_subqueries(|node| {
-        Ok(if has_part(node, &is_stuck)? { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
-    });
-    matches!(search, Ok(TreeNodeRecursion::Stop))
 }
 
 /// A rule that checks the deadline before each rewrite.

@@ -11,6 +11,13 @@ pub(super) fn has_part(plan: &LogicalPlan, is_wanted: &dyn Fn(&Expr) -> bool) ->
     Ok(plan.apply_expressions(|expr| expr.apply(search))? == TreeNodeRecursion::Stop)
 }
 
+/// Whether any node of `plan` or of its subqueries is wanted.
+pub(super) fn has_node(plan: &LogicalPlan, is_wanted: &dyn Fn(&LogicalPlan) -> Result<bool>) -> Result<bool> {
+    let search =
+        |node: &LogicalPlan| Ok(if is_wanted(node)? { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
+    Ok(plan.apply_with_subqueries(search)? == TreeNodeRecursion::Stop)
+}
+
 /// Rewrites each part of the expressions of one node. Its columns keep their names.
 pub(super) fn rewrite_parts(
     plan: LogicalPlan,

@@ -9,9 +9,43 @@ use datafusion::logical_expr::{
 };
 
 use super::exact::{NARROW_CAST, split, unsupported};
+use super::parts::{has_node, has_part};
 
 /// The name of the subquery in `a = ANY (SELECT ..)`, or of its column.
 const COMPARED: &str = "__compared";
+
+/// Whether DataFusion has failed to turn the subqueries of `written` into the right joins in `optimized`.
+pub(in crate::sql) fn is_misjoined(written: &LogicalPlan, optimized: &LogicalPlan) -> Result<bool> {
+    let has = |plan: &LogicalPlan, is_wanted: &dyn Fn(&Expr) -> bool| has_node(plan, &|node| has_part(node, is_wanted));
+    if !has(written, &needs_join)? {
+        return Ok(false);
+    }
+
+    // It moves the tested value into the join, where a subquery no longer finds its outer columns.
+    let tests_subquery = |part: &Expr| match part {
+        Expr::InSubquery(InSubquery { expr, .. }) | Expr::SetComparison(SetComparison { expr, .. }) => {
+            expr.exists(|part| Ok(needs_join(part))).unwrap_or(true)
+        }
+        _ => false,
+    };
+
+    // Its join for NOT IN takes a NULL in a correlated column for a NULL in the list.
+    let is_correlated_in =
+        |part: &Expr| matches!(part, Expr::InSubquery(of) if !of.subquery.outer_ref_columns.is_empty());
+    let seeks_null = |node: &LogicalPlan| Ok(matches!(node, LogicalPlan::Join(join) if join.null_aware));
+
+    Ok(has(optimized, &needs_join)?
+        || has(written, &tests_subquery)?
+        || has(written, &is_correlated_in)? && has_node(optimized, &seeks_null)?)
+}
+
+/// Whether `expr` is a subquery that DataFusion can run only as a join.
+fn needs_join(expr: &Expr) -> bool {
+    match expr {
+        Expr::ScalarSubquery(subquery) => !subquery.outer_ref_columns.is_empty(),
+        _ => matches!(expr, Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_)),
+    }
+}
 
 /// Checks the condition of `filter`.
 pub(super) fn refuse_condition(filter: &Filter) -> Result<()> {
