@@ -115,6 +115,20 @@ jobs:
           rust: "1.94.0"
           build: cargo check --workspace --all-targets --locked
 
+  # The real server against DuckDB, with other seeds every night. The log has the statements of a failed seed.
+  duckdb:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: real
+          build: cargo real-test --locked --no-run
+      - run: python3 -m venv target/venv && target/venv/bin/pip install --requirement engine/tests/clients/requirements.txt
+      - run: target/venv/bin/python -B engine/tests/clients/differential.py target/real/debug/seedbed --first $((GITHUB_RUN_NUMBER * 300)) --seeds 300
+
   # Known vulnerabilities, licences and sources of all dependencies: .deny.toml.
   dependencies:
     runs-on: ubuntu-24.04

@@ -1,0 +1,314 @@
+"""Compares the real server with DuckDB, which shares no code with its planner.
+
+Each seed draws three small tables, then views, queries and writes with subqueries. Both systems must have the same rows
+after each statement. The generator draws only what the manual allows, so an error of the server is a failure too.
+
+All numbers are multiples of 0.25, which every type adds and compares exactly. The systems differ on purpose in integer
+division and in casts to integers, so neither is drawn.
+"""
+
+import argparse
+import itertools
+import math
+import pathlib
+import random
+import sys
+import unittest
+
+import duckdb
+import psycopg
+from cluster import Cluster, until
+
+TABLES = ["a", "b", "c"]
+INTEGERS = {"id": "INT", "k": "INT", "n": "BIGINT"}
+FRACTIONS = {"d": "DECIMAL(10, 2)", "f": "DOUBLE", "p": "DECIMAL(38, 10)"}
+COLUMNS = INTEGERS | FRACTIONS
+COMPARISONS = ["=", "<>", "<", "<=", ">", ">="]
+
+
+class Generator:
+    """Draws statements. Each *row* argument is an alias that has all of COLUMNS."""
+
+    def __init__(self, seed):
+        self.random = random.Random(seed)
+        self.numbers = itertools.count(1)
+        self.required = {(table, name) for table in TABLES for name in COLUMNS if name == "id" or self.chance(0.6)}
+
+    # Of Python's draws, only `random()` is the same in all its releases.
+    def chance(self, probability):
+        return self.random.random() < probability
+
+    def pick(self, *choices):
+        return choices[int(self.random.random() * len(choices))]
+
+    def alias(self):
+        return f"t{next(self.numbers)}"
+
+    def column(self, row):
+        return f"{row}.{self.pick(*COLUMNS)}"
+
+    def create(self, table):
+        columns = [f"{name} {of}{' NOT NULL' * ((table, name) in self.required)}" for name, of in COLUMNS.items()]
+        return f"CREATE TABLE {table} ({', '.join(columns)}, PRIMARY KEY (id))"
+
+    def insert(self, table):
+        def cell(name):
+            if (table, name) not in self.required and self.chance(0.25):
+                return "NULL"
+            return str(self.pick(0, 1, 2, 3) + (self.pick(0, 0.25, 0.75) if name in FRACTIONS else 0))
+
+        keys = [key for key in range(6) if self.chance(0.7)] or [1]
+        rows = ", ".join(f"({', '.join(str(key) if name == 'id' else cell(name) for name in COLUMNS)})" for key in keys)
+        return f"INSERT INTO {table} VALUES {rows}"
+
+    def source(self):
+        """An item of FROM. In a UNION or CASE, the first branch of each fraction is an integer."""
+        table = self.pick(*TABLES)
+        match self.pick("table", "table", "union", "case"):
+            case "table":
+                return table
+            case "union":
+                narrow = ", ".join(f"{self.pick(*INTEGERS)} AS {name}" for name in FRACTIONS)
+                return f"(SELECT id, k, n, {narrow} FROM {table} UNION ALL SELECT * FROM {self.pick(*TABLES)})"
+            case "case":
+                cases = [f"CASE WHEN id = 1 THEN {self.pick(0, 'k')} ELSE {name} END AS {name}" for name in FRACTIONS]
+                return f"(SELECT id, k, n, {', '.join(cases)} FROM {table})"
+
+    def rows(self, inner, conditions, depth):
+        """The FROM and WHERE of a subquery."""
+        if depth > 0 and self.chance(0.2):
+            conditions = [*conditions, self.condition(inner, depth - 1)]
+        elif self.chance(0.3):
+            conditions = [*conditions, self.comparison(inner)]
+        return f"FROM {self.pick(*TABLES)} {inner}{' WHERE ' * bool(conditions)}{' AND '.join(conditions)}"
+
+    def comparison(self, row):
+        return f"{self.column(row)} {self.pick(*COMPARISONS)} {self.pick(0, 1, 2, 1.75, 9)}"
+
+    def links(self, inner, outer):
+        return [f"{inner}.{self.pick(*INTEGERS)} = {self.column(outer)}"] if self.chance(0.6) else []
+
+    def scalar(self, row, depth):
+        inner = self.alias()
+        selected = self.column(inner)
+        match self.pick("aggregate", "first", "constant key", "lookup"):
+            case "aggregate":
+                function = self.pick("min", "max", "sum", "count")
+                return f"(SELECT {function}({selected}) {self.rows(inner, self.links(inner, row), 0)})"
+            case "first":
+                return f"(SELECT {selected} {self.rows(inner, [], depth)} ORDER BY {inner}.id DESC LIMIT 1)"
+            case "constant key":
+                key = self.pick(1, 2, 9)
+            case "lookup":
+                key = f"{row}.{self.pick('id', 'k', 'n', 'd')}"
+                selected = self.pick(selected, selected, f"coalesce({selected}, 7)", f"{selected} + {row}.k")
+        if depth > 0 and self.chance(0.15):
+            selected, depth = self.scalar(inner, 0), 0
+        return f"(SELECT {selected} {self.rows(inner, [f'{inner}.id = {key}'], depth)}{self.pick('', '', ' LIMIT 1')})"
+
+    def value(self, row, depth):
+        match self.pick("scalar", "default", "default", "case"):
+            case "scalar":
+                return self.scalar(row, depth)
+            case "default":
+                return f"coalesce({self.scalar(row, depth)}, {self.pick(0, 2, self.column(row))})"
+            case "case":
+                return f"CASE WHEN {self.condition(row, 0)} THEN 1 ELSE {self.column(row)} END"
+
+    def condition(self, row, depth):
+        inner = self.alias()
+        links = self.links(inner, row)
+        operator = self.pick(*COMPARISONS)
+        negation = self.pick("", "NOT ")
+        match self.pick("exists", "exists", "list", "null", "compared"):
+            case "exists":
+                if self.chance(0.7):
+                    links.append(f"{self.column(inner)} {operator} {row}.{self.pick(*FRACTIONS)}")
+                limit = self.pick("", "", "", " LIMIT 1", f" ORDER BY {inner}.id LIMIT 2")
+                test = f"{negation}EXISTS (SELECT 1 {self.rows(inner, links, 0)}{limit})"
+            case "list":
+                tested = self.scalar(row, 0) if depth > 0 and self.chance(0.2) else self.column(row)
+                how = self.pick("IN", "NOT IN", f"{operator} {self.pick('ANY', 'ALL')}")
+                test = f"{tested} {how} (SELECT {self.column(inner)} {self.rows(inner, links, 0)})"
+            case "null":
+                test = f"{self.scalar(row, depth)} IS {negation}NULL"
+            case "compared":
+                scalar = self.scalar(row, depth)
+                test = f"{self.column(row)} {operator} {self.pick(scalar, f'coalesce({scalar}, 1)')}"
+        return f"({test} {self.pick('AND', 'OR')} {self.comparison(row)})" if self.chance(0.2) else test
+
+    def query(self):
+        """A query that a view can have too."""
+        source = f"{self.source()} o"
+        column = self.column("o")
+        table = self.pick(*TABLES)
+        match self.pick(*["filter"] * 5, *["value"] * 2, "union", "sums", "casts", "total", "unused", "quotient"):
+            case "filter":
+                return f"SELECT o.id, {column} AS x FROM {source} WHERE {self.condition('o', 1)}"
+            case "value":
+                return f"SELECT o.id, {self.value('o', 1)} AS x FROM {source}"
+            case "union":
+                union = f"SELECT id AS x FROM {table} UNION ALL SELECT {self.scalar('o', 0)} AS x FROM {source}"
+                if self.chance(0.5):
+                    return f"SELECT coalesce(x, 8) AS x FROM ({union}) u"
+                return f"SELECT w.id FROM {self.pick(*TABLES)} w WHERE w.id NOT IN ({union})"
+            case "sums":
+                call = self.pick("sum(CASE WHEN {} THEN 1 ELSE 0 END)", "count(*) FILTER (WHERE {})")
+                x, y = (call.format(self.condition("o", 0)) for _ in range(2))
+                return f"SELECT {x} AS x, {y} AS y FROM {source}"
+            case "casts":
+                sums = f"sum({column}) AS x, sum(CAST({column} AS DOUBLE)) AS y"
+                return f"SELECT o.k, CAST(o.k AS DOUBLE) AS wide, {sums} FROM {source} GROUP BY 1, 2"
+            case "total":
+                total = f"(SELECT {self.pick('sum', 'max', 'count')}({self.column('i')}) AS x {self.rows('i', [], 0)}) t"
+                join = self.pick("{0} CROSS JOIN {1}", "{1}, {0}", "{0} LEFT JOIN {1} ON true", "{0} JOIN {1} ON o.d < t.x")
+                return f"SELECT o.id, {column} - t.x AS x FROM {join.format(source, total)}"
+            case "unused":
+                return f"WITH unused AS (SELECT * FROM {table}) SELECT o.id, {column} AS x FROM {source}"
+            case "quotient":
+                return f"SELECT o.k, sum(o.p * o.p * 9000) / nullif(sum(o.p), 0) AS x FROM {source} GROUP BY o.k"
+
+    def write(self, table):
+        match self.pick("insert", "insert", "copy", "update", "update", "delete"):
+            case "insert":
+                return self.insert(table)
+            case "copy":
+                cells = ", ".join(f"coalesce(o.{name}, 0) AS {name}" for name in COLUMNS)
+                is_new = f"o.id > coalesce((SELECT z.id FROM {table} z ORDER BY z.id DESC LIMIT 1), -1)"
+                rows = f"FROM {self.pick(*TABLES)} o WHERE {is_new} AND {self.condition('o', 0)}"
+                return f"INSERT INTO {table} SELECT {cells} {rows}"
+            case "update":
+                change = f"{self.pick(*FRACTIONS)} = coalesce({self.scalar(table, 0)}, 1)"
+                return f"UPDATE {table} SET {change} WHERE {self.condition(table, 0)}"
+            case "delete":
+                return f"DELETE FROM {table} WHERE {self.condition(table, 1)}"
+
+
+def numbers(rows):
+    """Sorted rows of floats. NULL becomes infinity."""
+    return sorted(tuple(math.inf if cell is None else float(cell) for cell in row) for row in rows)
+
+
+def are_equal(found, expected):
+    """DuckDB's quotients are DOUBLEs, so the last digits may differ."""
+    cells = zip(itertools.chain(*found), itertools.chain(*expected), strict=True)
+    return len(found) == len(expected) and all(math.isclose(a, b, rel_tol=1e-12) for a, b in cells)
+
+
+class Run:
+    """One seed on both systems."""
+
+    def __init__(self, server, seed):
+        self.server = server
+        self.reference = duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False})
+        self.generator = Generator(seed)
+        self.seed = seed
+        self.unprinted = []
+        self.compared = 0
+        self.failures = 0
+
+    def fail(self, sql, why):
+        """The output of one seed is a script that repeats its failures."""
+        print(*(f"{line};" for line in [*self.unprinted, sql]), f"-- seed {self.seed} FAILED: {why}", sep="\n", flush=True)
+        self.unprinted.clear()
+        self.failures += 1
+        return False
+
+    def on_server(self, sql):
+        try:
+            self.server.execute(sql)
+        except psycopg.Error as error:
+            return self.fail(sql, error)
+        self.unprinted.append(sql)
+        return True
+
+    def on_both(self, sql):
+        if self.on_server(sql):
+            self.reference.execute(sql.replace("INSERT", "INSERT OR REPLACE"))
+
+    def compare(self, sql, meaning=None):
+        expected = numbers(self.reference.execute(meaning or sql).fetchall())
+        try:
+            found = numbers(self.server.execute(sql).fetchall())
+        except psycopg.Error as error:
+            return self.fail(sql, error)
+        self.compared += 1
+        return are_equal(found, expected) or self.fail(sql, f"{found}, but DuckDB has {expected}".replace("inf", "NULL"))
+
+    def play(self):
+        draw = self.generator
+        empty = draw.pick(*TABLES, None)
+        for table in TABLES:
+            self.on_both(draw.create(table))
+            if table != empty:
+                self.on_both(draw.insert(table))
+
+        views = {}
+        for view in ["v1", "v2", "v3"]:
+            query = draw.query()
+            is_created = self.on_server(f"CREATE MATERIALIZED VIEW {view} AS {query}")
+            if is_created and self.on_server(f"WAIT FOR MATERIALIZED VIEW {view}"):
+                views[view] = query
+
+        for _ in range(6):
+            for _ in range(5):
+                self.compare(draw.query())
+            table = draw.pick(*TABLES)
+            self.on_both(draw.write(table))
+            # After a wrong write, later differences say nothing.
+            if not self.compare(f"SELECT * FROM {table}"):
+                return
+            self.on_server("FLUSH")
+            views = {view: query for view, query in views.items() if self.compare(f"SELECT * FROM {view}", query)}
+
+        for view in views:
+            check = f"ADMIN CHECK MATERIALIZED VIEW {view}"
+            try:
+                if rows := self.server.execute(check).fetchall():
+                    self.fail(check, rows)
+            except psycopg.Error as error:
+                self.fail(check, error)
+
+    def clear(self):
+        for table in TABLES:
+            self.server.execute(f"DROP TABLE IF EXISTS {table} CASCADE")
+
+
+def compare_seeds(cluster, seeds):
+    """Returns whether all seeds passed."""
+
+    def connect():
+        server = psycopg.connect(cluster.dsn(), autocommit=True, prepare_threshold=None)
+        server.execute("SELECT * FROM sys.tables")
+        return server
+
+    failed = []
+    compared = 0
+    with until("the server answers", connect, psycopg.Error) as server:
+        for seed in seeds:
+            run = Run(server, seed)
+            run.play()
+            if run.failures:
+                failed.append(seed)
+            run.clear()
+            compared += run.compared
+    print(f"{len(seeds)} seeds, {compared} compared results, failed seeds: {failed or 'none'}")
+    return not failed
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("program", type=pathlib.Path, help="the path of seedbed")
+    parser.add_argument("--first", type=int, default=1, help="the first seed")
+    parser.add_argument("--seeds", type=int, default=6, help="the number of seeds")
+    arguments = parser.parse_args()
+    owner = unittest.TestCase()
+    try:
+        cluster = Cluster(owner, arguments.program.resolve())
+        return compare_seeds(cluster, range(arguments.first, arguments.first + arguments.seeds))
+    finally:
+        owner.doCleanups()
+
+
+if __name__ == "__main__":
+    sys.exit(0 if main() else 1)
