@@ -16,6 +16,7 @@ use crate::oracle::owed::{Health, Machine, Owed, World, owed};
 use crate::oracle::{HEALS, REGIONS, REGIONS_BESIDE_FAULTS, RESTS, SERVES, availability};
 use crate::outcome::account::{Demand, Entry, Skip};
 use crate::outcome::cause::Cause;
+use crate::run::cluster::CLIENTS;
 use crate::run::hub::now;
 use crate::run::steps::Failed;
 
@@ -162,6 +163,12 @@ impl Finale {
         let Some(leader) = self.hub.state().leader(region) else { return false };
         let request =
             if region == RegionId::META { Request::Meta(MetaRequest::Cluster) } else { Request::ReadIndex { region } };
+        // An isolated node can be the whole majority of a region, and no client reaches it.
+        let net = self.cluster.net();
+        let is_isolated = net.effective_link(CLIENTS, leader).and(net.effective_link(leader, CLIENTS)).is_none();
+        if is_isolated && !self.cluster.is_paused(leader) {
+            return self.cluster.ask(leader, request, ASK).await.is_ok();
+        }
         self.cluster.call(leader, request, ASK).await.is_ok()
     }
 
