@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
-use datafusion::common::tree_node::Transformed;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::datasource::empty::EmptyTable;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::memory_pool::GreedyMemoryPool;
@@ -92,13 +92,13 @@ impl Prepared {
 
         let feeds: Vec<Arc<Feed>> = scans.iter().map(|(_, schema)| Feed::new(schema.clone())).collect();
         let mut rest: Vec<_> = feeds.iter().zip(scans).collect();
-        let feed = |node| {
-            let LogicalPlan::TableScan(mut scan) = node else { return Ok(swap_right_join(node)) };
+        let mut feed = |node: LogicalPlan| -> Rewritten {
+            let LogicalPlan::TableScan(mut scan) = node else { return Ok(Transformed::no(node)) };
             let leg = rest.iter().position(|(_, (name, _))| name == scan.table_name.table());
             scan.source = rest.remove(leg.ok_or_else(|| failed("a scan has no leg"))?).0.source()?;
             Ok(Transformed::yes(LogicalPlan::TableScan(scan)))
         };
-        let plan = with_exact_sums(plan)?.transform_down_up_with_subqueries(feed, |node| Ok(swap_right_join(node)))?;
+        let plan = in_order_of_legs(with_exact_sums(plan)?, &mut feed)?;
         let physical = |plan: &LogicalPlan| block_on(planner.physical(&state, plan)).map_err(failed);
         let plan = physical(&plan.data).or_else(|_| physical(&with_nested_loops(plan.data)?))?;
         Ok(Prepared { plan, scans: feeds })
@@ -112,12 +112,21 @@ impl Prepared {
     }
 }
 
+type Rewritten = Result<Transformed<LogicalPlan>>;
+
+/// Rewrites each node after its inputs and then its subqueries. A lookup's legs follow those of its outer rows.
+fn in_order_of_legs(node: LogicalPlan, each: &mut dyn FnMut(LogicalPlan) -> Rewritten) -> Rewritten {
+    let node = swap_right_join(node).map_children(|input| in_order_of_legs(input, each))?.data;
+    let node = swap_right_join(node).map_subqueries(|subquery| in_order_of_legs(subquery, each))?.data;
+    Ok(Transformed::yes(each(node)?.data))
+}
+
 /// The legs of a right join begin with its right side. A second call restores the node.
-fn swap_right_join(mut node: LogicalPlan) -> Transformed<LogicalPlan> {
+fn swap_right_join(mut node: LogicalPlan) -> LogicalPlan {
     if let LogicalPlan::Join(Join { left, right, join_type: JoinType::Right, .. }) = &mut node {
         std::mem::swap(left, right);
     }
-    Transformed::yes(node)
+    node
 }
 
 /// Gives each scan the columns that any scan of its table uses.
