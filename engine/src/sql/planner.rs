@@ -294,7 +294,11 @@ impl std::fmt::Debug for Planner {
 /// Optimizes `plan`. If DataFusion cannot turn its subqueries into joins, they are rewritten as those of a view are.
 fn optimize(state: &SessionState, plan: &LogicalPlan, budget: &Budget) -> Result<LogicalPlan, DataFusionError> {
     let optimized = optimizer::optimize(state, plan, budget);
-    if !is_misjoined(plan, optimized.as_ref().unwrap_or(plan))? {
+    let is_late = matches!(
+        optimized.as_ref().map_err(DataFusionError::find_root),
+        Err(DataFusionError::External(err)) if matches!(err.downcast_ref(), Some(Error::Deadline { .. }))
+    );
+    if is_late || !is_misjoined(plan, optimized.as_ref().unwrap_or(plan))? {
         return optimized;
     }
     budget.check_time()?;
