@@ -49,9 +49,11 @@ fn the_patches_are_few_and_cover_each_oracle_and_each_kind_of_fault() {
 
     let names: Vec<String> = header("# scenarios: ").flat_map(|names| names.split(", ")).map(str::to_string).collect();
     let mut planned = BTreeSet::new();
-    for scenario in project.read(&project.select(&names).unwrap()).unwrap() {
+    let all = sim::sweep::written::Written::all(&project).unwrap();
+    for name in BTreeSet::from_iter(&names) {
+        let scenario = &all.iter().find(|written| written.outline.name == *name).expect(name).outline;
         for seed in 1..=20 {
-            collect_keys(&serde_json::to_value(Plan::resolve(&scenario, seed)).unwrap(), &mut planned);
+            collect_keys(&serde_json::to_value(Plan::resolve(scenario, seed)).unwrap(), &mut planned);
         }
     }
     let mut uncovered = kinds_of_fault();
