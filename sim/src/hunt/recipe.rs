@@ -15,7 +15,7 @@ use crate::outcome::report::SeedReport;
 use crate::plan::{Branch, FullPlan};
 use crate::scenario::ending::{self, Ending};
 use crate::scenario::fault::Fault;
-use crate::scenario::{FullScenario, overlap, rule_sql};
+use crate::scenario::{FullScenario, overlap};
 use crate::statement::{Kind, kind};
 use crate::sweep::batch::{FullSweep, Snapshots};
 use crate::sweep::case::FullCase;
@@ -128,10 +128,7 @@ impl Recipe {
             (Some(Fault::Sql(sql)), Cause::Step(_) | Cause::Rule(_)) => {
                 report.outcome != Outcome::Liveness || may_block_a_step(sql)
             }
-            (Some(Fault::Sql(sql)), Cause::Other(_)) => {
-                let is_named = |what: &str| rule_sql::statements(sql).iter().any(|one| what.contains(one));
-                report.outcome != Outcome::Panic && report.failure.as_ref().is_some_and(|it| is_named(&it.what))
-            }
+            (Some(Fault::Sql(_)), Cause::Branch) => true,
             _ => false,
         };
         (self.relaxed && plan.is_inconclusive(report)) || plan.branches.iter().any(is_explained)

@@ -17,6 +17,8 @@ pub(crate) enum Cause {
     Step(u32),
     /// The statement of the rule with this name.
     Rule(String),
+    /// The statement that a branch has added.
+    Branch,
     /// This much virtual time is used up.
     Budget(String),
     /// This part of the cluster did not recover after the faults.
@@ -39,6 +41,7 @@ impl Cause {
             Cause::Oracle(oracle, finding) => return format!("{oracle}: {finding}"),
             Cause::Step(line) => return format!("{outcome}: {} of {scenario}", Line::of(*line)),
             Cause::Rule(name) => &format!("the rule \"{name}\""),
+            Cause::Branch => "branch #",
             Cause::Budget(time) => &format!("the budget of {time} of virtual time is used up"),
             Cause::Convergence(Part::Catalog) => "the catalog cannot be read after the faults are over",
             Cause::Convergence(Part::Replicas) => "not converged # s after the faults were lifted",
@@ -54,7 +57,7 @@ impl Cause {
         let Ok(outcome) = finder.parse() else { return Cause::Oracle(finder.to_string(), words.to_string()) };
         let between = |start: &str, end: char| words.strip_prefix(start)?.split(end).next().map(str::to_string);
         let parts = [Part::Catalog, Part::Replicas, Part::Tables].map(Cause::Convergence);
-        (parts.into_iter().find(|cause| cause.signature(outcome, "") == signature))
+        (parts.into_iter().chain([Cause::Branch]).find(|cause| cause.signature(outcome, "") == signature))
             .or_else(|| Line::at_start_of(words).map(|line| Cause::Step(line.number())))
             .or_else(|| between("the rule \"", '"').map(Cause::Rule))
             .or_else(|| between("the budget of ", ' ').map(Cause::Budget))
@@ -103,6 +106,7 @@ mod tests {
             (Cause::Step(20_000_003), "liveness: line 3 in SQL file 2 of x"),
             (Cause::Step(990_000_007), "liveness: line 7 (implied wait) of x"),
             (Cause::Rule("after the faults".into()), "liveness: the rule \"after the faults\""),
+            (Cause::Branch, "liveness: branch #"),
             (Cause::Budget("#m".into()), "liveness: the budget of #m of virtual time is used up"),
             (Cause::Convergence(Part::Tables), "liveness: the tables cannot be read after the faults are over"),
             (Cause::Other("client w/#, statement #".into()), "liveness: client w/#, statement #"),

@@ -62,7 +62,9 @@ impl FullPlan {
         let line = match Cause::of(&report.signature) {
             Cause::Step(line) => line,
             Cause::Rule(_) => return has_timed_rule,
-            Cause::Budget(_) | Cause::Other(_) => return has_timed_rule && report.outcome == Outcome::Liveness,
+            Cause::Branch | Cause::Budget(_) | Cause::Other(_) => {
+                return has_timed_rule && report.outcome == Outcome::Liveness;
+            }
             Cause::Oracle(..) | Cause::Convergence(_) => return false,
         };
 

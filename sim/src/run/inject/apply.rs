@@ -239,7 +239,8 @@ impl Injector {
         let sql = self.hub.with_job_id(&sql, PATIENCE).await;
         let of_source = |failed| match &source {
             Source::Rule(name) => Failed { cause: Cause::Rule(name.clone()), ..failed },
-            Source::Step(_) | Source::Storm(_) | Source::Branch(_) => failed,
+            Source::Branch(_) => Failed { cause: Cause::Branch, ..failed },
+            Source::Step(_) | Source::Storm(_) => failed,
         };
         let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
         let before = crate::run::refusal::Before::now(&self.clients);
