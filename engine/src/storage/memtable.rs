@@ -2,32 +2,22 @@
 //!
 //! A memtable has one writer and any number of readers. It only grows, and each write has higher sequences than the
 //! last, so a read at a fixed sequence is stable. A *frozen* memtable takes no more writes.
-//!
-//! A bulk write enters the index only when a read meets its keys. In a load or a fill that read is often the flush, and
-//! one sort then replaces a search for each row.
+
+mod index;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use arrow::array::{Array, RecordBatch};
 use arrow::error::ArrowError;
 
+use self::index::{BULK_ROWS, Cursor, ENTRY_BYTES, Index, InternalKey, Slot};
 use super::range::Hidden;
 use super::rows::{Rows, cell_bytes, gather, timestamps};
 use super::scan::Plan;
 use super::shape::Shape;
 use crate::types::{Key, Op, ROW_BYTES, Schema, Sequence, encode_keys};
-
-/// Sorts versions by key, then newest first.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct InternalKey {
-    /// The key's first 16 bytes, padded with zeros. Most comparisons end here, without following a pointer.
-    start: [u64; 2],
-    key: Key,
-    sequence: Reverse<Sequence>,
-}
 
 /// Versions of rows in memory.
 #[derive(Debug)]
@@ -38,11 +28,7 @@ pub struct Memtable {
 
 #[derive(Debug, Default)]
 struct Content {
-    index: BTreeMap<InternalKey, Slot>,
-    /// The versions of bulk writes that are not in `index` yet.
-    pending: Vec<(InternalKey, Slot)>,
-    /// The least and the greatest of those.
-    pending_bounds: Option<(InternalKey, InternalKey)>,
+    index: Index,
     batches: Vec<Arc<RecordBatch>>,
     /// The sequence of each batch's first row.
     firsts: Vec<Sequence>,
@@ -51,56 +37,6 @@ struct Content {
     sequences: Option<(Sequence, Sequence)>,
     /// Earliest and latest, in the unit of the TIME INDEX.
     times: Option<(i64, i64)>,
-}
-
-/// The location of a version's row.
-#[derive(Clone, Copy, Debug)]
-struct Slot {
-    op: Op,
-    batch: u32,
-    row: u32,
-}
-
-impl InternalKey {
-    fn new(key: Key, sequence: Sequence) -> InternalKey {
-        let mut start = [0; 16];
-        let len = key.0.len().min(16);
-        start[..len].copy_from_slice(&key.0[..len]);
-        let (high, low) = start.split_at(8);
-        let word = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().expect("half of them"));
-        InternalKey { start: [word(high), word(low)], key, sequence: Reverse(sequence) }
-    }
-
-    /// The place before all versions of a key.
-    fn newest(key: Key) -> InternalKey {
-        InternalKey::new(key, Sequence(u64::MAX))
-    }
-}
-
-impl Content {
-    fn defer(&mut self, entries: impl Iterator<Item = (InternalKey, Slot)>) {
-        let start = self.pending.len();
-        self.pending.extend(entries);
-        // The keys are still in the processor's cache. The final sort only merges these runs.
-        let run = &mut self.pending[start..];
-        run.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let (first, last) = (run[0].0.clone(), run[run.len() - 1].0.clone());
-        self.pending_bounds = Some(match self.pending_bounds.take() {
-            Some((least, greatest)) => (least.min(first), greatest.max(last)),
-            None => (first, last),
-        });
-    }
-
-    fn index_pending(&mut self) {
-        self.pending_bounds = None;
-        let pending = std::mem::take(&mut self.pending);
-        if pending.len() >= self.index.len() / 2 {
-            // Builds the tree again from two sorted sequences, without a search for each key.
-            self.index.append(&mut pending.into_iter().collect());
-        } else {
-            self.index.extend(pending);
-        }
-    }
 }
 
 impl Memtable {
@@ -154,22 +90,16 @@ impl Memtable {
         content.batches.push(Arc::new(batch));
         content.firsts.push(first);
 
-        let count = keys.len();
-        let entries = keys.into_iter().zip(ops).zip(sequences).zip(0..).map(|(((key, op), sequence), row)| {
-            (InternalKey::new(key, *sequence), Slot { op: *op, batch: number, row })
-        });
-        if count < BULK_ROWS {
-            content.index.extend(entries);
-        } else {
-            content.defer(entries);
-        }
+        content.index.add(keys.into_iter().enumerate().map(|(row, key)| {
+            (InternalKey::new(key, sequences[row]), Slot { op: ops[row], batch: number, row: row as u32 })
+        }));
     }
 
     /// The newest version of `key` that is not newer than `upto`.
     pub fn newest(&self, key: &Key, upto: Sequence) -> Option<(Sequence, Op)> {
-        let content = self.indexed(key, Some(key));
-        let (found, slot) = content.index.range(InternalKey::new(key.clone(), upto)..).next()?;
-        (found.key == *key).then_some((found.sequence.0, slot.op))
+        let content = self.for_lookups();
+        let mut versions = content.index.read(&InternalKey::new(key.clone(), upto), Some(key));
+        versions.next_if(|found| found.key == *key).map(|(found, slot)| (found.sequence.0, slot.op))
     }
 
     /// The keys of the versions in `(since, upto]`, in write order. Valid only for rows from [`Memtable::write`].
@@ -190,8 +120,7 @@ impl Memtable {
 
     /// The number of versions.
     pub fn rows(&self) -> usize {
-        let content = self.content();
-        content.index.len() + content.pending.len()
+        self.content().index.len()
     }
 
     /// Whether it has no versions.
@@ -211,17 +140,13 @@ impl Memtable {
 
     /// The least and the greatest key in it.
     pub fn keys(&self) -> Option<(Key, Key)> {
-        let content = self.indexed(&Key::default(), None);
-        let (first, _) = content.index.first_key_value()?;
-        let (last, _) = content.index.last_key_value()?;
-        Some((first.key.clone(), last.key.clone()))
+        self.content().index.bounds().map(|(first, last)| (first.clone(), last.clone()))
     }
 
     /// Whether it has a key from `first` to `last`, both included.
     pub fn has_any(&self, first: &Key, last: &Key) -> bool {
-        let content = self.indexed(first, Some(last));
-        let next = content.index.range(InternalKey::newest(first.clone())..).next();
-        next.is_some_and(|(next, _)| next.key <= *last)
+        let content = self.content();
+        content.index.read(&InternalKey::newest(first.clone()), Some(last)).next_if(|next| next.key <= *last).is_some()
     }
 
     /// The earliest and the latest time in it, in the unit of the TIME INDEX; none without rows or TIME INDEX.
@@ -246,19 +171,20 @@ impl Memtable {
         versions.filter(|(time, sequence)| !hidden.hides(*sequence, Some(*time))).map(|(time, _)| time).min()
     }
 
-    /// The content, with all earlier writes of the keys from `first` to `last` in its index.
-    fn indexed(&self, first: &Key, last: Option<&Key>) -> RwLockReadGuard<'_, Content> {
+    /// The content, ready for a read from `first` to `last`.
+    fn for_range(&self, first: &InternalKey, last: Option<&Key>) -> RwLockReadGuard<'_, Content> {
         let content = self.content();
-        let is_pending = content
-            .pending_bounds
-            .as_ref()
-            .is_some_and(|(least, greatest)| *first <= greatest.key && last.is_none_or(|last| least.key <= *last));
-        if !is_pending {
+        if !content.index.is_scattered(first, last) {
             return content;
         }
         drop(content);
-        self.lock().index_pending();
+        self.lock().index.merge();
         self.content()
+    }
+
+    /// A lookup searches every run, and most often many follow.
+    fn for_lookups(&self) -> RwLockReadGuard<'_, Content> {
+        self.for_range(&InternalKey::newest(Key::default()), None)
     }
 
     // A panic while the lock is held leaves at worst a batch that no index entry names.
@@ -270,12 +196,6 @@ impl Memtable {
         self.content.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-/// A write of fewer rows is always inserted key by key.
-const BULK_ROWS: usize = 4_096;
-
-/// Average memory of an index entry. B-tree nodes are between half full and full.
-const ENTRY_BYTES: usize = (size_of::<InternalKey>() + size_of::<Slot>()) * 3 / 2;
 
 fn batch_bytes(batch: &RecordBatch) -> usize {
     let structs = |column: &arrow::array::ArrayRef| column.get_array_memory_size() - column.get_buffer_memory_size();
@@ -290,30 +210,25 @@ pub(crate) struct MemtableScan {
     shape: Shape,
     upto: Sequence,
     may_hide: bool,
-    from: Bound<InternalKey>,
+    from: InternalKey,
+    /// Whether the version at `from` was read already.
+    is_behind: bool,
 }
 
 impl MemtableScan {
     pub(crate) fn new(memtable: Arc<Memtable>, plan: Arc<Plan>) -> MemtableScan {
         let (oldest, newest) = memtable.sequences().unwrap_or_default();
         let may_hide = plan.hidden.hides(oldest, memtable.times().map(|(earliest, _)| earliest));
-        let from = match &plan.behind {
-            // In append mode a key can have any number of rows, so seek to the exact version.
-            Some(behind) if behind.key == plan.range.from => {
-                Bound::Excluded(InternalKey::new(behind.key.clone(), behind.sequence))
-            }
-            _ => Bound::Included(InternalKey::newest(plan.range.from.clone())),
-        };
+        // In append mode a key can have any number of rows, so seek to the exact version.
+        let behind = plan.behind.as_ref().filter(|behind| behind.key == plan.range.from).map(|behind| behind.sequence);
+        let from = InternalKey::new(plan.range.from.clone(), behind.unwrap_or(Sequence(u64::MAX)));
         let shape = Shape::of(&memtable.schema, &plan.rules.schema, &plan);
-        MemtableScan { upto: plan.upto.min(newest), memtable, plan, shape, may_hide, from }
+        MemtableScan { upto: plan.upto.min(newest), memtable, plan, shape, may_hide, from, is_behind: behind.is_some() }
     }
 
     /// A lower bound of the remaining keys.
     pub(crate) fn lower_bound(&self) -> Key {
-        match &self.from {
-            Bound::Included(from) | Bound::Excluded(from) => from.key.clone(),
-            Bound::Unbounded => Key::default(),
-        }
+        self.from.key.clone()
     }
 
     /// The next admitted versions, possibly none, and the number examined. `None` at the end.
@@ -329,7 +244,7 @@ impl MemtableScan {
             None => self.find_all(),
         };
         let (Some(key), Some(sequence)) = (found.keys.last(), found.sequences.last()) else { return Ok(None) };
-        self.from = Bound::Excluded(InternalKey::new(key.clone(), *sequence));
+        (self.from, self.is_behind) = (InternalKey::new(key.clone(), *sequence), true);
         let Found { batches, picked, keys, sequences, ops, .. } = found;
         let batches: Vec<&RecordBatch> = batches.iter().map(Arc::as_ref).collect();
         let read = gather(&batches, &picked, &self.shape.read, &self.shape.read_schema)?;
@@ -343,21 +258,27 @@ impl MemtableScan {
         if self.memtable.bytes() > array { self.plan.batch_rows.min(array / ROW_BYTES) } else { self.plan.batch_rows }
     }
 
+    /// The versions that are not read yet.
+    fn unread<'a>(&self, content: &'a Content) -> Cursor<'a> {
+        let mut versions = content.index.read(&self.from, self.plan.range.below.as_ref());
+        versions.next_if(|version| self.is_behind && *version == self.from);
+        versions
+    }
+
     /// The next versions in the key range.
     fn find_all(&self) -> Found {
         let batch_rows = self.batch_rows();
-        let content = self.memtable.indexed(&self.plan.range.from, self.plan.range.below.as_ref());
+        let content = self.memtable.for_range(&self.from, self.plan.range.below.as_ref());
         let mut found = Found::default();
         let before = self.taken();
-        let mut ranges = self.plan.ranges_from(&self.lower_bound()).unwrap_or_default();
-        let mut versions = content.index.range((self.from.clone(), Bound::Unbounded));
-        while let Some((version, slot)) = versions.next() {
-            if found.keys.len() == batch_rows || self.is_behind_all(&version.key) {
-                break;
-            }
+        let mut ranges = self.plan.ranges_from(&self.from.key).unwrap_or_default();
+        let mut versions = self.unread(&content);
+        while found.keys.len() < batch_rows
+            && let Some((version, slot)) = versions.next_if(|version| !self.is_behind_all(&version.key))
+        {
             ranges = &ranges[ranges.iter().take_while(|range| range.end <= version.key).count()..];
             if let Some(next) = ranges.first().filter(|next| version.key < next.start) {
-                versions = content.index.range(InternalKey::newest(next.start.clone())..);
+                versions.seek(&InternalKey::newest(next.start.clone()));
                 continue;
             }
             let is_older = self.plan.wants_newest() && found.keys.last().or(before) == Some(&version.key);
@@ -370,41 +291,31 @@ impl MemtableScan {
 
     /// The key of the last version read.
     fn taken(&self) -> Option<&Key> {
-        match &self.from {
-            Bound::Excluded(from) => Some(&from.key),
-            Bound::Included(_) | Bound::Unbounded => None,
-        }
+        self.is_behind.then_some(&self.from.key)
     }
 
     /// The next versions of the keys in `only`, with one lookup for each key.
     fn find(&self, only: &[Key]) -> Found {
         let batch_rows = self.batch_rows();
-        let content = self.memtable.indexed(&self.plan.range.from, self.plan.range.below.as_ref());
-        let mut found = Found::default();
-        let (from, is_behind) = match &self.from {
-            Bound::Included(from) => (only.partition_point(|one| *one < from.key), false),
-            Bound::Excluded(from) => (only.partition_point(|one| *one < from.key), true),
-            Bound::Unbounded => (0, false),
+        let content = match only.len() < BULK_ROWS {
+            true => self.memtable.for_lookups(),
+            false => self.memtable.for_range(&self.from, self.plan.range.below.as_ref()),
         };
-
-        for (at, key) in only[from..].iter().enumerate() {
+        let mut found = Found::default();
+        let mut versions = self.unread(&content);
+        let most = if self.plan.wants_newest() { 1 } else { usize::MAX };
+        for key in &only[only.partition_point(|one| *one < self.from.key)..] {
             // A batch ends only between keys.
             if found.keys.len() >= batch_rows || self.is_behind_all(key) {
                 break;
             }
-            let most = if self.plan.wants_newest() { 1 } else { usize::MAX };
-            let start = match &self.from {
-                Bound::Excluded(behind) if is_behind && at == 0 && behind.key == *key => {
-                    if most == 1 {
-                        continue;
-                    }
-                    Bound::Excluded(behind.clone())
-                }
-                _ => Bound::Included(InternalKey::new(key.clone(), self.upto)),
-            };
+            if most == 1 && self.taken() == Some(key) {
+                continue;
+            }
+            versions.seek(&InternalKey::new(key.clone(), self.upto));
             let is_wanted = |version: &InternalKey| version.key == *key && version.sequence.0 > self.plan.since;
-            let versions = content.index.range((start, Bound::Unbounded)).take_while(|(version, _)| is_wanted(version));
-            versions.take(most).for_each(|(version, slot)| found.take(&content, self.upto, version, slot));
+            let wanted = std::iter::from_fn(|| versions.next_if(is_wanted));
+            wanted.take(most).for_each(|(version, slot)| found.take(&content, self.upto, version, slot));
         }
         found
     }
