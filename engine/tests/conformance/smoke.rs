@@ -318,6 +318,11 @@ fn the_store_and_the_backup_of_ddec2ae_give_their_answers() {
     check_release("store-ddec2ae", 7651, &[("half", 400), ("deferred", 400)]);
 }
 
+#[test]
+fn the_store_and_the_backup_of_a307f5cf_give_their_answers() {
+    check_release("store-a307f5cf", 25091, &[("half", 200)]);
+}
+
 /// `expected-*.txt` is a transcript: each statement follows `> `, and its rows follow it. The logins at its end need psql.
 /// `paused` names the paused fills, and the rows that each has at least.
 fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
@@ -339,7 +344,8 @@ fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
         stored.serve(node);
     }
     for (fill, rows) in paused {
-        stored.sql(1, &format!("SELECT 1 / count(*) FROM sys.fills WHERE object = '{fill}' AND rows_done >= {rows}"));
+        let is_reported = format!("object = '{fill}' AND state <> 'ready' AND rows_done >= {rows}");
+        stored.sql(1, &format!("SELECT 1 / count(*) FROM sys.fills WHERE {is_reported}"));
     }
 
     let restored = Cluster::start(1);
@@ -354,8 +360,9 @@ fn check_release(name: &str, first_port: u16, paused: &[(&str, u64)]) {
         };
         let mut transcript = std::fs::read_to_string(folder.join(transcript)).unwrap();
         for (fill, _) in paused {
-            let job = csv(&format!("SELECT job_id FROM sys.fills WHERE object = '{fill}'")).replace("job_id", "");
-            transcript = transcript.replace(&format!("@{fill}"), job.trim());
+            // A view that is being replaced has two jobs.
+            let jobs = csv(&format!("SELECT job_id FROM sys.fills WHERE object = '{fill}' ORDER BY job_id"));
+            transcript = transcript.replace(&format!("@{fill}"), jobs.lines().last().unwrap_or_default());
         }
         for step in transcript[2..].split("\n> ").take_while(|step| !step.starts_with("as ")) {
             let (sql, expected) = step.split_once('\n').unwrap_or((step, ""));
