@@ -1,7 +1,7 @@
 //! The extended protocol: prepared statements and portals.
 //!
-//! A prepared statement is its text and the types of its parameters. Each Bind parses the text again with the values in place, so a
-//! statement never runs with the plan of a table that has changed.
+//! A prepared statement is its text and the types of its parameters. Each Bind puts the values into its syntax tree
+//! ([`Templates`]). Names are resolved at each execution, so a statement never runs with the plan of a table that has changed.
 //!
 //! A client decodes rows by the last description that it got, of the statement or of one of its portals. Rows are sent
 //! in those types, or the execution fails.
@@ -23,6 +23,7 @@ use super::dialect::Names;
 use super::execute::text_schema;
 use super::failure::{Failure, Outcome};
 use super::parameter::{Constant, Parameter, bind, number_of};
+use super::template::Templates;
 use crate::error::Invalid;
 use crate::sql::{self, ParameterTypes};
 
@@ -44,10 +45,11 @@ pub(super) struct Prepared {
     /// The bytes of their names and texts.
     bytes: usize,
     portals: BTreeMap<String, Portal>,
+    templates: Templates,
 }
 
 struct Statement {
-    text: String,
+    text: Arc<str>,
     parameters: Vec<Parameter>,
     has_rows: bool,
     described: Mutex<Described>,
@@ -127,10 +129,6 @@ impl Statement {
         let pairs = self.parameters.iter().zip(constants);
         pairs.map(|(parameter, constant)| parameter.as_integer(constant).unwrap_or_else(|| constant.clone())).collect()
     }
-
-    fn with_constants(&self, constants: &[Constant], most_bytes: usize) -> Outcome<Command> {
-        Command::parse(bind(&single(&self.text)?, constants, most_bytes.saturating_mul(4))?, Parameters::Bound)
-    }
 }
 
 impl Connection<'_> {
@@ -154,7 +152,7 @@ impl Connection<'_> {
         };
         let parameters = (0..count).map(|at| Parameter::new(declared(at), &inferred, at + 1)).collect();
         let statement =
-            Statement { text: parse.query, parameters, has_rows, described: Mutex::new(Described::Nothing) };
+            Statement { text: parse.query.into(), parameters, has_rows, described: Mutex::new(Described::Nothing) };
         self.prepared.add(name, statement, self.message_bytes)?;
         self.wire.send(&ParseComplete::new())
     }
@@ -179,7 +177,7 @@ impl Connection<'_> {
             None => Ok(statement.parameters[at].null(statement.has_rows)),
         };
         let constants = (0..given).map(constant).collect::<Outcome<Vec<Constant>>>()?;
-        let command = Box::new(statement.with_constants(&constants, self.message_bytes)?);
+        let command = Box::new(self.command(&statement, &constants)?);
         command.check_in(&self.block)?;
         let formats = bind.result_column_format_codes;
         self.prepared.portals.insert(name, Portal::Bound { command, statement, constants, formats });
@@ -218,6 +216,20 @@ impl Connection<'_> {
         self.wire.send(&CloseComplete::new())
     }
 
+    /// `statement` with `constants` in place of its parameters.
+    fn command(&mut self, statement: &Statement, constants: &[Constant]) -> Outcome<Command> {
+        let most_bytes = self.message_bytes.saturating_mul(4);
+        if let Some(bound) = self.prepared.templates.bind(&statement.text, constants, most_bytes) {
+            return Ok(Command::Engine(bound));
+        }
+        let tokens = single(&statement.text)?;
+        let command = Command::parse(bind(&tokens, constants, most_bytes)?, Parameters::Bound)?;
+        if let Command::Engine(parsed) = &command {
+            self.prepared.templates.add(&statement.text, &tokens, constants, parsed);
+        }
+        Ok(command)
+    }
+
     /// Sends the types of the parameters, and returns the columns.
     async fn describe_statement(&mut self, name: &str) -> Outcome<Option<Vec<Column>>> {
         let statement = self.prepared.statement(name)?;
@@ -236,7 +248,7 @@ impl Connection<'_> {
         }
         self.block.check()?;
         let samples: Vec<Constant> = statement.parameters.iter().map(|parameter| parameter.sample()).collect();
-        Ok(match statement.with_constants(&samples, self.message_bytes)? {
+        Ok(match self.command(statement, &samples)? {
             Command::Engine(mut statement @ sql::Statement::Query(_)) => {
                 let names = self.adapt(&mut statement);
                 let sql::Statement::Query(query) = statement else { unreachable!("it stays a query") };
@@ -274,7 +286,8 @@ impl Connection<'_> {
                 if integers == constants {
                     return Err(refusal);
                 }
-                self.start(statement.with_constants(&integers, self.message_bytes)?).await?
+                let command = self.command(&statement, &integers)?;
+                self.start(command).await?
             }
             started => started?,
         };

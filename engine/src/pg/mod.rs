@@ -32,6 +32,7 @@ mod login;
 mod parameter;
 mod psql;
 mod settings;
+mod template;
 #[cfg(test)]
 mod tests;
 mod types;

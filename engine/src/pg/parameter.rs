@@ -167,7 +167,8 @@ pub(super) fn bind(tokens: &[TokenWithSpan], constants: &[Constant], most: usize
     Ok(bound)
 }
 
-fn length(token: &Token) -> usize {
+/// The bytes that a token of a constant counts as.
+pub(super) fn length(token: &Token) -> usize {
     match token {
         Token::SingleQuotedString(text) | Token::Number(text, _) => text.len(),
         Token::HexStringLiteral(digits) => digits.len() / 2,

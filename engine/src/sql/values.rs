@@ -56,6 +56,11 @@ impl Values {
         self.rows.iter()
     }
 
+    /// The expressions of all rows.
+    pub(crate) fn cells_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
+        self.rows.iter_mut().flatten()
+    }
+
     /// The values at position `at` of each row, as `column` of `table` stores them.
     pub fn column(&self, at: usize, column: &Column, table: &str, evaluator: &Evaluator) -> Result<ArrayRef> {
         let cells: Vec<Cell> = self.rows.iter().map(|row| Cell::of(&row[at], column.column_type)).collect();
