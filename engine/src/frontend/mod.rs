@@ -6,7 +6,7 @@
 //! 2. [`Routes::table`](route::Routes::table) finds its tables, in the cache or at meta.
 //! 3. DataFusion plans a query over [`RegionTable`](scan::RegionTable)s, and runs it on its own thread ([`running`]).
 //!    A scan skips the regions that cannot match, pushes columns and filters down, and reads each region at one sequence.
-//!    A consistent read gets those sequences first ([`cut`]).
+//!    A consistent read gets those sequences first ([`cut`]). A statement by key needs no plan ([`lookup`]).
 //! 4. A write casts its rows, adds defaults, and [splits](partition::split) them by region. The parts are sent
 //!    concurrently. Each has an id, so a resent part is applied once ([`OpenStatement`](session::OpenStatement)).
 //! 5. UPDATE and DELETE write a row only if it is unchanged since they read it. Otherwise they read it again ([`change`]).
@@ -115,6 +115,7 @@ pub struct Frontend {
 struct Shared {
     routes: Routes,
     planner: Planner,
+    programs: lookup::Programs,
     clock: Arc<dyn Clock>,
     options: Arc<Options>,
     /// The memory pool of all queries.
@@ -146,8 +147,19 @@ impl Frontend {
         let threads = running::threads();
         let cut_slots = Semaphore::new((options.rpc_window / 4).clamp(1, u16::MAX.into()) as usize);
         let view_reads = ViewReads::default();
-        let shared =
-            Shared { routes, planner, clock, options, memory, brokers: None, users, threads, view_reads, cut_slots };
+        let shared = Shared {
+            routes,
+            planner,
+            programs: Default::default(),
+            clock,
+            options,
+            memory,
+            brokers: None,
+            users,
+            threads,
+            view_reads,
+            cut_slots,
+        };
         Frontend { shared: Arc::new(shared) }
     }
 

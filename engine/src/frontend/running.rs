@@ -86,6 +86,15 @@ pub(super) fn threads() -> Threads {
     Threads::new(THREADS)
 }
 
+/// Runs `work` until the client's departure. It must not write.
+pub(super) async fn while_client_waits<T>(work: impl Future<Output = T>) -> Result<T> {
+    tokio::select! {
+        biased;
+        () = client_left() => Err(Error::Deadline { waiting_for: "a query whose client has left".into() }),
+        done = work => Ok(done),
+    }
+}
+
 impl Frontend {
     /// Runs `work` on a thread of its own, until the deadline or the client's departure. It must not write.
     pub(super) async fn on_thread<T: Send + 'static>(
@@ -93,11 +102,7 @@ impl Frontend {
         deadline: Deadline,
         work: BoxFuture<'static, Result<T>>,
     ) -> Result<T> {
-        tokio::select! {
-            biased;
-            () = client_left() => Err(Error::Deadline { waiting_for: "a query whose client has left".into() }),
-            done = self.shared.threads.run(deadline.left() + OVERTIME, work) => done.ok_or_else(late)?,
-        }
+        while_client_waits(self.shared.threads.run(deadline.left() + OVERTIME, work)).await?.ok_or_else(late)?
     }
 
     /// Runs a conversion of `rows` rows to write. Many rows get a thread of their own.

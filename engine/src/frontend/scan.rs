@@ -21,6 +21,7 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, SendableRecordBatchStream,
 };
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 
 use super::Frontend;
@@ -33,14 +34,12 @@ use crate::catalog::{RegionDef, TableDef, columns};
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::region::{ScanAnswer, ScanRequest};
 use crate::protocol::{Request, Response};
+use crate::sql::lookup::SEQUENCE;
 use crate::sql::to_value;
 use crate::task::try_join_all;
 use crate::types::{
     Column, ColumnType, Condition, IndexId, Key, Predicate, ReadOrder, Value, decode_batch, decode_key, encode_keys,
 };
-
-/// The column that holds the version of each row.
-pub(super) const SEQUENCE: &str = "__sequence";
 
 /// The most values of a key column that a predicate lists.
 const KEY_VALUES: usize = 64;
@@ -94,7 +93,7 @@ impl RegionTable {
         deadline: Deadline,
     ) -> RegionTable {
         let mut fields: Vec<Field> = table.schema.columns().iter().map(field).collect();
-        fields.push(Field::new(SEQUENCE, DataType::UInt64, false));
+        fields.push(sequence_field());
         let schema = Arc::new(ArrowSchema::new(fields));
         let (keys, staleness) = (keys.map(Arc::new), Duration::ZERO);
         RegionTable { frontend, table, schema, keys, staleness, snapshot, deadline }
@@ -142,6 +141,11 @@ pub(super) fn field(column: &Column) -> Field {
     Field::new(&column.name, column.column_type.to_arrow(), column.nullable)
 }
 
+/// [`SEQUENCE`] as an Arrow field.
+pub(super) fn sequence_field() -> Field {
+    Field::new(SEQUENCE, DataType::UInt64, false)
+}
+
 /// The predicate that selects the visible rows of a view with aggregates.
 fn shown(table: &TableDef) -> Option<Predicate> {
     table.schema.column(columns::PART)?;
@@ -165,10 +169,19 @@ impl RegionTable {
         Ok(Arc::new(self.clone().into_scan(schema, predicates, limit)))
     }
 
-    /// Reads the rows that may satisfy `predicates`, without a plan.
-    pub fn read(self, predicates: Vec<Predicate>) -> impl futures::Stream<Item = Result<RecordBatch>> + Send + use<> {
-        let schema = self.schema.clone();
-        batches(Arc::new(self.into_scan(schema, predicates, None)))
+    /// The table that it reads.
+    pub fn definition(&self) -> &Arc<TableDef> {
+        &self.table
+    }
+
+    /// Reads these columns of the rows that may satisfy `predicates`, without a plan.
+    pub fn read(
+        self,
+        columns: SchemaRef,
+        mut predicates: Vec<Predicate>,
+    ) -> Result<BoxStream<'static, Result<RecordBatch>>> {
+        predicates.extend(self.key_predicates()?);
+        Ok(batches(Arc::new(self.into_scan(columns, predicates, None))).boxed())
     }
 
     fn into_scan(self, schema: SchemaRef, mut predicates: Vec<Predicate>, limit: Option<usize>) -> RegionScan {

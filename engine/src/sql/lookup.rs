@@ -1,23 +1,31 @@
-//! Recognises a SELECT by key, which needs no plan: `SELECT columns FROM table WHERE column = literal AND .. [LIMIT n]`.
+//! Recognises a SELECT by key, which needs no plan: `SELECT .. FROM table WHERE column = literal AND .. [LIMIT n]`. UPDATE and DELETE
+//! read their rows with such a query too. Its expressions and further conditions form its [`Shape`].
 //!
 //! Planning takes many times as long as reading one row. This module accepts only what the planner would run in the same way, with the
 //! same columns and types. Everything else, and every mistake, is left to the planner.
+
+mod shape;
 
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, StringArray};
 use datafusion::sql::sqlparser::ast::{
-    self, BinaryOperator, Expr, GroupByExpr, LimitClause, SelectFlavor, SelectItem, SetExpr, TableFactor,
+    self, BinaryOperator, Expr, GroupByExpr, Ident, LimitClause, SelectFlavor, SelectItem, SetExpr, TableFactor,
     UnaryOperator, WildcardAdditionalOptions,
 };
 
+pub(crate) use self::shape::{Arguments, Shape};
+use super::TARGET;
 use super::cast::to_column;
 use super::parameters::ParameterTypes;
 use super::parser::fold;
 use super::types::column_type;
 use super::values::whole_time;
-use crate::catalog::columns::is_hidden;
-use crate::types::{Column, ColumnType, Schema, Value};
+use crate::catalog::columns::{PART, VALUE, is_hidden};
+use crate::types::{Column, ColumnType, MergeMode, Schema, Value};
+
+/// The column of [`TARGET`] that holds the version of each row. It follows the columns of the table.
+pub(crate) const SEQUENCE: &str = "__sequence";
 
 /// A query of the right form. Its names are not looked up yet.
 #[derive(Debug)]
@@ -33,15 +41,35 @@ pub(crate) struct Lookup<'a> {
 }
 
 /// A [`Lookup`] in a table. Columns are positions in the table.
-#[derive(Debug)]
-pub(crate) struct Resolved {
-    /// The columns of the result, with their names.
-    pub outputs: Vec<(usize, String)>,
+#[derive(Debug, Default)]
+pub(crate) struct Resolved<'a> {
+    /// The columns of the result.
+    pub outputs: Vec<Selected>,
     /// The columns that must have a value, in the order of the query.
     pub equal: Vec<(usize, Value)>,
+    /// The expressions of the result, with their aliases.
+    computed: Vec<(&'a Expr, Option<&'a Ident>)>,
+    /// The conditions besides `equal`.
+    conditions: Vec<&'a Expr>,
 }
 
-impl Lookup<'_> {
+/// A column of the result.
+#[derive(Debug)]
+pub(crate) enum Selected {
+    /// A column of the table, and its name in the result.
+    Stored(usize, String),
+    /// A column of [`Shape::query`].
+    Computed(usize),
+}
+
+impl Resolved<'_> {
+    /// Whether it has a [`Shape`].
+    pub fn computes(&self) -> bool {
+        !self.computed.is_empty() || !self.conditions.is_empty()
+    }
+}
+
+impl<'a> Lookup<'a> {
     /// None if `query` has another form.
     pub fn of(query: &ast::Query) -> Option<Lookup<'_>> {
         // No pattern has `..`, so a clause that a later sqlparser adds does not compile until it is listed.
@@ -108,72 +136,118 @@ impl Lookup<'_> {
         Some(Lookup { table, limit, alias, projection, condition })
     }
 
-    /// None unless the query selects plain columns of `schema` and gives a value for each column of its PRIMARY KEY.
-    pub fn resolve(&self, schema: &Schema) -> Option<Resolved> {
-        let (mut compared, mut equal) = (Vec::new(), Vec::new());
-        self.equalities(self.condition, schema, &mut compared)?;
-        for (at, other) in compared {
-            equal.push((at, literal(other, &schema.columns()[at])?));
+    /// None unless the query gives a value for each column of the PRIMARY KEY. A query that computes, and that of an UPDATE or DELETE,
+    /// must name a single row.
+    pub fn resolve(&self, schema: &Schema) -> Option<Resolved<'a>> {
+        let mut resolved = self.outputs(schema)?;
+        let mut compared = Vec::new();
+        for condition in self.conditions() {
+            let Some((at, other)) = self.equality(condition, schema) else {
+                resolved.conditions.push(condition);
+                continue;
+            };
+            // The planner reads nothing if two values contradict each other.
+            if compared.contains(&at) {
+                return None;
+            }
+            compared.push(at);
+            match literal(other, &schema.columns()[at]) {
+                Some(value) => resolved.equal.push((at, value)),
+                None => resolved.conditions.push(condition),
+            }
         }
+
+        let is_given = |key: &usize| resolved.equal.iter().any(|(at, _)| at == key);
         let mut key = schema.primary_key().iter().filter(|at| !is_hidden(&schema.columns()[**at].name)).peekable();
         key.peek()?;
-        if !key.all(|key| equal.iter().any(|(at, _)| at == key)) {
+        if !key.all(is_given) {
             return None;
         }
-        Some(Resolved { outputs: self.outputs(schema)?, equal })
+        if !resolved.computes() && self.table != TARGET {
+            return Some(resolved);
+        }
+        // These two columns of a view tell a group's one row from its state.
+        let mut key =
+            schema.key().into_iter().filter(|at| ![PART, VALUE].contains(&schema.columns()[*at].name.as_str()));
+        (key.all(|at| is_given(&at)) && schema.options().merge_mode != MergeMode::Append).then_some(resolved)
     }
 
     /// The columns of the result, if the query selects plain columns and compares columns with constants or parameters. Each such
     /// parameter is noted in `types`.
-    pub fn describe(&self, schema: &Schema, types: &mut ParameterTypes) -> Option<Vec<(usize, String)>> {
-        let mut compared = Vec::new();
-        self.equalities(self.condition, schema, &mut compared)?;
-        let outputs = self.outputs(schema).filter(|_| compared.iter().all(|(_, other)| is_constant(other)))?;
+    pub fn describe(&self, schema: &Schema, types: &mut ParameterTypes) -> Option<Vec<Selected>> {
+        let resolved = self.outputs(schema)?;
+        let compared = self.conditions().map(|part| self.equality(part, schema)).collect::<Option<Vec<_>>>()?;
+        if resolved.computes() || !compared.iter().all(|(_, other)| is_constant(other)) {
+            return None;
+        }
         for (at, other) in compared {
             types.note(other, schema.columns()[at].column_type);
         }
-        Some(outputs)
+        Some(resolved.outputs)
     }
 
-    fn outputs(&self, schema: &Schema) -> Option<Vec<(usize, String)>> {
-        let mut outputs: Vec<(usize, String)> = Vec::new();
+    /// Whether the planner would leave these names of a result's columns as they are. It calls `CAST(n AS TEXT)` `t.n`.
+    pub fn are_distinct<'n>(&self, names: impl Iterator<Item = &'n str>) -> bool {
+        let unqualified = |name: &'n str| name.strip_prefix(&self.alias)?.strip_prefix('.');
+        let mut names: Vec<&str> = names.map(|name| unqualified(name).unwrap_or(name)).collect();
+        names.sort_unstable();
+        !names.is_empty() && names.windows(2).all(|pair| pair[0] != pair[1])
+    }
+
+    /// Resolves the select list.
+    fn outputs(&self, schema: &Schema) -> Option<Resolved<'a>> {
+        let mut resolved = Resolved::default();
         for item in self.projection {
-            match item {
-                SelectItem::UnnamedExpr(expr) => {
-                    outputs.push(self.column(expr, schema).map(|(at, column)| (at, column.name.clone()))?)
-                }
-                SelectItem::ExprWithAlias { expr, alias } => outputs.push((self.column(expr, schema)?.0, fold(alias))),
+            let (expr, alias) = match item {
+                SelectItem::UnnamedExpr(expr) => (expr, None),
+                SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias)),
                 SelectItem::Wildcard(options) if *options == WildcardAdditionalOptions::default() => {
                     let all = schema.columns().iter().enumerate().filter(|(_, column)| !is_hidden(&column.name));
-                    outputs.extend(all.map(|(at, column)| (at, column.name.clone())));
+                    resolved.outputs.extend(all.map(|(at, column)| Selected::Stored(at, column.name.clone())));
+                    continue;
                 }
                 _ => return None,
-            }
+            };
+            resolved.outputs.push(match self.column(expr, schema) {
+                Some((at, column)) => Selected::Stored(at, alias.map_or_else(|| column.name.clone(), fold)),
+                None if alias.is_none() && self.is_sequence(expr) => {
+                    Selected::Stored(schema.columns().len(), SEQUENCE.to_string())
+                }
+                None => {
+                    resolved.computed.push((expr, alias));
+                    Selected::Computed(resolved.computed.len() - 1)
+                }
+            });
         }
-        let mut names: Vec<&str> = outputs.iter().map(|(_, name)| name.as_str()).collect();
-        names.sort_unstable();
-        let is_distinct = !names.is_empty() && names.windows(2).all(|pair| pair[0] != pair[1]);
-        is_distinct.then_some(outputs)
+        Some(resolved)
     }
 
-    /// Adds each column that `expr` compares to `equal`, with the other side of its comparison.
-    fn equalities<'e>(&self, expr: &'e Expr, schema: &Schema, equal: &mut Vec<(usize, &'e Expr)>) -> Option<()> {
-        match expr {
-            Expr::Nested(inner) => self.equalities(inner, schema, equal),
-            Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
-                self.equalities(left, schema, equal)?;
-                self.equalities(right, schema, equal)
+    /// The operands of the ANDs in WHERE, from left to right.
+    fn conditions(&self) -> impl Iterator<Item = &'a Expr> {
+        let mut pending = vec![self.condition];
+        std::iter::from_fn(move || {
+            loop {
+                match pending.pop()? {
+                    Expr::Nested(inner) => pending.push(inner),
+                    Expr::BinaryOp { left, op: BinaryOperator::And, right } => pending.extend([&**right, &**left]),
+                    condition => return Some(condition),
+                }
             }
-            Expr::BinaryOp { left, op: BinaryOperator::Eq, right } => {
-                let ((at, _), other) = match self.column(left, schema) {
-                    Some(column) => (column, right),
-                    None => (self.column(right, schema)?, left),
-                };
-                let other: &'e Expr = other;
-                equal.iter().all(|(known, _)| *known != at).then(|| equal.push((at, other)))
-            }
-            _ => None,
+        })
+    }
+
+    /// The column that `condition` compares with `=`, and the other side.
+    fn equality(&self, condition: &'a Expr, schema: &Schema) -> Option<(usize, &'a Expr)> {
+        let Expr::BinaryOp { left, op: BinaryOperator::Eq, right } = condition else { return None };
+        match self.column(left, schema) {
+            Some((at, _)) => Some((at, right)),
+            None => Some((self.column(right, schema)?.0, left)),
         }
+    }
+
+    fn is_sequence(&self, expr: &Expr) -> bool {
+        let Expr::CompoundIdentifier(parts) = expr else { return false };
+        self.table == TARGET && parts.last().is_some_and(|name| name.value == SEQUENCE)
     }
 
     fn column<'s>(&self, expr: &Expr, schema: &'s Schema) -> Option<(usize, &'s Column)> {
@@ -184,6 +258,66 @@ impl Lookup<'_> {
         };
         // The planner takes `@name` for a variable.
         schema.visible_column(&fold(name)).filter(|_| !name.value.starts_with('@'))
+    }
+}
+
+/// `SELECT projection FROM table AS alias [WHERE selection]`
+pub(crate) fn select_from(
+    table: &str,
+    alias: &str,
+    projection: Vec<SelectItem>,
+    selection: Option<Expr>,
+) -> ast::Query {
+    let alias = ast::TableAlias { explicit: true, name: Ident::with_quote('"', alias), columns: Vec::new(), at: None };
+    let relation = TableFactor::Table {
+        name: vec![Ident::new(table)].into(),
+        alias: Some(alias),
+        args: None,
+        with_hints: Vec::new(),
+        version: None,
+        with_ordinality: false,
+        partitions: Vec::new(),
+        json_path: None,
+        sample: None,
+        index_hints: Vec::new(),
+    };
+    let select = ast::Select {
+        projection,
+        from: vec![ast::TableWithJoins { relation, joins: Vec::new() }],
+        selection,
+        select_token: ast::helpers::attached_token::AttachedToken::empty(),
+        optimizer_hints: Vec::new(),
+        distinct: None,
+        select_modifiers: None,
+        top: None,
+        top_before_distinct: false,
+        exclude: None,
+        into: None,
+        lateral_views: Vec::new(),
+        prewhere: None,
+        connect_by: Vec::new(),
+        group_by: GroupByExpr::Expressions(Vec::new(), Vec::new()),
+        cluster_by: Vec::new(),
+        distribute_by: Vec::new(),
+        sort_by: Vec::new(),
+        having: None,
+        named_window: Vec::new(),
+        qualify: None,
+        window_before_qualify: false,
+        value_table_mode: None,
+        flavor: SelectFlavor::Standard,
+    };
+    ast::Query {
+        with: None,
+        body: Box::new(SetExpr::Select(Box::new(select))),
+        order_by: None,
+        limit_clause: None,
+        fetch: None,
+        locks: Vec::new(),
+        for_clause: None,
+        settings: None,
+        format_clause: None,
+        pipe_operators: Vec::new(),
     }
 }
 

@@ -20,7 +20,7 @@ mod create;
 mod definition;
 mod error;
 mod full;
-mod lookup;
+pub(crate) mod lookup;
 mod meter;
 mod names;
 mod parameters;
@@ -54,7 +54,6 @@ pub use definition::{create_index_statements, create_statement, create_statement
 pub(crate) use definition::{default_text, indexed_columns, shown_columns};
 pub use error::invalid;
 pub use full::FullStatement;
-pub(crate) use lookup::Lookup;
 pub(crate) use meter::{Meter, array_bytes};
 pub use names::{nearest, suggest};
 pub use parameters::ParameterTypes;

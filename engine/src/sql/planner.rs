@@ -26,7 +26,9 @@ use datafusion::execution::{SessionState, SessionStateBuilder, SessionStateDefau
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner};
 use datafusion::logical_expr::simplify::SimplifyContext;
-use datafusion::logical_expr::{AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource, WindowUDF};
+use datafusion::logical_expr::{
+    AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, ScalarUDF, TableSource, Volatility, WindowUDF,
+};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
@@ -160,6 +162,12 @@ impl Planner {
     /// Whether `name` stands for a function that gives rows, and not for a table, where a query reads from it.
     pub fn is_table_function(&self, name: &str) -> bool {
         self.base.table_functions().contains_key(name)
+    }
+
+    /// Whether `name` is a scalar function whose result depends only on its arguments.
+    pub(super) fn is_immutable(&self, name: &str) -> bool {
+        let function = self.base.scalar_functions().get(name);
+        function.is_some_and(|function| function.signature().volatility == Volatility::Immutable)
     }
 
     /// The meaning of `query` over `tables`.

@@ -50,6 +50,14 @@ def psql(dsn, script, *flags):
     return done.stdout if done.returncode == 0 else f"failed: {done.stderr}"
 
 
+def outcome(db, sql, values):
+    """The error, the tag, the columns and the rows of `sql` with untyped text parameters."""
+    result = db.pgconn.exec_params(sql.encode(), [None if value is None else str(value).encode() for value in values])
+    columns = [(result.fname(at), result.ftype(at), result.fmod(at)) for at in range(result.nfields)]
+    rows = [[result.get_value(row, at) for at in range(result.nfields)] for row in range(result.ntuples)]
+    return result.error_message, result.command_status, columns, rows
+
+
 class Clients(unittest.TestCase):
     def test_psql_copies_the_flights_and_reads_a_view(self):
         cluster, (text, delays) = Cluster(self, PROGRAM), flights()
@@ -97,6 +105,39 @@ class Clients(unittest.TestCase):
                 db.rollback()
             self.assertEqual(sum(1 for _ in db.cursor().stream("SELECT * FROM flights WHERE distance > %s", [0])), 27004)
             db.rollback()
+
+    def test_statements_by_key_do_what_planned_ones_do(self):
+        cases = {
+            "SELECT n + $2, 6 / (n - $2) AS q, s FROM t WHERE {}": [1, 2, 7, -3, None, 2**63 - 1],
+            "SELECT CASE WHEN x.n > $2 THEN $2 ELSE n END FROM t x WHERE {}": [1, 9],
+            "SELECT round(d, $2), repeat(s, $2) FROM t WHERE {}": [1, 2],
+            "SELECT * FROM t WHERE {} AND s <> $2": ["a", "it's"],
+            "UPDATE t SET n = n * $2, s = s || $2 WHERE {}": [2, 3, 2**30, None],
+            "UPDATE t SET d = d - $2 WHERE {} AND d >= $2": ["0.25", "0.75", "9.99"],
+            "UPDATE t SET ts = $2 WHERE {}": ["2024-02-29 12:00:00.1239", "1969-12-31 23:59:59.9995", "never"],
+            "DELETE FROM t WHERE {} AND n < $2": [7, 8],
+        }
+        with psycopg.connect(Cluster(self, PROGRAM).dsn(), autocommit=True) as db:
+
+            def effect(sql, value):
+                db.execute("INSERT INTO t VALUES (1, 'a', 7, 'a', 1.55, NULL)")
+                return outcome(db, sql, [1, value]), outcome(db, "SELECT * FROM t WHERE k = 1 AND h = 'a'", [])
+
+            # The second table meets the expressions that were compiled for the first.
+            for number, most in [("INT", None), ("DOUBLE", 1)]:
+                db.execute("DROP TABLE IF EXISTS t")
+                db.execute(f"CREATE TABLE t (k INT, h TEXT, n {number} NOT NULL, s TEXT, d DECIMAL(9, 2), ts TIMESTAMP, PRIMARY KEY (k, h))")
+                for sql, values in cases.items():
+                    for at, value in enumerate(values[:most]):
+                        # IN needs the planner, and a new text needs the parser.
+                        planned = effect(sql.format(f"k IN ($1) AND h = 'a' /* {number} {at} */"), value)
+                        self.assertEqual(effect(sql.format("k = $1 AND h = 'a'"), value), planned, (sql, value))
+                        self.assertFalse(at == 0 and planned[0][0], sql)
+            for varying in ["now()", "now() + INTERVAL '1 day'", "n + random()"]:
+                read = lambda: db.execute(f"SELECT {varying} FROM t WHERE k = 2 AND h = 'a'").fetchone()
+                db.execute("INSERT INTO t (k, h, n) VALUES (2, 'a', 0)")
+                first = read()
+                until(f"{varying} changes", lambda: read() != first)
 
     def test_psycopg_sends_and_receives_every_type(self):
         values = {
