@@ -204,7 +204,10 @@ impl Hunt<'_> {
         Ok(match how {
             How::Replay => Some(Recipe::clone(recipe)),
             How::Reseed => Some(vary::reseeded(recipe, &recipe.scenario(&self.library)?, &draws)),
-            How::Branch(trail) => vary::branched(trail, &trail.recipe.scenario(&self.library)?, &draws),
+            How::Branch(trail) => {
+                let aim = order.watch.first().map(|feature| &**feature);
+                vary::branched(trail, &trail.recipe.scenario(&self.library)?, aim, &draws)
+            }
             How::Meet(trail, kind, column) => {
                 vary::met(trail, &trail.recipe.scenario(&self.library)?, *kind, column, &draws)
             }

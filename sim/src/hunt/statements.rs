@@ -68,6 +68,13 @@ pub(super) fn draw(scenario: &FullScenario, point: &Point, draws: &Draws) -> Opt
     draws.pick("statement of the kind", draws.pick("kind of statement", &kinds)?).cloned()
 }
 
+/// Statements that leave a view with NULLs or with an empty input. None: no view allows them.
+pub(super) fn draw_edge(scenario: &FullScenario, draws: &Draws) -> Option<String> {
+    let objects = Objects::of(scenario);
+    let all = Vec::from_iter(objects.views.iter().flat_map(|(view, _)| objects.starve(view, draws)));
+    draws.pick("edge", &all).cloned().filter(|_| scenario.workloads.is_empty())
+}
+
 impl Objects {
     fn of(scenario: &FullScenario) -> Objects {
         let mut objects = Objects::default();

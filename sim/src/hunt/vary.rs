@@ -27,6 +27,9 @@ const INTRUSION_DRAWS: u64 = 400;
 /// With room for this many sessions and results, the cluster forgets none because of an added statement.
 const AMPLE_SESSIONS: u64 = 1_000;
 
+/// The code that plans and computes queries. It is pure, so its bugs need other rows and no fault.
+const QUERY_LOGIC: [&str; 2] = ["sql/", "view/"];
+
 /// A run that takes further faults, and its points right after the code of interest.
 #[derive(Debug)]
 pub struct Trail {
@@ -67,7 +70,8 @@ pub fn reseeded(recipe: &Recipe, scenario: &FullScenario, draws: &Draws) -> Reci
 }
 
 /// The run of `trail` up to a place near one of its points. There it gets a fault, a statement or another schedule.
-pub fn branched(trail: &Trail, scenario: &FullScenario, draws: &Draws) -> Option<Recipe> {
+/// `aim` is the feature of interest.
+pub fn branched(trail: &Trail, scenario: &FullScenario, aim: Option<&str>, draws: &Draws) -> Option<Recipe> {
     // Early points are listed more densely.
     let index = |name: &str| draws.range(name, 0..trail.points.len() as u64) as usize;
     let point = &trail.points[index("point").max(index("other point"))];
@@ -76,7 +80,11 @@ pub fn branched(trail: &Trail, scenario: &FullScenario, draws: &Draws) -> Option
     let number = if is_before { point.number.saturating_sub(1 + distance).max(1) } else { point.number + distance };
 
     let mut recipe = Recipe::clone(&trail.recipe);
-    let fault = intrusion(&recipe, scenario.of_seed(recipe.seed).0, point, draws);
+    let scenario = scenario.of_seed(recipe.seed).0;
+    let is_logic = aim.is_some_and(|aim| QUERY_LOGIC.iter().any(|folder| aim.starts_with(folder)));
+    let wants_rows = is_logic && has_ample_sessions(scenario) && draws.chance("other rows", 0.6);
+    let edge = wants_rows.then(|| super::statements::draw_edge(scenario, draws)).flatten();
+    let fault = edge.map(Fault::Sql).or_else(|| intrusion(&recipe, scenario, point, draws));
     let reseed = fault.is_none().then(|| draws.range("salt", 0..1 << 32));
     recipe.branches.retain(|branch| matches!(branch.at, At::Point(earlier) if earlier < number));
     recipe.branches.push(Branch { fault, reseed, ..Branch::at(At::Point(number)) });
@@ -290,7 +298,7 @@ expect = { happened = ["Applied"] }
             Trail { recipe: Arc::new(Recipe::generated("swarm", TEXT, 7)), points: vec![point], proposals: Vec::new() };
         let scenario = trail.recipe.scenario(&Library::default()).unwrap();
         let place = |seed| {
-            let recipe = branched(&trail, &scenario, &Draws::new(seed)).unwrap();
+            let recipe = branched(&trail, &scenario, None, &Draws::new(seed)).unwrap();
             assert_eq!((recipe.seed, &recipe.text), (7, &trail.recipe.text));
             recipe.branches[0].at
         };
