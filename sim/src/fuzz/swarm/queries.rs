@@ -201,7 +201,13 @@ impl Walk {
         let mut feeders = BTreeSet::from([name.clone()]);
         let sql = match shape {
             "all" => format!("SELECT {} FROM {name}", names(&terms)),
-            "lookup" => format!("SELECT {} FROM {name} WHERE {}", self.some_names(&terms), self.lookup(relation)),
+            "lookup" => {
+                // By key, such reads share one compiled program, although their constants differ.
+                let (step, last) = (self.steps.len(), &terms[terms.len() - 1].sql);
+                let computed = format!(", CAST({last} IS NULL AS INT) + {step} AS computed");
+                let computed = if step.is_multiple_of(2) { "" } else { &computed };
+                format!("SELECT {}{computed} FROM {name} WHERE {}", self.some_names(&terms), self.lookup(relation))
+            }
             "top" => {
                 // Ordering by all selected columns leaves no tie between different rows.
                 let mut shown = self.dice.shuffled(terms.clone());
