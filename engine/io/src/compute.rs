@@ -2,12 +2,14 @@
 //!
 //! On a multi-threaded runtime they get other threads, which the operating system preempts. The simulated runtime has
 //! one thread, and computing takes none of its time. There a computation runs in its caller's task, and [`pause`] lets
-//! time pass.
+//! time pass. A simulator can also give a [`scheduled`] task a slow CPU.
 
 #[cfg(not(madsim))]
-pub use self::os::{Threads, blocking, pause};
+pub use self::os::{Threads, blocking, pause, scheduled};
 #[cfg(madsim)]
-pub use self::simulated::{Threads, blocking, pause};
+pub use self::simulated::{Threads, blocking, occupy, pause, scheduled};
+
+type Boxed<T> = std::pin::Pin<Box<dyn Future<Output = T> + Send>>;
 
 #[cfg(not(madsim))]
 mod os {
@@ -75,6 +77,11 @@ mod os {
         tokio::task::yield_now().await;
     }
 
+    /// The future to spawn for `task`.
+    pub fn scheduled<T>(task: super::Boxed<T>) -> impl Future<Output = T> + Send {
+        task
+    }
+
     fn has_workers() -> bool {
         Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
     }
@@ -82,8 +89,39 @@ mod os {
 
 #[cfg(madsim)]
 mod simulated {
+    use std::cell::Cell;
+    use std::future::poll_fn;
     use std::pin::Pin;
+    use std::task::ready;
     use std::time::Duration;
+
+    use super::Boxed;
+
+    thread_local! {
+        /// What the task that is being polled has to wait for before its next poll.
+        static BUSY: Cell<Option<Boxed<()>>> = const { Cell::new(None) };
+    }
+
+    /// The future to spawn for `task`. It obeys [`occupy`].
+    #[expect(clippy::disallowed_methods, reason = "the value lasts for one poll")]
+    pub fn scheduled<T>(mut task: Boxed<T>) -> impl Future<Output = T> + Send {
+        let mut busy: Option<Boxed<()>> = None;
+        poll_fn(move |context| {
+            if let Some(busy) = &mut busy {
+                ready!(busy.as_mut().poll(context));
+            }
+            BUSY.set(None);
+            let polled = task.as_mut().poll(context);
+            busy = BUSY.take();
+            polled
+        })
+    }
+
+    /// Holds the running task at its next suspension until `done`, as if it computed that long. Other tasks go on. A
+    /// later call replaces an earlier one, and a task that is not [`scheduled`] ignores it.
+    pub fn occupy(done: Boxed<()>) {
+        BUSY.set(Some(done));
+    }
 
     /// The simulation's one thread.
     #[derive(Debug)]

@@ -59,6 +59,8 @@ pub(crate) enum Health {
 pub(crate) struct Machine {
     pub health: Health,
     pub fsync: Duration,
+    /// The time to apply an entry.
+    pub apply: Duration,
     /// The free bytes beyond its reserve and a margin.
     pub room: u64,
     /// An operator is removing it.
@@ -226,10 +228,10 @@ impl World {
     /// The longest time of a commit between usable nodes, with its expected retransmissions.
     fn commit_time(&self) -> Duration {
         let usable = self.nodes.iter().filter(|(node, _)| self.is_usable(**node));
-        let fsync = usable.map(|(_, machine)| machine.fsync).max().unwrap_or_default();
+        let work = usable.map(|(_, machine)| 2 * machine.fsync + machine.apply).max().unwrap_or_default();
         let links = self.links.iter().filter(|((a, b), _)| self.connects(*a, *b));
         let round_trip = links.map(|(_, link)| link.round_trip + RETRANSMISSION.mul_f64(2.0 * link.loss)).max();
-        round_trip.unwrap_or_default() + 2 * fsync
+        round_trip.unwrap_or_default() + work
     }
 
     fn serves(&self, group: &Group) -> Result<(), Skip> {

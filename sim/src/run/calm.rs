@@ -20,7 +20,8 @@ pub(super) fn recovery_time(cluster: &Cluster) -> Duration {
     let options = cluster.options();
     let replacing = if has_lost { 2 * options.node_dead_ms.min(probes::REPLACED_WITHIN_MS) } else { 0 };
     let timers = 10 * options.election_max_ms + 10 * options.retry_max_ms + 5 * options.rpc_timeout_ms;
-    let commit = cluster.environment().round_trip_time() + 2 * cluster.environment().fsync_time();
+    let environment = cluster.environment();
+    let commit = environment.round_trip_time() + 2 * environment.fsync_time() + environment.apply_time();
     Duration::from_millis(timers + 60_000 + replacing) + COMMITS_OF_A_COPY * commit
 }
 

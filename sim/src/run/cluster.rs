@@ -37,6 +37,7 @@ use crate::disk::{DiskOptions, Keep, SimDisk};
 use crate::draw::Draws;
 use crate::net::tap::Tap;
 use crate::net::{NetConfig, SimNet};
+use crate::run::cpu::Cpus;
 use crate::run::hub::{Hub, now};
 use crate::run::kafka::{self, Kafka};
 use crate::run::logbook::trace_network;
@@ -91,6 +92,7 @@ struct Shared {
     tap: Tap,
     kafka: Option<Kafka>,
     environment: Environment,
+    cpus: Cpus,
     /// The network of each host of clients, without the tap.
     client_nets: BTreeMap<NodeId, Arc<dyn Net>>,
     client_options: FullOptions,
@@ -231,6 +233,7 @@ impl Cluster {
             tap,
             kafka,
             environment: *environment,
+            cpus: Cpus::new(environment.row_time()),
             client_nets,
             client_options: options.clone(),
             has_postgres: own.values().any(|client| client.protocol.is_some()),
@@ -278,6 +281,10 @@ impl Cluster {
 
     pub(in crate::run) fn environment(&self) -> Environment {
         self.0.environment
+    }
+
+    pub(super) fn cpus(&self) -> &Cpus {
+        &self.0.cpus
     }
 
     /// A node's disk.

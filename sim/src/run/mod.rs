@@ -23,6 +23,7 @@ mod calm;
 mod cells;
 mod clients;
 pub mod cluster;
+mod cpu;
 mod curves;
 mod ending;
 pub(crate) mod escapes;

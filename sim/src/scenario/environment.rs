@@ -1,4 +1,4 @@
-//! The conditions that hold from a run's first step to its last: sites, loss and the speed of disks. The calm keeps them.
+//! The conditions that hold from a run's first step to its last: sites, loss and the speed of disks and CPUs. The calm keeps them.
 
 use std::time::Duration;
 
@@ -25,6 +25,9 @@ pub(crate) struct Environment {
     pub loss_percent: Option<u64>,
     /// The extra time of every fsync.
     pub fsync: Option<Period>,
+    /// The time that a node computes for each row.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_per_row: Option<Period>,
 }
 
 impl Environment {
@@ -56,6 +59,15 @@ impl Environment {
         self.fsync.unwrap_or_default().duration()
     }
 
+    pub fn row_time(&self) -> Duration {
+        self.cpu_per_row.unwrap_or_default().duration()
+    }
+
+    /// What the bounds on progress allow for the rows of one commit.
+    pub fn apply_time(&self) -> Duration {
+        self.row_time().saturating_mul(100)
+    }
+
     /// Checks an environment that a plan has.
     pub fn check(&self) -> Result<(), String> {
         if self.sites.is_some_and(|sites| sites < 2) {
@@ -77,6 +89,7 @@ pub(super) fn key() -> Key {
         percent("loss_percent", LOSS_PERCENT_MAX as i64, "The share of packets between two sites that are lost and \
             retransmitted, at most 20."),
         time("fsync", "The extra time of every fsync, on every node."),
+        time("cpu_per_row", "The time that every node computes for each row, as with the step `slow_cpu`."),
     ]).checked(check)
 }
 

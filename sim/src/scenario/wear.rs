@@ -1,4 +1,4 @@
-//! Steps that change what a disk holds while no process uses it: a flipped bit, or the files of other programs.
+//! Steps that change a machine below its process: a flipped bit, or other programs that take disk space or CPU time.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fault::words;
 use super::keys::*;
-use super::period::as_text;
+use super::period::{Period, as_text};
 use super::position::one_of;
 use super::raw::Key;
 use super::target::Target;
@@ -20,6 +20,13 @@ pub(crate) enum Wear {
     Corrupt { node: Target, file: StoredFile },
     /// Other programs fill the disk, and leave `room` bytes above the node's reserve.
     Crowd { node: Target, room: u64 },
+    /// Each row that the node handles takes `per_row`.
+    SlowCpu {
+        node: Target,
+        per_row: Period,
+        #[serde(rename = "for")]
+        lasts: Option<Period>,
+    },
 }
 
 words! {
@@ -41,7 +48,7 @@ words! {
 
 impl Wear {
     pub fn node(&self) -> &Target {
-        let (Wear::Corrupt { node, .. } | Wear::Crowd { node, .. }) = self;
+        let (Wear::Corrupt { node, .. } | Wear::Crowd { node, .. } | Wear::SlowCpu { node, .. }) = self;
         node
     }
 
@@ -56,6 +63,10 @@ impl fmt::Display for Wear {
         match self {
             Wear::Corrupt { node, file } => write!(f, "disk of {node}: a bit flips in one {file} file"),
             Wear::Crowd { node, room } => write!(f, "disk of {node}: {room} bytes are left above its reserve"),
+            Wear::SlowCpu { node, per_row, lasts: None } => write!(f, "CPU of {node}: {per_row} a row"),
+            Wear::SlowCpu { node, per_row, lasts: Some(lasts) } => {
+                write!(f, "CPU of {node}: {per_row} a row for {lasts}")
+            }
         }
     }
 }
@@ -72,6 +83,11 @@ pub(super) fn verbs() -> Vec<Key> {
             target("node", "The nodes whose disks are affected.").required(""),
             count("room", 0, 1 << 40, "The bytes that stay free above the node's reserve.")
                 .required("the bytes that stay free above the node's reserve"),
+        ]),
+        table("slow_cpu", "Makes the work on rows take time: applies, pages of fills, flushes and compactions. Not in a rule.", vec![
+            target("node", "The nodes whose CPUs are affected.").required(""),
+            time("per_row", "The time for each row.").required("the time for each row"),
+            time("for", "How long it lasts. Default: until the last step has ended."),
         ]),
     ]
 }

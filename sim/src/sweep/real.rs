@@ -39,7 +39,8 @@ pub(super) fn obstacles(plan: &FullPlan) -> Vec<&'static str> {
         (plan.cluster.kafka.is_some(), "kafka"),
         (plan.cluster.disks != Disks::default(), "settings for disks"),
         (plan.cluster.environment.fsync.is_some(), "slow fsyncs"),
-        (!wear_of(&plan.steps).is_empty(), "a step that changes what a disk holds"),
+        (!wear_of(&plan.steps).is_empty(), "a step that changes what a disk holds, or slows a CPU"),
+        (plan.cluster.environment.cpu_per_row.is_some(), "slow CPUs"),
         (plan.cluster.clients.values().any(|client| client.protocol.is_some()), "a PostgreSQL client"),
         (plan.rules.iter().any(|rule| matches!(rule.on, Trigger::Durable(_))), "a rule on a durable step"),
     ];

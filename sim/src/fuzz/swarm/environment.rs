@@ -1,4 +1,4 @@
-//! What lasts for a whole run: sites, loss and slow disks. Also a view that is deep enough to feel them.
+//! What lasts for a whole run: sites, loss, slow disks and slow CPUs. Also a view that is deep enough to feel them.
 
 use super::dice::Dice;
 use super::drills::Deal;
@@ -7,9 +7,12 @@ use super::outages::OUTAGE;
 use super::script::VIEW_FAILED;
 use super::sizes::LARGE;
 use super::walk::Walk;
-use crate::scenario::Statement;
 use crate::scenario::environment::Environment;
 use crate::scenario::period::Period;
+use crate::scenario::target::Target;
+use crate::scenario::wear::Wear;
+use crate::scenario::{FullAction, Statement};
+use crate::statement::{Kind, kind};
 
 pub(super) const DEEP_VIEW: &str = "deep view";
 
@@ -59,6 +62,35 @@ pub(super) fn raise_timeouts(settings: &mut Settings, environment: Environment) 
 }
 
 impl Walk {
+    /// Slows the CPUs of a finished walk: a little throughout, or a lot for a while. The draws have their own stream.
+    pub(super) fn add_slow_cpus(&mut self, seed: u64) {
+        let dice = Dice::new(seed ^ (1 << 63));
+        // A hold waits for only a moment.
+        if self.goal.is_some() {
+            return;
+        }
+        if dice.percent(8) {
+            self.scenario.cluster.environment.cpu_per_row = Some(Period::ms(dice.pick(&[1, 1, 3])));
+            self.note("environment", "slow CPUs");
+        }
+
+        let statements = self.steps.iter().enumerate().filter_map(|(at, step)| match step {
+            FullAction::Sql(statement) => Some((at, kind(&statement.sql)?)),
+            _ => None,
+        });
+        let is_for_a_fill = dice.percent(70);
+        let places = statements.filter(|(_, kind)| !is_for_a_fill || matches!(kind, Kind::CreateView | Kind::Refill));
+        if let Some((at, _)) = dice.any(places).filter(|_| dice.percent(15)) {
+            let node = dice.pick(&[Target::EveryNode, Target::Node(dice.range(1, self.nodes) as u32)]);
+            // A few rows then outlast a request.
+            let timeout = self.settings.least("rpc_timeout_ms");
+            let per_row = Period::ms(timeout.div_ceil(dice.pick(&[2, 8, 32])));
+            let lasts = Some(Period::ms((timeout * dice.range(2, 8)).min(20_000)));
+            self.steps.insert(at, FullAction::Wear(Wear::SlowCpu { node, per_row, lasts }));
+            self.note("fault", "slow_cpu");
+        }
+    }
+
     /// Fills a view of several stages, and replaces it. Each stage adds round trips to the switch.
     pub(super) fn deep_view(&mut self) -> bool {
         let (table, view) = (self.name("d"), self.name("v"));

@@ -12,7 +12,7 @@
 //! | `drills` | very short runs that repeat one action |
 //! | `overlaps`, `activities` | holds an activity open while actions and faults meet it |
 //! | `quorums` | changes the majority of a raft group, round after round |
-//! | `environment`, `outages` | sites, slow and crowded disks, faults without an end, and latent damage |
+//! | `environment`, `outages` | sites, slow CPUs, slow and crowded disks, faults without an end, and latent damage |
 //! | `cuts` | adds consistent reads to a finished walk |
 //! | `novelties` | uses at once what an action has made |
 //! | `sizes`, `cost` | the few runs with a large table, and the bounds of all others |

@@ -89,7 +89,10 @@ fn every_option_message_type_and_fault_is_generated() {
     wanted.extend(BrokerEffect::WORDS.iter().map(|effect| format!("broker:{effect}")));
     wanted.extend(Protocol::WORDS.map(|protocol| format!("client:{protocol}")));
     wanted.extend(["definition", "replica", "partition"].map(|novelty| format!("used at once:{novelty}")));
-    wanted.extend(["sites", "loss", "slow disks", "crowded disks"].map(|part| format!("environment:{part}")));
+    wanted.extend(
+        ["sites", "loss", "slow disks", "crowded disks", "slow CPUs"].map(|part| format!("environment:{part}")),
+    );
+    wanted.extend(["fault:slow_cpu".to_string()]);
     wanted.extend(crate::scenario::wear::StoredFile::WORDS.iter().map(|file| format!("corrupted:{file}")));
     wanted.extend(["option", "SET"].map(|how| format!("view_reads:{how}")));
     wanted.extend(["hold", "drain", "verify", "release"].map(|step| format!("trigger:cut {step}")));

@@ -135,6 +135,7 @@ impl Walk {
             walk.end();
             walk.bound_pieces();
             walk.add_consistent_reads(seed);
+            walk.add_slow_cpus(seed);
             return Some(walk);
         }
         None

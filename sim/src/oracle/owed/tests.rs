@@ -19,7 +19,7 @@ fn world(nodes: u64, tables: &[&[u64]]) -> World {
         wanted: nodes.len(),
         bytes: 1_000,
     };
-    let machine = Machine { health: Health::Works, fsync: ms(3), room: 1 << 30, is_leaving: false };
+    let machine = Machine { health: Health::Works, fsync: ms(3), apply: ms(0), room: 1 << 30, is_leaving: false };
     let link = Link { round_trip: ms(10), loss: 0.0, bytes_per_second: 1 << 30 };
     let ends = all.iter().flat_map(|a| (a + 1..=nodes).map(|b| (NodeId(*a), NodeId(b))));
     let of_tables = (1..).zip(tables).map(|(number, nodes)| (table(number), group(nodes)));

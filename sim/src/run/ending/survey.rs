@@ -66,7 +66,7 @@ impl Finale {
         let largest = files.iter().filter(|file| file.path.starts_with("replicas/")).map(|file| file.len).max();
         let room = free.saturating_sub(reserve + MARGIN_BYTES + 2 * largest.unwrap_or(0));
         let is_leaving = self.hub.state().catalog().node_state(node) != Some(NodeState::Active);
-        Machine { health, fsync, room, is_leaving }
+        Machine { health, fsync, apply: self.cluster.environment().apply_time(), room, is_leaving }
     }
 
     fn link(&self, a: NodeId, b: NodeId) -> Option<Link> {

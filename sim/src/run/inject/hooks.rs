@@ -84,6 +84,9 @@ impl Listen for Listener {
 
     fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
         self.hub.on_later_event(node, event);
+        if let Some(injector) = self.injector.get() {
+            injector.cluster.cpus().on_later_event(node, event);
+        }
     }
 
     fn on_proposal(&self, node: NodeId, region: RegionId, command: &[u8]) {
@@ -103,6 +106,7 @@ impl Listen for Listener {
         self.history.on_event(node, event);
         self.hub.on_event(node, event);
         if let Some(injector) = self.injector.get().filter(|_| node != CLIENTS) {
+            injector.cluster.cpus().on_event(node, event);
             injector.pass_point(node, event.region(), format_args!("at {}", event.name()));
             if let Event::BecameLeader { region, term, .. } = *event
                 && injector.probes_election(region, term)

@@ -269,7 +269,7 @@ impl Injector {
         self.calm_except(&[]);
     }
 
-    /// Injects no further fault, and lifts those of messages and brokers. Nodes, links and disks stay as they are.
+    /// Injects no further fault, and lifts those of messages, brokers and CPUs. Nodes, links and disks stay as they are.
     pub(in crate::run) fn freeze(&self) {
         {
             let mut shared = self.shared();
@@ -278,6 +278,7 @@ impl Injector {
             shared.aims.clear();
         }
         self.cluster.tap().clear();
+        self.cluster.cpus().calm();
         self.cluster.kafka().into_iter().for_each(|kafka| kafka.calm());
         self.hub.strike_at_once_by(None);
     }

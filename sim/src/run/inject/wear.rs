@@ -1,4 +1,4 @@
-//! Changes what a disk holds: flips a bit of a stored file, or fills the disk with the files of other programs.
+//! Flips a bit of a stored file, or lets other programs take disk space or CPU time.
 
 use engine::types::NodeId;
 
@@ -15,12 +15,17 @@ const CROWDED_BYTES_MIN: u64 = 1 << 20;
 const RECORD_HEADER: usize = 48;
 
 impl Injector {
-    /// Returns whether it changed a disk.
+    /// Returns whether it changed a machine.
     pub(in crate::run) fn wear(&self, wear: &Wear) -> bool {
         let mut has_hit = false;
         for node in self.resolve("step", wear.node(), It::default()) {
             match wear {
                 Wear::Corrupt { file, .. } => has_hit |= self.corrupt(node, *file).is_some(),
+                Wear::SlowCpu { per_row, lasts, .. } => {
+                    self.cluster.cpus().slow_down(node, per_row.duration(), lasts.map(|lasts| lasts.duration()));
+                    self.hub.note("fault", &format!("fault step: {node} needs {per_row} for each row"));
+                    has_hit |= per_row.ms > 0;
+                }
                 Wear::Crowd { room, .. } => {
                     let disk = self.cluster.disk(node);
                     let total = CROWDED_BYTES_MIN.max(2 * (disk.used() + room));

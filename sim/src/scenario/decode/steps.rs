@@ -60,7 +60,7 @@ impl Decoder<'_> {
             "sleep" => self.decoded(verb).map(FullAction::Sleep),
             "measure" => Some(FullAction::Measure(self.phase(verb))),
             "ending" => self.decoded(verb).map(FullAction::Ending),
-            "corrupt" | "crowd" => {
+            "corrupt" | "crowd" | "slow_cpu" => {
                 self.build(verb, with(Table::new(), verb.key.name, verb.value()?)).map(FullAction::Wear)
             }
             "repeat" => self.repeat(step),

@@ -74,6 +74,7 @@ pub(super) fn remove_options(best: &Found, goal: &Goal, round: usize) -> Vec<Edi
     if !best.scenario.cluster.environment.is_usual() {
         edits.push(edit(|scenario, _| scenario.cluster.environment = Default::default()));
         edits.push(edit(|scenario, _| scenario.cluster.environment.fsync = None));
+        edits.push(edit(|scenario, _| scenario.cluster.environment.cpu_per_row = None));
     }
     edits.extend(in_chunks(&settings, round, |scenario, gone| {
         let (mut own, usual) = (table(&scenario.cluster.options), table(&default_options().into()));

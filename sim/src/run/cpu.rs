@@ -1,0 +1,103 @@
+//! Slow CPUs. Computing takes no virtual time, unless an environment or the step `slow_cpu` gives each row a price.
+//!
+//! A node's events tell how many rows it has read, written, flushed or compacted. The node has one core for that work,
+//! and the task that did it is held until the core is through. Its other tasks go on, as on a server's other threads.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use engine::event::{Event, LaterEvent};
+use engine::types::{NodeId, RegionId, ReplicaId, Sequence};
+use madsim::time::timeout;
+use seedbed_world::io::compute::occupy;
+use tokio::sync::watch;
+
+use super::hub::now;
+
+/// The CPUs of all nodes.
+pub(super) struct Cpus {
+    /// The time for a row in the environment.
+    usual: Duration,
+    cores: Mutex<BTreeMap<NodeId, Core>>,
+    /// Releases the held tasks when the faults are lifted.
+    lifted: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct Core {
+    /// The time for a row under a fault, and the fault's end.
+    fault: Option<(Duration, Duration)>,
+    /// When the work so far is done.
+    free_at: Duration,
+    sequences: BTreeMap<ReplicaId, Sequence>,
+}
+
+impl Core {
+    /// Queues `rows` at the time `now`, and returns when they are done. No work for a fault outlasts it.
+    fn queue(&mut self, now: Duration, rows: u32, usual: Duration) -> Duration {
+        let start = self.free_at.max(now);
+        let after = |per_row: Duration| start.saturating_add(per_row.saturating_mul(rows));
+        self.free_at = after(usual).max(self.fault.map_or(start, |(per_row, end)| after(per_row).min(end)));
+        self.free_at
+    }
+}
+
+impl Cpus {
+    pub fn new(usual: Duration) -> Cpus {
+        Cpus { usual, cores: Mutex::default(), lifted: watch::Sender::new(()) }
+    }
+
+    pub fn slow_down(&self, node: NodeId, per_row: Duration, lasts: Option<Duration>) {
+        /// Longer than any run.
+        const YEAR: Duration = Duration::from_secs(365 * 86_400);
+        self.cores().entry(node).or_default().fault = Some((per_row, now() + lasts.unwrap_or(YEAR)));
+    }
+
+    /// Lifts all faults. The environment stays.
+    pub fn calm(&self) {
+        for core in self.cores().values_mut().filter(|core| core.fault.is_some()) {
+            (core.fault, core.free_at) = (None, Duration::ZERO);
+            self.lifted.send_replace(());
+        }
+    }
+
+    pub fn on_event(&self, node: NodeId, event: &Event) {
+        let advance = |replica, to: Sequence| {
+            let before = self.cores().entry(node).or_default().sequences.insert(replica, to);
+            to.0.saturating_sub(before.unwrap_or_default().0)
+        };
+        match *event {
+            Event::NodeStarted { .. } => self.cores().entry(node).or_default().free_at = Duration::ZERO,
+            Event::ReplicaOpened { replica, flushed_sequence, .. } => _ = advance(replica, flushed_sequence),
+            Event::Applied { region, replica, sequence, .. } if region != RegionId::META => {
+                self.compute(node, advance(replica, sequence));
+            }
+            Event::FlushStarted { rows, .. } | Event::CompactionFinished { rows, .. } => self.compute(node, rows),
+            _ => {}
+        }
+    }
+
+    pub fn on_later_event(&self, node: NodeId, event: &LaterEvent) {
+        if let LaterEvent::FillPageRead { rows, .. } = event {
+            self.compute(node, *rows);
+        }
+    }
+
+    /// Holds the running task for the time of `rows`.
+    fn compute(&self, node: NodeId, rows: u64) {
+        let done = self.cores().entry(node).or_default().queue(now(), rows.try_into().unwrap_or(u32::MAX), self.usual);
+        if rows > 0 && done > now() {
+            let mut lifted = self.lifted.subscribe();
+            occupy(Box::pin(async move {
+                if done > now() {
+                    let _ = timeout(done - now(), lifted.changed()).await;
+                }
+            }));
+        }
+    }
+
+    fn cores(&self) -> MutexGuard<'_, BTreeMap<NodeId, Core>> {
+        self.cores.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
