@@ -89,8 +89,8 @@ impl Session {
 /// How far a view is, as its feeders' regions and its own say; those of them that answered.
 struct Fill {
     status: ViewStatus,
-    /// The view and its stages.
-    tables: Vec<TableId>,
+    /// The view and its stages, each with its number of regions.
+    regions: BTreeMap<TableId, usize>,
     legs: Vec<LegStatus>,
     /// How many there are.
     total: usize,
@@ -132,7 +132,7 @@ impl Fill {
             id: self.status.job,
             kind: "materialized view",
             object: self.status.view.name.clone(),
-            tables: self.tables.clone(),
+            tables: self.regions.keys().copied().collect(),
             state: state.to_string(),
             phase: self.status.step.clone().or_else(|| self.status.is_paused.then(|| "paused".to_string())),
             round: self.of_all(|legs| legs.iter().map(|leg| leg.round).max().unwrap_or_default()),
@@ -157,12 +157,16 @@ impl Fill {
     /// Rows that were read for the leg before it was live, of which all that came is in the view; and about how many there are to
     /// read.
     fn rows(&self, leg: &LegStatus) -> (u64, u64) {
-        let of_window = |one: &&PositionStatus| {
-            let is_source =
-                one.region.table() == leg.leg.view && one.source.leg == leg.leg.leg && one.source.feeder == leg.feeder;
-            is_source && leg.upto.is_some() && one.position.upto() == leg.upto
+        let is_source = |one: &&PositionStatus| {
+            one.region.table() == leg.leg.view && one.source.leg == leg.leg.leg && one.source.feeder == leg.feeder
         };
-        let settled = self.positions.iter().filter(of_window).map(|one| one.settled).max().unwrap_or_default();
+        let is_in_window = |one: &&PositionStatus| leg.upto.is_some() && one.position.upto() == leg.upto;
+        let window = Vec::from_iter(self.positions.iter().filter(is_source).filter(is_in_window));
+        // A batch reports only what was acknowledged before it was sent.
+        let acknowledged = window.iter().map(|one| one.settled).max();
+        let has_all = self.regions.get(&leg.leg.view) == Some(&window.len());
+        let stored = window.iter().map(|one| one.read).min().filter(|_| has_all);
+        let settled = acknowledged.max(stored).unwrap_or_default();
         let done = leg.read + settled;
         let left = match (leg.is_live, leg.done) {
             (true, _) => 0,
@@ -291,7 +295,7 @@ impl Frontend {
         if error.is_none() && (status.failed.is_none() || status.state == "ready") {
             error = self.check_health(&status.view, deadline).await.err().map(|err| err.to_string());
         }
-        Fill { tables: vec![status.view.id], status, legs, total, positions, error }
+        Fill { regions: [(status.view.id, status.view.regions.len())].into(), status, legs, total, positions, error }
     }
 
     /// What `SHOW JOBS` says of the fills.
@@ -301,7 +305,7 @@ impl Frontend {
             fills.into_iter().partition(|fill| fill.status.view.is_hidden());
         for stage in stages {
             if let Some(fill) = fills.iter_mut().find(|fill| stage.status.view.is_stage_of(&fill.status.view)) {
-                fill.tables.extend(stage.tables);
+                fill.regions.extend(stage.regions);
                 fill.legs.extend(stage.legs);
                 fill.positions.extend(stage.positions);
                 fill.total += stage.total;

@@ -20,7 +20,7 @@ use crate::raft::Membership;
 use crate::storage::range::RangeTombstones;
 use crate::storage::rules::Rules;
 use crate::types::{IndexId, LegId, LogId, ProcedureId, Schema, Sequence, TableId, Timestamp};
-use crate::view::Backlog;
+use crate::view::{Backlog, Unpaired};
 
 // Former paths.
 #[doc(hidden)]
@@ -69,6 +69,7 @@ enum Section {
     Tracks(BTreeMap<u32, Track>),
     View(Box<ViewSection>),
     Gate(Gate),
+    Unpaired(Unpaired),
 }
 
 /// The replicated metadata that was added after format 3. It is stored with the [`Side`], whose public fields are fixed.
@@ -78,6 +79,14 @@ pub(super) struct Sections {
     pub tracks: BTreeMap<u32, Track>,
     pub view: ViewSection,
     pub gate: Gate,
+    pub unpaired: Unpaired,
+}
+
+impl Sections {
+    /// The number of chunks that wait for a `Settle`.
+    pub fn chunks(&self) -> u64 {
+        self.view.backlog.chunks() + self.unpaired.chunks
+    }
 }
 
 /// What a region of a view stores beside [`Filled`], from plan version 5 on.
@@ -132,6 +141,7 @@ impl Side {
             (!sections.tracks.is_empty()).then(|| Section::Tracks(sections.tracks.clone())),
             (sections.view != ViewSection::default()).then(|| Section::View(Box::new(sections.view.clone()))),
             (sections.gate != Gate::default()).then_some(Section::Gate(sections.gate)),
+            (sections.unpaired != Unpaired::default()).then(|| Section::Unpaired(sections.unpaired.clone())),
         ];
         let mut bytes = postcard::to_allocvec(self).expect("the replicated metadata has an encoding");
         for section in present.iter().flatten() {
@@ -154,6 +164,7 @@ impl Side {
                 Section::Tracks(tracks) => sections.tracks = tracks,
                 Section::View(view) => sections.view = *view,
                 Section::Gate(gate) => sections.gate = gate,
+                Section::Unpaired(unpaired) => sections.unpaired = unpaired,
             }
         }
         Ok((side, sections))

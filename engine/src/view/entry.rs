@@ -7,7 +7,7 @@ use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 
-use super::keyed::Resume;
+use super::keyed::{Resume, Unpaired};
 use super::{Errors, Failure, Folded, Groups, Writes};
 use crate::error::{Error, Result};
 use crate::types::Key;
@@ -26,7 +26,7 @@ pub(crate) struct Notes {
     pub feeder_error: Option<String>,
     /// The most pairs that the entry of a join changes.
     pub limit: u64,
-    /// Whether the groups are stored without lookups, and merged at the end of the fill.
+    /// Whether the groups, or the rows of a join, are stored without lookups, and merged at the end of the fill.
     pub is_large: bool,
 }
 
@@ -51,6 +51,7 @@ pub(crate) struct Effect {
     pub errors: Errors,
     /// The whole backlog after the entry.
     pub backlog: Backlog,
+    pub unpaired: Unpaired,
 }
 
 /// Why an entry has no effect.

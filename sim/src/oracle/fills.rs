@@ -7,6 +7,7 @@
 //! * A destination absorbs a batch exactly if the batch starts at its position. No other batch writes rows.
 //! * A window ends where a write to the feeder ended.
 //! * A new leader resumes at the stored position. Each fence allows at most `fill_window` batches to be sent again.
+//! * A destination's leader does not log a batch again that it has stored, however slow it is.
 //! * A view is READY only when all legs are live, and have the rows that each feeder view had when it became READY.
 //! * SHOW JOBS never overstates progress. It reports 100 % exactly if the view is ready.
 //! * At calm, a region's log and leader have exactly the catalog's legs, paused and limited as their jobs are.
@@ -26,7 +27,7 @@ use engine::meta::view::View;
 use engine::protocol::region::{Absorb, LegStatus, Taken, ViewChange};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::fill::progress::LegStep;
-use engine::types::{FillPosition, LegId, LogId, RegionId, Sequence, Source, TableId};
+use engine::types::{FillPosition, LegId, LogId, RegionId, ReplicaId, Sequence, Source, TableId};
 
 use self::text::{At, fill_name, leg_answer};
 use super::evidence::{epoch_text, list, source_text};
@@ -66,6 +67,8 @@ struct Region {
     ended: BTreeSet<TableId>,
     /// The sequence that all destinations of a leg have reached. It stays when the leg is detached.
     done: BTreeMap<LegId, Sequence>,
+    /// The leader of each term. None: it has restarted since, and has forgotten its proposals.
+    leaders: BTreeMap<u64, Option<ReplicaId>>,
     /// Set in a region of a view, from `Begin` on.
     filled: Option<Filled>,
 }
@@ -117,8 +120,8 @@ struct Progress {
     is_begun: bool,
     /// Whether a batch of an earlier epoch was taken.
     is_resumed: bool,
-    /// The batches of this epoch that were absorbed, and those that were only refused.
-    taken: BTreeSet<(FillPosition, FillPosition)>,
+    /// The batches of this epoch that were absorbed, each with its entry, and those that were only refused.
+    taken: BTreeMap<(FillPosition, FillPosition), LogId>,
     astray: BTreeSet<(FillPosition, FillPosition)>,
 }
 
@@ -171,6 +174,11 @@ impl FillOracle {
         self.window = self.window.max(window);
     }
 
+    /// The leaders so far belong to another release, which may log a batch twice.
+    pub(crate) fn forget_leaders(&mut self) {
+        self.regions.values_mut().flat_map(|region| region.leaders.values_mut()).for_each(|leader| *leader = None);
+    }
+
     /// Checks an event that `model` has already received.
     pub fn on_event(&mut self, model: &Model, event: &Event) -> Result<(), Violation> {
         match event {
@@ -178,6 +186,15 @@ impl FillOracle {
                 self.applied(model, *region, *log_id, command, outcome, *sequence)
             }
             Event::ViewWritten { region, log_id, ops, .. } => self.written(*region, *log_id, ops),
+            Event::BecameLeader { region, replica, term } => {
+                self.regions.entry(*region).or_default().leaders.entry(*term).or_insert(Some(*replica));
+                Ok(())
+            }
+            Event::ReplicaOpened { region, replica, .. } => {
+                let leaders = self.regions.get_mut(region).into_iter().flat_map(|region| region.leaders.values_mut());
+                leaders.for_each(|leader| _ = leader.take_if(|leader| leader == replica));
+                Ok(())
+            }
             // The outcome of a `Settle` does not show this.
             Event::ViewFailed { region, .. } => {
                 self.regions.entry(*region).or_default().filled.get_or_insert_default().stage = Stage::Failed;
@@ -510,6 +527,7 @@ impl FillOracle {
         let upto = batch.to.upto().unwrap_or_default();
         let is_end = feeder.is_none_or(|feeder| feeder.ends.contains(&upto));
         let leg = feeder.and_then(|feeder| feeder.legs.get(&LegId { view: id.table(), leg: source.leg })).cloned();
+        let leader = self.regions.get(&id).and_then(|region| *region.leaders.get(&at.log_id.term)?);
         let filled = self.regions.get_mut(&id).and_then(|region| region.filled.as_mut());
         let what = || at.batch(batch);
         let wrong = |signature: &str, lines: Vec<String>| fail(NAME, signature, [what(), lines].concat());
@@ -542,8 +560,15 @@ impl FillOracle {
         // A batch at another position is refused, and counts as sent again.
         if !(is_next && batch.to > batch.from) {
             let stretch = (batch.from.clone(), batch.to.clone());
-            if !from.taken.contains(&stretch) {
-                from.astray.insert(stretch);
+            match from.taken.get(&stretch) {
+                None => _ = from.astray.insert(stretch),
+                Some(first) if first.term == at.log_id.term && leader.is_some() => {
+                    return wrong(
+                        "a leader logs a batch twice",
+                        vec![format!("its entry {first} has stored that batch")],
+                    );
+                }
+                Some(_) => {}
             }
             if from.astray.len() as u64 > from.hellos * self.window.max(1) {
                 let stored = format!("but the view is at     {}", at.position(source, &from.position));
@@ -579,7 +604,7 @@ impl FillOracle {
         from.read = batch.read;
         // It may have been refused once, for overtaking the previous batch.
         from.astray.remove(&(batch.from.clone(), batch.to.clone()));
-        from.taken.insert((batch.from.clone(), batch.to.clone()));
+        from.taken.insert((batch.from.clone(), batch.to.clone()), at.log_id);
         from.position = batch.to.clone();
         filled.writes = Some(index);
         if self.doomed.contains(&id.table()) {

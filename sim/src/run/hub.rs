@@ -43,7 +43,7 @@ use super::curves::Curves;
 use super::fills::Journal;
 use super::handover::Heard;
 use super::logbook::Logbook;
-use super::marks::{Marks, Scene};
+use super::marks::{Mark, Marks, Scene};
 use super::states::States;
 use super::story::Story;
 use crate::draw::Draws;
@@ -405,6 +405,7 @@ impl Listen for Hub {
             LaterEvent::FileRewritten { file, .. } => {
                 _ = self.check(|state| state.checkers.damage.check_rewritten(node, file))
             }
+            LaterEvent::BatchRepeated { .. } => self.state().progress.marks.reached(Mark::BatchSentAgain, true),
             LaterEvent::CutTaken { sequences, .. } => self.check_cut(sequences.iter().copied().collect()),
             LaterEvent::LogRestored { replica, .. } => _ = self.state().checkers.copies.broken.remove(replica),
             LaterEvent::ScrubFinished { took_ms, .. } => {

@@ -226,7 +226,7 @@ impl Marks {
         self.reached(Mark::MetaChangedInProcedure, region == RegionId::META && scene.procedure);
     }
 
-    fn reached(&mut self, mark: Mark, is_so: bool) {
+    pub(super) fn reached(&mut self, mark: Mark, is_so: bool) {
         if is_so {
             *self.counts.entry(mark).or_default() += 1;
         }

@@ -12,10 +12,17 @@ use crate::region::{Region, State};
 use crate::types::LogId;
 
 impl Region {
-    /// Whether the leader should log a `Settle`. Deferred groups wait for the end of the fill.
+    /// Whether the leader should log a `Settle`. Deferred groups and unpaired rows wait for the end of the fill.
     pub(crate) fn must_settle(&self) -> bool {
         let state = self.state.lock().expect("no panic holds the lock");
-        state.has_backlog() && (self.is_join() || state.sections.view.is_ready_asked)
+        let view = &state.sections.view;
+        state.has_backlog() && (self.is_join() && view.backlog.chunks() > 0 || view.is_ready_asked)
+    }
+
+    /// Whether the region has acknowledged changes that its rows do not show yet.
+    pub(super) fn is_merging(&self) -> bool {
+        let state = self.state.lock().expect("no panic holds the lock");
+        state.has_backlog() && (!self.is_join() || state.sections.unpaired.is_open(&state.sections.view.backlog))
     }
 
     pub(in crate::region) fn has_backlog(&self) -> bool {
@@ -52,7 +59,7 @@ impl Region {
         let mut effect = self.no_effect();
         let stored = Stored { version: self.version(), is_filling: self.is_filling() };
         let settled = program.settle(limit, &stored, &mut effect).await;
-        let chunks = effect.backlog.chunks();
+        let chunks = effect.backlog.chunks() + effect.unpaired.chunks;
         let rows = effect.writes.iter().map(|writes| writes.ops.len() as u64).sum();
         let effect = self.decided(settled.map(|()| effect)).await?;
         let outcome = self.commit(id, command, effect, None, answer);
@@ -78,6 +85,6 @@ impl State {
     }
 
     fn has_backlog(&self) -> bool {
-        self.sections.view.backlog.chunks() > 0 && self.failure().is_none()
+        self.sections.chunks() > 0 && self.failure().is_none()
     }
 }

@@ -1,17 +1,24 @@
-//! Proposes the batches of each source in their order.
+//! Proposes the batches of each source in their order, and each only once.
 //!
-//! Requests run as separate tasks, so a batch can overtake the one before it. It would then be replicated, synced,
-//! refused and sent again. This module only avoids that cost: the log still decides which batch applies.
+//! Requests run as separate tasks, so a batch can overtake the one before it. A slow region also gets a batch again
+//! when its request times out. Either would be replicated, synced and refused. This module only avoids that cost: the
+//! log still decides which batch applies.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use crate::protocol::region::Absorb;
+use super::handlers::until_settled;
+use super::{Replica, State, Store, to_its_end};
+use crate::error::{Error, Result};
+use crate::event::LaterEvent;
+use crate::protocol::region::{Absorb, Taken};
 use crate::region::Region;
-use crate::types::{FillPosition, Source};
+use crate::region::command::{Command, decode_answer};
+use crate::types::{FillPosition, RegionId, Source};
 
 /// How often a waiting batch reads the applied position. A former leader may have proposed the batch before it.
 const POLL: Duration = Duration::from_millis(20);
@@ -21,25 +28,128 @@ const POLL: Duration = Duration::from_millis(20);
 pub(super) struct Proposed(watch::Sender<BTreeMap<Source, (u64, u64, FillPosition)>>);
 
 impl Proposed {
-    /// Waits until the batch before `batch` is proposed in `term` or applied, for at most `within`.
-    pub async fn until_turn_of(&self, batch: &Absorb, term: u64, region: &Region, within: Duration) {
-        let deadline = Instant::now() + within;
-        let start = (term, batch.epoch, batch.from.clone());
-        let mut proposed = self.0.subscribe();
-        while proposed.borrow_and_update().get(&batch.source) < Some(&start)
-            && region.is_early(batch)
-            && Instant::now() < deadline
-        {
-            let _ = timeout(POLL, proposed.changed()).await;
-        }
+    /// Whether `batch` is proposed in `term`.
+    fn has(&self, batch: &Absorb, term: u64) -> bool {
+        let proposed = self.0.borrow();
+        proposed.get(&batch.source).is_some_and(|last| (last.0, last.1) == (term, batch.epoch) && batch.to <= last.2)
     }
 
-    pub fn record(&self, batch: &Absorb, term: u64) {
+    /// Whether the batch before `batch` is neither proposed in `term` nor applied.
+    fn is_early(&self, batch: &Absorb, term: u64, region: &Region) -> bool {
+        self.0.borrow().get(&batch.source) < Some(&(term, batch.epoch, batch.from.clone()))
+            && region.awaits(batch, &batch.from)
+    }
+
+    /// Fails if another copy of `batch` came first.
+    fn record(&self, batch: &Absorb, term: u64) -> Result<()> {
+        if self.has(batch, term) {
+            return Err(Error::Busy { what: "another copy of the batch is being applied".into() });
+        }
         let end = (term, batch.epoch, batch.to.clone());
         self.0.send_modify(|proposed| {
             if proposed.get(&batch.source) < Some(&end) {
                 proposed.insert(batch.source, end);
             }
         });
+        Ok(())
     }
+
+    /// Wakes the copies that wait for `batch`. Unless it `is_stored`, it and the later ones must be proposed again.
+    fn finish(&self, batch: &Absorb, term: u64, is_stored: bool) {
+        let is_lost = !is_stored && self.has(batch, term);
+        self.0.send_modify(|proposed| {
+            if is_lost {
+                proposed.insert(batch.source, (term, batch.epoch, batch.from.clone()));
+            }
+        });
+    }
+
+    async fn wait_while(&self, condition: impl Fn() -> bool) {
+        let mut changes = self.0.subscribe();
+        while condition() {
+            let _ = timeout(POLL, changes.changed()).await;
+        }
+    }
+}
+
+impl Store {
+    /// Stores a batch in a region of a view that is led here. It waits for memory as a write does.
+    pub async fn absorb(&self, id: RegionId, batch: Absorb, within: Duration) -> Result<Taken> {
+        let replica = self.led(id)?;
+        let State::Region(region) = &replica.state else { return Err(Error::RegionNotFound { region: id }) };
+        let term = replica.group.standing().term;
+        if let Some(taken) = self.answer_of_first_copy(&replica, region, &batch, term).await? {
+            return Store::once_settled(region, taken, within).await;
+        }
+
+        // A batch would only grow the backlog.
+        if region.is_join() {
+            until_settled(region, within / 4).await?;
+        }
+        if region.is_filling() {
+            region.until_room_for_fill(within / 8).await;
+        }
+        region.slow_down(within).await;
+
+        // Before the admission, because the earlier batch may need the same memory.
+        let is_early = || replica.proposed.is_early(&batch, term, region);
+        if is_early() && timeout(within / 2, replica.proposed.wait_while(is_early)).await.is_err() {
+            // The answer must cover what former leaders have acknowledged.
+            replica.group.read_index().await?;
+            if let Some(taken) = region.refusal(&batch).filter(|_| is_early()) {
+                return Store::once_settled(region, taken, within).await;
+            }
+        }
+
+        let admitted = region.admit(batch.rows.len() + batch.ops.len(), within / 2, deposed(&replica, id)).await?;
+        self.led(id)?;
+        let proposing = propose(replica.clone(), batch, term);
+        let taken = to_its_end(async move {
+            let _admitted = admitted;
+            proposing.await
+        });
+        Store::once_settled(region, taken.await?, within).await
+    }
+
+    /// If `batch` is already proposed, waits until it is applied. None: it must be proposed.
+    async fn answer_of_first_copy(
+        &self,
+        replica: &Replica,
+        region: &Region,
+        batch: &Absorb,
+        term: u64,
+    ) -> Result<Option<Taken>> {
+        let is_proposed = || replica.proposed.has(batch, term);
+        if !is_proposed() {
+            return Ok(None);
+        }
+        tokio::select! {
+            biased;
+            () = replica.proposed.wait_while(|| is_proposed() && region.awaits(batch, &batch.to)) => {}
+            err = deposed(replica, region.region()) => return Err(err),
+        }
+        let repeated = || LaterEvent::BatchRepeated { region: region.region(), source: batch.source };
+        let answer = region.refusal(batch).filter(|taken| is_stored(batch, taken));
+        Ok(answer.inspect(|_| self.context.events.emit_later(repeated())))
+    }
+}
+
+async fn propose(replica: Arc<Replica>, batch: Absorb, term: u64) -> Result<Taken> {
+    let mut is_first = false;
+    let record = || replica.proposed.record(&batch, term).map(|()| is_first = true);
+    let outcome = replica.group.propose_if(term, record, Command::Absorb(batch.clone()).encode()).await;
+    let taken = outcome.and_then(|outcome| decode_answer(&outcome));
+    if is_first {
+        replica.proposed.finish(&batch, term, taken.as_ref().is_ok_and(|taken| is_stored(&batch, taken)));
+    }
+    taken
+}
+
+fn is_stored(batch: &Absorb, taken: &Taken) -> bool {
+    matches!(taken, Taken::At(position, _) if *position >= batch.to)
+}
+
+async fn deposed(replica: &Replica, region: RegionId) -> Error {
+    replica.group.deposed().await;
+    Error::NotLeader { region, hint: replica.group.standing().leader }
 }

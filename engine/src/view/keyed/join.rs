@@ -6,10 +6,11 @@
 //! | 1 | | in a left join, the number of right rows |
 //! | 2, 3 | the id of a left row, or of a right row | its cells |
 //! | 4 | the number of a chunk; the group is NULL | the chunk's changes |
+//! | 5, 6 | the number of an [unpaired](super::unpaired) chunk | the chunk's changes |
 //!
 //! A batch is cut into chunks. Its entry works on them until it has changed its limit of pairs, and stores the rest as
 //! the backlog. Chunks are done strictly in order, and each comes from one side. So the other side does not change
-//! while a chunk is in progress. With an empty backlog, part 0 is the join of all absorbed rows.
+//! while a chunk is in progress. Without chunks, part 0 is the join of all absorbed rows.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -92,6 +93,10 @@ impl Join<'_> {
         Ok(())
     }
 
+    pub(super) fn is_left(&self, item: &Item<'_>) -> Result<bool> {
+        Ok(usize::from(Change::decode(item, &self.keyed.layout)?.id[0]) < self.left_legs)
+    }
+
     fn null_group(&self) -> Vec<u8> {
         vec![0; self.keyed.layout.types.len()]
     }
@@ -107,7 +112,7 @@ impl Join<'_> {
     async fn work<'a>(&self, chunk: &[Item<'a>], entry: &mut Entry<'a>, effect: &mut Effect) -> Result<bool, Stop> {
         let layout = &self.keyed.layout;
         let mut from = std::mem::take(&mut effect.backlog.resume);
-        let is_left = usize::from(Change::decode(&chunk[0], layout)?.id[0]) < self.left_legs;
+        let is_left = self.is_left(&chunk[0])?;
         let (own_part, other_part) = if is_left { (LEFT, RIGHT) } else { (RIGHT, LEFT) };
         let by_key: Vec<&[Item]> = chunk.chunk_by(|a, b| a.0 == b.0).skip(from.keys).collect();
         let keys: Vec<&[u8]> = by_key.iter().map(|items| items[0].0).collect();

@@ -6,6 +6,7 @@
 mod change;
 mod join;
 mod top;
+mod unpaired;
 
 use std::sync::Arc;
 
@@ -15,11 +16,12 @@ use arrow::datatypes::SchemaRef;
 pub(super) use self::change::Encoder;
 use self::join::Join;
 pub(super) use self::join::Resume;
+pub(crate) use self::unpaired::Unpaired;
 use super::builder::{Builder, Shape, What};
 use super::layout::Layout;
 use super::leg::comparator;
 use super::select::Select;
-use super::{Effect, Ranges, Stop, mismatch};
+use super::{Effect, Notes, Ranges, Stop, mismatch};
 use crate::catalog::TableDef;
 use crate::error::Result;
 use crate::sql::{KeyedPlan, Operator, ViewPlan};
@@ -56,11 +58,17 @@ impl Keyed {
         Some(Join { keyed: self, left_legs, padding: keeps_left.then(|| vec![0; self.types.len() - left_columns]) })
     }
 
-    /// Applies a delta. A join changes at most `limit` pairs, and adds the rest to the backlog.
+    /// The first and the last encoded key of a delta.
+    pub(super) fn bounds(&self, delta: &RecordBatch) -> Option<[Vec<u8>; 2]> {
+        let last = delta.num_rows().checked_sub(1)?;
+        Some([0, last].map(|row| self.layout.groups_of(&delta.slice(row, 1)).get(0).to_vec()))
+    }
+
+    /// Applies a delta.
     pub(super) async fn apply(
         &self,
         delta: &RecordBatch,
-        limit: u64,
+        notes: &Notes,
         stored: &dyn Ranges,
         effect: &mut Effect,
     ) -> Result<(), Stop> {
@@ -68,7 +76,7 @@ impl Keyed {
         let items = self.layout.items(&groups, delta)?;
         match self.operator {
             Operator::Top { limit, .. } => top::apply(self, limit, &items, stored, effect).await,
-            Operator::Join { .. } => self.join().expect("it is a join").apply(&items, limit, stored, effect).await,
+            Operator::Join { .. } => self.join().expect("it is a join").absorb(&items, notes, stored, effect).await,
         }
     }
 }
@@ -100,6 +108,12 @@ impl<'a> Output<'a> {
             cells: Slices::default(),
             signs: Vec::new(),
         }
+    }
+
+    /// Writes a hidden row of a further group, or deletes it.
+    fn set(&mut self, group: &'a [u8], part: u8, id: &[u8], state: Option<&[u8]>) {
+        self.rows.set(self.groups.len() as u32, part, id, state);
+        self.groups.push(group);
     }
 
     /// Notes that a pair or a winner changes. Its id and its cells are each given in two pieces.

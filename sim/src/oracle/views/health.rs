@@ -98,9 +98,9 @@ impl ViewOracle {
         fail(NAME, "a region of a view reports other errors than it has", evidence)
     }
 
-    /// No source logs a window as done while a join still owes pairs of it.
+    /// No source logs a window as done while a ready join still owes pairs of it. A fill may pair its rows at its end.
     pub(super) fn check_owed(&self, fills: &FillOracle) -> Result<(), Violation> {
-        for (region, owed) in &self.owed {
+        for (region, owed) in self.owed.iter().filter(|(region, _)| fills.is_ready(**region)) {
             let done = |source: &Source| fills.done(LegId { view: region.table(), leg: source.leg }, source.feeder);
             if let Some((source, upto)) = owed.iter().find(|(source, upto)| done(source) >= Some(*upto)) {
                 let evidence =

@@ -37,7 +37,10 @@ impl Hub {
             madsim::time::advance(at.saturating_sub(now()));
             match heard {
                 // The other release has injected the faults of these rules.
-                Heard::Event { node, event } => drop(self.receive(node, &event)),
+                Heard::Event { node, event } => {
+                    drop(self.receive(node, &event));
+                    self.state().fills.forget_leaders();
+                }
                 Heard::Killed { node, power } => self.lost(node, power),
                 Heard::Learned { table } => {
                     let known = self.state().meta.tables().find(|known| known.id.0 == table).cloned();
