@@ -206,12 +206,19 @@ impl PlanVersion {
     pub(crate) const SIXTH: PlanVersion = PlanVersion(6);
     /// Version 7 has subqueries, and its joins take keys and filters out of an OR.
     pub(crate) const SEVENTH: PlanVersion = PlanVersion(7);
-    /// New views get this one. It differs from version 7 in three things:
+    /// Version 8 differs from version 7 in three things:
     ///
     /// - A column of a UNION or CASE has the common type of its branches everywhere, also inside a subquery.
     /// - A scalar subquery without a row is NULL, also below a UNION.
     /// - A quotient of DECIMALs fails only if the result does not fit.
-    pub const CURRENT: PlanVersion = PlanVersion(8);
+    pub(crate) const EIGHTH: PlanVersion = PlanVersion(8);
+    /// New views get this one. It computes the same as version 8, and its stages store fewer rows:
+    ///
+    /// - Joins are ordered so that filters and subqueries apply early.
+    /// - A filter on a join key applies to both sides.
+    ///
+    /// A view that is valid only with its joins in the written order gets version 8.
+    pub const CURRENT: PlanVersion = PlanVersion(9);
 
     /// The [`ViewDef::query`] of a view of `sql` that has this version.
     pub fn mark(self, sql: &str) -> String {

@@ -62,12 +62,12 @@ pub(crate) use parser::{parse_prepared, parse_tokens, tokenize};
 pub use planner::{Evaluator, Planner, TARGET, Tables};
 pub use setting::Setting;
 pub use values::{Values, for_column, is_default};
-pub(crate) use view::as_staged;
 pub use view::{
     AggregatePlan, Call, CreateView, Function, KeyedPlan, LegPlan, Operator, StagePlan, StoredPlan, ViewPlan,
     break_ties, explain as explain_view, plan as view_plan, redefine as redefine_view, restated, stage_plan,
     stored_plan as stored_view_plan,
 };
+pub(crate) use view::{as_staged, in_query_order};
 
 /// One statement, as written: names are folded (an unquoted one to lower case), nothing is looked up.
 #[derive(Clone, Debug)]

@@ -9,6 +9,7 @@ mod explain;
 mod join;
 mod plan;
 mod refuse;
+mod reorder;
 mod resolve;
 mod restate;
 mod rewrite;
@@ -28,8 +29,8 @@ use datafusion::logical_expr::Expr;
 use crate::types::ColumnType;
 
 pub use explain::explain;
-pub(crate) use plan::as_staged;
 pub use plan::plan;
+pub(crate) use plan::{as_staged, in_query_order};
 pub use resolve::{CreateView, redefine};
 pub use restate::restated;
 pub(super) use rewrite::with_joins;

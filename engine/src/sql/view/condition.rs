@@ -55,7 +55,7 @@ pub(super) fn implied(condition: &Expr, side: &DFSchema) -> Option<Expr> {
 }
 
 /// Whether the outermost operation of `expr` has a result for every row of `side`.
-fn is_safe(expr: &Expr, side: &DFSchema) -> bool {
+pub(super) fn is_safe(expr: &Expr, side: &DFSchema) -> bool {
     use Operator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
     match expr {
         Expr::Column(column) => side.has_column(column),

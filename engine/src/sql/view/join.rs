@@ -17,14 +17,29 @@ use crate::catalog::PlanVersion;
 use crate::error::Result;
 
 /// A join whose conditions are not sorted yet.
+#[derive(Clone)]
 pub(super) struct Join {
     left_legs: usize,
     left_columns: usize,
     keeps_left: bool,
-    /// One side has at most one row, so the join needs no equality.
-    has_single_side: bool,
+    /// See [`Pairing::unique`].
+    unique: [Option<Vec<usize>>; 2],
     /// Over the columns of both sides.
     on: Vec<Expr>,
+}
+
+/// A join whose other conditions have moved to its legs and to its select. Arrays have the left side first.
+#[derive(Clone)]
+pub(super) struct Pairing {
+    pub left_legs: usize,
+    pub sides: [Arc<DFSchema>; 2],
+    pub keys: [Vec<Expr>; 2],
+    /// The positions of the columns that tell the rows of a side apart, if they are known.
+    pub unique: [Option<Vec<usize>>; 2],
+    /// Whether it is written as a left join.
+    pub keeps_left: bool,
+    /// Whether a padded row can pass the filters.
+    pub pads: bool,
 }
 
 /// The conditions of a join, by where they run. Arrays have the left side first.
@@ -60,13 +75,14 @@ impl Walk<'_> {
                 right,
             )?));
         }
-        let has_single_side = self.keys.is_single(&join.right) || self.keys.is_single(&join.left);
-        let work = Work::Join(Join { left_legs, left_columns, keeps_left, has_single_side, on });
+        let unique = [self.keys.positions(&join.left), self.keys.positions(&join.right)];
+        let work = Work::Join(Join { left_legs, left_columns, keeps_left, unique, on });
         Ok(Relation::Stage(Stage { legs, work, select }))
     }
 
-    pub(super) fn finish_join(&mut self, join: Join, legs: &mut [Leg], mut select: Select) -> Result<KeyedPlan> {
-        let Join { left_legs, left_columns, keeps_left, has_single_side, on } = join;
+    /// Sorts the conditions of `join` and the filters of its `select`.
+    pub(super) fn pairing(&mut self, join: Join, legs: &mut [Leg], select: &mut Select) -> Result<Pairing> {
+        let Join { left_legs, left_columns, keeps_left, unique, on } = join;
         let (left, right) = select.input.fields().split_at(left_columns);
         let sides = [unqualified(left.into())?, unqualified(right.into())?];
 
@@ -96,7 +112,8 @@ impl Walk<'_> {
             }
         }
 
-        if keys[0].is_empty() && has_single_side {
+        // A side with at most one row needs no equality.
+        if keys[0].is_empty() && unique.iter().flatten().any(Vec::is_empty) {
             keys = [vec![lit(true)], vec![lit(true)]];
         }
         let Some(first) = keys[0].first_mut() else {
@@ -112,15 +129,24 @@ impl Walk<'_> {
         }
 
         select.filters = of_pairs;
-        let left_columns = select.prune(&[])?.partition_point(|at| *at < left_columns);
-        let kept: Vec<Expr> = select.input.fields().iter().map(|field| column(field.name())).collect();
-        let kept = [&kept[..left_columns], &kept[left_columns..]];
         for (number, Leg { select: leg, .. }) in legs.iter_mut().enumerate() {
             let side = usize::from(number >= left_legs);
             leg.cast_to(types_of(&sides[side]))?;
             for filter in &of_rows[side] {
                 self.restrict(leg, filter, &sides[side])?;
             }
+        }
+        Ok(Pairing { left_legs, sides, keys, unique, keeps_left, pads })
+    }
+
+    pub(super) fn finish_join(&mut self, pairing: Pairing, legs: &mut [Leg], mut select: Select) -> Result<KeyedPlan> {
+        let Pairing { left_legs, sides, mut keys, keeps_left, pads, .. } = pairing;
+        let types = key_types(&mut keys[0], &sides[0])?;
+        let left_columns = select.prune(&[])?.partition_point(|at| *at < sides[0].fields().len());
+        let kept: Vec<Expr> = select.input.fields().iter().map(|field| column(field.name())).collect();
+        let kept = [&kept[..left_columns], &kept[left_columns..]];
+        for (number, Leg { select: leg, .. }) in legs.iter_mut().enumerate() {
+            let side = usize::from(number >= left_legs);
             leg.outputs = self.all_written_out(&[&keys[side], kept[side]].concat(), &sides[side], &leg.outputs)?;
         }
 

@@ -64,7 +64,10 @@ pub(super) fn stages_as(view: &ViewDef, version: PlanVersion) -> Result<Stages> 
     let schemas = scans.iter().map(|leg| (leg.name.as_str(), &leg.schema)).collect();
     let query = read(view.sql())?;
     let stages = take_apart(&query, &schemas, version, &Budget::default())?;
-    if !stages.scans.iter().eq(scans.iter().map(|leg| &leg.name)) {
+
+    // Another version may order the joins differently.
+    let staged = stages.scan_order.iter().map(|scan| &stages.scans[*scan]);
+    if version == view.plan_version() && !staged.eq(scans.iter().map(|leg| &leg.name)) {
         let names = stages.scans.join(", ");
         let message = format!("the view's query reads other tables than those that it was created over: {names}");
         return Err(Error::invalid(Invalid::Mismatch, message));
@@ -120,7 +123,7 @@ pub(super) fn take_apart(
     Ok(stages)
 }
 
-/// `plan` with one scan for each of [`ViewDef::scans`], in their order, and with the winners of `view` among tied rows.
+/// `plan` with one scan for each of [`ViewDef::scans`], [`in_query_order`], and with the winners of `view` among tied rows.
 /// `plan` is the view's query, and is not analyzed yet.
 pub(crate) fn as_staged(view: &ViewDef, plan: LogicalPlan, state: &SessionState) -> Result<LogicalPlan> {
     let plan = break_ties(view, plan)?;
@@ -132,6 +135,15 @@ pub(crate) fn as_staged(view: &ViewDef, plan: LogicalPlan, state: &SessionState)
     let analyzed = analyzed(plan.clone(), state).map_err(invalid)?;
     let staged = rewritten(analyzed.clone(), state, &keys, view.plan_version()).map_err(invalid)?;
     Ok(if staged == analyzed { plan } else { staged })
+}
+
+/// Sorts `legs`, one for each of [`ViewDef::scans`], into the order that the scans have before the joins are reordered.
+pub(crate) fn in_query_order<T: Clone>(view: &ViewDef, legs: &[T]) -> Result<Vec<T>> {
+    if view.plan_version() <= PlanVersion::EIGHTH || view.stage().is_none() {
+        return Ok(legs.to_vec());
+    }
+    let order = stages_as(view, view.plan_version())?.scan_order;
+    Ok(BTreeMap::from_iter(order.into_iter().zip(legs)).into_values().cloned().collect())
 }
 
 /// What SELECT shows of a feeder.
@@ -157,8 +169,8 @@ impl Walk<'_> {
     pub(super) fn relation(&mut self, plan: &LogicalPlan) -> Result<Relation> {
         match plan {
             LogicalPlan::TableScan(scan) => {
-                let name = scan.table_name.table().to_string();
-                self.stages.scans.push(name.clone());
+                let number = self.stages.scans.len();
+                self.stages.scans.push(scan.table_name.table().to_string());
                 if self.stages.scans.len() > LEGS {
                     let message = format!("a view of a query that scans more than {LEGS} tables; make several views");
                     return Err(Error::invalid(Invalid::QueryTooLarge, message));
@@ -166,7 +178,7 @@ impl Walk<'_> {
                 let fields = scan.source.schema().fields().clone();
                 let outputs = fields.iter().map(|field| column(field.name())).collect();
                 let select = Select { input: unqualified(fields)?, filters: Vec::new(), outputs };
-                Ok(Relation::Rows(vec![Leg { feeder: Feeder::Table(name), select }]))
+                Ok(Relation::Rows(vec![Leg { feeder: Feeder::Table(number), select }]))
             }
             LogicalPlan::SubqueryAlias(alias) => self.relation(&alias.input),
             LogicalPlan::Filter(filter) => {

@@ -86,6 +86,15 @@ impl CreateView {
         feeders: &BTreeMap<String, Arc<TableDef>>,
         evaluator: &Evaluator,
     ) -> Result<catalog::CreateTable> {
+        in_valid_order(|version| self.resolve_as(version, feeders, evaluator))
+    }
+
+    fn resolve_as(
+        &self,
+        version: PlanVersion,
+        feeders: &BTreeMap<String, Arc<TableDef>>,
+        evaluator: &Evaluator,
+    ) -> Result<catalog::CreateTable> {
         let view = &self.name;
         check_name("view", view, evaluator)?;
         let Given { regions, replicas, chunk_rows, rate_limit, heals } = self.options()?;
@@ -94,14 +103,14 @@ impl CreateView {
         let mut query = read(&text)?;
         let mut schemas: BTreeMap<_, _> =
             feeders.iter().map(|(name, feeder)| (name.as_str(), &feeder.schema)).collect();
-        let mut stages = take_apart(&query, &schemas, PlanVersion::CURRENT, evaluator.budget())?;
+        let mut stages = take_apart(&query, &schemas, version, evaluator.budget())?;
 
         // Later plans know only the scanned tables.
         schemas.retain(|name, _| stages.scans.iter().any(|scan| scan == name));
         if Planner::tables(&query)?.iter().any(|name| !schemas.contains_key(name.as_str())) {
             remove_unused(&mut query);
             text = text_of_query(&query)?;
-            stages = take_apart(&query, &schemas, PlanVersion::CURRENT, evaluator.budget())?;
+            stages = take_apart(&query, &schemas, version, evaluator.budget())?;
         }
 
         let scanned: Vec<&TableDef> = stages.scans.iter().map(|name| &*feeders[name]).collect();
@@ -121,7 +130,7 @@ impl CreateView {
         };
         let feeder = |name: &str| (feeders[name].id, &feeders[name].schema);
         let stack = stacked(view, &stages, &feeder, regions.or(ranges).unwrap_or(1), &partition)?;
-        let (query, Stage { name, schema, partition, legs }) = last_stage(stack, &text, heals);
+        let (query, Stage { name, schema, partition, legs }) = last_stage(stack, &text, version, heals);
         let view = Some(Box::new(ViewDef { query, legs, chunk_rows, rate_limit }));
         Ok(catalog::CreateTable { name, schema, partition, replicas, if_not_exists: self.if_not_exists, view })
     }
@@ -220,6 +229,12 @@ impl CreateView {
     }
 }
 
+/// Defines a view with its joins reordered, or else as they are written. PARTITION ON COLUMNS may name the key of the
+/// last written join, and reordered expressions may exceed a limit.
+fn in_valid_order(define: impl Fn(PlanVersion) -> Result<catalog::CreateTable>) -> Result<catalog::CreateTable> {
+    define(PlanVersion::CURRENT).or_else(|_| define(PlanVersion::EIGHTH))
+}
+
 /// Whether the stage has a join key, GROUP BY or PARTITION BY.
 fn has_keys(stage: &StagePlan) -> bool {
     stage.plan.aggregate.as_ref().is_some_and(|aggregate| aggregate.groups > 0)
@@ -237,7 +252,8 @@ fn stacked<'a>(
     let mut stack = Stack(Vec::new());
     for (number, (stage, reads)) in stages.planned.iter().enumerate() {
         let leg = |(feeder, leg): (&Feeder<usize>, &LegPlan)| match feeder {
-            Feeder::Table(name) => {
+            Feeder::Table(scan) => {
+                let name = &stages.scans[*scan];
                 let (id, schema) = table(name);
                 leg_of(id, schema, name, leg)
             }
@@ -257,9 +273,9 @@ fn stacked<'a>(
 }
 
 /// The stage that is the user's view, after its [`ViewDef::query`].
-fn last_stage(mut stack: Stack, sql: &str, heals: bool) -> (String, Stage) {
+fn last_stage(mut stack: Stack, sql: &str, version: PlanVersion, heals: bool) -> (String, Stage) {
     let last = stack.0.len() - 1;
-    let query = ViewDef::marked(sql, PlanVersion::CURRENT, heals, (last > 0).then_some((&stack, last)));
+    let query = ViewDef::marked(sql, version, heals, (last > 0).then_some((&stack, last)));
     (query, stack.0.remove(last))
 }
 
@@ -272,6 +288,10 @@ pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
     if view.plan_version() == PlanVersion::CURRENT {
         return Ok(catalog::CreateTable::again(table.clone()));
     }
+    in_valid_order(|version| redefine_as(version, table, view))
+}
+
+fn redefine_as(version: PlanVersion, table: &TableDef, view: &ViewDef) -> Result<catalog::CreateTable> {
     let partition = |_: &ViewPlan, Layout { schema, places }: &Layout| match &table.partition {
         PartitionRule::Hash { regions, .. } => Ok(PartitionRule::Hash { columns: places.clone(), regions: *regions }),
         PartitionRule::Expressions { columns, expressions } => {
@@ -290,10 +310,10 @@ pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
 
     let scans = view.scans();
     let feeders: BTreeMap<&str, _> = scans.iter().map(|leg| (leg.name.as_str(), (leg.feeder, &leg.schema))).collect();
-    let stages = stages_as(view, PlanVersion::CURRENT)?;
+    let stages = stages_as(view, version)?;
     let regions = view.stage_regions().unwrap_or(1).max(table.regions.len() as u32);
     let stack = stacked(&table.name, &stages, &|name| feeders[name], regions, &partition)?;
-    let (query, Stage { schema, partition, legs, .. }) = last_stage(stack, view.sql(), view.heals());
+    let (query, Stage { schema, partition, legs, .. }) = last_stage(stack, view.sql(), version, view.heals());
     let view = ViewDef { query, legs, ..view.clone() };
     Ok(catalog::CreateTable {
         schema,

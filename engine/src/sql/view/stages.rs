@@ -11,7 +11,7 @@ use arrow::datatypes::{DataType, Field};
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, lit};
 
-use super::join::Join;
+use super::join::{Join, Pairing};
 use super::plan::{Walk, cast, column, column_type, unqualified};
 use super::top::Top;
 use super::{AggregatePlan, Call, LegPlan, StagePlan, ViewPlan};
@@ -30,6 +30,8 @@ pub(super) struct Stages {
     pub planned: Vec<(StagePlan, Vec<Feeder<usize>>)>,
     /// The tables that the rewritten query scans, in order.
     pub scans: Vec<String>,
+    /// The positions in `scans`, in the order in which the stages read them from left to right.
+    pub scan_order: Vec<usize>,
     /// For each top-N, from the scans upwards: the positions of the input columns that break its ties.
     pub ties: Vec<Vec<usize>>,
     /// The same for each top-N of the query as it is written.
@@ -44,30 +46,37 @@ pub(super) enum Relation {
 }
 
 /// An operator with state, and what is done with its rows so far.
+#[derive(Clone)]
 pub(super) struct Stage {
     pub legs: Vec<Leg>,
     pub work: Work,
     pub select: Select,
 }
 
+#[derive(Clone)]
 pub(super) enum Work {
     Groups { groups: usize, calls: Vec<Call> },
     Join(Join),
+    Pairing(Pairing),
     Top(Top),
 }
 
 /// A scan, and what is done with its rows so far.
+#[derive(Clone)]
 pub(super) struct Leg {
     pub feeder: Feeder<Box<Stage>>,
     pub select: Select,
 }
 
+#[derive(Clone)]
 pub(super) enum Feeder<S> {
-    Table(String),
+    /// A position in [`Stages::scans`].
+    Table(usize),
     Stage(S),
 }
 
 /// Filters and outputs over the columns of `input`.
+#[derive(Clone)]
 pub(super) struct Select {
     pub input: Arc<DFSchema>,
     pub filters: Vec<Expr>,
@@ -176,7 +185,11 @@ impl Walk<'_> {
                         let LegPlan { input, filter: having, outputs } = self.planned(select)?;
                         plan.aggregate = Some(AggregatePlan { groups, calls, input, having, outputs });
                     }
-                    Work::Join(join) => keyed = Some(self.finish_join(join, &mut legs, select)?),
+                    Work::Join(_) => {
+                        let stage = self.with_ordered_joins(Stage { legs, work, select })?;
+                        return self.finish_stage(Relation::Stage(stage), plan.columns);
+                    }
+                    Work::Pairing(pairing) => keyed = Some(self.finish_join(pairing, &mut legs, select)?),
                     Work::Top(top) => keyed = Some(self.finish_top(top, &mut legs, select)?),
                 }
                 legs
@@ -186,7 +199,10 @@ impl Walk<'_> {
         let mut feeders = Vec::new();
         for Leg { feeder, mut select } in legs {
             feeders.push(match feeder {
-                Feeder::Table(name) => Feeder::Table(name),
+                Feeder::Table(scan) => {
+                    self.stages.scan_order.push(scan);
+                    Feeder::Table(scan)
+                }
                 Feeder::Stage(stage) => Feeder::Stage(self.finish_hidden(*stage, &mut select)?),
             });
             plan.legs.push(self.planned(select)?);
@@ -199,10 +215,16 @@ impl Walk<'_> {
         Ok(self.stages.planned.len() - 1)
     }
 
-    fn finish_hidden(&mut self, mut stage: Stage, reader: &mut Select) -> Result<usize> {
+    /// Moves the filters of `reader` into the stage that it reads.
+    pub(super) fn push_filters(&mut self, reader: &mut Select, stage: &mut Stage) -> Result<()> {
         for filter in take(&mut reader.filters) {
             self.restrict(&mut stage.select, &filter, &reader.input)?;
         }
+        Ok(())
+    }
+
+    fn finish_hidden(&mut self, mut stage: Stage, reader: &mut Select) -> Result<usize> {
+        self.push_filters(reader, &mut stage)?;
         stage.select.outputs = reader.prune(&[])?.into_iter().map(|at| stage.select.outputs[at].clone()).collect();
 
         // The reader only counts rows, but a view needs a column.

@@ -23,6 +23,7 @@ use crate::error::{Error, Result};
 use crate::sql::error::invalid;
 
 /// A top-N whose limit may not be known yet.
+#[derive(Clone)]
 pub(super) struct Top {
     /// Its place in `Stages::ties`.
     number: usize,

@@ -1,7 +1,7 @@
-//! Chooses the order in which a view joins its tables.
+//! Finds an order in which a view can join its tables. [`reorder`](crate::sql::view::reorder) may later find a cheaper one.
 //!
-//! A plan cannot depend on the sizes of tables. So the written order stays, except that a table waits until an equality
-//! links it to the tables before it. If no order has enough equalities, a side with at most one row needs none.
+//! The written order stays, except that a table waits until an equality links it to the tables before it. If no order
+//! has enough equalities, a side with at most one row needs none.
 
 use datafusion::common::tree_node::Transformed;
 use datafusion::error::Result;

@@ -34,6 +34,11 @@ impl Keys {
         self.key(plan).is_some_and(|key| key.is_empty())
     }
 
+    /// The positions of the columns in which no two rows of `plan` agree.
+    pub fn positions(&self, plan: &LogicalPlan) -> Option<Vec<usize>> {
+        self.key(plan)?.iter().map(|column| plan.schema().maybe_index_of_column(column)).collect()
+    }
+
     fn key(&self, plan: &LogicalPlan) -> Option<Vec<Column>> {
         let columns = plan.schema().columns();
         let named = |name: &String| columns.iter().find(|column| column.name == *name).cloned();
