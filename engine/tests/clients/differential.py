@@ -1,7 +1,8 @@
 """Compares the real server with DuckDB, which shares no code with its planner.
 
-Each seed draws three small tables, then views, queries and writes with subqueries. Both systems must have the same rows
-after each statement. The generator draws only what the manual allows, so an error of the server is a failure too.
+Each seed draws three small tables, then views, queries and writes with subqueries and joins. Both systems must have the
+same rows after each statement. The generator draws only what the manual allows, so an error of the server is a
+failure too.
 
 All numbers are multiples of 0.25, which every type adds and compares exactly. The systems differ on purpose in integer
 division and in casts to integers, so neither is drawn.
@@ -168,6 +169,36 @@ class Generator:
             case "quotient":
                 return f"SELECT o.k, sum(o.p * o.p * 9000) / nullif(sum(o.p), 0) AS x FROM {source} GROUP BY o.k"
 
+    def joins(self):
+        """A query of several tables. Its filters are mostly on the last one, so a view tends to reorder its joins."""
+        rows = [self.alias()]
+        tables = f"{self.pick(*TABLES)} {rows[0]}"
+        for _ in range(self.pick(2, 2, 3)):
+            row = self.alias()
+            table = self.pick(*TABLES)
+            if self.chance(0.15):
+                table = f"(SELECT * FROM {table} WHERE {self.comparison(table)})"
+            on = f"{self.pick(*rows, rows[-1])}.{self.pick(*INTEGERS)} = {row}.{self.pick('id', 'id', 'k')}"
+            if self.chance(0.2):
+                on += f" AND {self.comparison(self.pick(*rows, row))}"
+            tables += f" {self.pick(*['JOIN'] * 5, 'LEFT JOIN', 'LEFT JOIN', 'RIGHT JOIN')} {table} {row} ON {on}"
+            rows.append(row)
+
+        def condition(row):
+            other = self.pick(*rows)
+            return self.pick(
+                self.condition(row, 0),
+                self.condition(row, 0),
+                f"{row}.{self.pick(*INTEGERS)} {self.pick('IN (0, 1, 3)', 'BETWEEN 1 AND 3', '< 3')}",
+                f"({row}.k > 0 OR {row}.id IS NULL)",
+                f"{self.column(row)} {self.pick(*COMPARISONS)} {self.column(other)}",
+                f"({row}.k < 2 AND {other}.n > 0 OR {row}.k = 3 AND {other}.n < 3)",
+            )
+
+        filtered = [rows[-1], self.pick(*rows)][: self.pick(1, 1, 2)]
+        items = ", ".join(f"{self.column(row)} AS {row}_x" for row in rows)
+        return f"SELECT {items} FROM {tables} WHERE {' AND '.join(map(condition, filtered))}"
+
     def write(self, table):
         match self.pick("insert", "insert", "copy", "update", "update", "delete"):
             case "insert":
@@ -244,8 +275,7 @@ class Run:
                 self.on_both(draw.insert(table))
 
         views = {}
-        for view in ["v1", "v2", "v3"]:
-            query = draw.query()
+        for view, query in {"v1": draw.query(), "v2": draw.query(), "v3": draw.query(), "v4": draw.joins()}.items():
             is_created = self.on_server(f"CREATE MATERIALIZED VIEW {view} AS {query}")
             if is_created and self.on_server(f"WAIT FOR MATERIALIZED VIEW {view}"):
                 views[view] = query
