@@ -23,7 +23,7 @@ impl Walk {
         let shape = self.dice.weighted(&[
             ("join", if table.is_some() { 6 } else { 0 }),
             ("subquery in an expression", if table.is_some() { 5 } else { 0 }),
-            ("any order", u64::from(depth == 1 && table.is_some_and(|table| table.merge != Merge::Append))),
+            ("any order", 3 * u64::from(depth == 1 && table.is_some_and(|table| table.merge != Merge::Append))),
             ("rank", 3),
             ("limit", 2),
             ("inner groups", 1),
@@ -108,6 +108,8 @@ impl Walk {
     }
 
     /// A query that joins an item with `table` twice. Only the item links the two scans, and it may come last.
+    ///
+    /// One scan often has a filter or a subquery, which makes the planner join it first.
     fn in_any_order(&self, from: String, terms: &[Term], table: &Relation, prefix: &str) -> (String, Vec<Term>) {
         let mut items = vec![from];
         let mut links = Vec::new();
@@ -116,6 +118,16 @@ impl Walk {
             items.push(format!("{} AS {alias}", table.name));
             links.push(self.by_number(terms, table, alias));
             all.extend(qualified(alias, &table.terms()));
+        }
+        let number = table.number();
+        let filter = self.condition(&qualified("o2", &table.terms()), 0);
+        match self.dice.pick(&["", "filter", "filter", "IN", "NOT IN"]) {
+            "" => {}
+            "filter" => links.push(format!("({filter})")),
+            test => {
+                let rows = format!("FROM {} AS o3{}", table.name, self.filter(&qualified("o3", &table.terms()), 100));
+                links.push(format!("o2.{number} {test} (SELECT o3.{number} {rows})"));
+            }
         }
         let tail = format!("FROM {} WHERE {}", self.dice.shuffled(items).join(", "), links.join(" AND "));
         select("SELECT", &self.projection(&all), prefix, &tail)
