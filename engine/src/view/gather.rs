@@ -13,6 +13,7 @@ use datafusion::physical_plan::aggregates::order::GroupOrdering;
 use super::exact::ExactSums;
 use super::expression::cells;
 use super::group::{Calls, Change, Partial, Total};
+use super::order::key_order;
 use super::packed::{Packed, Packer};
 use crate::sql::{Call, Function};
 use crate::types::{ColumnType, FlatKeys};
@@ -345,13 +346,7 @@ fn in_key_order(columns: &[ArrayRef]) -> Vec<u32> {
         return vec![0];
     }
     let keys = keys(columns);
-    let mut order: Vec<(u128, u32)> =
-        (0..columns[0].len()).map(|row| u128::from_be_bytes(start(keys.get(row)))).zip(0..).collect();
-    order.sort_unstable_by_key(|(start, _)| *start);
-    for alike in order.chunk_by_mut(|a, b| a.0 == b.0) {
-        alike.sort_unstable_by_key(|(_, row)| keys.get(*row as usize));
-    }
-    order.into_iter().map(|(_, row)| row).collect()
+    key_order(columns[0].len(), |row| keys.get(row))
 }
 
 fn keys(columns: &[ArrayRef]) -> FlatKeys {

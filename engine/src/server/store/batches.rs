@@ -54,12 +54,16 @@ impl Proposed {
         Ok(())
     }
 
-    /// Wakes the copies that wait for `batch`. Unless it `is_stored`, it and the later ones must be proposed again.
-    fn finish(&self, batch: &Absorb, term: u64, is_stored: bool) {
-        let is_lost = !is_stored && self.has(batch, term);
+    /// Wakes the copies that wait for `batch`. Unless it is stored, all that the region lacks must be proposed again.
+    fn finish(&self, batch: &Absorb, term: u64, region: &Region) {
+        let stored = match region.refusal(batch) {
+            Some(Taken::At(position, _)) => position,
+            _ => batch.from.clone(),
+        };
+        let is_lost = stored < batch.to && self.has(batch, term);
         self.0.send_modify(|proposed| {
             if is_lost {
-                proposed.insert(batch.source, (term, batch.epoch, batch.from.clone()));
+                proposed.insert(batch.source, (term, batch.epoch, stored));
             }
         });
     }
@@ -103,7 +107,7 @@ impl Store {
 
         let admitted = region.admit(batch.rows.len() + batch.ops.len(), within / 2, deposed(&replica, id)).await?;
         self.led(id)?;
-        let proposing = propose(replica.clone(), batch, term);
+        let proposing = propose(replica.clone(), region.clone(), batch, term);
         let taken = to_its_end(async move {
             let _admitted = admitted;
             proposing.await
@@ -129,24 +133,19 @@ impl Store {
             err = deposed(replica, region.region()) => return Err(err),
         }
         let repeated = || LaterEvent::BatchRepeated { region: region.region(), source: batch.source };
-        let answer = region.refusal(batch).filter(|taken| is_stored(batch, taken));
+        let answer = region.refusal(batch).filter(|taken| matches!(taken, Taken::At(stored, _) if *stored >= batch.to));
         Ok(answer.inspect(|_| self.context.events.emit_later(repeated())))
     }
 }
 
-async fn propose(replica: Arc<Replica>, batch: Absorb, term: u64) -> Result<Taken> {
+async fn propose(replica: Arc<Replica>, region: Arc<Region>, batch: Absorb, term: u64) -> Result<Taken> {
     let mut is_first = false;
     let record = || replica.proposed.record(&batch, term).map(|()| is_first = true);
     let outcome = replica.group.propose_if(term, record, Command::Absorb(batch.clone()).encode()).await;
-    let taken = outcome.and_then(|outcome| decode_answer(&outcome));
     if is_first {
-        replica.proposed.finish(&batch, term, taken.as_ref().is_ok_and(|taken| is_stored(&batch, taken)));
+        replica.proposed.finish(&batch, term, &region);
     }
-    taken
-}
-
-fn is_stored(batch: &Absorb, taken: &Taken) -> bool {
-    matches!(taken, Taken::At(position, _) if *position >= batch.to)
+    decode_answer(&outcome?)
 }
 
 async fn deposed(replica: &Replica, region: RegionId) -> Error {

@@ -10,7 +10,7 @@ use std::iter::Peekable;
 use crate::types::{Key, Op, Sequence};
 
 /// A write of fewer rows is inserted key by key.
-pub(super) const BULK_ROWS: usize = 4_096;
+pub(super) const BULK_ROWS: usize = 1_024;
 /// A read meets at most this many runs.
 const RUNS_MAX: usize = 4;
 

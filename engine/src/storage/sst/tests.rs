@@ -92,6 +92,18 @@ fn a_row_group_of_wide_rows_is_short() {
 }
 
 #[test]
+fn a_block_of_large_binary_cells_ends_its_row_group() {
+    let columns = vec![column(1, "k", ColumnType::Int64), column(2, "b", ColumnType::Binary)];
+    let (schema, disk) = (Arc::new(Schema::new(1, columns, &["k".to_string()], None).unwrap()), disk());
+    let memtable = Arc::new(Memtable::new(schema));
+    let row = |k: i64| (Op::Put, vec![Value::Int(k), Value::Binary(vec![7; if k < 4_096 { 200 } else { 128 << 10 }])]);
+    put(&memtable, &(0..4_106).map(row).collect::<Vec<_>>(), Sequence(1));
+    let sst = open(&disk, &flush(&disk, 1, &[memtable], &Options::default()).unwrap());
+    let groups: Vec<u32> = sst.content().unwrap().index.groups.iter().map(|group| group.rows).collect();
+    assert_eq!(groups, [4_100, 4, 2]);
+}
+
+#[test]
 fn every_type_comes_back_as_it_was_written() {
     let (schema, rows) = table_of_all_types();
     let disk = disk();

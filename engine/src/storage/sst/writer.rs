@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use arrow::array::AsArray;
 use arrow::datatypes::{Schema as ArrowSchema, SchemaRef};
 use bytes::Bytes;
 use parquet::arrow::ArrowWriter;
@@ -27,6 +28,10 @@ const ZSTD_LEVEL: i32 = 1;
 
 /// Maximum rows of a block, the unit of decoding. The index has the first key of each block.
 const BLOCK_ROWS: usize = 2_048;
+
+/// A block ends, with its row group, at this many bytes in BINARY columns. A view merges a few of its chunks at a time,
+/// and would otherwise decode megabytes of each file for them.
+const BLOCK_BINARY_BYTES: usize = 512 << 10;
 
 /// Approximate size limit of a row group. A scan fetches whole column chunks.
 const GROUP_BYTES: usize = 8 << 20;
@@ -139,6 +144,8 @@ struct Encoder {
     writer: ArrowWriter<Vec<u8>>,
     group_rows: usize,
     time_index: Option<usize>,
+    /// The bytes in the BINARY columns of the current block.
+    binary_bytes: usize,
     index: Index,
     group: Option<Group>,
     /// Bytes handed out.
@@ -184,6 +191,7 @@ impl Encoder {
             writer: ArrowWriter::try_new(Vec::new(), file_schema(schema), Some(properties.build()))?,
             group_rows,
             time_index: schema.time_index(),
+            binary_bytes: 0,
             index: Index { format: FORMAT, schema: schema.clone(), block_rows: block_rows as u32, groups: Vec::new() },
             group: None,
             written: 0,
@@ -213,15 +221,33 @@ impl Encoder {
         while from < rows.len() {
             let before = self.group.as_ref().map_or(0, |group| group.rows as usize);
             let len = (self.group_rows - before).min(rows.len() - from);
+            let heavy = self.until_heavy_block(rows, from..from + len, before);
+            let len = heavy.unwrap_or(len);
             self.writer.write(&batch.slice(from, len))?;
             self.note(rows, from..from + len);
             from += len;
-            if before + len == self.group_rows {
+            if before + len == self.group_rows || heavy.is_some() {
                 pieces.push(self.end_group()?);
             }
         }
         self.last_key = rows.keys.last().cloned().or(self.last_key.take());
         Ok(pieces)
+    }
+
+    /// After how many of the rows `at` a block reaches [`BLOCK_BINARY_BYTES`]. The row group has `before` rows.
+    fn until_heavy_block(&mut self, rows: &Rows, at: Range<usize>, before: usize) -> Option<usize> {
+        let columns = Vec::from_iter(rows.batch.columns().iter().filter_map(|column| column.as_binary_opt::<i32>()));
+        if columns.is_empty() {
+            return None;
+        }
+        let block_rows = self.index.block_rows as usize;
+        let places = (0..block_rows).cycle().skip(before % block_rows);
+        let last = at.zip(places).position(|(row, place)| {
+            let bytes: usize = columns.iter().map(|column| column.value(row).len()).sum();
+            self.binary_bytes = bytes + if place == 0 { 0 } else { self.binary_bytes };
+            self.binary_bytes >= BLOCK_BINARY_BYTES
+        });
+        last.map(|last| last + 1)
     }
 
     /// Returns the rest of the file and its metadata. Panics if there were no rows.

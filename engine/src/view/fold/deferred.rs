@@ -15,6 +15,7 @@ use crate::types::Key;
 use crate::view::builder::Builder;
 use crate::view::entry::{ENTRY_BYTES, Item, chunks, decode_chunk, encode_chunk, encoded};
 use crate::view::group::Partial;
+use crate::view::order::sorted;
 use crate::view::{Broken, Effect, Ranges, Stop};
 
 const CHUNKS: u8 = 2;
@@ -88,7 +89,7 @@ impl Fold {
         effect.writes.push(deleted.finish(&self.shape, &self.layout.decode(firsts)?, &[]));
         effect.backlog.settled += taken.len() as u64;
 
-        items.sort_by_cached_key(|(group, _)| (u128::from_be_bytes(crate::view::gather::start(group)), *group));
+        let items = sorted(&items);
         let is_complete =
             |(group, _): &Item| effect.backlog.groups.as_ref().is_none_or(|(next, _)| *group < &next.0[..]);
         let (complete, rest) = items.split_at(items.partition_point(is_complete));

@@ -15,8 +15,8 @@ use crate::sql::{KeyedPlan, Operator};
 use crate::types::{FlatKeys, Key, Sequence};
 use crate::view::entry::{Item, put_slice};
 use crate::view::expression::cells;
-use crate::view::gather::start;
 use crate::view::layout::Layout;
+use crate::view::order::key_order;
 use crate::view::select::Passed;
 
 /// A row before and after. In a join, each is its cells, encoded as a key. In a top-N, each is a *candidate*: its sort
@@ -114,7 +114,7 @@ impl Encoder {
             taken.push(first as u32);
         }
 
-        let by_key = key_order(&keys, &taken);
+        let by_key = UInt32Array::from(key_order(taken.len(), |at| keys.get(taken[at] as usize)));
         let taken = UInt32Array::from_iter_values(by_key.values().iter().map(|at| taken[*at as usize]));
         let changes: ArrayRef = Arc::new(changes.finish());
         let columns = key_columns.iter().map(|column| cells(column, &taken)).chain([cells(&changes, &by_key)]);
@@ -130,25 +130,6 @@ impl Encoder {
             id.extend_from_slice(&sequence.0.to_be_bytes());
         }
     }
-}
-
-/// The positions in `rows`, in the order of their keys. Equal keys keep their order.
-fn key_order(keys: &FlatKeys, rows: &[u32]) -> UInt32Array {
-    /// One number holds so many bytes of a key, and then its position.
-    const PREFIX: usize = 12;
-    let key = |at: u32| keys.get(rows[at as usize] as usize);
-    let packed = |at: u32| u128::from_be_bytes(start(key(at))) >> u32::BITS << u32::BITS | u128::from(at);
-    let all = 0..rows.len() as u32;
-    let mut order: Vec<u128> = all.clone().map(packed).collect();
-    order.sort_unstable();
-
-    // No key is a prefix of another, so only longer keys can differ after an equal prefix.
-    if all.map(key).any(|key| key.len() > PREFIX) {
-        for tied in order.chunk_by_mut(|a, b| a >> u32::BITS == b >> u32::BITS) {
-            tied.sort_by_key(|packed| key(*packed as u32));
-        }
-    }
-    UInt32Array::from_iter_values(order.into_iter().map(|packed| packed as u32))
 }
 
 fn put_candidate<'a>(

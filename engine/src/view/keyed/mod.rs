@@ -69,14 +69,17 @@ impl Keyed {
         &self,
         delta: &RecordBatch,
         notes: &Notes,
+        may_defer: bool,
         stored: &dyn Ranges,
         effect: &mut Effect,
     ) -> Result<(), Stop> {
         let groups = self.layout.groups_of(delta);
         let items = self.layout.items(&groups, delta)?;
+        let join = || self.join().expect("it is a join");
         match self.operator {
             Operator::Top { limit, .. } => top::apply(self, limit, &items, stored, effect).await,
-            Operator::Join { .. } => self.join().expect("it is a join").absorb(&items, notes, stored, effect).await,
+            Operator::Join { .. } if may_defer => join().absorb(&items, notes, stored, effect).await,
+            Operator::Join { .. } => join().apply(&items, notes.limit, stored, effect).await,
         }
     }
 }

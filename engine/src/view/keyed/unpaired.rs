@@ -14,7 +14,7 @@ use super::join::Join;
 use super::{Output, PAGE_ROWS};
 use crate::types::Key;
 use crate::view::entry::{ENTRY_BYTES, Item, chunks, decode_chunk, encode_chunk};
-use crate::view::gather::start;
+use crate::view::order::sorted;
 use crate::view::{Backlog, Effect, Notes, Ranges, Stop};
 
 /// The parts of the right and the left side's chunks. The right side is merged first, so that few left rows are padded
@@ -30,6 +30,8 @@ pub(crate) struct Unpaired {
     pub stored: u64,
     /// The number of those that are left.
     pub chunks: u64,
+    /// For each of [`PARTS`]: the number of changes that its side got during the fill.
+    changes: [u64; 2],
     /// For each of [`PARTS`] that has chunks: no chunk precedes this place.
     from: [Option<Place>; 2],
     /// The merge has left pairs in the backlog's chunks below this number.
@@ -51,7 +53,7 @@ impl Unpaired {
 }
 
 impl Join<'_> {
-    /// Joins the changes of a batch, or stores them for the merge.
+    /// Joins the changes of a batch of the fill, or stores them for the merge.
     pub(super) async fn absorb(
         &self,
         items: &[Item<'_>],
@@ -61,8 +63,10 @@ impl Join<'_> {
     ) -> Result<(), Stop> {
         let Some(first) = items.first() else { return Ok(()) };
         let side = usize::from(self.is_left(first)?);
+        effect.unpaired.changes[side] += items.len() as u64;
         let from = &mut effect.unpaired.from[side];
-        if notes.is_large {
+        // Lookups in a small side cost less than the chunks.
+        if notes.is_large && effect.unpaired.changes[1 - side] > notes.limit {
             *from = Some(Place::default());
         }
         let is_passed = |(key, _): &Item| from.as_ref().is_none_or(|from| *key < &from.key[..]);
@@ -111,8 +115,7 @@ impl Join<'_> {
         output.finish(effect)?;
         effect.unpaired.from[side] = next;
 
-        items.sort_by_cached_key(|(key, _)| (u128::from_be_bytes(start(key)), *key));
-        self.apply(&items, limit, stored, effect).await?;
+        self.apply(&sorted(&items), limit, stored, effect).await?;
         effect.unpaired.backlog_end = effect.backlog.stored;
         Ok(())
     }
