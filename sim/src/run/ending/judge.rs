@@ -163,10 +163,14 @@ impl Finale {
         let Some(leader) = self.hub.state().leader(region) else { return false };
         let request =
             if region == RegionId::META { Request::Meta(MetaRequest::Cluster) } else { Request::ReadIndex { region } };
-        // An isolated node can be the whole majority of a region, and no client reaches it.
-        let net = self.cluster.net();
-        let is_isolated = net.effective_link(CLIENTS, leader).and(net.effective_link(leader, CLIENTS)).is_none();
-        if is_isolated && !self.cluster.is_paused(leader) {
+        // A node behind a cut or poor link can be the whole majority of a region. The link then decides nothing.
+        let is_near = |(from, to)| {
+            self.cluster
+                .net()
+                .effective_link(from, to)
+                .is_some_and(|link| 4 * link.latency_max < ASK && link.loss <= 0.0)
+        };
+        if ![(CLIENTS, leader), (leader, CLIENTS)].into_iter().all(is_near) && !self.cluster.is_paused(leader) {
             return self.cluster.ask(leader, request, ASK).await.is_ok();
         }
         self.cluster.call(leader, request, ASK).await.is_ok()

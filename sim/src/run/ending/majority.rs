@@ -162,6 +162,8 @@ impl Finale {
         sleep(Duration::from_millis(self.draw(4_000) as u64)).await;
 
         self.hub.state().take_losses();
+        // A view that is created later has never read the lost rows.
+        let earlier = self.relations();
         let preview = preview(&self.insist(&format!("{recover} WITH EMPTY REGIONS")).await?);
         let accept = format!("{recover} ACCEPT DATA LOSS");
         match self.draw(4) {
@@ -191,7 +193,7 @@ impl Finale {
                 self.hub.fail(violation("a recovery loses what a survivor has", evidence));
             }
         }
-        self.check_doomed_views().await;
+        self.check_doomed_views(&earlier).await;
         Ok(())
     }
 
@@ -208,15 +210,15 @@ impl Finale {
         tables
     }
 
-    async fn check_doomed_views(&self) {
+    async fn check_doomed_views(&self, earlier: &[TableDef]) {
         for view in self.relations() {
-            if !self.hub.state().views.is_doomed(view.id) {
+            if !self.hub.state().views.is_doomed(view.id) || earlier.iter().all(|known| known.id != view.id) {
                 continue;
             }
             let answer =
                 self.clients.execute(OPERATOR, &format!("SELECT * FROM {}", quoted(&view.name)), PATIENCE).await;
             // A resent REFILL may have replaced it.
-            let is_same = self.hub.state().catalog().table_by_id(view.id).is_some();
+            let is_same = self.hub.state().catalog().table(&view.name).is_some_and(|now| now.id == view.id);
             if is_same && answer.is_ok() {
                 let evidence = format!("view {} answers after the recovery", view.name);
                 self.hub.fail(violation("a view is read after a recovery has lost its rows", evidence));
