@@ -81,7 +81,11 @@ impl Recipe {
                 plan.relax();
             }
             if let Some(seed) = self.ending {
-                ending::set(&mut plan.steps, &ending::draw(seed));
+                // `outlast` judges the steps that a lasting fault blocks, so it stays.
+                let mut parts = ending::of(&plan.steps);
+                parts.retain(|part| *part == Ending::Outlast);
+                parts.extend(ending::draw(seed));
+                ending::set(&mut plan.steps, &parts);
             }
             plan.branches = self.branches.clone();
             self.add_endings(&mut plan);
