@@ -229,6 +229,11 @@ impl FillOracle {
         self.regions.get(&region).into_iter().flat_map(move |region| region.ends.range(since..).copied())
     }
 
+    /// Whether the region has a leg of `view`.
+    pub(crate) fn feeds(&self, region: RegionId, view: TableId) -> bool {
+        self.regions.get(&region).is_some_and(|region| region.legs.keys().any(|leg| leg.view == view))
+    }
+
     /// Whether the region has a leg that is not yet live.
     pub fn is_read(&self, region: RegionId) -> bool {
         self.regions.get(&region).is_some_and(|region| region.legs.values().any(|leg| !leg.is_live))

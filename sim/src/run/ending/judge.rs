@@ -164,11 +164,12 @@ impl Finale {
         let request =
             if region == RegionId::META { Request::Meta(MetaRequest::Cluster) } else { Request::ReadIndex { region } };
         // A node behind a cut or poor link can be the whole majority of a region. The link then decides nothing.
+        let timeout = Duration::from_millis(self.cluster.options().rpc_timeout_ms).min(ASK);
         let is_near = |(from, to)| {
             self.cluster
                 .net()
                 .effective_link(from, to)
-                .is_some_and(|link| 4 * link.latency_max < ASK && link.loss <= 0.0)
+                .is_some_and(|link| 4 * link.latency_max < timeout && link.loss <= 0.0)
         };
         if ![(CLIENTS, leader), (leader, CLIENTS)].into_iter().all(is_near) && !self.cluster.is_paused(leader) {
             return self.cluster.ask(leader, request, ASK).await.is_ok();

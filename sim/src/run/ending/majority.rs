@@ -162,8 +162,6 @@ impl Finale {
         sleep(Duration::from_millis(self.draw(4_000) as u64)).await;
 
         self.hub.state().take_losses();
-        // A view that is created later has never read the lost rows.
-        let earlier = self.relations();
         let preview = preview(&self.insist(&format!("{recover} WITH EMPTY REGIONS")).await?);
         let accept = format!("{recover} ACCEPT DATA LOSS");
         match self.draw(4) {
@@ -193,7 +191,7 @@ impl Finale {
                 self.hub.fail(violation("a recovery loses what a survivor has", evidence));
             }
         }
-        self.check_doomed_views(&earlier).await;
+        self.check_doomed_views().await;
         Ok(())
     }
 
@@ -210,9 +208,9 @@ impl Finale {
         tables
     }
 
-    async fn check_doomed_views(&self, earlier: &[TableDef]) {
+    async fn check_doomed_views(&self) {
         for view in self.relations() {
-            if !self.hub.state().views.is_doomed(view.id) || earlier.iter().all(|known| known.id != view.id) {
+            if !self.hub.state().views.is_doomed(view.id) {
                 continue;
             }
             let answer =

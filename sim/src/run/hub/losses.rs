@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::event::Event;
+use engine::meta::view::ViewState;
 use engine::meta::{Entry, MetaState};
 use engine::types::{NodeId, RegionId, ReplicaId, Sequence};
 
@@ -113,7 +114,11 @@ impl State {
 
         let table = region.table();
         let views = self.model.tables().filter(|view| view.view.is_some() && (view.id == table || view.reads(table)));
-        let doomed = Vec::from_iter(views.map(|view| view.id));
+        let mut doomed = Vec::from_iter(views.map(|view| view.id));
+        // A view that is created during the recovery has not read the lost rows. All checks stay on for it.
+        for (def, _) in self.meta.views().filter(|(def, view)| def.id != table && view.state == ViewState::Filling) {
+            doomed.retain(|view| *view != def.id || self.fills.feeds(region, def.id));
+        }
         self.views.doom(&doomed);
         self.fills.rewind(&self.model, region, &doomed, log.iter().map(|(_, event)| event));
     }
