@@ -38,7 +38,7 @@ const SIZES: &[Size] = &[
     (Unit::Rows, 128, 40, &["view/rank CHUNK_VALUES", "storage/scan FEW", "frontend/scan KEY_VALUES"]),
     (Unit::Rows, 2_048, 30, &["storage/sst/writer BLOCK_ROWS", "storage/sst/writer LEAST_COMPRESSED",
         "view/rank PAGE_ROWS", "region/checksum ROWS", "view/keyed/mod PAGE_ROWS"]),
-    (Unit::Rows, 4_096, 30, &["storage/memtable BULK_ROWS", "region/fill/stored BULK_KEYS",
+    (Unit::Rows, 4_096, 30, &["storage/memtable/index BULK_ROWS", "region/fill/stored BULK_KEYS",
         "storage/sst/writer BUSY_ROWS"]),
     (Unit::Rows, 16_384, 40, &["view/fold SLICE_ENTRIES", "view/keyed/top SLICE_PARTITIONS"]),
     (Unit::Rows, 32_768, 8, &["fill/batch LARGE_PAGE_ROWS"]),
