@@ -232,6 +232,8 @@ pub(super) const DURATION_KEYS: &[&str] = &[
     "read_page",
     "round_trip",
     "fsync",
+    "cpu_per_row",
+    "per_row",
     "restart_after",
     "sleep",
     "staleness",
