@@ -1,7 +1,7 @@
 //! Slow CPUs. Computing takes no virtual time, unless an environment or the step `slow_cpu` gives each row a price.
 //!
 //! A node's events tell how many rows it has read, written, flushed or compacted. The node has one core for that work,
-//! and the task that did it is held until the core is through. Its other tasks go on, as on a server's other threads.
+//! and the task that did it is held until the core has finished. Other tasks continue, as on a server's other threads.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
