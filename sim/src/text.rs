@@ -4,6 +4,7 @@ mod shell;
 
 use std::collections::BTreeMap;
 
+pub use seedbed_world::sweep::without_numbers;
 pub use shell::{called_from, command, near, printable, printable_line, program, quoted, recalled, without_program};
 pub(crate) use shell::{in_repository, repository_of};
 
@@ -31,19 +32,6 @@ pub fn counted(count: u64, one: &str) -> String {
 /// `12.345 s`
 pub fn seconds(ms: u64) -> String {
     format!("{}.{:03} s", ms / 1000, ms % 1000)
-}
-
-/// `text` with `#` for each number: what happens to one of many is the same as what happens to another one.
-pub fn without_numbers(text: &str) -> String {
-    let mut without = String::new();
-    for c in text.chars() {
-        match c {
-            '0'..='9' if without.ends_with('#') => {}
-            '0'..='9' => without.push('#'),
-            _ => without.push(c),
-        }
-    }
-    without
 }
 
 /// How many names are read where one of them is meant.

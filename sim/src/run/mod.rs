@@ -26,7 +26,6 @@ pub mod cluster;
 mod cpu;
 mod curves;
 mod ending;
-pub(crate) mod escapes;
 mod fills;
 pub(crate) mod fork;
 pub(crate) mod handover;
@@ -71,7 +70,8 @@ use crate::plan::{FullPlan, Plan};
 use crate::scenario::period::Period;
 use live::Live;
 
-pub use escapes::Escape;
+pub(crate) use seedbed_world::sweep::escapes;
+pub use seedbed_world::sweep::escapes::Escape;
 pub use self_test::SelfTest;
 
 /// The inputs of a run.

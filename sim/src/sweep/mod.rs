@@ -20,16 +20,16 @@ pub mod judge;
 pub mod log;
 pub(crate) mod mode;
 pub(crate) mod orphans;
-pub mod pool;
 pub mod process;
 pub mod project;
 pub(crate) mod real;
 mod released;
-pub mod seeds;
 pub mod update;
 pub(crate) mod upgrade;
 pub mod worker;
 pub mod written;
+
+pub use seedbed_world::sweep::{pool, seeds};
 
 // Former path.
 #[doc(hidden)]

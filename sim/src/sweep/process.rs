@@ -1,7 +1,7 @@
 //! The runner's side of a worker process: starts it, sends the job, reads its messages and waits for its exit.
 //! Each failure of the process becomes an outcome of its seed.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -13,9 +13,10 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Usage, UsageWho, getrusage};
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::Signal;
 use nix::sys::time::TimeValLike;
-use nix::unistd::Pid;
+pub(super) use seedbed_world::sweep::process::signal;
+use seedbed_world::sweep::process::{kill, start, tail_of, wait_or_kill};
 
 use super::log::LogFiles;
 use crate::outcome::Outcome;
@@ -49,8 +50,6 @@ pub struct Keep<'a> {
     pub log: Option<&'a Path>,
 }
 
-/// The last bytes of the standard error, which are searched for the cause of a crash.
-const TAIL_BYTES: usize = 64 << 10;
 /// The time that a worker has to report its progress after the limit.
 const GRACE: Duration = Duration::from_secs(5);
 /// The signature of a seed whose worker could not be started, or whose output could not be saved.
@@ -108,7 +107,13 @@ impl Workers {
             // The write fails if the worker has died. Its exit status then gives the cause.
             scope.spawn(move || stdin.map(|mut pipe| pipe.write_all(&job)));
             let stderr = child.stderr.take();
-            let tail = scope.spawn(|| stderr.map(|pipe| tail_of(pipe, log.as_mut())).unwrap_or_default());
+            let mut log = log.as_mut();
+            let copy = move |bytes: &[u8]| {
+                if let Some(log) = &mut log {
+                    log.write(bytes);
+                }
+            };
+            let tail = scope.spawn(move || stderr.map(|pipe| tail_of(pipe, copy)).unwrap_or_default());
             // The channel is bounded, so a fast worker blocks instead of filling the runner's memory.
             let (sender, messages) = sync_channel(256);
             let stdout = child.stdout.take();
@@ -204,14 +209,7 @@ impl Workers {
                 "address randomisation cannot be switched off ({err}); `sim doctor` checks that no run depends on it"
             ));
         }
-        self.command()
-            // Ctrl-C goes to the runner alone.
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(stderr)
-            .spawn()
-            .map_err(|err| format!("{} cannot be started: {err}", self.program.display()))
+        start(&mut self.command(), stderr)
     }
 
     /// The program, argument, environment and directory of a worker.
@@ -257,17 +255,8 @@ pub(super) fn run_until(
 ) -> Result<Option<ExitStatus>, String> {
     let mut child = command.process_group(0).spawn().map_err(|err| format!("it cannot be started: {err}"))?;
     let deadline = Instant::now() + time;
-    loop {
-        if let Some(status) = child.try_wait().map_err(|err| format!("waiting for it failed: {err}"))? {
-            return Ok(Some(status));
-        }
-        if Instant::now() >= deadline || stop.load(Ordering::Relaxed) {
-            kill(&child);
-            child.wait().map_err(|err| format!("waiting for it failed: {err}"))?;
-            return Ok(None);
-        }
-        std::thread::sleep(GLANCE);
-    }
+    let must_die = || Instant::now() >= deadline || stop.load(Ordering::Relaxed);
+    wait_or_kill(&mut child, GLANCE, must_die).map_err(|err| format!("waiting for it failed: {err}"))
 }
 
 /// The CPU time of the child processes that have ended.
@@ -316,19 +305,6 @@ fn create(path: &Path) -> Result<File, String> {
     File::create(path).map_err(|err| format!("{} cannot be written: {err}", path.display()))
 }
 
-/// Kills the worker's process group.
-fn kill(child: &Child) {
-    signal(child, Signal::SIGKILL);
-}
-
-/// Sends a signal to the process group of a worker.
-pub(super) fn signal(child: &Child, signal: Signal) {
-    if let Ok(pid) = i32::try_from(child.id()) {
-        // It may be dead already.
-        let _ = killpg(Pid::from_raw(pid), signal);
-    }
-}
-
 /// Passes on the lines of a worker until its pipe or the channel closes.
 pub(super) fn hear(pipe: impl Read, to: &SyncSender<Heard>) {
     let mut pipe = BufReader::new(pipe);
@@ -347,25 +323,6 @@ pub(super) fn hear(pipe: impl Read, to: &SyncSender<Heard>) {
             return;
         }
     }
-}
-
-/// Copies the pipe to `log`, and returns its last [`TAIL_BYTES`]. It drains the pipe, so the worker never blocks.
-fn tail_of(mut pipe: impl Read, mut log: Option<&mut LogFiles>) -> String {
-    let mut tail = VecDeque::new();
-    let mut piece = [0; 8192];
-    loop {
-        let read = match pipe.read(&mut piece) {
-            Ok(0) | Err(_) => break,
-            Ok(read) => read,
-        };
-        if let Some(log) = &mut log {
-            log.write(&piece[..read]);
-        }
-        tail.extend(&piece[..read]);
-        let excess = tail.len().saturating_sub(TAIL_BYTES);
-        tail.drain(..excess);
-    }
-    String::from_utf8_lossy(&tail.into_iter().collect::<Vec<u8>>()).into_owned()
 }
 
 /// The report of a worker that the runner did not kill. `tail` is the end of its standard error.

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
+use seedbed_world::sweep::process::die_with_parent;
 use serde::{Deserialize, Serialize};
 
 pub use super::released::{Job, Work};
@@ -165,13 +166,6 @@ fn read_job() -> io::Result<(String, bool)> {
         io::stdin().read_to_string(&mut job)?;
     }
     Ok((job, is_trunk))
-}
-
-/// Has the kernel kill this process when its parent ends. Without Linux, a worker ends with its seed.
-fn die_with_parent() -> nix::Result<()> {
-    #[cfg(target_os = "linux")]
-    nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
-    Ok(())
 }
 
 fn simulation_thread() -> std::thread::Builder {

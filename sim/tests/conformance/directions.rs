@@ -11,7 +11,7 @@ type Layers = &'static [&'static [&'static str]];
 
 const WORLD: Layers = &[
     // These need no runtime.
-    &["hash"],
+    &["hash", "sweep"],
     &["draw", "trace"],
     &["image"],
     // These run on madsim.

@@ -7,6 +7,10 @@ pub mod hash;
 pub mod image;
 pub mod trace;
 
+// These start processes, and need no runtime either.
+#[cfg(unix)]
+pub mod sweep;
+
 // These run on madsim.
 #[cfg(madsim)]
 pub mod clock;

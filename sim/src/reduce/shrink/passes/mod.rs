@@ -10,6 +10,8 @@ mod steps;
 pub use clients::sent_by;
 pub use faults::{expand_storms, without_faults};
 
+use seedbed_world::sweep::chunk_sizes;
+
 use super::goal::Goal;
 use super::search::Found;
 use crate::scenario::FullScenario;
@@ -71,9 +73,7 @@ fn edit(change: impl Fn(&mut FullScenario, &Found) + 'static) -> Edit {
 fn in_chunks<T: Clone + 'static>(items: &[T], round: usize, remove: fn(&mut FullScenario, &[T])) -> Vec<Edit> {
     const FEW: usize = 5;
     let most = if round < LAST_ROUND { 4 << (2 * round) } else { usize::MAX };
-    let halves = std::iter::successors(Some(items.len()), |size| (*size > 1).then(|| size.div_ceil(2)));
-    let sizes = halves.filter(|size| match items.len() {
-        0 => false,
+    let sizes = chunk_sizes(items.len()).filter(|size| match items.len() {
         all @ ..=FEW => *size == all || *size == 1,
         all => all.div_ceil(*size) <= most,
     });

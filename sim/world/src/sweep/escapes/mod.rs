@@ -30,7 +30,8 @@ pub enum Escape {
 }
 
 impl Escape {
-    pub(super) fn call(self) {
+    /// Makes the call.
+    pub fn call(self) {
         match self {
             Escape::File => drop(std::fs::File::open("/dev/null")),
             Escape::Socket => drop(std::os::unix::net::UnixDatagram::unbound()),
@@ -44,7 +45,7 @@ impl Escape {
 }
 
 /// Records the calls of this thread from now on.
-pub(crate) fn watch() -> io::Result<()> {
+pub fn watch() -> io::Result<()> {
     #[cfg(not(target_os = "linux"))]
     return Err(io::ErrorKind::Unsupported.into());
     #[cfg(target_os = "linux")]
@@ -57,7 +58,7 @@ pub(crate) fn watch() -> io::Result<()> {
 }
 
 /// Runs I/O of the harness itself, such as reading a scenario's data.
-pub(crate) fn allowed<T>(work: impl FnOnce() -> T) -> T {
+pub fn allowed<T>(work: impl FnOnce() -> T) -> T {
     let before = IS_ALLOWED.swap(true, Ordering::SeqCst);
     let done = work();
     IS_ALLOWED.store(before, Ordering::SeqCst);
@@ -65,6 +66,6 @@ pub(crate) fn allowed<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// The distinct calls so far, in order.
-pub(crate) fn found() -> Vec<String> {
+pub fn found() -> Vec<String> {
     FOUND.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }
