@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const CHUNK: u64 = 32 * 1024;
+static ZEROS: [u8; CHUNK as usize] = [0; CHUNK as usize];
 
 /// Bytes with a length. Unwritten ranges read as zeros. A clone costs one pointer per chunk.
 #[derive(Clone, Debug, Default)]
@@ -46,7 +47,8 @@ impl Content {
             let (piece, after) = rest.split_at(rest.len().min(CHUNK as usize - within));
             let chunk = Arc::make_mut(self.chunks.entry(at / CHUNK).or_default());
             if chunk.len() < within + piece.len() {
-                chunk.resize(within + piece.len(), 0);
+                // In a user's unoptimized test, `resize` would write one byte at a time.
+                chunk.extend_from_slice(&ZEROS[chunk.len()..within + piece.len()]);
             }
             chunk[within..within + piece.len()].copy_from_slice(piece);
             at += piece.len() as u64;
