@@ -11,13 +11,16 @@ type Layers = &'static [&'static [&'static str]];
 
 const WORLD: Layers = &[
     // These need no runtime.
-    &["hash", "sweep"],
+    &["hash", "panics", "sweep"],
     &["draw", "trace"],
     &["image"],
     // These run on madsim.
     &["clock", "determinism", "disk", "net"],
     &["machine"],
     &["world"],
+    // The runner, and the tests that it offers.
+    &["runner"],
+    &["cluster", "crash"],
 ];
 
 /// The modules that `sim` re-exports from `sim/world`. Every module may import them.

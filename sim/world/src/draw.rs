@@ -78,6 +78,27 @@ impl Draws {
         value
     }
 
+    /// A value in `range` whose number of bits is uniform, so small and large sizes are both common. Returns the start of
+    /// an empty range.
+    pub fn size(&self, name: impl Display, range: Range<u64>) -> u64 {
+        let last = range.end.saturating_sub(1).max(range.start);
+        let bits_of = |value: u64| u64::from(u64::BITS - value.leading_zeros());
+        let mut stream = self.stream(&name);
+        let bits = bits_of(range.start) + below(&mut stream, bits_of(last) - bits_of(range.start) + 1);
+
+        let end = 1_u128 << bits;
+        let least = range.start.max((end / 2) as u64);
+        let most = last.min((end - 1) as u64);
+        let value = least + below(&mut stream, most - least + 1);
+        self.drawn(&name, value);
+        value
+    }
+
+    /// Independent draws with their own names and decisions, such as those of one row of a batch.
+    pub fn split(&self, name: impl Display) -> Draws {
+        Draws::new(self.u64(name))
+    }
+
     /// A uniform duration from `least` to `most` inclusive, in nanoseconds. Returns `least` if `most` is smaller.
     pub fn duration(&self, name: impl Display, least: Duration, most: Duration) -> Duration {
         let width = u64::try_from(most.saturating_sub(least).as_nanos()).unwrap_or(u64::MAX - 1);
@@ -226,6 +247,14 @@ mod tests {
             firsts[items[0]] += 1;
         }
         assert!(firsts.iter().all(|count| (850..1150).contains(count)), "{firsts:?}");
+    }
+
+    #[test]
+    fn sizes_cover_their_range_and_favour_no_magnitude() {
+        let sizes = |range: Range<u64>| (0..200).map(move |name| Draws::new(1).size(name, range.clone()));
+        assert!(std::collections::BTreeSet::from_iter(sizes(0..6)).into_iter().eq(0..6));
+        assert!(sizes(5..5).all(|size| size == 5));
+        assert!((70..130).contains(&sizes(3..u64::MAX).filter(|size| *size < 1 << 32).count()));
     }
 
     #[test]

@@ -5,15 +5,23 @@
 pub mod draw;
 pub mod hash;
 pub mod image;
+#[cfg(unix)]
+mod panics;
 pub mod trace;
 
 // These start processes, and need no runtime either.
+#[cfg(unix)]
+pub mod crash;
+#[cfg(unix)]
+mod runner;
 #[cfg(unix)]
 pub mod sweep;
 
 // These run on madsim.
 #[cfg(madsim)]
 pub mod clock;
+#[cfg(madsim)]
+pub mod cluster;
 #[cfg(madsim)]
 pub mod determinism;
 #[cfg(madsim)]
@@ -25,6 +33,8 @@ pub mod net;
 #[cfg(madsim)]
 mod world;
 
+#[cfg(unix)]
+pub use runner::{Case, Check, Failed, Passed, check};
 #[cfg(madsim)]
 pub use {
     machine::{Io, Machine},

@@ -1,6 +1,5 @@
 //! Runs one seed: a fresh runtime, a network, and the machines that the test adds.
 
-use std::any::Any;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,13 +13,15 @@ use crate::disk::{AnyFile, DiskOptions, FileClass, SimDisk};
 use crate::draw::{Decision, Draws};
 use crate::machine::Machine;
 use crate::net::{Framing, NetConfig, SimNet, Unframed};
+use crate::panics::caught;
 use crate::trace::{Fingerprint, Listener, Trace};
 
 /// Runs `test` in a new world that `seed` determines. [`World::run`] also takes options, file classes and a frame parser.
 ///
 /// # Panics
 ///
-/// If a task panics, if all tasks are blocked forever, or after an hour of virtual time. The message names the seed.
+/// If a task panics, if all tasks are blocked forever, or after an hour of virtual time. The message names the seed,
+/// and lists what each power loss kept.
 pub fn run<T: Send>(seed: u64, test: impl AsyncFnOnce(World) -> T + Send) -> Run<T> {
     World::run(seed, RunOptions::default(), test)
 }
@@ -74,16 +75,32 @@ pub struct World<C: FileClass = AnyFile, F: Framing = Unframed> {
 impl<C: FileClass, F: Framing> World<C, F> {
     /// Like [`run`], with options. Call it outside a simulation.
     pub fn run<T: Send>(seed: u64, options: RunOptions, test: impl AsyncFnOnce(Self) -> T + Send) -> Run<T> {
-        // madsim can seed the hashers of `std` only on a thread that has not created a map yet.
-        let ended = thread::scope(|scope| scope.spawn(|| Self::run_on_this_thread(seed, options, test)).join());
-        ended.unwrap_or_else(|panic| panic!("seed {seed} panicked: {}", message(&*panic)))
+        Self::try_run(seed, options, test).unwrap_or_else(|failure| panic!("seed {seed} panicked: {failure}"))
     }
 
-    fn run_on_this_thread<T>(seed: u64, options: RunOptions, test: impl AsyncFnOnce(Self) -> T) -> Run<T> {
-        let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
+    /// The error is the message of a panic, followed by the decisions.
+    pub(crate) fn try_run<T: Send>(
+        seed: u64,
+        options: RunOptions,
+        test: impl AsyncFnOnce(Self) -> T + Send,
+    ) -> Result<Run<T>, String> {
+        let draws = Draws::new(seed);
+        let run = || caught(|| Self::run_on_this_thread(draws.clone(), options, test));
+        // madsim can seed the hashers of `std` only on a thread that has not created a map yet.
+        let ended = thread::scope(|scope| scope.spawn(run).join().expect("the panic is caught"));
+        ended.map_err(|mut failure| {
+            for Decision { name, value } in draws.decisions() {
+                failure += &format!("\n  {name}: {value}");
+            }
+            failure
+        })
+    }
+
+    fn run_on_this_thread<T>(draws: Draws, options: RunOptions, test: impl AsyncFnOnce(Self) -> T) -> Run<T> {
+        let mut runtime = Runtime::with_seed_and_config(draws.seed(), madsim::Config::default());
         runtime.set_time_limit(options.time_limit);
         runtime.block_on(async {
-            let (draws, trace) = (Draws::new(seed), Trace::heard_by(options.listener));
+            let trace = Trace::heard_by(options.listener);
             let net = SimNet::new(draws.clone(), options.net);
             net.trace_into(trace.clone(), |host| host.to_string());
             let world =
@@ -114,9 +131,4 @@ impl<C: FileClass, F: Framing> World<C, F> {
     pub fn trace(&self) -> &Trace {
         &self.trace
     }
-}
-
-fn message(panic: &(dyn Any + Send)) -> &str {
-    let owned = || panic.downcast_ref::<String>().map(String::as_str);
-    panic.downcast_ref::<&str>().copied().or_else(owned).unwrap_or("(no message)")
 }

@@ -79,6 +79,15 @@ fn a_panic_or_an_endless_run_names_the_seed() {
         run(8, async |_| sleep(7200 * SECOND).await);
     });
     assert!(endless.starts_with("seed 8 panicked: time limit exceeded"), "{endless}");
+    let after_a_loss = message(|| {
+        run(9, async |world| {
+            let machine = world.add_machine();
+            machine.disk().mount().create_dir("logs").await.unwrap();
+            machine.power_loss();
+            panic!("the logs are gone");
+        });
+    });
+    assert!(after_a_loss.contains("gone\n  disk/n1/loss/1/names: kept"), "{after_a_loss}");
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -426,8 +426,7 @@ impl<C: FileClass> File for SimFile<C> {
                     state.effects.refuse(failure.os_error(), |effects| &mut effects.syncs_failed);
                     let Shared { node, draws, .. } = &*self.mounted.shared;
                     let name = format!("disk/n{node}/{}/{}/{}/reached", call.class, call.op, call.nth);
-                    let share = *draws.pick(&name, &[0.0, 0.0, 0.5, 0.9, 1.0]).expect("the list is not empty");
-                    state.store.fail_sync(self.id, mark, |sector| draws.chance(format_args!("{name}/{sector}"), share));
+                    state.store.fail_sync_drawn(self.id, mark, draws, &name);
                     Err(os_error(failure.os_error()))
                 }
                 None if call.met.lie => {

@@ -16,7 +16,7 @@
 //! content durable. If the name of a folder is lost, so is everything in it.
 
 mod content;
-#[cfg_attr(not(madsim), expect(dead_code, reason = "only the simulated disk opens handles and damages files"))]
+#[cfg_attr(not(madsim), expect(dead_code, reason = "only the simulated disk damages files"))]
 pub(crate) mod store;
 
 use std::io;
@@ -153,7 +153,7 @@ pub fn check_sector_bytes(bytes: u64) -> io::Result<u64> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-fn check_len(len: u64) -> io::Result<()> {
+pub(crate) fn check_len(len: u64) -> io::Result<()> {
     if len > OFFSET_MAX { Err(os_error(libc::EFBIG)) } else { Ok(()) }
 }
 

@@ -13,6 +13,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+pub(crate) use self::loss::Style;
 pub use self::loss::{Keep, Loss};
 use super::content::Content;
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::Pending;
 use super::loss::{piece, touched};
 use super::{Change, Id, SECTOR, Store, sectors_of};
+use crate::draw::Draws;
 
 impl Store {
     pub(crate) fn read(&self, id: Id, offset: u64, len: usize) -> Vec<u8> {
@@ -94,6 +95,12 @@ impl Store {
                 }
             }
         }
+    }
+
+    /// A failed sync in which the draws under `name` select the sectors that reach the disk.
+    pub(crate) fn fail_sync_drawn(&mut self, id: Id, mark: u64, draws: &Draws, name: &str) {
+        let share = *draws.pick(name, &[0.0, 0.0, 0.5, 0.9, 1.0]).expect("the list is not empty");
+        self.fail_sync(id, mark, |sector| draws.chance(format_args!("{name}/{sector}"), share));
     }
 
     // Damage.

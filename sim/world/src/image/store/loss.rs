@@ -41,10 +41,20 @@ impl Store {
 
     /// Applies a power loss. `name` is the prefix of its draws and of the decisions that it records.
     pub(crate) fn lose(&mut self, keep: Keep, draws: &Draws, name: &str) -> Loss {
+        let forced = match keep {
+            Keep::Nothing => Some(Style::Nothing),
+            Keep::Everything => Some(Style::Everything),
+            Keep::Drawn => None,
+        };
+        self.lose_in_style(forced, draws, name)
+    }
+
+    /// As [`Store::lose`]. Without a `forced` style, each file draws its own.
+    pub(crate) fn lose_in_style(&mut self, forced: Option<Style>, draws: &Draws, name: &str) -> Loss {
         let mut loss = Loss::default();
-        self.lose_names(keep, draws, name, &mut loss);
+        self.lose_names(forced, draws, name, &mut loss);
         for file in self.files.values_mut() {
-            file.lose(keep, self.sector_bytes, draws, name, &mut loss);
+            file.lose(forced, self.sector_bytes, draws, name, &mut loss);
             file.opens = 0;
         }
         for folder in self.folders.values_mut() {
@@ -54,12 +64,12 @@ impl Store {
         loss
     }
 
-    fn lose_names(&mut self, keep: Keep, draws: &Draws, name: &str, loss: &mut Loss) {
+    fn lose_names(&mut self, forced: Option<Style>, draws: &Draws, name: &str, loss: &mut Loss) {
         let changes = std::mem::take(&mut self.changes);
         if changes.is_empty() {
             return;
         }
-        let style = Style::draw(keep, draws, format_args!("{name}/names"));
+        let style = Style::draw(forced, draws, format_args!("{name}/names"));
         let cut = draws.range(format_args!("{name}/names/cut"), 0..changes.len() as u64 + 1) as usize;
         let total = changes.len();
         let mut lost_keys: BTreeSet<(Id, String)> = BTreeSet::new();
@@ -88,11 +98,11 @@ impl Store {
 
 impl FileData {
     /// Replaces the content with the part that survives.
-    fn lose(&mut self, keep: Keep, sector_bytes: u64, draws: &Draws, name: &str, loss: &mut Loss) {
+    fn lose(&mut self, forced: Option<Style>, sector_bytes: u64, draws: &Draws, name: &str, loss: &mut Loss) {
         let pending: Vec<Pending> = std::mem::take(&mut self.pending).into();
         if !pending.is_empty() {
             let name = format!("{name}/files/{}", self.path);
-            let survivors = Survivors::draw(&pending, self.durable.len(), keep, sector_bytes, draws, &name);
+            let survivors = Survivors::draw(&pending, self.durable.len(), forced, sector_bytes, draws, &name);
             let lost = survivors.apply(&pending, &mut self.durable);
             loss.bytes += lost.bytes;
             loss.sectors_torn += lost.sectors_torn;
@@ -116,7 +126,7 @@ impl FileData {
 /// How one power loss treats one file, or all names. Independent draws for each sector would rarely produce these
 /// patterns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Style {
+pub(crate) enum Style {
     Nothing,
     Everything,
     /// A prefix of the changes survives, and a prefix of the sectors of the next write.
@@ -128,16 +138,10 @@ enum Style {
 }
 
 impl Style {
-    fn draw(keep: Keep, draws: &Draws, name: impl fmt::Display) -> Style {
+    fn draw(forced: Option<Style>, draws: &Draws, name: impl fmt::Display) -> Style {
         use Style::{Everything, Nothing, Prefix, Sectors, Subset};
-        match keep {
-            Keep::Nothing => Nothing,
-            Keep::Everything => Everything,
-            Keep::Drawn => {
-                let styles = [Nothing, Nothing, Everything, Prefix, Prefix, Prefix, Subset, Subset, Sectors, Sectors];
-                *draws.pick(format_args!("{name}/style"), &styles).unwrap_or(&Nothing)
-            }
-        }
+        let styles = [Nothing, Nothing, Everything, Prefix, Prefix, Prefix, Subset, Subset, Sectors, Sectors];
+        forced.unwrap_or_else(|| *draws.pick(format_args!("{name}/style"), &styles).unwrap_or(&Nothing))
     }
 }
 
@@ -154,12 +158,12 @@ impl Survivors {
     fn draw(
         pending: &[Pending],
         durable_len: u64,
-        keep: Keep,
+        forced: Option<Style>,
         sector_bytes: u64,
         draws: &Draws,
         name: &str,
     ) -> Survivors {
-        let style = Style::draw(keep, draws, name);
+        let style = Style::draw(forced, draws, name);
         if style == Style::Nothing {
             return Survivors { sectors: BTreeMap::new(), lengths: 0, sector_bytes };
         }
@@ -173,9 +177,9 @@ impl Survivors {
                 draws.range(format_args!("{name}/lengths"), 0..pending.len() as u64 + 1) as usize
             }
         };
-        let lengths = match keep {
-            Keep::Drawn => stale_length(pending, durable_len, draws, name).unwrap_or(lengths),
-            Keep::Nothing | Keep::Everything => lengths,
+        let lengths = match forced {
+            Some(Style::Everything) => lengths,
+            _ => stale_length(pending, durable_len, draws, name).unwrap_or(lengths),
         };
         // Lost truncations, as (position, first sector). Later writes to the truncated range are lost too.
         let mut undone: Vec<(usize, u64)> = Vec::new();

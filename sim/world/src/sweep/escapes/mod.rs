@@ -44,17 +44,36 @@ impl Escape {
     }
 }
 
+/// The calls that are recorded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    Writes,
+}
+
 /// Records the calls of this thread from now on.
 pub fn watch() -> io::Result<()> {
-    #[cfg(not(target_os = "linux"))]
-    return Err(io::ErrorKind::Unsupported.into());
-    #[cfg(target_os = "linux")]
-    seccomp::watch(|call| {
+    record(Scope::All)
+}
+
+/// Like [`watch`], but only for the calls that open a file for writing, or that bind or connect a socket.
+pub(crate) fn watch_writes() -> io::Result<()> {
+    record(Scope::Writes)
+}
+
+#[cfg(target_os = "linux")]
+fn record(scope: Scope) -> io::Result<()> {
+    seccomp::watch(scope, |call| {
         let mut found = FOUND.lock().unwrap_or_else(PoisonError::into_inner);
         if !IS_ALLOWED.load(Ordering::SeqCst) && !found.contains(&call) {
             found.push(call);
         }
     })
+}
+
+#[cfg(not(target_os = "linux"))]
+fn record(_: Scope) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Runs I/O of the harness itself, such as reading a scenario's data.

@@ -8,8 +8,11 @@ use std::io;
 use std::mem::offset_of;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 use libc::*;
+
+use super::Scope;
 
 /// The calls of the allocator, of signals and of a thread's end. A descriptor is reported when it is opened.
 #[rustfmt::skip]
@@ -50,11 +53,11 @@ const FAMILIES: &[Family] = &[
     ("the real process", None, named![SYS_getpid, SYS_clone, SYS_clone3, SYS_uname, SYS_sched_getaffinity]),
 ];
 
-/// Gives `report` a description of each other call of this thread. The thread waits meanwhile.
-pub(super) fn watch(report: fn(String)) -> io::Result<()> {
+/// Gives `report` a description of each call of this thread in `scope`. The thread waits meanwhile.
+pub(super) fn watch(scope: Scope, report: fn(String)) -> io::Result<()> {
     // Linux 5.0 to 5.4 has listeners, but cannot continue a call. A filter cannot be removed, so another thread tries it.
     let trial = std::thread::Builder::new().spawn(|| {
-        listen(drop)?;
+        listen(Scope::All, drop)?;
         // SAFETY: the call has no argument.
         if unsafe { syscall(SYS_getpid) } < 0 {
             return Err(io::Error::other("the kernel cannot continue a reported call, which needs Linux 5.5"));
@@ -62,16 +65,16 @@ pub(super) fn watch(report: fn(String)) -> io::Result<()> {
         Ok(())
     })?;
     trial.join().map_err(|_| io::Error::other("the trial of the filter panicked"))??;
-    listen(report)
+    listen(scope, report)
 }
 
-fn listen(report: fn(String)) -> io::Result<()> {
+fn listen(scope: Scope, report: fn(String)) -> io::Result<()> {
     // The second thread comes first, or it would inherit the filter.
     let (send, listener) = std::sync::mpsc::channel();
-    std::thread::Builder::new().spawn(move || listener.recv().map(|listener| serve(&listener, report)))?;
+    std::thread::Builder::new().spawn(move || listener.recv().map(|listener| serve(&listener, scope, report)))?;
 
     nix::sys::prctl::set_no_new_privs()?;
-    let mut filter = filter();
+    let mut filter = if scope == Scope::All { filter_of_all() } else { filter_of_writes() };
     let program = sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
     // SAFETY: `program` and `filter` outlive the call, which copies them.
     let listener =
@@ -83,16 +86,42 @@ fn listen(report: fn(String)) -> io::Result<()> {
     send.send(unsafe { OwnedFd::from_raw_fd(listener as RawFd) }).map_err(io::Error::other)
 }
 
-fn filter() -> Vec<sock_filter> {
-    let op = |code: u32, k: u32, jf: u8| sock_filter { code: code as u16, jt: 0, jf, k };
-    let load = |offset: usize| op(BPF_LD | BPF_W | BPF_ABS, offset as u32, 0);
-    let skip_unless = |value: c_long, skipped: u8| op(BPF_JMP | BPF_JEQ | BPF_K, value as u32, skipped);
+fn op(code: u32, k: u32, jf: u8) -> sock_filter {
+    sock_filter { code: code as u16, jt: 0, jf, k }
+}
+
+fn load(offset: usize) -> sock_filter {
+    op(BPF_LD | BPF_W | BPF_ABS, offset as u32, 0)
+}
+
+fn argument(number: usize) -> sock_filter {
+    load(offset_of!(seccomp_data, args) + 8 * number)
+}
+
+fn skip_unless(value: c_long, skipped: u8) -> sock_filter {
+    op(BPF_JMP | BPF_JEQ | BPF_K, value as u32, skipped)
+}
+
+fn filter_of_writes() -> Vec<sock_filter> {
+    let allow = op(BPF_RET | BPF_K, SECCOMP_RET_ALLOW, 0);
+    let notify = op(BPF_RET | BPF_K, SECCOMP_RET_USER_NOTIF, 0);
+    let skip_unless_writable = op(BPF_JMP | BPF_JSET | BPF_K, (O_WRONLY | O_RDWR) as u32, 1);
+    let open = |call, flags| [skip_unless(call, 4), argument(flags), skip_unless_writable, notify, allow];
+
+    let mut filter = vec![load(offset_of!(seccomp_data, nr))];
+    filter.extend(open(SYS_openat, 2));
+    #[cfg(target_arch = "x86_64")]
+    filter.extend(open(SYS_open, 1));
+    filter.extend([skip_unless(SYS_bind, 1), notify, skip_unless(SYS_connect, 1), notify, allow]);
+    filter
+}
+
+fn filter_of_all() -> Vec<sock_filter> {
     let allow = op(BPF_RET | BPF_K, SECCOMP_RET_ALLOW, 0);
 
     let mut filter = vec![load(offset_of!(seccomp_data, nr))];
     filter.extend(HARMLESS.iter().flat_map(|call| [skip_unless(*call, 1), allow]));
     // A futex is a lock, unless it waits with a timeout.
-    let argument = |number: usize| load(offset_of!(seccomp_data, args) + 8 * number);
     let wake = c_long::from(FUTEX_WAKE | FUTEX_PRIVATE_FLAG);
     filter.extend([
         skip_unless(SYS_futex, 6),
@@ -108,7 +137,7 @@ fn filter() -> Vec<sock_filter> {
 }
 
 /// Returns when the watched thread has ended, or the kernel refuses. Its calls then fail with ENOSYS, and do not hang.
-fn serve(listener: &OwnedFd, report: fn(String)) {
+fn serve(listener: &OwnedFd, scope: Scope, report: fn(String)) {
     while has_call(listener) {
         let data = seccomp_data { nr: 0, arch: 0, instruction_pointer: 0, args: [0; 6] };
         let mut call = seccomp_notif { id: 0, pid: 0, flags: 0, data };
@@ -119,7 +148,9 @@ fn serve(listener: &OwnedFd, report: fn(String)) {
             }
             return;
         }
-        if let Some(described) = describe(&call.data) {
+        // A child process inherits the filter, such as the Cargo that insta starts.
+        let is_child = scope == Scope::Writes && !Path::new(&format!("/proc/self/task/{}", call.pid)).exists();
+        if !is_child && let Some(described) = describe(&call.data) {
             report(described);
         }
         let mut answer =

@@ -1,0 +1,236 @@
+//! The steps of one crash test, and the faults that end them.
+
+use std::fmt::Debug;
+use std::io;
+
+use super::device::{Class, Phase};
+use super::open::Open;
+use super::oracle::{LOSES_DATA, Oracle, Wreck, in_recovery};
+use super::text::brief;
+use super::{CrashTest, DEFAULT_FAULTS, Fault, ONLY_FILE};
+use crate::draw::Draws;
+use crate::image::Image;
+use crate::panics::raise;
+use crate::runner::Case;
+
+const CHANGES_CONTENT: &str = "a step changes what `read` returns";
+/// The share of the steps that get a fault.
+const FAULT_SHARE: f64 = 0.4;
+
+struct Run<'a, S, C, V> {
+    test: &'a CrashTest<'a, S, C, V>,
+    case: &'a Case,
+    oracle: Oracle<'a, S, C, V>,
+    open: Open<'a, S, C, V>,
+    /// The disk on which the store was opened. With `commands`, it gives a twin of the store.
+    base: Image,
+    commands: Vec<C>,
+    /// The recovery may have read its content from the page cache. A step that changes nothing need not sync that.
+    is_from_cache: bool,
+}
+
+pub(super) fn run<S, C: Debug, V: Debug + PartialEq>(test: &CrashTest<'_, S, C, V>, case: &Case, steps: u64) {
+    case.sometimes(LOSES_DATA, false);
+    case.sometimes(CHANGES_CONTENT, false);
+    let mut run = Run::create(test, case);
+
+    for step in case.steps(steps) {
+        case.context("");
+        let command = (test.draw)(&step);
+        let own = step.split("crash test");
+        let faults =
+            if own.chance("has fault", FAULT_SHARE) { test.faults.as_deref().unwrap_or(DEFAULT_FAULTS) } else { &[] };
+        let fault = own.pick("fault", faults).copied();
+        case.note(brief(&command) + &fault.map(|fault| format!(", with {fault:?}")).unwrap_or_default());
+
+        let luck = own.split(case.schedule());
+        match fault {
+            Some(fault @ Fault::FailedRead) => run.step_with_error(command, fault, Class::Read, &luck),
+            Some(fault @ Fault::FailedWrite) => run.step_with_error(command, fault, Class::Change, &luck),
+            Some(fault @ (Fault::FailedSync | Fault::FailedSyncAndReboot)) => {
+                run.step_with_error(command, fault, Class::Sync, &luck)
+            }
+            Some(Fault::PowerLoss | Fault::Kill | Fault::Restart) | None => run.step(command, fault, &luck),
+        }
+    }
+    case.context("");
+}
+
+impl<'a, S, C, V: Debug + PartialEq> Run<'a, S, C, V> {
+    fn create(test: &'a CrashTest<'a, S, C, V>, case: &'a Case) -> Self {
+        let draws = case.draws().split("crash test");
+        let drawn = *draws.pick("sector", &[16, 512, 4096]).expect("the list is not empty");
+        let base = empty_disk(test.sector_bytes.unwrap_or(drawn), test.has_one_file);
+        let base = must(base.map_err(|err| format!("CrashTest::sector_bytes: {err}")));
+
+        let luck = draws.split(case.schedule());
+        let (open, content) = Open::on(test, case, base.clone(), Phase::new(&luck, None));
+        let oracle = Oracle { test, case, allowed: vec![must(content)] };
+        if test.crashes_creation {
+            oracle.crash_during(&open.end_phase(), "in the creation, ", &luck);
+        }
+        Run { test, case, oracle, open, base, commands: Vec::new(), is_from_cache: false }
+    }
+
+    /// A step whose operations all succeed.
+    fn step(&mut self, command: C, fault: Option<Fault>, luck: &Draws) {
+        self.open.begin_phase(Phase::new(luck, None));
+        must(self.open.apply(&command));
+        let phase = self.open.end_phase();
+        // The copy precedes the read, which may flush what the step has left unsynced.
+        let end = self.open.moment("after the step");
+        let after = must(self.open.read());
+        let is_durable = self.expect(&command, after);
+        self.oracle.crash_during_step(&phase, luck);
+
+        // The run continues from the middle of the step, so the step has never finished.
+        if let Some(fault @ (Fault::PowerLoss | Fault::Kill)) = fault {
+            let moments = [phase.moments(), vec![&end]].concat();
+            let moment = luck.pick("moment", &moments).expect("the end is a moment");
+            if fault == Fault::PowerLoss {
+                return self.reopen(self.oracle.power_loss(moment, None, "", luck), true);
+            }
+            self.count(fault, true);
+            return self.reopen(Wreck::at(moment, "", "the process dies", luck), false);
+        }
+
+        if is_durable {
+            self.oracle.make_durable();
+            self.is_from_cache = false;
+        }
+        self.commands.push(command);
+        self.oracle.crash_at_rest(&end, "", luck);
+        if fault == Some(Fault::Restart) {
+            self.count(Fault::Restart, true);
+            self.restart("", false, luck);
+        }
+    }
+
+    /// A step in which one operation of `class` fails.
+    fn step_with_error(&mut self, command: C, fault: Fault, class: Class, luck: &Draws) {
+        self.open_with_error(fault, class, &luck.split("opening"));
+        let (rehearsal, after) = self.rehearse(&command, luck);
+
+        self.case.context(&format!("the step meets {fault:?}"));
+        self.open.begin_phase(rehearsal.with_failure(class, luck));
+        let mut applied = self.open.apply(&command);
+        let failed = self.open.end_phase().failed;
+        self.count(fault, failed.is_some());
+        if failed.is_none() {
+            must(applied.clone());
+        }
+        let mut story = failed.map(|failed| format!("in the step, {failed}\n")).unwrap_or_default();
+
+        if applied.is_err() && self.test.retries && self.open.read().is_ok_and(|now| now == *self.oracle.current()) {
+            story += "the step is tried again\n";
+            applied = self.open.apply(&command);
+        }
+
+        let is_durable = self.expect(&command, after);
+        self.oracle.crash_during(&self.open.end_phase(), &story, luck);
+
+        // A store that hides the error has still promised the result.
+        if is_durable && applied.is_ok() {
+            story += "the step reports success\n";
+            self.oracle.make_durable();
+        }
+        self.oracle.crash_at_rest(&self.open.moment("after the step"), &story, luck);
+        self.restart(&story, fault == Fault::FailedSyncAndReboot, luck);
+    }
+
+    /// Fails one operation while a copy of the store opens. The store may refuse to open, but must not lose data.
+    fn open_with_error(&self, fault: Fault, class: Class, luck: &Draws) {
+        let wreck = Wreck::at(&self.open.moment("before the step"), "", "the process dies", luck);
+        let phase = self.oracle.recover(&wreck).0.end_phase().with_failure(class, luck);
+
+        self.case.context(&format!("{}the recovery meets {fault:?}", wreck.story));
+        let (mut open, found) = Open::on(self.test, self.case, wreck.image.clone(), phase);
+        let failed = open.end_phase().failed;
+        self.count(fault, failed.is_some());
+        let Some(failed) = failed else { return };
+        if let Ok(found) = found {
+            self.oracle.verify(&found);
+        }
+
+        open.close();
+        let story = format!("{}{failed}\n", in_recovery(&wreck));
+        self.oracle.recover(&self.closed(&open, &story, fault == Fault::FailedSyncAndReboot, luck));
+    }
+
+    /// Runs the command on a twin of the store. Returns its operations and its result.
+    fn rehearse(&self, command: &C, luck: &Draws) -> (Phase, V) {
+        self.case.context("a twin of the store runs the step without the fault");
+        let (mut twin, content) = Open::on(self.test, self.case, self.base.clone(), Phase::new(luck, None));
+        must(content);
+        for earlier in &self.commands {
+            must(twin.apply(earlier));
+            must(twin.read());
+        }
+        twin.end_phase();
+        must(twin.apply(command));
+        (twin.end_phase(), must(twin.read()))
+    }
+
+    /// Allows the result of a command. Returns whether the command makes it durable.
+    fn expect(&mut self, command: &C, after: V) -> bool {
+        let is_changed = after != *self.oracle.current();
+        self.case.sometimes(CHANGES_CONTENT, is_changed);
+        self.oracle.allowed.push(after);
+        (self.test.is_durable)(command) && (is_changed || !self.is_from_cache)
+    }
+
+    fn restart(&mut self, story: &str, reboots: bool, luck: &Draws) {
+        let luck = luck.split("restart");
+        self.case.context(&format!("{story}the store closes"));
+        self.open.begin_phase(Phase::new(&luck, None));
+        self.open.close();
+        self.oracle.crash_during(&self.open.end_phase(), &format!("{story}as the store closes, "), &luck);
+        self.reopen(self.closed(&self.open, story, reboots, &luck), reboots);
+    }
+
+    /// The disk that the next process finds after a store has closed.
+    fn closed(&self, open: &Open<'a, S, C, V>, story: &str, reboots: bool, luck: &Draws) -> Wreck {
+        let moment = open.moment("after the store has closed");
+        if reboots {
+            self.oracle.power_loss(&moment, None, story, luck)
+        } else {
+            Wreck::at(&moment, story, "the process ends", luck)
+        }
+    }
+
+    /// Continues the run on `wreck`.
+    fn reopen(&mut self, wreck: Wreck, has_rebooted: bool) {
+        let (open, found) = self.oracle.recover(&wreck);
+        self.open = open;
+        self.oracle.crash_during(&self.open.end_phase(), &in_recovery(&wreck), &wreck.luck.split("reopened"));
+
+        self.oracle.allowed.push(found);
+        if has_rebooted {
+            self.oracle.make_durable();
+        }
+        self.is_from_cache = !has_rebooted;
+        self.base = wreck.image;
+        self.commands.clear();
+    }
+
+    fn count(&self, fault: Fault, took_effect: bool) {
+        self.case.count_fault(format_args!("{fault:?}"), took_effect);
+        if self.test.faults.is_some() {
+            self.case.sometimes(format_args!("{fault:?} takes effect"), took_effect);
+        }
+    }
+}
+
+fn empty_disk(sector_bytes: u64, has_one_file: bool) -> io::Result<Image> {
+    let mut image = Image::new();
+    image.set_sector_bytes(sector_bytes)?;
+    if has_one_file {
+        image.create(ONLY_FILE)?;
+        image.sync_dir("")?;
+    }
+    Ok(image)
+}
+
+fn must<T>(result: Result<T, String>) -> T {
+    result.unwrap_or_else(|failure| raise(failure))
+}

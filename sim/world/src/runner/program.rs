@@ -1,0 +1,83 @@
+//! The commands that reach the same call of `check` again.
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::recipe::Recipe;
+
+pub(super) struct Program {
+    path: PathBuf,
+    /// The name of the test. `None` if `main` has called `check`.
+    test: Option<String>,
+}
+
+impl Program {
+    pub fn current() -> Result<Program, String> {
+        let path = env::current_exe().map_err(|err| format!("the test program cannot be found: {err}"))?;
+        // libtest names a thread after its test.
+        match std::thread::current().name() {
+            None => Err("call `check` on the test's own thread, outside any simulation".to_string()),
+            Some("main") => Ok(Program { path, test: None }),
+            Some(test) => Ok(Program { path, test: Some(test.to_string()) }),
+        }
+    }
+
+    pub fn command(&self) -> Command {
+        let mut command = Command::new(&self.path);
+        match &self.test {
+            Some(test) => command.args([test, "--exact", "--include-ignored", "--nocapture"]),
+            None => command.args(env::args_os().skip(1)),
+        };
+        command
+    }
+
+    /// The line for a shell that replays `recipe`.
+    pub fn replay(&self, recipe: &Recipe) -> String {
+        let start = self.through_cargo().unwrap_or_else(|| quoted(&self.path.to_string_lossy()));
+        let mut words = vec![format!("SEEDBED_REPLAY={recipe}"), start];
+        words.extend(self.command().get_args().map(|word| quoted(&word.to_string_lossy())));
+        words.join(" ")
+    }
+
+    /// The command that builds and starts this program. Cargo does not tell a program its features.
+    fn through_cargo(&self) -> Option<String> {
+        let package = env::var("CARGO_PKG_NAME").ok()?;
+        let folder = self.path.parent()?;
+        let file = self.path.file_name()?.to_str()?;
+
+        // A test program is named after its target and a hash.
+        let (verb, name) = if self.test.is_some() { ("test", file.rsplit_once('-')?.0) } else { ("run", file) };
+        let source = Path::new(&env::var_os("CARGO_MANIFEST_DIR")?).join("tests").join(name);
+        let target = if folder.ends_with("examples") {
+            format!(" --example {name}")
+        } else if self.test.is_none() {
+            return None;
+        } else if source.with_extension("rs").exists() || source.join("main.rs").exists() {
+            format!(" --test {name}")
+        } else {
+            " --tests".to_string()
+        };
+
+        let flags = build_variables();
+        let profile = if folder.parent()?.ends_with("release") { " --release" } else { "" };
+        Some(format!("{flags}cargo {verb}{profile} -p {package}{target} --"))
+    }
+}
+
+/// The variables without which Cargo would build another program, each followed by a space.
+fn build_variables() -> String {
+    let mut words = Vec::new();
+    for (name, value) in env::vars_os() {
+        let name = name.to_string_lossy();
+        if name == "RUSTFLAGS" || name.starts_with("CARGO_PROFILE_") {
+            words.push(format!("{name}={} ", quoted(&value.to_string_lossy())));
+        }
+    }
+    words.sort();
+    words.concat()
+}
+
+fn quoted(word: &str) -> String {
+    shlex::try_quote(word).expect("arguments and variables have no NUL").into_owned()
+}
