@@ -102,9 +102,15 @@ impl Key {
         Key { default: Some(default.into()), ..self }
     }
 
-    /// The error without the key has the `hint`, unless that is empty.
+    /// Requires the key, and says so in the help. The error without the key has the `hint`, unless that is empty.
     pub(super) fn required(self, hint: &str) -> Key {
-        Key { missing: Some(format!("expected `{}`: {hint}", self.name).trim_end_matches(": ").to_string()), ..self }
+        let message = format!("expected `{}`: {hint}", self.name).trim_end_matches(": ").to_string();
+        Key { missing: Some(message), ..self.marked_required() }
+    }
+
+    /// Only says in the help that the key is required. The second pass must check that.
+    pub(super) fn marked_required(self) -> Key {
+        self.also("Required.")
     }
 
     pub(super) fn beside(self, modifiers: &'static [Name]) -> Key {

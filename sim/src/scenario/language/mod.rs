@@ -97,7 +97,7 @@ fn cluster() -> Key {
         table("kafka", "A simulated Kafka cluster. A source names it with `broker = 'kafka'`.", vec![
             count("brokers", 1, BROKERS_MAX.into(), "The number of brokers, at most 9.").or(2),
             map("topics", "TOPIC = PARTITIONS: the topics, each with its number of partitions, at most 1000.",
-                count("", 1, PARTITIONS_MAX.into(), "")).implied(toml::Table::new()),
+                count("", 1, PARTITIONS_MAX.into(), "")).marked_required().implied(toml::Table::new()),
         ]),
     ])
 }
@@ -139,7 +139,8 @@ fn rule() -> Key {
             `replica`."),
         key("do", Shape::Like(|| &step::STEP), json!({ "oneOf": [{ "$ref": "#/$defs/step" }, axis] }),
             "The fault that the rule injects, or the `sql` that it sends until it succeeds. It is written like a \
-            step. Its `sql` may be several statements with semicolons between them, or `START WORKLOAD name`."),
+            step. Its `sql` may be several statements with semicolons between them, or `START WORKLOAD name`.")
+            .marked_required(),
         target("node", "Only the triggers on this node count."),
     ]).open().with("required", ["do"]).with("oneOf", triggers.map(|keys| json!({ "required": keys })))
 }
@@ -163,8 +164,9 @@ fn workload() -> Key {
             .required("the number of statements after which the workload ends"),
         percent("load_percent", 100, "The first quarter of `ops` measures the cluster's throughput, and the rest runs \
             at this share of it. Default: full speed."),
-        time("sleep", "How long a client waits before each statement. Default: none."),
-        text("data", "The name that seeds the workload's statements. Default: the scenario's name."),
+        time("sleep", "How long a client waits before each statement, or before each run of a script. Default: none."),
+        text("data", "A text that seeds the workload's statements, together with the workload's `name`. Default: the \
+            scenario's name."),
         table("mix", "For `mutate`, `transfer` and `produce`: the weight of each kind of statement.", weights.into()),
         list("forbid", "For `check` and `sql`: errors that fail the run after a client's first answer. Otherwise the client \
             retries them, and the summary counts them.", word("", is_retried, RETRIED, "")),
@@ -178,7 +180,7 @@ fn storm() -> Key {
     table("", "Random faults within a span of time.", vec![
         text("name", "The storm's name, for reports."),
         list("kinds", "The kinds of fault that are drawn.", word("", is::<StormKind>, StormKind::WORDS, ""))
-            .with("minItems", 1).with("uniqueItems", true),
+            .marked_required().with("minItems", 1).with("uniqueItems", true),
         time("from", "When the storm begins, counted from the first step.").required("when the storm begins"),
         time("until", "When the storm ends, counted from the first step.").required("when the storm ends"),
         time("every", "The mean time between two faults of one kind.").or("5s"),

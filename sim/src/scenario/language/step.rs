@@ -62,7 +62,7 @@ fn verbs() -> Vec<Key> {
                     count("timestamp", i64::MIN, i64::MAX, "Milliseconds since 1970. Default: \
                         2013-01-01.").with("minimum", 0),
                     map("headers", "NAME = \"VALUE\": the headers.", text("", "")),
-                ])).with("minItems", 1),
+                ])).marked_required().with("minItems", 1),
             flag("gzip", "Compresses the batches.").or(false),
             word("transaction", is::<Transaction>, Transaction::WORDS, "Puts the messages into a transaction that ends \
                 this way. `open` lasts until the effect `commit_open` or `abort_open`. Default: none."),
@@ -83,8 +83,9 @@ fn verbs() -> Vec<Key> {
             and workloads have ended."),
         text("check", "Runs a query that must return no row."),
         time("sleep", "Lets virtual time pass."),
-        word("ending", is::<Ending>, Ending::WORDS, "Runs after all other steps, the workloads and the checks of \
-            `[expect]`, to bring hidden damage out. A run with an ending is also checked for leaks."),
+        word("ending", is::<Ending>, Ending::WORDS, "Brings hidden damage out, after all other steps and the workloads. \
+            `outlast` and `faults_stay` run before the calm and `[expect]`, and the others after them. \
+            A run with an ending is also checked for leaks."),
         count("repeat", 1, MANY, "Runs `steps` this many times, at most 1000000.").beside(&["steps"]),
     ]
 }
