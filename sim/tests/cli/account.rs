@@ -183,7 +183,8 @@ fn skipped_results_and_the_skips_of_a_search_are_printed() {
     let project =
         project(&[&TABLE.replace("40", "2100")], &[r#"workload = [{ ops = 2, sql = "SELECT count(*) FROM t" }]"#]);
     assert!(project.sim("run x --seeds 1..1", 0).contains("it is too large"));
-    let output = project.sim("explore x --seed 1 --for 1s", 0);
+    // This shard has only the first point.
+    let output = project.sim("explore x --seed 1 --shard 1/1000 --faults crash", 0);
     assert!(
         output.contains("oracle indexes, of ") && output.contains("100 % (the run had nothing for it to check)"),
         "{output}"
