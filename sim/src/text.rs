@@ -34,18 +34,40 @@ pub fn seconds(ms: u64) -> String {
     format!("{}.{:03} s", ms / 1000, ms % 1000)
 }
 
-/// How many names are read where one of them is meant.
+/// The longest list of candidates that is printed whole.
 pub(crate) const READABLE: usize = 40;
+/// How many candidates of a longer list are printed.
+const FEW: usize = 5;
 
-/// `expected WHAT, found "given"; did you mean ..? (..)`: the near miss before the list of all, which is left out where it is long.
+/// `expected WHAT, found "given"; did you mean ..? (..)`: the near miss, then the [`candidates`].
+/// A near miss replaces a long list.
 pub(crate) fn one_of(what: &str, given: &str, known: &[&str]) -> String {
     let near = nearest(given, known).map(|near| format!("; did you mean \"{near}\"?"));
     let all = match known.len() {
         0 => " (there is none)".to_string(),
         many if many > READABLE && near.is_some() => String::new(),
-        _ => format!(" ({})", known.join(", ")),
+        _ => format!(" ({})", candidates(given, known)),
     };
     format!("expected {what}, found \"{given}\"{}{all}", near.unwrap_or_default())
+}
+
+/// The names to choose from. A long list is cut to the few that are nearest to `given`: `a, b, c, d, e and 40 more`.
+pub(crate) fn candidates(given: &str, known: &[&str]) -> String {
+    if known.len() <= READABLE {
+        return known.join(", ");
+    }
+
+    // Names that contain the text come first. Shared pairs of letters also find words that are in another order.
+    let given = given.to_lowercase();
+    let likeness = |name: &str| {
+        let name = name.to_lowercase();
+        f64::from(name.contains(&given)) + strsim::sorensen_dice(&given, &name)
+    };
+    let mut ranked: Vec<(f64, &str)> = known.iter().map(|&name| (likeness(name), name)).collect();
+    ranked.sort_by(|one, other| other.0.total_cmp(&one.0));
+
+    let few: Vec<&str> = ranked.iter().take(FEW).map(|(_, name)| *name).collect();
+    format!("{} and {} more", few.join(", "), known.len() - FEW)
 }
 
 /// The known name that a person most likely meant: at most a third of its letters are wrong, or one is the beginning of the
@@ -82,3 +104,20 @@ macro_rules! as_text {
     )*};
 }
 pub(crate) use as_text;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_is_cut_to_the_nearest_names() {
+        let mut names = vec!["xx"; READABLE - 2];
+        names.extend(["loss_of_power", "resume_after_leader_power_loss"]);
+        assert_eq!(candidates("power_loss", &names), names.join(", "));
+
+        names.push("yy");
+        let cut = "resume_after_leader_power_loss, loss_of_power, xx, xx, xx and 36 more";
+        assert_eq!(candidates("Power_Loss", &names), cut);
+        assert_eq!(candidates("", &names), "xx, xx, xx, xx, xx and 36 more");
+    }
+}

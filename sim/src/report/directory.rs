@@ -16,6 +16,7 @@ use crate::outcome::full::FullReport;
 use crate::outcome::report::SeedReport;
 use crate::plan::FullPlan;
 use crate::plan::Plan;
+use crate::text::candidates;
 
 /// The directory of one run.
 #[derive(Clone, Debug)]
@@ -319,7 +320,8 @@ pub fn only_seed(path: &Path) -> Result<PathBuf, String> {
         0 => Err(format!("{} has no kept seed (a directory with {REPRO})", path.display())),
         _ => {
             let names: Vec<String> = found.iter().map(|path| path.display().to_string()).collect();
-            Err(format!("{} has several kept seeds; name one: {}", path.display(), names.join(", ")))
+            let names: Vec<&str> = names.iter().map(String::as_str).collect();
+            Err(format!("{} has several kept seeds; name one: {}", path.display(), candidates("", &names)))
         }
     }
 }

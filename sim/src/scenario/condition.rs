@@ -47,7 +47,7 @@ pub enum Comparison {
 }
 
 impl Condition {
-    /// Events of this kind, whatever their fields. The error lists the kinds that there are.
+    /// Events of this kind, whatever their fields. The error names the nearest kinds.
     pub fn of(event: &str) -> Result<Condition, String> {
         let kinds: Vec<&str> = engine::event::SCHEMA.iter().map(|(name, _)| *name).collect();
         if !kinds.contains(&event) {

@@ -14,7 +14,7 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 use self::limit::Limit;
 use super::condition::Condition;
 use super::period::as_text;
-use super::position::nearest;
+use super::position::one_of;
 use super::target::{Region, Regions, table_name};
 use crate::outcome::observed::Resumed;
 use crate::outcome::report::Effect;
@@ -264,8 +264,7 @@ fn claim(sentence: &str) -> Result<(Claim, bool), String> {
     }
     let forms = Happened::forms();
     let forms: Vec<&str> = forms.iter().map(String::as_str).collect();
-    let near = nearest(sentence, &forms).map_or(String::new(), |near| format!("; did you mean \"{near}\"?"));
-    Err(format!("expected a sentence of the form \"{}\", found \"{sentence}\"{near}", forms.join("\", \"")))
+    Err(one_of("a claim", sentence, &forms))
 }
 
 /// `flights/1`, `flights/*`, `meta`, or `each region of flights`: of each, not of any.
@@ -519,7 +518,8 @@ mod tests {
             ("unsynced bytes where lost", "did you mean \"unsynced bytes were lost\""),
             ("fills resumed soon", "fills resumed within TIME"),
             ("fills resumed between rows 9 and 2", "the lower row first"),
-            ("it rained", "a snapshot was installed [in REGIONS]"),
+            ("it rained", " more)"),
+            ("installed a snapshot", "(a snapshot was installed [in REGIONS], "),
             ("a torn tail was cut in flights/1", "a torn tail was cut"),
             ("unsynced bytes were lost at least many times", "at least N times"),
             ("unsynced bytes were lost at least 0 times", "at least N times"),

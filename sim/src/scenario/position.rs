@@ -379,7 +379,7 @@ mod tests {
         let names: Vec<String> = (0..crate::text::READABLE + 1).map(|number| format!("story{number}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         assert_eq!(one_of("a story", "stroy7", &names), "expected a story, found \"stroy7\"; did you mean \"story7\"?");
-        assert!(one_of("a story", "elephant", &names).ends_with("story39, story40)"));
+        assert!(one_of("a story", "elephant", &names).ends_with("story3, story4 and 36 more)"));
         assert!(
             one_of("a story", "stroy7", &names[..9])
                 .ends_with("\"story7\"? (story0, story1, story2, story3, story4, story5, story6, story7, story8)")

@@ -515,6 +515,19 @@ fn a_replay_keeps_what_is_asked_for() {
 }
 
 #[test]
+fn an_unknown_scenario_among_many_gets_the_nearest_names() {
+    let project = Project::new();
+    project.write("scenarios/resume_after_a_crash.toml", "");
+    for number in 0..50 {
+        project.write(&format!("scenarios/s{number}.toml"), "");
+    }
+    let output = project.command("run crash").output().unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    let told = all(&output);
+    assert!(told.contains("(resume_after_a_crash, ") && told.contains(" and 48 more)"), "{told}");
+}
+
+#[test]
 fn usage_errors_exit_with_two_and_say_what_would_be_right() {
     let project = Project::new();
     project.write("scenarios/three.toml", "# Goal.\ntitle = \"three\"\n[[step]]\nslepe = \"1s\"\n");
