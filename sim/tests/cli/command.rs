@@ -70,7 +70,8 @@ impl Project {
                 format!("snapshots/resume/{name}.fill.snap"),
             ]
         };
-        for file in names.iter().flat_map(of_scenario).chain(["scenarios/data/orders.csv".to_string()]) {
+        let data = ["scenarios/data/orders.csv", "scenarios/data/revenue.sql"].map(String::from);
+        for file in names.iter().flat_map(of_scenario).chain(data) {
             project.write(
                 &file,
                 &std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(&file)).unwrap(),
