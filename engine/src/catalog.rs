@@ -76,6 +76,7 @@ impl TableDef {
         if self.view.is_none() {
             return Ok(());
         }
+        self.check_not_sink()?;
         let message =
             format!("{} is a materialized view: change the tables that it reads, or DROP and CREATE it", self.name);
         Err(Error::invalid(Invalid::Unsupported, message))
@@ -86,6 +87,17 @@ impl TableDef {
         let Some(source) = self.schema.source() else { return Ok(()) };
         let message = format!("{} is a source: produce to topic {:?} to change its rows", self.name, source.topic);
         Err(Error::invalid(Invalid::Unsupported, message))
+    }
+
+    /// Returns an error for a sink, whose query users cannot change or build on.
+    pub(crate) fn check_not_sink(&self) -> Result<()> {
+        if self.schema.sink().is_none() {
+            return Ok(());
+        }
+        Err(Error::invalid(
+            Invalid::UnknownTable,
+            format!("{} is a sink, not a table or a materialized view", self.name),
+        ))
     }
 
     /// Why this view fails, or those that read this table, after one of its regions was recovered.
@@ -246,6 +258,8 @@ impl fmt::Display for PlanVersion {
 ///
 /// A *join* or a *top-N* has the same layout, with [`ID`](columns::ID) in place of the value. Its groups are its join
 /// keys or its partitions, and each can show many rows.
+///
+/// A *sink* is a top-1 by the key of its messages. It also has the part [`MARKS`](columns::MARKS).
 pub mod columns {
     /// BINARY: tells the rows of a group apart in a join or a top-N.
     pub const ID: &str = "__id";
@@ -260,6 +274,8 @@ pub mod columns {
     pub const VALUE: &str = "__value";
     /// BINARY: the state of a group (part 1), or the number of occurrences of a value or a chunk of values (parts 2 and up).
     pub const STATE: &str = "__state";
+    /// The last part of a sink. It has one row for each key whose newest value the topic may lack.
+    pub const MARKS: u8 = 3;
 
     /// Whether a column belongs to the engine and is hidden from users.
     pub fn is_hidden(name: &str) -> bool {

@@ -143,8 +143,9 @@
 //! * [`frontend`]: runs clients' statements against the regions.
 //! * [`pg`]: the PostgreSQL port.
 //! * [`fill`]: fills views and indexes, and keeps views up to date.
-//! * [`kafka`]: a Kafka consumer.
+//! * [`kafka`]: a Kafka client.
 //! * [`source`]: reads a topic into the regions of a table, each message once.
+//! * `sink`: sends the changed rows of a table or view to a topic.
 //! * [`server`]: the node, which assembles all of these.
 #![warn(missing_docs)]
 
@@ -171,6 +172,7 @@ pub mod raft;
 pub mod region;
 pub mod rpc;
 pub mod server;
+mod sink;
 pub mod source;
 pub mod sql;
 pub mod storage;

@@ -49,6 +49,7 @@ mod scan;
 #[cfg(test)]
 mod scripts;
 mod session;
+mod sink;
 mod snapshot;
 mod source;
 mod stream;
@@ -177,7 +178,7 @@ impl Frontend {
         self.shared.memory.reserved() as u64
     }
 
-    /// Makes CREATE SOURCE refuse all other brokers. The frontend must not have been cloned.
+    /// Makes CREATE SOURCE and CREATE SINK refuse all other brokers. The frontend must not have been cloned.
     pub(crate) fn with_brokers(mut self, names: Vec<String>) -> Frontend {
         Arc::get_mut(&mut self.shared).expect("the frontend is new").brokers = Some(names);
         self

@@ -45,11 +45,13 @@ struct Status {
 }
 
 impl Session {
-    /// Only an admin may drop, truncate or alter a source, also by the statements of tables.
-    pub(super) async fn guard_source(&self, statement: &Statement, deadline: Deadline) -> Result<()> {
+    /// Only an admin may drop, truncate or alter a source or a sink, also by the statements of tables and views.
+    pub(super) async fn guard_topics(&self, statement: &Statement, deadline: Deadline) -> Result<()> {
         let name = match statement {
             _ if self.login().is_none() => return Ok(()),
-            Statement::DropTable { name, .. } | Statement::TruncateTable { name } => name,
+            Statement::DropTable { name, .. }
+            | Statement::DropView { name, .. }
+            | Statement::TruncateTable { name } => name,
             Statement::AlterTable(alter) => &alter.name,
             Statement::ChangeCluster(ClusterChange::SetReplicas { name, .. }) => name,
             _ => return Ok(()),
@@ -57,6 +59,9 @@ impl Session {
         match self.frontend().routes().table_now(name, deadline).await {
             Ok(table) if table.schema.source().is_some() => {
                 self.require(Role::Admin, &format!("{} of a source", statement.class().name), deadline).await
+            }
+            Ok(table) if table.schema.sink().is_some() => {
+                self.require(Role::Admin, &format!("{} of a sink", statement.class().name), deadline).await
             }
             Ok(_) | Err(Error::Invalid { code: Invalid::UnknownTable, .. }) => Ok(()),
             Err(err) => Err(err),
@@ -68,11 +73,7 @@ impl Session {
     pub(super) async fn create_source(&self, table: CreateTable, deadline: Deadline) -> Result<Output> {
         let frontend = self.frontend();
         let source = table.schema.source().expect("the caller has checked that");
-        if let Some(known) = frontend.shared.brokers.as_ref().filter(|known| !known.contains(&source.broker)) {
-            let (name, others) = (&source.broker, suggest(&source.broker, known.iter().map(String::as_str)));
-            let message = format!("the node's configuration has no table [brokers.{name}]{others}");
-            return Err(Error::invalid(Invalid::Option, message));
-        }
+        frontend.check_broker(&source.broker)?;
         self.change_table(|request| MetaRequest::CreateTable { table: table.clone(), request }, deadline).await?;
         if source.start == StartAt::Latest {
             frontend.until_started(&table.name, deadline).await.map_err(|err| Error::Unknown {
@@ -110,6 +111,13 @@ impl Session {
 }
 
 impl Frontend {
+    /// Fails if the node's configuration does not name this broker.
+    pub(super) fn check_broker(&self, name: &String) -> Result<()> {
+        let Some(known) = self.shared.brokers.as_ref().filter(|known| !known.contains(name)) else { return Ok(()) };
+        let others = suggest(name, known.iter().map(String::as_str));
+        Err(Error::invalid(Invalid::Option, format!("the node's configuration has no table [brokers.{name}]{others}")))
+    }
+
     /// Waits until the table has every message that the topic has now.
     pub(super) async fn wait_for_source(&self, name: &str, deadline: Deadline) -> Result<Output> {
         let mut backoff = self.options().pauses();

@@ -22,7 +22,7 @@ use crate::sql::{invalid, suggest};
 use crate::task::join_all;
 use crate::types::{IndexId, NodeId, ROW_ID, RegionId, ReplicaId};
 
-const TABLES: [&str; 14] = [
+const TABLES: [&str; 15] = [
     "tables",
     "views",
     "indexes",
@@ -37,13 +37,14 @@ const TABLES: [&str; 14] = [
     "sources",
     "users",
     "nodes",
+    "sinks",
 ];
 
 impl Frontend {
-    /// The catalog without the hidden stages and the successors of views.
+    /// The catalog without sinks, hidden stages and successors.
     pub(super) async fn public_tables(&self, deadline: Deadline) -> Result<Vec<TableDef>> {
         let mut tables = self.routes().serving_tables(deadline).await?;
-        tables.retain(|table| !table.is_hidden());
+        tables.retain(|table| !table.is_hidden() && table.schema.sink().is_none());
         Ok(tables)
     }
 
@@ -64,6 +65,7 @@ impl Frontend {
             "pins" => self.pins(deadline).await?,
             "metrics" => self.metrics(deadline).await?,
             "sources" => self.sources(deadline).await?,
+            "sinks" => self.sinks(deadline).await?,
             "users" => self.user_rows(deadline).await?,
             "views" => self.views(deadline).await?,
             "indexes" => self.indexes(deadline).await?,

@@ -130,7 +130,7 @@ impl Fill {
         };
         Job {
             id: self.status.job,
-            kind: "materialized view",
+            kind: if self.status.view.schema.sink().is_some() { "sink" } else { "materialized view" },
             object: self.status.view.name.clone(),
             tables: self.regions.keys().copied().collect(),
             state: state.to_string(),
@@ -327,7 +327,7 @@ impl Frontend {
     /// One row for each view: what it is.
     pub(super) async fn views(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
         let mut views = self.routes().serving_views(deadline).await?;
-        views.retain(|status| !status.view.is_hidden());
+        views.retain(|status| !status.view.is_hidden() && status.view.schema.sink().is_none());
         let tables = self.routes().tables(deadline).await?;
         for status in &mut views {
             status.view = restated(&status.view, &tables)?;
@@ -438,6 +438,7 @@ pub(super) fn refuse_view(table: &TableDef, verb: &str) -> Result<()> {
     if table.view.is_none() {
         return table.check_not_source();
     }
+    table.check_not_sink()?;
     let message = format!("{verb} {}, which is a materialized view: write to the tables that it reads", table.name);
     Err(Error::invalid(Invalid::Unsupported, message))
 }

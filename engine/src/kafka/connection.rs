@@ -37,7 +37,7 @@ pub struct Connection {
     /// The versions that the broker supports of each request.
     versions: Vec<(i16, RangeInclusive<i16>)>,
     /// The longest silence of the broker.
-    timeout: Duration,
+    pub(super) timeout: Duration,
     /// The broker ignores the connection for this long after its last answer, to enforce a quota.
     pub(super) throttle: Duration,
     answer_bytes_max: u64,
@@ -120,7 +120,10 @@ impl Connection {
         if !self.throttle.is_zero() {
             sleep(std::mem::take(&mut self.throttle)).await;
         }
-        within(self.timeout, self.stream.write_all(frame)).await?;
+        // The timeout applies to each piece, so a large batch can leave over a slow link.
+        for piece in frame.chunks(16 << 10) {
+            within(self.timeout, self.stream.write_all(piece)).await?;
+        }
         within(self.timeout, self.stream.flush()).await?;
         let prefix = self.read(4).await?;
         let length = u32::from_be_bytes([prefix[0], prefix[1], prefix[2], prefix[3]]);

@@ -1,4 +1,5 @@
-//! A Kafka consumer without groups, over the [`Net`](crate::net::Net) seam. It reads committed messages at offsets that its caller keeps.
+//! A Kafka client over the [`Net`](crate::net::Net) seam: a consumer without groups, and an idempotent producer. Its
+//! caller keeps the offsets and the producer's epoch.
 //!
 //! | module | job |
 //! |---|---|
@@ -6,6 +7,8 @@
 //! | `connection` | TLS, version check and the frames of one connection |
 //! | `sasl` | PLAIN and SCRAM; pure |
 //! | `requests` | Metadata, ListOffsets, OffsetForLeaderEpoch and Fetch |
+//! | `produce` | InitProducerId and Produce |
+//! | `producer` | the partition of a key, and the sequence numbers of one epoch; pure |
 //! | `shape` | checks the counts in an answer before the codec allocates by them; pure |
 //! | `records` | record batches, compression and aborted transactions; pure |
 //!
@@ -15,6 +18,8 @@
 
 mod config;
 mod connection;
+mod produce;
+mod producer;
 mod records;
 mod requests;
 mod sasl;
@@ -22,6 +27,7 @@ mod shape;
 
 pub use config::{Broker, BrokerConfig, Brokers, Credentials, Mechanism};
 pub use connection::Connection;
+pub(crate) use producer::{Batch, Outgoing, Producer, Verdict};
 pub use records::{Message, Messages};
 pub(crate) use requests::{Bound, EpochEnd, Led, Metadata};
 pub use requests::{Edge, Fetched, Topic};

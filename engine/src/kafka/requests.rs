@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
+use super::config::Broker;
 use super::connection::Connection;
 use super::records::Messages;
 use super::shape;
@@ -130,6 +131,24 @@ impl Connection {
 
     pub(crate) fn has_topic_ids(&self) -> bool {
         self.supports::<MetadataRequest>(&shape::METADATA_WITH_IDS)
+    }
+
+    /// Describes a topic over the `kept` connection, or else over a new one. Brokers close idle connections.
+    pub(crate) async fn describe(
+        kept: Option<Connection>,
+        broker: &Broker,
+        address: &str,
+        topic: &str,
+        options: &Options,
+    ) -> Result<(Connection, Metadata)> {
+        if let Some(mut connection) = kept
+            && let Ok(metadata) = connection.metadata(topic).await
+        {
+            return Ok((connection, metadata));
+        }
+        let mut connection = Connection::open(broker, address, options).await?;
+        let metadata = connection.metadata(topic).await?;
+        Ok((connection, metadata))
     }
 
     /// As [`Connection::topic`], with the leader epochs.
@@ -281,6 +300,6 @@ fn address(broker: &MetadataResponseBroker) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-fn name(topic: &str) -> TopicName {
+pub(super) fn name(topic: &str) -> TopicName {
     TopicName(StrBytes::from_string(topic.to_string()))
 }

@@ -35,6 +35,8 @@ pub(super) const SASL_HANDSHAKE: Shape = shape(1, &[Fixed(2), Array(&[Text])]);
 pub(super) const SASL_AUTHENTICATE: Shape = shape(0, &[Fixed(2), Text, Blob]);
 pub(super) const LIST_OFFSETS: Shape = shape(2, &[Fixed(4), Array(&[Text, Array(&[Fixed(22)])])]);
 pub(super) const EPOCH_ENDS: Shape = shape(2, &[Fixed(4), Array(&[Text, Array(&[Fixed(18)])])]);
+pub(super) const PRODUCER_ID: Shape = shape(1, &[Fixed(16)]);
+pub(super) const PRODUCE: Shape = shape(7, &[Array(&[Text, Array(&[Fixed(30)])]), Fixed(4)]);
 /// The first version that may carry zstd.
 pub(super) const FETCH: Shape = shape(10, &[Fixed(10), Array(&[Text, Array(&[Fixed(30), Array(&[Fixed(16)]), Blob])])]);
 pub(super) const METADATA: Shape = shape(

@@ -34,6 +34,20 @@ pub struct FullOptions {
     /// How a session reads views until it sets `view_reads`: `"latest"` or `"consistent"`.
     #[serde(default)]
     pub view_reads: ViewReads,
+    /// Size of the keys and values that a sink has in flight. A larger message is sent alone.
+    #[serde(default = "sink_batch_bytes")]
+    pub sink_batch_bytes: u64,
+    /// Time for which a sink collects changes after it has sent the earlier ones.
+    #[serde(default = "sink_interval_ms")]
+    pub sink_interval_ms: u64,
+}
+
+fn sink_batch_bytes() -> u64 {
+    512 << 10
+}
+
+fn sink_interval_ms() -> u64 {
+    100
 }
 
 fn scrub_period_ms() -> u64 {
@@ -62,6 +76,8 @@ impl From<Options> for FullOptions {
             scrub_period_ms: scrub_period_ms(),
             scrub_bytes_per_s: scrub_bytes_per_s(),
             view_reads: ViewReads::default(),
+            sink_batch_bytes: sink_batch_bytes(),
+            sink_interval_ms: sink_interval_ms(),
         }
     }
 }
@@ -90,6 +106,14 @@ impl FullOptions {
             let message =
                 format!("scrub_period_ms = {}: must be 0, or 100 to {SCRUB_PERIOD_MS_MAX}", self.scrub_period_ms);
             return Err(Error::invalid(Invalid::Option, message));
+        }
+        for (name, value, most) in [
+            ("sink_batch_bytes", self.sink_batch_bytes, 16 << 20),
+            ("sink_interval_ms", self.sink_interval_ms, 3_600_000),
+        ] {
+            if !(1..=most).contains(&value) {
+                return Err(Error::invalid(Invalid::Option, format!("{name} = {value}: must be 1 to {most}")));
+            }
         }
         self.base.validate()
     }

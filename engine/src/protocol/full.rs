@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::cut::{CutAnswer, CutId, Goal, Probe, Probed};
 use super::inventory::Inventory;
 use super::region::Absorb;
+use super::sink::{SinkControl, SinkStatus};
 use super::{Kind, Request, Response};
 use crate::catalog::Findings;
 use crate::error::{Error, Invalid, Result};
@@ -63,6 +64,9 @@ pub enum FullRequest {
     /// Ends the holds of a cut. The answer is `Done`.
     #[non_exhaustive]
     Release { region: RegionId, cut: CutId },
+    /// Asks a sink's leader for [`FullResponse::Sink`]. It first logs `control`.
+    #[non_exhaustive]
+    Sink { region: RegionId, control: Option<SinkControl> },
 }
 
 /// The successor of [`Response`], whose variants are frozen.
@@ -84,6 +88,9 @@ pub enum FullResponse {
     /// One region's part of a cut.
     #[non_exhaustive]
     Probed(Probed),
+    /// The state of a sink.
+    #[non_exhaustive]
+    Sink(SinkStatus),
 }
 
 impl FullResponse {
@@ -117,7 +124,8 @@ impl FullRequest {
             | FullRequest::Inventory => Kind::Status,
             FullRequest::PurgeFirstEntry(_) => Kind::Flush,
             FullRequest::Recover(_) | FullRequest::RecoverMeta { .. } => Kind::InitGroup,
-            FullRequest::Gate { .. } => Kind::View,
+            FullRequest::Gate { .. } | FullRequest::Sink { control: Some(_), .. } => Kind::View,
+            FullRequest::Sink { control: None, .. } => Kind::Positions,
             FullRequest::Retract { .. } => Kind::Absorb,
             FullRequest::ClusterHealth | FullRequest::Cut { .. } => Kind::Meta,
             FullRequest::Probe(Probe { goal: Goal::Newest, .. }) => Kind::Positions,
@@ -145,6 +153,7 @@ impl FullRequest {
             FullRequest::Cut { .. } => "cut",
             FullRequest::Probe(_) => "probe",
             FullRequest::Release { .. } => "release",
+            FullRequest::Sink { .. } => "sink",
         }
     }
 

@@ -12,6 +12,7 @@ pub mod inventory;
 pub mod load;
 pub mod meta;
 pub mod region;
+pub mod sink;
 pub mod source;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -62,8 +62,10 @@ pub(super) enum Verdict {
 
 impl Region {
     async fn apply_command(&self, id: LogId, command: Bytes) -> Result<Bytes> {
-        if let Some(LaterCommand::Gate(gate)) = LaterCommand::decode(&command)? {
-            return Ok(self.apply_gate(id, command, gate));
+        match LaterCommand::decode(&command)? {
+            Some(LaterCommand::Gate(gate)) => return Ok(self.apply_gate(id, command, gate)),
+            Some(LaterCommand::Ship(ship)) => return self.apply_ship(id, command, ship).await,
+            None => {}
         }
         let (write, sessions, files) = match Command::decode(&command)? {
             Command::Write { write, sessions, files } => (write, sessions, files),

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::format;
 use crate::protocol::full::Gate;
 use crate::protocol::region::{Absorb, ViewChange, WriteAnswer, WriteRequest};
+use crate::protocol::sink::Ship;
 use crate::protocol::source::Feed;
 use crate::types::{LegId, ProcedureId, Schema, Sequence, Source, Timestamp};
 
@@ -127,6 +128,8 @@ impl Command {
 pub(crate) enum LaterCommand {
     /// Closes or reopens a region of a view.
     Gate(Gate),
+    /// Changes the state of a sink.
+    Ship(Ship),
 }
 
 impl LaterCommand {

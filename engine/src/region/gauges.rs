@@ -4,7 +4,7 @@ use super::Region;
 use super::fill::progress::FillState;
 
 impl Region {
-    /// The names and values of the gauges of a view's or a source's region.
+    /// The names and values of the gauges of the region of a view, a source or a sink.
     pub(crate) fn gauges(&self) -> Vec<(&'static str, u64)> {
         let state = self.state.lock().expect("no panic holds the lock");
         let mut gauges = Vec::new();
@@ -16,6 +16,11 @@ impl Region {
             if self.id.number() == 0 {
                 gauges.push(("seedbed_source_stopped", state.side.source.stop_of(source).is_some().into()));
             }
+        }
+        if state.table.schema.sink().is_some() {
+            let shipping = &state.sections.shipping;
+            gauges.push(("seedbed_sink_unsent_keys", shipping.unsent_keys));
+            gauges.push(("seedbed_sink_stopped", shipping.is_stopped.into()));
         }
         gauges
     }

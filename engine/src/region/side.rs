@@ -15,6 +15,7 @@ use super::index::Backfill;
 use crate::error::Error;
 use crate::format;
 use crate::protocol::full::Gate;
+use crate::protocol::sink::Shipping;
 use crate::protocol::source::{Offsets, Track};
 use crate::raft::Membership;
 use crate::storage::range::RangeTombstones;
@@ -70,6 +71,7 @@ enum Section {
     View(Box<ViewSection>),
     Gate(Gate),
     Unpaired(Unpaired),
+    Shipping(Shipping),
 }
 
 /// The replicated metadata that was added after format 3. It is stored with the [`Side`], whose public fields are fixed.
@@ -80,6 +82,7 @@ pub(super) struct Sections {
     pub view: ViewSection,
     pub gate: Gate,
     pub unpaired: Unpaired,
+    pub shipping: Shipping,
 }
 
 impl Sections {
@@ -142,6 +145,7 @@ impl Side {
             (sections.view != ViewSection::default()).then(|| Section::View(Box::new(sections.view.clone()))),
             (sections.gate != Gate::default()).then_some(Section::Gate(sections.gate)),
             (sections.unpaired != Unpaired::default()).then(|| Section::Unpaired(sections.unpaired.clone())),
+            (sections.shipping != Shipping::default()).then_some(Section::Shipping(sections.shipping)),
         ];
         let mut bytes = postcard::to_allocvec(self).expect("the replicated metadata has an encoding");
         for section in present.iter().flatten() {
@@ -165,6 +169,7 @@ impl Side {
                 Section::View(view) => sections.view = *view,
                 Section::Gate(gate) => sections.gate = gate,
                 Section::Unpaired(unpaired) => sections.unpaired = unpaired,
+                Section::Shipping(shipping) => sections.shipping = shipping,
             }
         }
         Ok((side, sections))

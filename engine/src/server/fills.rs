@@ -1,7 +1,7 @@
-//! Runs one task for each replica that a view or an index reads, and one for each replica that reads a topic. A task works while
-//! its replica leads.
+//! Runs one task for each replica that a view or an index reads, and one for each replica that reads or writes a topic.
+//! A task works while its replica leads.
 //!
-//! Not here: what the tasks do ([`crate::fill`], [`crate::source`]).
+//! Not here: what the tasks do ([`crate::fill`], [`crate::source`], [`crate::sink`]).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -22,6 +22,8 @@ enum Input {
     /// Its own rows, for views and indexes.
     Rows,
     Topic,
+    /// The marked keys of a sink.
+    Marks,
 }
 
 /// A task of a replica. Dropping it aborts the task.
@@ -45,7 +47,8 @@ pub(super) async fn work(node: Weak<Shared>) {
         let store = strong.store().ok();
         let feeding = store.as_ref().map(|store| store.feeding()).unwrap_or_default();
         let reading = store.as_ref().map(|store| store.reading()).unwrap_or_default();
-        for (input, replicas) in [(Input::Rows, feeding), (Input::Topic, reading)] {
+        let shipping = store.as_ref().map(|store| store.shipping()).unwrap_or_default();
+        for (input, replicas) in [(Input::Rows, feeding), (Input::Topic, reading), (Input::Marks, shipping)] {
             let is_there = |replica: &Arc<Replica>| replicas.iter().any(|other| Arc::ptr_eq(other, replica));
             readers
                 .retain(|(_, of), reading| *of != input || is_there(&reading.replica) && !reading.task.is_finished());
@@ -84,6 +87,7 @@ async fn read_whenever_leading(node: Weak<Shared>, replica: Arc<Replica>, input:
         match input {
             Input::Rows => fill::run_as_leader(node.fill_context(), &replica.group, region, raft.term).await,
             Input::Topic => node.sources().run_as_leader(&replica.group, region).await,
+            Input::Marks => node.sinks().run_as_leader(&replica.group, region).await,
         }
         drop(node);
         sleep(pause).await;

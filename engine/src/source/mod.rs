@@ -31,8 +31,8 @@ mod decode;
 mod json;
 mod loss;
 mod reader;
-mod reports;
-mod survey;
+pub(crate) mod reports;
+pub(crate) mod survey;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};

@@ -16,7 +16,7 @@ const WITNESSES: usize = 3;
 
 /// The outcome of the last probe of each broker.
 #[derive(Default)]
-pub(super) struct Reports {
+pub(crate) struct Reports {
     configured: Vec<String>,
     /// By address.
     probes: BTreeMap<String, Probe>,
@@ -33,7 +33,7 @@ struct Probe {
 }
 
 /// What one broker reports.
-pub(super) struct Answer {
+pub(crate) struct Answer {
     pub metadata: Metadata,
     /// The ends of the partitions that it leads.
     pub ends: Result<BTreeMap<u32, End>>,
@@ -41,7 +41,7 @@ pub(super) struct Answer {
 
 /// The end of a partition.
 #[derive(Clone, Copy)]
-pub(super) struct End {
+pub(crate) struct End {
     pub offset: u64,
     /// The log still has what region 0 has read. Otherwise equal offsets name different messages.
     pub is_intact: bool,
@@ -150,10 +150,10 @@ impl Probe {
     }
 }
 
-pub(super) fn no_leader(partition: u32) -> Error {
+pub(crate) fn no_leader(partition: u32) -> Error {
     busy(format!("partition {partition} has no leader"))
 }
 
-pub(super) fn busy(what: String) -> Error {
+pub(crate) fn busy(what: String) -> Error {
     Error::Busy { what }
 }

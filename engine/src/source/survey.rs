@@ -13,29 +13,29 @@ use tokio::time::{Instant, timeout};
 use super::loss::find_losses;
 use super::reports::{Answer, End, Reports};
 use crate::error::Result;
-use crate::kafka::{Bound, Broker, Connection, Led, Metadata};
+use crate::kafka::{Bound, Broker, Connection, Led};
 use crate::options::Options;
 use crate::region::Region;
 
-/// The latest reports on a source's topic.
+/// The latest reports on the topic of a source or a sink.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(crate) struct Survey {
     reports: watch::Sender<Reports>,
     /// Wakes the probes.
     requested: watch::Sender<()>,
 }
 
 /// What the probes of a survey ask about.
-pub(super) struct Subject<'a> {
+pub(crate) struct Subject<'a> {
     pub broker: &'a Broker,
     pub topic: &'a str,
-    /// Region 0 of the source.
+    /// Region 0 of the source or the sink.
     pub region: &'a Region,
     pub options: &'a Options,
 }
 
 /// The time between two probes of a broker while nothing fails.
-pub(super) fn interval(options: &Options) -> Duration {
+pub(crate) fn interval(options: &Options) -> Duration {
     Duration::from_millis(options.source_poll_ms).saturating_mul(10)
 }
 
@@ -103,7 +103,8 @@ impl Survey {
 impl Subject<'_> {
     /// `kept` holds the connection between probes, unless a request fails.
     async fn ask(&self, address: &str, kept: &mut Option<Connection>) -> Result<Answer> {
-        let (mut connection, metadata) = self.describe(address, kept.take()).await?;
+        let (mut connection, metadata) =
+            Connection::describe(kept.take(), self.broker, address, self.topic, self.options).await?;
         let led = metadata.by_leader().remove(&Some(address.to_string()));
         let ends = match led {
             Some(led) => self.ends(&mut connection, &led).await,
@@ -111,18 +112,6 @@ impl Subject<'_> {
         };
         *kept = ends.is_ok().then_some(connection);
         Ok(Answer { metadata, ends })
-    }
-
-    async fn describe(&self, address: &str, kept: Option<Connection>) -> Result<(Connection, Metadata)> {
-        // A broker closes an idle connection, which is not an error of the source.
-        if let Some(mut connection) = kept
-            && let Ok(metadata) = connection.metadata(self.topic).await
-        {
-            return Ok((connection, metadata));
-        }
-        let mut connection = Connection::open(self.broker, address, self.options).await?;
-        let metadata = connection.metadata(self.topic).await?;
-        Ok((connection, metadata))
     }
 
     async fn ends(&self, connection: &mut Connection, led: &[Led]) -> Result<BTreeMap<u32, End>> {

@@ -1,6 +1,6 @@
 //! What a port must know about a statement before it runs it.
 
-use super::{JobVerb, Statement};
+use super::{FullStatement, JobVerb, SinkStatement, SinkVerb, Statement};
 use crate::access::{Role, UserChange};
 use crate::catalog::ClusterChange;
 
@@ -39,6 +39,32 @@ impl Class {
     /// Whether the statement changes something that outlasts its session.
     pub fn changes_data(self) -> bool {
         matches!(self.effect, Effect::Writes | Effect::Defines)
+    }
+}
+
+impl FullStatement {
+    /// The statement's class.
+    pub fn class(&self) -> Class {
+        match self {
+            FullStatement::Base(statement) => statement.class(),
+            FullStatement::SetViewReads { .. } => Class { name: "SET", role: Role::ReadOnly, effect: Effect::Waits },
+            FullStatement::Sink(statement) => statement.class(),
+        }
+    }
+}
+
+impl SinkStatement {
+    pub(crate) fn class(&self) -> Class {
+        let name = match self.verb {
+            SinkVerb::Wait { .. } => return Class { name: "WAIT", role: Role::ReadOnly, effect: Effect::Waits },
+            SinkVerb::Create(_) => "CREATE SINK",
+            SinkVerb::Drop { .. } => "DROP SINK",
+            SinkVerb::Pause => "PAUSE SINK",
+            SinkVerb::Resume => "RESUME SINK",
+            SinkVerb::Refill { .. } => "REFILL SINK",
+        };
+        // A sink uses the node's credentials for its broker.
+        Class { name, role: Role::Admin, effect: Effect::Defines }
     }
 }
 

@@ -5,6 +5,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::cast::show_value;
 use super::partition::show_with;
+use super::sink::CreateSink;
 use crate::catalog::{PartitionRule, TableDef, columns};
 use crate::types::{Column, ColumnDefault, ColumnType, Format, IndexDef, Reading, Schema, SourceDef, Value};
 
@@ -25,13 +26,16 @@ pub fn quote_name(name: &str) -> String {
     if is_plain && !is_reserved { name.to_string() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
 
-/// The `CREATE TABLE`, `CREATE SOURCE` or `CREATE MATERIALIZED VIEW` of `table`. It omits `replicas`, which depends on the cluster.
+/// The statement that creates a table, a source, a view or a sink. It omits `replicas`, which depends on the cluster.
 pub fn create_statement(table: &TableDef) -> String {
     create_statement_with_replicas(table, None)
 }
 
 /// As [`create_statement`], with the option `replicas` if it is given.
 pub fn create_statement_with_replicas(table: &TableDef, replicas: Option<usize>) -> String {
+    if let Some(sink) = CreateSink::of(table) {
+        return replicas.into_iter().fold(sink, |sink, replicas| sink.with("replicas", replicas)).to_string();
+    }
     let (name, schema) = (quote_name(&table.name), &table.schema);
     let mut options = Vec::new();
     let mut clauses = String::new();
@@ -111,7 +115,7 @@ fn key_names<'a>(schema: &'a Schema, key: &[usize]) -> Vec<&'a str> {
     key.iter().map(|at| schema.columns()[*at].name.as_str()).filter(|name| !columns::is_hidden(name)).collect()
 }
 
-fn name_list<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+pub(super) fn name_list<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     names.into_iter().map(quote_name).collect::<Vec<_>>().join(", ")
 }
 

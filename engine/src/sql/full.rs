@@ -1,6 +1,8 @@
 //! All statements. A new kind of statement is a variant here.
 
-use super::Statement;
+use std::time::Duration;
+
+use super::{SinkStatement, SinkVerb, Statement};
 use crate::error::{Error, Invalid, Result};
 use crate::types::ViewReads;
 
@@ -16,6 +18,8 @@ pub enum FullStatement {
         /// None: the node's option applies.
         mode: Option<ViewReads>,
     },
+    /// CREATE, DROP, PAUSE, RESUME, REFILL or WAIT FOR of a sink.
+    Sink(SinkStatement),
 }
 
 impl FullStatement {
@@ -24,17 +28,31 @@ impl FullStatement {
         matches!(self, FullStatement::Base(Statement::Set(_)) | FullStatement::SetViewReads { .. })
     }
 
+    /// As [`Statement::patience`].
+    pub fn patience(&self, usual: Duration) -> Duration {
+        match self {
+            FullStatement::Base(statement) => statement.patience(usual),
+            FullStatement::Sink(SinkStatement { verb: SinkVerb::Wait { timeout: Some(timeout) }, .. }) => {
+                usual.max(timeout.saturating_add(Duration::from_secs(1)))
+            }
+            _ => usual,
+        }
+    }
+
     /// The released statement, if it is one.
     pub fn base(&self) -> Option<&Statement> {
         if let FullStatement::Base(statement) = self { Some(statement) } else { None }
     }
 
     /// The statement for a caller that knows only the released ones.
-    pub(super) fn into_base(self) -> Result<Statement> {
+    pub(crate) fn into_base(self) -> Result<Statement> {
         match self {
             FullStatement::Base(statement) => Ok(statement),
             FullStatement::SetViewReads { .. } => {
                 Err(Error::invalid(Invalid::UnknownOption, "SET view_reads is not supported here"))
+            }
+            FullStatement::Sink(_) => {
+                Err(Error::invalid(Invalid::Unsupported, format!("{} is not supported here", self.class().name)))
             }
         }
     }

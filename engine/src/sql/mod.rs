@@ -28,6 +28,7 @@ mod parser;
 pub mod partition;
 mod planner;
 mod setting;
+mod sink;
 mod source;
 pub(crate) mod text;
 mod types;
@@ -61,13 +62,14 @@ pub use parser::{parse, parse_full, redact};
 pub(crate) use parser::{parse_prepared, parse_tokens, tokenize};
 pub use planner::{Evaluator, Planner, TARGET, Tables};
 pub use setting::Setting;
+pub use sink::{CreateSink, SinkStatement, SinkVerb};
 pub use values::{Values, for_column, is_default};
 pub use view::{
     AggregatePlan, Call, CreateView, Function, KeyedPlan, LegPlan, Operator, StagePlan, StoredPlan, ViewPlan,
     break_ties, explain as explain_view, plan as view_plan, redefine as redefine_view, restated, stage_plan,
     stored_plan as stored_view_plan,
 };
-pub(crate) use view::{as_staged, in_query_order};
+pub(crate) use view::{as_staged, in_query_order, row_key};
 
 /// One statement, as written: names are folded (an unquoted one to lower case), nothing is looked up.
 #[derive(Clone, Debug)]

@@ -8,6 +8,7 @@ mod admin;
 mod depth;
 mod kept;
 mod placement;
+mod sink;
 mod source;
 mod table;
 mod user;
@@ -33,7 +34,8 @@ use crate::error::{Error, Invalid, Result};
 use crate::sql::visit::visit;
 use crate::types::SourceControl;
 use depth::NESTING;
-pub(super) use kept::{expression, text_of_expression, text_of_query};
+pub(super) use kept::{expression, query as query_of_text, text_of_expression, text_of_query};
+pub(super) use sink::column_list;
 pub use user::redact;
 
 /// How long a statement may be. What it is parsed to takes a hundred times the memory.
@@ -46,7 +48,7 @@ pub fn parse(sql: &str) -> Result<Statement> {
 
 /// The one statement in `sql`.
 pub fn parse_full(sql: &str) -> Result<FullStatement> {
-    without_parameters(tokenize(sql)?)
+    parse_tokens(tokenize(sql)?)
 }
 
 /// The tokens of `sql`, including whitespace.
@@ -64,26 +66,18 @@ pub(crate) fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>> {
 }
 
 /// The one statement in `tokens`.
-pub(crate) fn parse_tokens(tokens: Vec<TokenWithSpan>) -> Result<Statement> {
-    without_parameters(tokens)?.into_base()
-}
-
-fn without_parameters(tokens: Vec<TokenWithSpan>) -> Result<FullStatement> {
+pub(crate) fn parse_tokens(tokens: Vec<TokenWithSpan>) -> Result<FullStatement> {
     let parameter = tokens.iter().find(|token| matches!(token.token, Token::Placeholder(_))).map(ToString::to_string);
     match parameter {
         Some(name) if user::statement(&tokens).is_none() => {
             Err(unsupported(format!("the parameter {name}"), "write the value"))
         }
-        _ => whole_statement(tokens),
+        _ => parse_prepared(tokens),
     }
 }
 
 /// As [`parse_tokens`], for a statement that may have parameters. Such a statement can be described, but not run.
-pub(crate) fn parse_prepared(tokens: Vec<TokenWithSpan>) -> Result<Statement> {
-    whole_statement(tokens)?.into_base()
-}
-
-fn whole_statement(tokens: Vec<TokenWithSpan>) -> Result<FullStatement> {
+pub(crate) fn parse_prepared(tokens: Vec<TokenWithSpan>) -> Result<FullStatement> {
     // First, because the other checks quote the tokens that they refuse.
     if let Some(statement) = user::statement(&tokens) {
         return statement.map(FullStatement::Base);
@@ -92,9 +86,10 @@ fn whole_statement(tokens: Vec<TokenWithSpan>) -> Result<FullStatement> {
     depth::limit(&tokens)?;
     let dialect = GenericDialect {};
     let mut parser = Parser::new(&dialect).with_recursion_limit(NESTING).with_tokens_with_locations(tokens);
-    let statement = match parser.parse_keyword(Keyword::SET) {
-        true => set(&mut parser)?,
-        false => FullStatement::Base(statement(&mut parser)?),
+    let statement = match sink::statement(&mut parser)? {
+        Some(statement) => FullStatement::Sink(statement),
+        None if parser.parse_keyword(Keyword::SET) => set(&mut parser)?,
+        None => FullStatement::Base(statement(&mut parser)?),
     };
     let _ = parser.consume_token(&Token::SemiColon);
     match parser.peek_token() {
@@ -309,8 +304,9 @@ fn of_jobs(verb: &str, parser: &mut Parser) -> Result<Statement> {
 /// After SHOW CREATE.
 fn show_create(parser: &mut Parser) -> Result<Statement> {
     let is_view = parser.parse_keywords(&[Keyword::MATERIALIZED, Keyword::VIEW]) || parser.parse_keyword(Keyword::VIEW);
-    if !is_view && !parser.parse_keyword(Keyword::TABLE) && !source::follows(parser) {
-        return Err(expected("TABLE, SOURCE or MATERIALIZED VIEW", &parser.peek_token()));
+    if !is_view && !parser.parse_keyword(Keyword::TABLE) && !source::follows(parser) && !sink::takes(parser, &["SINK"])
+    {
+        return Err(expected("TABLE, SOURCE, SINK or MATERIALIZED VIEW", &parser.peek_token()));
     }
     Ok(Statement::ShowCreate { name: described_table(parser)?, is_view })
 }

@@ -26,9 +26,7 @@ pub(super) fn resolve(schema: Schema, written: &[(String, Selector)], options: &
         option(name).filter(|value| !value.is_empty()).map(str::to_string).ok_or_else(missing)
     };
     let (broker, topic) = (required("broker")?, required("topic")?);
-    if topic.len() > TOPIC_CHARS_MAX || !topic.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
-        return Err(wrong("topic", &topic, "up to 249 ASCII letters, digits, dots, underscores and hyphens"));
-    }
+    check_topic(&topic).map_err(|legal| wrong("topic", &topic, legal))?;
     let format = match option("format") {
         None | Some("json") => Format::Json,
         Some("debezium") => Format::Debezium,
@@ -59,6 +57,14 @@ pub(super) fn resolve(schema: Schema, written: &[(String, Selector)], options: &
     }
     let source = SourceDef { broker, topic, start, on_error, selectors, is_paused: false, resumes: 0 };
     Ok(schema.with_source(source)?.with_source_reading(reading))
+}
+
+/// Fails with Kafka's rule for the name of a topic.
+pub(super) fn check_topic(topic: &str) -> Result<(), &'static str> {
+    if topic.len() > TOPIC_CHARS_MAX || !topic.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
+        return Err("up to 249 ASCII letters, digits, dots, underscores and hyphens");
+    }
+    Ok(())
 }
 
 /// What `ALTER SOURCE .. SET (option = value)` does. None: the option cannot change.

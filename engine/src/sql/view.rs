@@ -33,6 +33,7 @@ pub use plan::plan;
 pub(crate) use plan::{as_staged, in_query_order};
 pub use resolve::{CreateView, redefine};
 pub use restate::restated;
+pub(crate) use rewrite::row_key;
 pub(super) use rewrite::with_joins;
 pub use top::break_ties;
 pub use version::{StoredPlan, stage_plan, stored_plan};

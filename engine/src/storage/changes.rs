@@ -24,6 +24,9 @@ use crate::types::{Condition, Key, Position, Predicate, ReadOrder, Sequence, Val
 /// Name of the column that marks a row as an old state (-1) or a new state (1).
 pub const SIGN_COLUMN: &str = "__sign";
 
+/// Up to this many versions are sorted, instead of walking all keys of the memtables.
+const FEW_VERSIONS: u64 = 1 << 15;
+
 /// A page of changes.
 #[derive(Debug)]
 pub struct ChangePage {
@@ -98,6 +101,16 @@ impl Version {
         }
 
         page.finish(rest, empty)
+    }
+
+    /// The rows of `scan` that were last written after `since`, which need not be readable. Older tombstones cost nothing.
+    pub(crate) fn scan_since(&self, since: Sequence, scan: &Scan, batch_rows: usize) -> Result<Merge> {
+        let is_in_memory = self.ssts.values().all(|sst| sst.meta().last_sequence <= since);
+        let is_short = is_in_memory && since < scan.upto && scan.upto.0 - since.0 <= FEW_VERSIONS;
+        let only = is_short.then(|| self.written_in_memory(since, scan, usize::MAX).keys);
+        let mut plan = Plan::new(&Scan { only, ..scan.clone() }, &self.rules, batch_rows)?;
+        plan.since = since;
+        Ok(Merge::new(plan, self.memtables().cloned(), self.ssts.values().cloned()))
     }
 
     /// Every row, as an insertion.

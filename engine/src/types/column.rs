@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::alter::AlterError;
 use super::options::{OptionError, TableOptions};
-use super::source::{Reading, Settings, SourceControl, SourceDef};
+use super::settings::Settings;
+use super::sink::SinkDef;
+use super::source::{Reading, SourceControl, SourceDef};
 use super::{IndexId, Value};
 
 /// Names a column for its whole life: a column dropped and added again under the same name has another id.
@@ -410,6 +412,16 @@ impl Schema {
 
     pub(crate) fn with_source_reading(mut self, reading: Reading) -> Schema {
         self.options.reading = reading;
+        self
+    }
+
+    /// The topic that gets the rows of this view. None: it is not a sink.
+    pub fn sink(&self) -> Option<&SinkDef> {
+        self.options.sink.as_ref()
+    }
+
+    pub(crate) fn with_sink(mut self, sink: SinkDef) -> Schema {
+        self.options.sink = Some(sink);
         self
     }
 

@@ -12,6 +12,8 @@ mod key;
 mod options;
 mod predicate;
 mod room;
+mod settings;
+mod sink;
 mod source;
 mod value;
 mod view_reads;
@@ -33,6 +35,7 @@ pub use key::{Key, KeyError, Position, ReadOrder, decode_key, encode_key, encode
 pub use options::{MergeMode, OptionError, TableOptions};
 pub use predicate::{Condition, Predicate};
 pub(crate) use room::{Purpose, Room};
+pub use sink::SinkDef;
 pub use source::{Decimals, Format, JsonPath, OnError, PathStep, Reading, Selector, SourceControl, SourceDef, StartAt};
 pub use value::Value;
 pub use view_reads::ViewReads;

@@ -52,6 +52,10 @@ pub(crate) struct Effect {
     /// The whole backlog after the entry.
     pub backlog: Backlog,
     pub unpaired: Unpaired,
+    /// In a sink: the number of keys that had no mark before.
+    pub marked: u64,
+    /// In a sink: the change of the number of rows that lose to another row of their key.
+    pub duplicates: i64,
 }
 
 /// Why an entry has no effect.

@@ -118,12 +118,20 @@ const UNITS: &[Unit] = &[
         "fill",
         &["types", "error", "event", "options", "clock", "catalog", "protocol", "raft", "view", "region", "frontend"],
     ),
-    // A Kafka consumer. It knows nothing of tables.
+    // A Kafka client. It knows nothing of tables.
     unit("kafka", &["error", "options", "net", "tls"]),
     // Reads a topic while a region is led here, and sends the rows to the table's regions.
     unit(
         "source",
         &["types", "error", "event", "options", "catalog", "protocol", "raft", "sql", "region", "frontend", "kafka"],
+    ),
+    // Sends the changed keys of a region that is led here to a topic.
+    unit(
+        "sink",
+        &[
+            "types", "error", "event", "options", "clock", "catalog", "protocol", "raft", "region", "frontend",
+            "kafka", "source",
+        ],
     ),
     // The node assembles all of the above.
     unit(
@@ -150,6 +158,7 @@ const UNITS: &[Unit] = &[
             "fill",
             "kafka",
             "source",
+            "sink",
             "testscripts",
         ],
     ),

@@ -28,7 +28,7 @@ pub(in crate::sql) fn expression(text: &str) -> Result<ast::Expr> {
 }
 
 /// The one query in `text`.
-pub(super) fn query(text: &str) -> Result<Box<ast::Query>> {
+pub(in crate::sql) fn query(text: &str) -> Result<Box<ast::Query>> {
     read(text, |parser| parser.parse_query().map_err(syntax))
 }
 

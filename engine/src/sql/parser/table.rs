@@ -340,6 +340,9 @@ pub(super) fn option_value(parser: &mut Parser, name: &str) -> Result<String> {
         // These name things outside of SQL, where case matters.
         Token::SingleQuotedString(text) if matches!(name, "broker" | "topic") => text.clone(),
         Token::Word(word) if matches!(name, "broker" | "topic") => word.value.clone(),
+        // A list of columns, which may be quoted.
+        Token::SingleQuotedString(text) if name == "key" => text.clone(),
+        Token::Word(word) if name == "key" => crate::sql::quote_name(&fold(&word.clone().into_ident(token.span))),
         Token::Number(number, _) => number.clone(),
         Token::Minus => {
             let number = parser.next_token();

@@ -190,7 +190,7 @@ pub(super) fn wait_for(parser: &mut Parser) -> Result<Statement> {
     } else if parser.parse_keyword(Keyword::CLUSTER) {
         WaitFor::Cluster
     } else {
-        return Err(expected("MATERIALIZED VIEW, INDEX, SOURCE or CLUSTER", &parser.peek_token()));
+        return Err(expected("MATERIALIZED VIEW, INDEX, SOURCE, SINK or CLUSTER", &parser.peek_token()));
     };
     Ok(Statement::WaitFor { what, timeout: timeout(parser)? })
 }
@@ -210,7 +210,7 @@ pub(super) fn flush(parser: &mut Parser) -> Result<Statement> {
 }
 
 /// `[TIMEOUT '30s']`
-fn timeout(parser: &mut Parser) -> Result<Option<std::time::Duration>> {
+pub(super) fn timeout(parser: &mut Parser) -> Result<Option<std::time::Duration>> {
     Ok(match parser.peek_token().token {
         Token::Word(_) => {
             word(parser, "TIMEOUT")?;

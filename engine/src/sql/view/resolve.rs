@@ -120,6 +120,7 @@ impl CreateView {
                 "make a view of that part of the query",
             ));
         }
+        scanned.iter().try_for_each(|feeder| feeder.check_not_sink())?;
         let heals = self.heals(heals, &scanned)?;
 
         let ranges = self.partition.as_ref().map(|partition| partition.expressions.len() as u32);
@@ -285,6 +286,7 @@ pub fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
     let Some(view) = table.view.as_deref() else {
         return Err(Error::invalid(Invalid::UnknownTable, format!("there is no materialized view {:?}", table.name)));
     };
+    table.check_not_sink()?;
     if view.plan_version() == PlanVersion::CURRENT {
         return Ok(catalog::CreateTable::again(table.clone()));
     }

@@ -19,7 +19,8 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{Expr, Filter, Join, JoinConstraint, JoinType, LogicalPlan, Projection};
 
-pub(super) use self::unique::{Keys, row_key};
+pub(super) use self::unique::Keys;
+pub(crate) use self::unique::row_key;
 use super::refuse::unsupported;
 use crate::catalog::PlanVersion;
 

@@ -22,7 +22,7 @@ use super::layout::Layout;
 use super::leg::comparator;
 use super::select::Select;
 use super::{Effect, Notes, Ranges, Stop, mismatch};
-use crate::catalog::TableDef;
+use crate::catalog::{TableDef, columns};
 use crate::error::Result;
 use crate::sql::{KeyedPlan, Operator, ViewPlan};
 use crate::types::{ColumnType, Key, decode_columns};
@@ -40,6 +40,8 @@ pub(super) struct Keyed {
     input: SchemaRef,
     types: Vec<ColumnType>,
     result: Select,
+    /// Whether a changed result also marks its group, as in a sink.
+    has_marks: bool,
 }
 
 impl Keyed {
@@ -49,7 +51,8 @@ impl Keyed {
         let types: Option<_> = input.fields().iter().map(|field| ColumnType::from_arrow(field.data_type())).collect();
         let types = types.filter(|_| layout.types == keyed.keys).ok_or_else(|| mismatch(table, "its types differ"))?;
         let shape = Shape::of(table, plan, &layout, &result.outputs)?;
-        Ok(Keyed { operator: keyed.operator.clone(), layout, shape, input, types, result })
+        let has_marks = table.schema.sink().is_some();
+        Ok(Keyed { operator: keyed.operator.clone(), layout, shape, input, types, result, has_marks })
     }
 
     pub(super) fn join(&self) -> Option<Join<'_>> {
@@ -129,6 +132,19 @@ impl<'a> Output<'a> {
                 self.signs.push(sign);
             }
         }
+    }
+
+    /// Marks each group whose result changes. A mark that exists is written again, which gives it a newer sequence.
+    async fn mark(&mut self, stored: &dyn Ranges, effect: &mut Effect) -> Result<()> {
+        let mut changed: Vec<u32> = self.changed.iter().map(|(group, _)| *group).collect();
+        changed.dedup();
+        let marks = changed.iter().map(|group| (self.groups[*group as usize], columns::MARKS, &[][..]));
+        let marks = self.keyed.layout.row_keys(marks);
+        effect.marked += stored.states(&marks).await?.iter().filter(|mark| mark.is_none()).count() as u64;
+        for group in changed {
+            self.rows.set(group, columns::MARKS, &[], Some(&[]));
+        }
+        Ok(())
     }
 
     fn finish(mut self, effect: &mut Effect) -> Result<(), Stop> {

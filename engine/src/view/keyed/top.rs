@@ -73,6 +73,11 @@ pub(super) async fn apply(
             let bound = bound.filter(|_| is_sound).ok_or_else(|| layout.overdrawn(one.key))?;
             one.write(group, &moved, bound, &mut output);
         }
+        if keyed.has_marks {
+            let growth = |one: &Partition| one.candidates.max(limit) - one.old.candidates.max(limit);
+            effect.duplicates += partitions.iter().map(growth).sum::<i64>();
+            output.mark(stored, effect).await?;
+        }
         output.finish(effect)?;
     }
     Ok(())

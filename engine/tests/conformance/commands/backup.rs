@@ -142,8 +142,8 @@ fn a_restored_view_keeps_its_meaning_after_its_tables_have_changed() {
 #[test]
 fn a_backup_of_format_1_restores_and_a_newer_one_is_refused() {
     let local = Local::started(1);
-    local.write("manifest.json", r#"{"format": 2}"#);
-    local.run(&["restore", "."]).fails(&["[mismatch] the backup has format 2"]);
+    local.write("manifest.json", r#"{"format": 3}"#);
+    local.run(&["restore", "."]).fails(&["[mismatch] the backup has format 3"]);
     local.run(&["restore", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/conformance/commands/backup-v1")]).ok();
     check_restored(&local);
 }

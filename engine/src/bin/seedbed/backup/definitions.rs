@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use engine::access::{User, Users};
 use engine::catalog::{TableDef, columns};
-use engine::sql::{self, create_index_statements, create_statement_with_replicas, quote_name};
+use engine::sql::{self, CreateSink, create_index_statements, create_statement_with_replicas, quote_name};
 use engine::types::Schema;
 
 use super::manifest::{Definition, Index, Placed};
@@ -22,9 +22,25 @@ pub fn relation(table: &TableDef, nodes: usize) -> Definition {
 
 /// The views of `catalog`, each after those that it reads.
 pub fn views(catalog: &[TableDef], nodes: usize) -> engine::Result<Vec<Definition>> {
-    let mut views: Vec<&TableDef> = catalog.iter().filter(|table| table.view.is_some()).collect();
+    let mut views: Vec<&TableDef> =
+        catalog.iter().filter(|table| table.view.is_some() && table.schema.sink().is_none()).collect();
     views.sort_by_key(|view| view.id);
     views.into_iter().map(|view| Ok(relation(&sql::restated(view, catalog)?, nodes))).collect()
+}
+
+/// The sinks of `catalog`. They start paused, or a trial restore would write to the live topics.
+pub fn sinks(catalog: &[TableDef], nodes: usize) -> Vec<Definition> {
+    let paused = |table: &TableDef| {
+        let sink = CreateSink::of(table)?.with("paused", true);
+        let mut definition = Definition { statement: sink.to_string(), ..relation(table, nodes) };
+        if let Some(placed) = &mut definition.placed {
+            placed.statement = sink.with("replicas", placed.replicas).to_string();
+        }
+        Some(definition)
+    };
+    let mut tables: Vec<&TableDef> = catalog.iter().collect();
+    tables.sort_by_key(|table| table.id);
+    tables.into_iter().filter_map(paused).collect()
 }
 
 /// The names of the columns that users see.

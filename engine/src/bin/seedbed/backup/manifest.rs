@@ -9,8 +9,8 @@ use crate::{files, text};
 
 const FILE: &str = "manifest.json";
 
-/// The format that this program writes. It reads all formats up to this one.
-pub const FORMAT: u64 = 1;
+/// This program reads all formats up to this one. A backup without sinks has format 1, which older programs restore.
+pub const FORMAT: u64 = 2;
 
 #[derive(Serialize, Deserialize)]
 pub struct Manifest {
@@ -22,6 +22,9 @@ pub struct Manifest {
     pub tables: Vec<Table>,
     /// Each view comes after the views that it reads.
     pub views: Vec<Definition>,
+    /// From format 2 on. Their statements create them paused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sinks: Vec<Definition>,
     pub indexes: Vec<Index>,
     /// Admins come first.
     pub users: Vec<Definition>,
@@ -104,9 +107,9 @@ impl Manifest {
         self.tables.iter().flat_map(|table| &table.files)
     }
 
-    /// The tables, then the views.
+    /// The tables, the views and the sinks.
     pub fn relations(&self) -> impl Iterator<Item = &Definition> {
-        self.tables.iter().map(|table| &table.definition).chain(&self.views)
+        self.tables.iter().map(|table| &table.definition).chain(&self.views).chain(&self.sinks)
     }
 
     /// "2 tables with 30 rows, 1 view, 0 indexes and 2 users"
@@ -116,6 +119,12 @@ impl Manifest {
         let indexes =
             if self.indexes.len() == 1 { "1 index".into() } else { format!("{} indexes", self.indexes.len()) };
         let (tables, views) = (count(self.tables.len(), "table"), count(self.views.len(), "view"));
-        format!("{tables} with {}, {views}, {indexes} and {}", count(rows, "row"), count(self.users.len(), "user"))
+        let sinks =
+            if self.sinks.is_empty() { String::new() } else { format!(" {},", count(self.sinks.len(), "sink")) };
+        format!(
+            "{tables} with {}, {views},{sinks} {indexes} and {}",
+            count(rows, "row"),
+            count(self.users.len(), "user")
+        )
     }
 }

@@ -1,14 +1,14 @@
 //! `seedbed restore`
 //!
 //! It changes nothing until it has verified every file and found every name free. Then it creates and loads the tables, and
-//! creates the users, the sources, the indexes and the views. It never drops or replaces anything.
+//! creates the users, the sources, the indexes, the views and the sinks. It never drops or replaces anything.
 
 use std::path::Path;
 use std::time::Duration;
 
 use engine::error::{Error, Invalid, Result};
 use engine::frontend::Frontend;
-use engine::sql::{self, Planner, Statement, quote_name};
+use engine::sql::{self, FullStatement, Planner, SinkStatement, SinkVerb, Statement, quote_name};
 
 use super::manifest::{Definition, Manifest, Table};
 use super::{catalog, rows};
@@ -59,7 +59,7 @@ impl Restore {
 /// A manifest is text that users may edit. Each of its statements must be of the kind that its place says.
 fn check_statements(manifest: &Manifest) -> Result<()> {
     let check = |kind: &str, name: &str, statement: &str| {
-        let why = match sql::parse(statement) {
+        let why = match sql::parse_full(statement) {
             Ok(parsed) if parsed.class().name.replace("SOURCE", "TABLE") == kind => return Ok(()),
             Ok(parsed) => format!("it is {}", parsed.class().name),
             Err(err) => err.to_string(),
@@ -68,7 +68,10 @@ fn check_statements(manifest: &Manifest) -> Result<()> {
     };
     let tables = manifest.tables.iter().map(|table| ("CREATE TABLE", &table.definition));
     let views = manifest.views.iter().map(|view| ("CREATE MATERIALIZED VIEW", view));
-    for (kind, definition) in tables.chain(views).chain(manifest.users.iter().map(|user| ("CREATE USER", user))) {
+    let sinks = manifest.sinks.iter().map(|sink| ("CREATE SINK", sink));
+    for (kind, definition) in
+        tables.chain(views).chain(sinks).chain(manifest.users.iter().map(|user| ("CREATE USER", user)))
+    {
         check(kind, &definition.name, &definition.statement)?;
         definition.placed.iter().try_for_each(|placed| check(kind, &definition.name, &placed.statement))?;
     }
@@ -89,6 +92,12 @@ fn leave_out_sources(manifest: &mut Manifest) {
         left_out.extend(is_fed.then(|| view.name.clone()));
         !is_fed
     });
+    let is_fed = |sink: &mut Definition| match sql::parse_full(&sink.statement) {
+        Ok(FullStatement::Sink(SinkStatement { verb: SinkVerb::Create(sink), .. })) => left_out.contains(&sink.feeder),
+        _ => false,
+    };
+    let sinks: Vec<Definition> = manifest.sinks.extract_if(.., is_fed).collect();
+    left_out.extend(sinks.into_iter().map(|sink| sink.name));
     manifest.indexes.retain(|index| !left_out.contains(&index.table));
     left_out.iter().for_each(|name| console::note(format!("{name} is left out")));
 }
@@ -159,7 +168,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Creates the sources, indexes and views. One that fails does not stop the others.
+    /// Creates the sources, indexes, views and sinks. One that fails does not stop the others.
     async fn fill(&self, manifest: &Manifest) -> Result<()> {
         let mut failures = Vec::new();
         for source in manifest.tables.iter().filter(|table| is_source(table)) {
@@ -176,6 +185,15 @@ impl Run<'_> {
         }
         for view in &manifest.views {
             created.push((format!("MATERIALIZED VIEW {}", quote_name(&view.name)), self.create(view).await));
+        }
+        for sink in &manifest.sinks {
+            let what = format!("SINK {}", quote_name(&sink.name));
+            match self.create(sink).await {
+                Ok(()) => {
+                    console::note(format!("sink {} is paused; RESUME {what} lets it write to its topic", sink.name))
+                }
+                Err(err) => created.push((what, Err(err))),
+            }
         }
 
         for (what, mut result) in created {

@@ -114,12 +114,14 @@ impl Backup<'_> {
             tables.push(Table { definition: definitions::relation(table, nodes), files });
         }
         let started_at = chrono::DateTime::from_timestamp(started.as_secs().try_into().unwrap_or(0), 0);
+        let sinks = definitions::sinks(&self.catalog, nodes);
         Ok(Manifest {
-            format: FORMAT,
+            format: if sinks.is_empty() { 1 } else { FORMAT },
             cluster: self.client.cluster().to_owned(),
             started_at: format!("{:?}", started_at.unwrap_or_default()),
             tables,
             views: definitions::views(&self.catalog, nodes)?,
+            sinks,
             indexes: self.tables().flat_map(definitions::indexes).collect(),
             users: Vec::new(),
         })

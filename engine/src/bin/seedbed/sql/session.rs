@@ -30,8 +30,8 @@ impl<'a> Session<'a> {
         // The node reports a statement that does not parse.
         let parsed = engine::sql::parse_full(sql).ok();
         let statement = parsed.as_ref().and_then(FullStatement::base);
-        let within = statement.map_or(self.timeout, |statement| statement.patience(self.timeout));
-        let is_repeatable = statement.is_none_or(|statement| !statement.class().changes_data());
+        let within = parsed.as_ref().map_or(self.timeout, |statement| statement.patience(self.timeout));
+        let is_repeatable = parsed.as_ref().is_none_or(|statement| !statement.class().changes_data());
         let client = self.client;
         let mut failover = client.failover(is_repeatable);
         let answer = loop {

@@ -100,7 +100,7 @@ impl Keys {
 }
 
 /// The columns that tell the visible rows of a table or view apart. They may be hidden.
-pub(in crate::sql::view) fn row_key(schema: &Schema) -> Option<Vec<String>> {
+pub(crate) fn row_key(schema: &Schema) -> Option<Vec<String>> {
     if schema.options().merge_mode == MergeMode::Append {
         return None;
     }

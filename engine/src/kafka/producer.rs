@@ -1,0 +1,197 @@
+//! One epoch of an idempotent producer: which batch goes to which partition next. Pure.
+//!
+//! Each partition has one batch in flight. A broker recognizes a resent batch by its sequence numbers alone. So the
+//! numbers of a batch that may be stored are never given to other messages.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::error::{Error, Result};
+
+/// A message to send.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Outgoing {
+    pub key: Bytes,
+    /// None deletes the key.
+    pub value: Option<Bytes>,
+}
+
+/// A record batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Batch {
+    pub partition: u32,
+    pub producer: i64,
+    pub epoch: i16,
+    /// The number of its first message.
+    pub sequence: i32,
+    pub messages: Vec<Outgoing>,
+}
+
+/// What became of a batch.
+#[derive(Clone, Debug)]
+pub(crate) enum Verdict {
+    Stored,
+    TooLarge(Error),
+    /// The broker expects another epoch or sequence number.
+    OutOfStep(Error),
+    /// It may be stored, now or later.
+    Unknown(Error),
+}
+
+/// See the module.
+pub(crate) struct Producer {
+    id: i64,
+    epoch: i16,
+    /// By partition.
+    queues: Vec<Queue>,
+    /// Half of the smallest batch of several messages that was too large.
+    batch_bytes_max: usize,
+    /// The messages that were too large alone, each with the broker's error.
+    oversized: Vec<(Outgoing, Error)>,
+    is_out_of_step: bool,
+}
+
+#[derive(Clone, Default)]
+struct Queue {
+    /// The number of its first message.
+    sequence: i32,
+    messages: VecDeque<Outgoing>,
+    /// So many messages from the front are a batch that may be stored.
+    in_doubt: usize,
+}
+
+impl Outgoing {
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+impl Producer {
+    pub fn new(id: i64, epoch: i16, partitions: u32) -> Producer {
+        let queues = vec![Queue::default(); partitions.max(1) as usize];
+        Producer { id, epoch, queues, batch_bytes_max: usize::MAX, oversized: Vec::new(), is_out_of_step: false }
+    }
+
+    /// Queues the message for the partition that Kafka's own producer would choose.
+    pub fn push(&mut self, message: Outgoing) {
+        let partition = (murmur2(&message.key) & 0x7fff_ffff) as usize % self.queues.len();
+        self.queues[partition].messages.push_back(message);
+    }
+
+    /// The next batch of each partition that has messages. Each needs a [verdict](Producer::record) before the next call.
+    pub fn batches(&self) -> Vec<Batch> {
+        let batch = |(partition, queue): (u32, &Queue)| {
+            let count = if queue.in_doubt > 0 { queue.in_doubt } else { queue.fitting(self.batch_bytes_max) };
+            let messages = queue.messages.iter().take(count).cloned().collect();
+            Batch { partition, producer: self.id, epoch: self.epoch, sequence: queue.sequence, messages }
+        };
+        (0..).zip(&self.queues).filter(|(_, queue)| !queue.messages.is_empty()).map(batch).collect()
+    }
+
+    /// Returns the verdict's error, unless the next batch can follow at once.
+    pub fn record(&mut self, batch: &Batch, verdict: Verdict) -> Result<()> {
+        let queue = &mut self.queues[batch.partition as usize];
+        let count = batch.messages.len();
+        match verdict {
+            Verdict::Stored => {
+                queue.messages.drain(..count);
+                queue.sequence += count as i32;
+                queue.in_doubt = 0;
+            }
+            Verdict::TooLarge(err) if queue.in_doubt == 0 && count == 1 => {
+                self.oversized.extend(queue.messages.pop_front().map(|message| (message, err)));
+            }
+            Verdict::TooLarge(_) if queue.in_doubt == 0 => {
+                let bytes: usize = batch.messages.iter().map(Outgoing::bytes).sum();
+                self.batch_bytes_max = self.batch_bytes_max.min(bytes / 2);
+            }
+            Verdict::TooLarge(err) | Verdict::OutOfStep(err) => {
+                self.is_out_of_step = true;
+                return Err(err);
+            }
+            Verdict::Unknown(err) => {
+                queue.in_doubt = count;
+                return Err(err);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the messages that were left out because of their size.
+    pub fn take_oversized(&mut self) -> Vec<(Outgoing, Error)> {
+        std::mem::take(&mut self.oversized)
+    }
+
+    /// Whether further messages need a new epoch. That also keeps sequence numbers from wrapping around.
+    pub fn is_spent(&self) -> bool {
+        self.is_out_of_step || self.queues.iter().any(|queue| queue.sequence > i32::MAX / 2)
+    }
+}
+
+impl Queue {
+    /// How many messages from the front have at most `bytes_max` together. At least one.
+    fn fitting(&self, bytes_max: usize) -> usize {
+        let sizes = self.messages.iter().scan(0, |bytes, message| {
+            *bytes += message.bytes();
+            Some(*bytes)
+        });
+        sizes.take_while(|bytes| *bytes <= bytes_max).count().max(1)
+    }
+}
+
+/// MurmurHash2 with Kafka's seed. It must never change, or keys would move to other partitions.
+fn murmur2(key: &[u8]) -> u32 {
+    let mix = |value: u32| value.wrapping_mul(0x5bd1_e995);
+    let shift = |value: u32, bits: u32| value ^ (value >> bits);
+
+    let (words, tail) = key.as_chunks();
+    let seed = 0x9747_b28c ^ key.len() as u32;
+    let mut hash = words.iter().fold(seed, |hash, word| mix(hash) ^ mix(shift(mix(u32::from_le_bytes(*word)), 24)));
+    if !tail.is_empty() {
+        hash = mix(hash ^ tail.iter().rev().fold(0, |word, byte| word << 8 | u32::from(*byte)));
+    }
+    shift(mix(shift(hash, 13)), 15)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_keys(keys: &[&'static str]) -> Producer {
+        let mut producer = Producer::new(1, 0, 1);
+        keys.iter().for_each(|key| producer.push(Outgoing { key: Bytes::from_static(key.as_bytes()), value: None }));
+        producer
+    }
+
+    #[test]
+    fn keys_are_hashed_as_by_kafka() {
+        let hashes = ["21", "foobar", "abc"].map(|key| murmur2(key.as_bytes()) as i32);
+        assert_eq!(hashes, [-973_932_308, -790_332_482, 479_470_107]);
+    }
+
+    #[test]
+    fn only_a_message_that_is_too_large_alone_is_left_out() {
+        let mut producer = with_keys(&["a", "b", "too large", "c"]);
+        let mut stored = Vec::new();
+        while let Some(batch) = producer.batches().pop() {
+            let fits = batch.messages.iter().map(Outgoing::bytes).sum::<usize>() <= 4;
+            stored.extend(fits.then_some((batch.sequence, batch.messages.len())));
+            producer.record(&batch, if fits { Verdict::Stored } else { Verdict::TooLarge(Error::Stopped) }).unwrap();
+        }
+        assert_eq!(stored, [(0, 2), (2, 1)]);
+        assert_eq!(producer.take_oversized()[0].0.key, "too large");
+    }
+
+    #[test]
+    fn the_numbers_of_a_batch_in_doubt_are_not_used_again() {
+        let mut producer = with_keys(&["a"]);
+        let first = producer.batches();
+        producer.record(&first[0], Verdict::Unknown(Error::Stopped)).unwrap_err();
+        producer.push(first[0].messages[0].clone());
+        assert_eq!(producer.batches(), first);
+
+        producer.record(&first[0], Verdict::TooLarge(Error::Stopped)).unwrap_err();
+        assert!(producer.is_spent());
+    }
+}

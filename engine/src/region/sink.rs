@@ -1,0 +1,169 @@
+//! The region of a sink: reads the marked keys with their rows, and applies the entries of the sink's leader.
+//!
+//! Not here: how a batch marks keys (`view::keyed`), and how they are sent (`sink`).
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow::array::{RecordBatch, new_null_array};
+use bytes::Bytes;
+
+use super::Region;
+use super::command::encode_outcome;
+use crate::catalog::columns;
+use crate::error::{Error, Result};
+use crate::format;
+use crate::protocol::region::WriteAnswer;
+use crate::protocol::sink::{Ship, Shipping};
+use crate::storage::merge::Merge;
+use crate::storage::scan::Scan;
+use crate::storage::version::Version;
+use crate::types::{
+    ColumnType, Key, LogId, Op, Position, Schema, Sequence, Value, decode_columns, decode_key, encode_key,
+};
+use crate::view::Writes;
+
+/// The marks that are read together. Each of their rows may have a megabyte.
+const BATCH_KEYS: usize = 128;
+
+/// A key that the topic may lack.
+pub(crate) struct Marked {
+    /// The row key of its mark.
+    pub mark: Key,
+    /// The cells of the sink's key columns.
+    pub key: Vec<Value>,
+    /// The cells of the visible columns. None: the key has no row.
+    pub row: Option<Vec<Value>>,
+}
+
+/// Reads the marked keys of one sequence, in key order.
+pub(crate) struct Marks {
+    version: Arc<Version>,
+    at: Sequence,
+    marks: Merge,
+}
+
+impl Region {
+    pub(crate) fn shipping(&self) -> Shipping {
+        self.state.lock().expect("no panic holds the lock").sections.shipping
+    }
+
+    /// The marks that follow `after`, as of the sequence `at`. This replica must have reached it.
+    pub(crate) fn marks(&self, at: Sequence, after: Option<&Key>) -> Result<Marks> {
+        assert!(at <= self.visible(), "the marks are read ahead of the replica");
+        let version = self.version();
+        if at < version.readable() {
+            return Err(Error::TooOld { region: self.id, oldest: version.readable() });
+        }
+        let key = after.cloned().unwrap_or_else(|| Key(Bytes::copy_from_slice(&Key::of_byte(columns::MARKS))));
+        let scan = Scan { upto: at, after: Some(Position { key, sequence: Sequence(0) }), ..Scan::default() };
+        let marks = version.scan_since(self.shipping().done, &scan, BATCH_KEYS)?;
+        Ok(Marks { version, at, marks })
+    }
+
+    pub(super) async fn apply_ship(&self, id: LogId, command: Bytes, ship: Ship) -> Result<Bytes> {
+        let removal = match &ship {
+            Ship::Clear { marks, read_at, .. } => self.removal(marks, *read_at).await?,
+            _ => None,
+        };
+        let rows = removal.as_ref().map_or(0, |removal| removal.ops.len() as u64);
+
+        let mut written = Vec::new();
+        let outcome = self.finish(id, command, |state| {
+            let shipping = &mut state.sections.shipping;
+            match ship {
+                Ship::Start { after, attempt } if after == shipping.attempt => shipping.attempt = Some(attempt),
+                Ship::Start { .. } => {
+                    return encode_outcome(&Err(Error::Conflict { region: self.id, rows: Vec::new() }));
+                }
+                Ship::Clear { marks, done, .. } => {
+                    shipping.unsent_keys = shipping.unsent_keys.saturating_sub(rows);
+                    shipping.done = shipping.done.max(done.unwrap_or_default());
+                    shipping.has_sent |= !marks.is_empty();
+                }
+                Ship::Control(control) if control.after == shipping.controls => {
+                    shipping.controls += 1;
+                    shipping.is_paused = Some(control.is_paused);
+                }
+                Ship::Control(_) => {}
+                Ship::Stop => shipping.is_stopped = true,
+            }
+            written = state.put(Vec::from_iter(removal));
+            encode_outcome(&Ok(WriteAnswer { rows, sequence: state.side.sequence }))
+        });
+        self.emit_written(id, written);
+        Ok(outcome)
+    }
+
+    /// The deletion of those `marks` that are unchanged since `read_at`. A newer mark stands for a value that was not sent.
+    async fn removal(&self, marks: &[Key], read_at: Sequence) -> Result<Option<Writes>> {
+        let version = self.version();
+        let newest = match version.newest(marks, Sequence(u64::MAX)).await {
+            Err(err) => return Err(self.until_repaired(err).await),
+            Ok(newest) => newest,
+        };
+        let mut unchanged: Vec<&[u8]> = Vec::new();
+        for (mark, newest) in marks.iter().zip(newest) {
+            if newest.is_some_and(|(sequence, op)| op == Op::Put && sequence <= read_at) {
+                unchanged.push(&mark.0);
+            }
+        }
+        if unchanged.is_empty() { Ok(None) } else { deletions(version.schema(), &unchanged).map(Some) }
+    }
+}
+
+impl Marks {
+    /// The next keys. Empty at the end.
+    pub async fn next_batch(&mut self) -> Result<Vec<Marked>> {
+        let Some(marks) = self.marks.next().await? else { return Ok(Vec::new()) };
+        let schema = self.version.schema();
+        let types = key_types(schema);
+        let keys = marks.keys.iter().map(|mark| group_of(mark, &types)).collect::<Result<Vec<_>>>()?;
+
+        let columns = schema.visible_columns().map(|column| column.name.clone()).collect();
+        let scan = Scan { columns, upto: self.at, ..Scan::default() };
+        let ranges = keys.iter().map(|key| winner_range(key, &types)).collect();
+        let mut winners = self.version.scan_ranges(&scan, ranges, BATCH_KEYS)?;
+        let mut rows = BTreeMap::new();
+        while let Some(found) = winners.next().await? {
+            for (at, row_key) in found.keys.iter().enumerate() {
+                let cells = found.batch.columns().iter().map(|column| Value::of_cell(column, at));
+                rows.insert(group_of(row_key, &types)?, cells.collect());
+            }
+        }
+        Ok(marks.keys.into_iter().zip(keys).map(|(mark, key)| Marked { mark, row: rows.remove(&key), key }).collect())
+    }
+}
+
+/// The types of the part, the sink's key columns and the id.
+fn key_types(schema: &Schema) -> Vec<ColumnType> {
+    schema.key().into_iter().map(|at| schema.columns()[at].column_type).collect()
+}
+
+/// The cells of a row key between its part and its id.
+fn group_of(row_key: &Key, types: &[ColumnType]) -> Result<Vec<Value>> {
+    let cells = decode_key(row_key, types).map_err(|err| format::unknown("a row key of a sink", err))?;
+    Ok(cells.into_iter().take(types.len() - 1).skip(1).collect())
+}
+
+/// The row keys that the shown row of `group` can have.
+fn winner_range(group: &[Value], types: &[ColumnType]) -> Range<Key> {
+    let start = encode_key(&[&[Value::UInt(0)], group].concat(), &types[..types.len() - 1]);
+    // The encoding of an id starts with a smaller byte.
+    let end = Key([&start.0[..], &[u8::MAX]].concat().into());
+    start..end
+}
+
+fn deletions(schema: &Schema, row_keys: &[&[u8]]) -> Result<Writes> {
+    let keys = decode_columns(row_keys.iter().copied(), &key_types(schema));
+    let keys = keys.map_err(|err| format::unknown("a mark of a sink", err))?;
+    let arrow = schema.to_arrow();
+    let mut cells: Vec<_> =
+        arrow.fields().iter().map(|field| new_null_array(field.data_type(), row_keys.len())).collect();
+    for (at, column) in schema.key().into_iter().zip(keys) {
+        cells[at] = column;
+    }
+    let rows = RecordBatch::try_new(arrow, cells).expect("the columns of the sink");
+    Ok(Writes { rows, ops: vec![Op::Delete; row_keys.len()] })
+}

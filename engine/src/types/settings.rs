@@ -1,0 +1,110 @@
+//! The stored form of a table's options, and of its source or sink.
+
+use serde::{Deserialize, Serialize};
+
+use super::options::{MergeMode, TableOptions};
+use super::sink::SinkDef;
+use super::source::{Reading, SourceControl, SourceDef, StartAt};
+
+/// The options of a table, and its source or sink.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredOptions", into = "StoredOptions")]
+pub(super) struct Settings {
+    pub options: TableOptions,
+    pub source: Option<SourceDef>,
+    pub reading: Reading,
+    pub sink: Option<SinkDef>,
+}
+
+impl Settings {
+    /// None: the table is not a source.
+    pub fn control(&mut self, control: SourceControl) -> Option<()> {
+        let source = self.source.as_mut()?;
+        match control {
+            SourceControl::Pause => source.is_paused = true,
+            SourceControl::Resume => {
+                source.is_paused = false;
+                source.resumes += 1;
+            }
+            SourceControl::OnError(on_error) => source.on_error = on_error,
+            SourceControl::Restart => {
+                source.start = StartAt::Earliest;
+                self.reading.restarts += 1;
+            }
+            SourceControl::Decimals(decimals) => self.reading.decimals = Some(decimals),
+        }
+        Some(())
+    }
+}
+
+/// The stored form of [`Settings`]. postcard can extend only an enum, so a source or a sink is a variant of the merge
+/// mode. Any other table has the bytes of its [`TableOptions`].
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "TableOptions")]
+struct StoredOptions {
+    merge_mode: StoredMode,
+    ttl_ms: Option<u64>,
+    compaction_window_ms: Option<u64>,
+    compaction_active_runs: Option<u64>,
+    compaction_inactive_runs: Option<u64>,
+    memtable_rows: Option<u64>,
+    memtable_bytes: Option<u64>,
+    flush_interval_ms: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "MergeMode")]
+enum StoredMode {
+    LastRow,
+    LastNonNull,
+    Append,
+    Source(MergeMode, SourceDef),
+    SourceWith(MergeMode, SourceDef, Reading),
+    Sink(SinkDef),
+}
+
+impl From<Settings> for StoredOptions {
+    fn from(Settings { options, source, reading, sink }: Settings) -> StoredOptions {
+        StoredOptions {
+            merge_mode: match (options.merge_mode, source) {
+                (mode, Some(source)) if reading == Reading::default() => StoredMode::Source(mode, source),
+                (mode, Some(source)) => StoredMode::SourceWith(mode, source, reading),
+                (MergeMode::LastRow, None) => sink.map_or(StoredMode::LastRow, StoredMode::Sink),
+                (MergeMode::LastNonNull, None) => StoredMode::LastNonNull,
+                (MergeMode::Append, None) => StoredMode::Append,
+            },
+            ttl_ms: options.ttl_ms,
+            compaction_window_ms: options.compaction_window_ms,
+            compaction_active_runs: options.compaction_active_runs,
+            compaction_inactive_runs: options.compaction_inactive_runs,
+            memtable_rows: options.memtable_rows,
+            memtable_bytes: options.memtable_bytes,
+            flush_interval_ms: options.flush_interval_ms,
+        }
+    }
+}
+
+impl From<StoredOptions> for Settings {
+    fn from(stored: StoredOptions) -> Settings {
+        let reading =
+            if let StoredMode::SourceWith(.., reading) = stored.merge_mode { reading } else { Reading::default() };
+        let sink = if let StoredMode::Sink(sink) = &stored.merge_mode { Some(sink.clone()) } else { None };
+        let (merge_mode, source) = match stored.merge_mode {
+            StoredMode::LastRow | StoredMode::Sink(_) => (MergeMode::LastRow, None),
+            StoredMode::LastNonNull => (MergeMode::LastNonNull, None),
+            StoredMode::Append => (MergeMode::Append, None),
+            StoredMode::Source(mode, source) | StoredMode::SourceWith(mode, source, _) => (mode, Some(source)),
+        };
+        let options = TableOptions {
+            merge_mode,
+            ttl_ms: stored.ttl_ms,
+            compaction_window_ms: stored.compaction_window_ms,
+            compaction_active_runs: stored.compaction_active_runs,
+            compaction_inactive_runs: stored.compaction_inactive_runs,
+            memtable_rows: stored.memtable_rows,
+            memtable_bytes: stored.memtable_bytes,
+            flush_interval_ms: stored.flush_interval_ms,
+        };
+        Settings { options, source, reading, sink }
+    }
+}
