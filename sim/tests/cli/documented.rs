@@ -75,8 +75,8 @@ fn in_shell_line(line: &str) -> Vec<Vec<String>> {
         let before = at.checked_sub(1).map(|before| words[before].as_str());
         let is_first = before.is_none_or(|before| BEFORE.contains(&before));
         let program = match (before, word.as_str()) {
-            (Some("cargo"), "sim" | "sim-fast") => "sim",
-            (Some("cargo"), "real") => "seedbed",
+            (Some("cargo"), "sim" | "sim-fast" | "sim-quick") => "sim",
+            (Some("cargo"), "real" | "real-quick") => "seedbed",
             (_, "sim" | "seedbed") if is_first => word,
             (_, "bin/sim" | "target/debug/sim") if is_first => "sim",
             (Some("run"), "/tmp/sim") => "sim",
